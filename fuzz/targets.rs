@@ -13,34 +13,37 @@ use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use minikv::auth::access_key::KeyStore;
 use minikv::auth::action::Action;
-use minikv::auth::authenticate::{Expected, Head, authenticate, authenticate_form};
+use minikv::auth::authenticate::{ExpectedScope, RequestHead, authenticate, authenticate_form};
 use minikv::auth::body_key::BodyKey;
-use minikv::auth::policy::{self as access, Kind, NoFacts, Question, Resource, Verdict, Who};
-use minikv::auth::post_policy::Policy;
+use minikv::auth::policy::{
+    self as access, NoConditionValues, PolicyCaller, PolicyKind, PolicyQuery, PolicyVerdict,
+    Resource,
+};
+use minikv::auth::post_policy::PostPolicy;
 use minikv::auth::principal::Principal;
-use minikv::auth::signature_v2::{self, Target as Signed};
-use minikv::auth::signature_v4::{ChunkSigner, Scope, Signer, SigningKey, UNSIGNED_PAYLOAD};
+use minikv::auth::signature_v2::{self, V2RequestTarget as Signed};
+use minikv::auth::signature_v4::{ChunkSigner, Signer, SigningKey, SigningScope, UNSIGNED_PAYLOAD};
 use minikv::auth::{canonical, claim};
 use minikv::object::bucket_settings::{BucketSettings, ObjectSettings};
 use minikv::object::checksum::{Algorithm, Claims};
-use minikv::object::compression::{BLOCK, Codec, Stretch, Tables};
+use minikv::object::compression::{BLOCK, Codec, CompressedStretch, Tables};
 use minikv::object::conditions::{EtagList, ReadConditions};
 use minikv::object::copy_plan::source_range;
 use minikv::object::cors::{self, CorsRule};
-use minikv::object::get_plan::AskedRange;
+use minikv::object::get_plan::RequestedRange;
 use minikv::object::record::{ListedRecord, ObjectRecord, PartRecord, UploadRecord};
 use minikv::object::tags::{Tagged, Tags};
-use minikv::object::token::{Listing, TokenKey};
+use minikv::object::token::{ListingScope, TokenKey};
 use minikv::object::{attributes, dates, metadata};
 use minikv::ops::VersionName;
 use minikv::outbound::xml::{Element, escaped, url_decoded};
 use minikv::s3::aws_chunked::Decoder;
 use minikv::s3::copy_source::SourceName;
-use minikv::s3::form_body::{Form, boundary};
-use minikv::s3::minio_admin::sealed::{Sealed, seal};
+use minikv::s3::form_body::{MultipartForm, boundary};
+use minikv::s3::minio_admin::encrypted_body::{Sealed, seal};
 use minikv::s3::request_body::{Leftover, client_body};
 use minikv::s3::{header_rules, host::Hosts, inputs, request_xml};
-use minikv::store::payload::Source;
+use minikv::store::payload::PayloadSource;
 use minikv_core::ids::{UploadId, VersionId};
 use s3s::dto;
 use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
@@ -84,8 +87,8 @@ fn choice(data: &[u8]) -> (u8, &[u8]) {
         .map_or((0, data), |(first, rest)| (*first, rest))
 }
 
-fn scope() -> Scope {
-    Scope {
+fn scope() -> SigningScope {
+    SigningScope {
         date: "20200101".into(),
         region: "us-east-1".into(),
         service: "s3".into(),
@@ -100,7 +103,7 @@ const SIGNER: Signer<'static> = Signer {
     region: "us-east-1",
     service: "s3",
 };
-const EXPECTED: Expected<'static> = Expected {
+const EXPECTED: ExpectedScope<'static> = ExpectedScope {
     service: "s3",
     region: Some("us-east-1"),
 };
@@ -127,8 +130,8 @@ fn headers(lines: &str) -> HeaderMap {
 }
 
 /// A request with these headers.
-fn head(headers: &HeaderMap) -> Head<'_> {
-    Head {
+fn head(headers: &HeaderMap) -> RequestHead<'_> {
+    RequestHead {
         method: &Method::GET,
         path: "/b/k",
         query: &[],
@@ -166,7 +169,7 @@ pub fn sigv4_header(data: &[u8]) {
     if headers.iter().all(|(_, value)| value.to_str().is_ok()) {
         let proof = authenticate(head(&headers), &keys(), EXPECTED, NOW);
         assert!(proof.is_ok(), "{:?}", proof.err());
-        let changed = Head {
+        let changed = RequestHead {
             path: "/b/j",
             ..head(&headers)
         };
@@ -182,7 +185,7 @@ pub fn sigv2(data: &[u8]) {
     let mut headers = headers(lines);
     let check = |path: &str, query: &str, headers: &HeaderMap| {
         let pairs = canonical::query_pairs(query).unwrap_or_default();
-        let head = Head {
+        let head = RequestHead {
             path,
             query: &pairs,
             ..head(headers)
@@ -220,7 +223,7 @@ pub fn sigv2(data: &[u8]) {
     }
     let sign = |date: &str| {
         let text = signature_v2::text(&Method::GET, &headers, date, &resources[0]);
-        signature_v2::Signature::of("SK", &text)
+        signature_v2::V2Signature::of("SK", &text)
     };
     let date = dates::http_date(NOW);
     let authorization = format!("AWS AK:{}", sign(&date).as_str());
@@ -289,7 +292,7 @@ pub fn sigv4_query(data: &[u8]) {
     let _ = Hosts::new(&["s3.test".to_owned()], false).bucket(path);
     let headers = headers("host: h");
     let _ = claim::read(&headers, &pairs);
-    let head = Head {
+    let head = RequestHead {
         query: &pairs,
         ..head(&headers)
     };
@@ -314,7 +317,7 @@ pub fn sigv4_query(data: &[u8]) {
         .presign(&Method::GET, &uri, &headers, 60, NOW)
         .unwrap();
     let pairs = canonical::query_pairs(url.split_once('?').unwrap().1).unwrap();
-    let head = Head {
+    let head = RequestHead {
         query: &pairs,
         ..head
     };
@@ -325,13 +328,13 @@ pub fn sigv4_query(data: &[u8]) {
 
 /// The policy of a bucket or a user.
 pub fn access_policy(data: &[u8]) {
-    for kind in [Kind::Bucket("photos"), Kind::User] {
+    for kind in [PolicyKind::Bucket("photos"), PolicyKind::User] {
         let Ok(policy) = access::Policy::parse(data, kind) else {
             continue;
         };
         let again = access::Policy::parse(policy.text().as_bytes(), kind);
         assert_eq!(again.as_ref(), Ok(&policy));
-        let ann = Who::Somebody {
+        let ann = PolicyCaller::Somebody {
             account: "000000000007",
             user: Some("ann"),
             canonical_id: "ann",
@@ -347,21 +350,21 @@ pub fn access_policy(data: &[u8]) {
         ];
         for (action, resource) in questions {
             let says = |who| {
-                policy.says(&Question {
+                policy.says(&PolicyQuery {
                     who,
                     action,
                     resource,
-                    facts: &NoFacts,
+                    facts: &NoConditionValues,
                 })
             };
             let _ = says(ann);
-            if kind != Kind::User {
-                let is_open = matches!(says(Who::Nobody), Verdict::Allow(_));
+            if kind != PolicyKind::User {
+                let is_open = matches!(says(PolicyCaller::Nobody), PolicyVerdict::Allow(_));
                 assert!(
                     !is_open || policy.is_public(),
                     "allows anonymous access but is not classified as public"
                 );
-                let is_silent = says(ann) == Verdict::Nothing;
+                let is_silent = says(ann) == PolicyVerdict::Nothing;
                 assert!(action != Action::ManageUsers || is_silent);
             }
         }
@@ -372,16 +375,16 @@ pub fn access_policy(data: &[u8]) {
 pub fn policy(data: &[u8]) {
     use base64::Engine;
     let base64 = base64::engine::general_purpose::STANDARD.encode(data);
-    let _ = Policy::read(text(data));
+    let _ = PostPolicy::read(text(data));
     let (json, lines) = text(data).split_once("\n\n").unwrap_or((text(data), ""));
     let fields: Vec<(String, String)> = lines
         .lines()
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()))
         .collect();
-    let _ = Policy::read(&base64);
+    let _ = PostPolicy::read(&base64);
     let encoded = base64::engine::general_purpose::STANDARD.encode(json);
-    let Ok(policy) = Policy::read(&encoded) else {
+    let Ok(policy) = PostPolicy::read(&encoded) else {
         return;
     };
     assert!(
@@ -416,11 +419,11 @@ pub fn form(data: &[u8]) {
             .collect();
         let body = http_body_util::StreamBody::new(futures::stream::iter(pieces));
         let body = client_body(body)?;
-        let mut form = Form::new(body, "X", Leftover::default());
+        let mut form = MultipartForm::new(body, "X", Leftover::default());
         // All bytes are available, so nothing waits.
         let fields = form.fields().now_or_never().unwrap().ok()?;
         let mut file = Vec::new();
-        let poll = |form: &mut Form| {
+        let poll = |form: &mut MultipartForm| {
             let next = std::future::poll_fn(|cx| form.poll_next(cx)).now_or_never();
             next.unwrap()
         };
@@ -472,7 +475,7 @@ pub fn form_signature(data: &[u8]) {
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         fields.iter().cloned().chain(more).collect::<Vec<_>>()
     };
-    let signature = signature_v2::Signature::of("SK", policy.as_bytes());
+    let signature = signature_v2::V2Signature::of("SK", policy.as_bytes());
     let v2 = signed(&[("awsaccesskeyid", "AK"), ("signature", signature.as_str())]);
     assert!(check(&v2, true) && !check(&v2, false));
     let signature = SigningKey::derive("SK", &scope()).sign_policy(&policy);
@@ -573,7 +576,7 @@ pub fn compressed(data: &[u8]) {
         1 => Some(Codec::Lz4),
         _ => Some(Codec::Zstd),
     };
-    let stretch = Stretch {
+    let stretch = CompressedStretch {
         codec,
         plain: number(0),
         packed: data.len() as u64,
@@ -685,14 +688,18 @@ pub fn range(data: &[u8]) {
     bytes[..size.len()].copy_from_slice(size);
     let size = u64::from_le_bytes(bytes);
     for size in [size, size % 1_000, 0, 1, u64::MAX] {
-        if let Some(range) = AskedRange::parse(text(data)).and_then(|asked| asked.within(size)) {
+        if let Some(range) = RequestedRange::parse(text(data)).and_then(|asked| asked.within(size))
+        {
             assert!(range.start < range.end && range.end <= size);
             let again = format!("bytes={}-{}", range.start, range.end - 1);
-            assert_eq!(AskedRange::parse(&again).unwrap().within(size), Some(range));
+            assert_eq!(
+                RequestedRange::parse(&again).unwrap().within(size),
+                Some(range)
+            );
         }
         if let Ok(range) = source_range(Some(text(data)), size) {
             assert!(range.start < range.end && range.end <= size);
-            let asked = AskedRange::parse(text(data)).unwrap();
+            let asked = RequestedRange::parse(text(data)).unwrap();
             assert_eq!(asked.within(size), Some(range));
         }
     }
@@ -770,7 +777,7 @@ pub fn minio_body(data: &[u8]) {
 /// Continuation tokens, version ids, upload ids.
 pub fn tokens(data: &[u8]) {
     let key = TokenKey::derive(b"secret");
-    let listing = Listing {
+    let listing = ListingScope {
         purpose: "objects",
         bucket: 7,
         prefix: "a/",
@@ -916,7 +923,7 @@ pub fn records(data: &[u8]) {
 /// Data that the core reads from disk: entries, manifests and the location ledger. Checksums are
 /// verified first, so only a bug, not disk corruption, could produce bad input here.
 pub fn rows(data: &[u8]) {
-    use minikv_core::engine::{manifest, place_ledger};
+    use minikv_core::engine::{location_ledger, manifest};
     use minikv_core::state::entry;
     let bytes = Bytes::copy_from_slice(data);
     if let Ok(frame) = entry::decode(&bytes) {
@@ -924,21 +931,21 @@ pub fn rows(data: &[u8]) {
         let again = entry::encode(frame.entry.clone(), payload);
         assert_eq!(entry::decode(&again).unwrap().entry, frame.entry);
     }
-    if let Ok(read) = manifest::Manifest::decode("m", &bytes) {
-        let again = manifest::Manifest::decode("m", &read.encode());
+    if let Ok(read) = manifest::EngineManifest::decode("m", &bytes) {
+        let again = manifest::EngineManifest::decode("m", &read.encode());
         assert_eq!(again.unwrap().encode(), read.encode());
     }
-    if let Ok(read) = manifest::Current::decode("c", data) {
+    if let Ok(read) = manifest::CurrentFile::decode("c", data) {
         assert_eq!(
-            manifest::Current::decode("c", &read.encode())
+            manifest::CurrentFile::decode("c", &read.encode())
                 .unwrap()
                 .encode(),
             read.encode()
         );
     }
-    if let Some(read) = place_ledger::PlaceLedger::decode(data) {
+    if let Some(read) = location_ledger::LocationLedger::decode(data) {
         assert_eq!(
-            place_ledger::PlaceLedger::decode(&read.encode())
+            location_ledger::LocationLedger::decode(&read.encode())
                 .unwrap()
                 .encode(),
             read.encode()

@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use minikv_core::engine::block_cache::BlockCache;
 use minikv_core::engine::budget::OverlayBudget;
+use minikv_core::engine::location_index::LocationIndex;
 use minikv_core::engine::memory::Memory;
 use minikv_core::engine::merge::Merger;
 use minikv_core::engine::native::Native;
-use minikv_core::engine::places::Places;
 use minikv_core::engine::run_store::{IfMissing, StoreOptions};
-use minikv_core::engine::{Batch, Engine, View, digest};
+use minikv_core::engine::{Engine, EngineBatch, View, digest};
 use minikv_core::env::Env;
 use minikv_core::ids::{GroupId, PayloadId};
-use minikv_core::log::{CompleteUpTo, Item, Place, Position, Stream};
+use minikv_core::log::{CompleteUpTo, LogItem, LogLocation, Position, Stream};
 
 /// User and system time of the process, including finished threads, with a resolution of 10 ms.
 fn cpu() -> Duration {
@@ -86,7 +86,7 @@ fn insert(engine: &dyn Engine, from: u64, to: u64, between: &mut dyn FnMut()) {
     for n in from..to {
         let mark = Bytes::copy_from_slice(&n.to_be_bytes());
         engine
-            .write(Batch {
+            .write(EngineBatch {
                 changes: vec![(key(n), Some(row(n)))],
                 applied: Some(mark),
                 digest_delta: None,
@@ -196,9 +196,9 @@ fn main() {
     measured("overlay of 100k: overwrite under a view", small, || {
         for n in 0..small {
             engine
-                .write(Batch {
+                .write(EngineBatch {
                     changes: vec![(key(n), Some(bytes.clone()))],
-                    ..Batch::default()
+                    ..EngineBatch::default()
                 })
                 .unwrap();
         }
@@ -272,20 +272,20 @@ fn main() {
     drop(engine);
 
     let places = runtime
-        .block_on(Places::open(
+        .block_on(LocationIndex::open(
             options(&dir, "places", &cache()),
             budget.clone(),
             merger.clone(),
         ))
         .unwrap();
     let item = |n: u64| {
-        Item::Payload(PayloadId {
+        LogItem::Payload(PayloadId {
             group: GroupId(1 + (n % 8) as u16),
             index: n / 8,
             term: 3,
         })
     };
-    let place = |n: u64| Place {
+    let place = |n: u64| LogLocation {
         stream: Stream::Meta,
         position: Position::new(1 + (n >> 15) as u32, (n as u32 & 0x7fff) << 13),
         len: 4096,
@@ -312,7 +312,7 @@ fn main() {
     drop(places);
     measured("places: open", 1, || {
         runtime
-            .block_on(Places::open(
+            .block_on(LocationIndex::open(
                 options(&dir, "places", &cache()),
                 budget.clone(),
                 merger.clone(),

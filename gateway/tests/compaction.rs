@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
-use minikv_tests::load::{self, Known};
+use minikv_tests::load::{self, LoadHistory};
 use minikv_tests::s3::S3;
 use minikv_tests::server::{self, Server, Setup, disk_usage};
 
@@ -75,7 +75,7 @@ fn setup(scale: &Scale, dir: &tempfile::TempDir) -> Setup {
     }
 }
 
-async fn overwrite_all(known: &Known, s3: &S3, scale: &Scale) {
+async fn overwrite_all(known: &LoadHistory, s3: &S3, scale: &Scale) {
     let small = (0..scale.small).map(|n| (format!("s/{n:06}"), 4096));
     let large = (0..scale.large).map(|n| (format!("l/{n:06}"), 8 << 20));
     let writes = large.chain(small).map(|(key, size)| async move {
@@ -96,7 +96,7 @@ async fn overwritten_bytes_are_reclaimed_while_reads_continue() {
         tempfile::tempdir_in(std::env::var("MINIKV_COMPACTION_DIR").unwrap_or("/tmp".to_owned()))
             .unwrap();
     let setup = setup(&scale, &dir);
-    let known = Known::default();
+    let known = LoadHistory::default();
     let server = setup.start().await.unwrap();
     let s3 = server.s3();
     known.create_bucket(&s3).await.unwrap();
@@ -134,7 +134,7 @@ async fn overwritten_bytes_are_reclaimed_while_reads_continue() {
 }
 
 /// Waits until disk usage is at most 1.5 times the live bytes plus 4 segments.
-async fn wait_until_small(known: &Known, setup: &Setup, scale: &Scale) -> String {
+async fn wait_until_small(known: &LoadHistory, setup: &Setup, scale: &Scale) -> String {
     let live = known.live_bytes();
     let allowed = live * 3 / 2 + 4 * (scale.segment.unwrap_or(256) << 20);
     let began = Instant::now();
@@ -163,7 +163,7 @@ async fn kill_during_compaction_loses_nothing() {
         tempfile::tempdir_in(std::env::var("MINIKV_COMPACTION_DIR").unwrap_or("/tmp".to_owned()))
             .unwrap();
     let setup = setup(&scale, &dir);
-    let known = Known::default();
+    let known = LoadHistory::default();
     let mut server: Server = setup.start().await.unwrap();
     known.create_bucket(&server.s3()).await.unwrap();
     overwrite_all(&known, &server.s3(), &scale).await;

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use http::StatusCode;
-use minikv_tests::load::{BUCKET, Known};
+use minikv_tests::load::{BUCKET, LoadHistory};
 use minikv_tests::rerun::{self, NOT_POSSIBLE};
-use minikv_tests::s3::{Answer, S3};
+use minikv_tests::s3::{S3, S3Attempt};
 use minikv_tests::server::{self, Server, Setup};
 
 /// Requests in flight.
@@ -67,7 +67,7 @@ async fn fill_and_empty(dir: PathBuf, what: &str, size: u64) {
             "0".to_owned(),
         )],
     };
-    let known = Known::default();
+    let known = LoadHistory::default();
     let mut server = setup.start().await.unwrap();
     known.create_bucket(&server.s3()).await.unwrap();
     let next = AtomicU64::new(0);
@@ -102,7 +102,7 @@ async fn fill_and_empty(dir: PathBuf, what: &str, size: u64) {
 }
 
 /// Writes new objects until the disk is full.
-async fn fill(known: &Known, s3: &S3, next: &AtomicU64, size: u64) -> u64 {
+async fn fill(known: &LoadHistory, s3: &S3, next: &AtomicU64, size: u64) -> u64 {
     let written = AtomicU64::new(0);
     let writer = || async {
         loop {
@@ -120,7 +120,7 @@ async fn fill(known: &Known, s3: &S3, next: &AtomicU64, size: u64) -> u64 {
 }
 
 /// Deletes every second object.
-async fn delete_half(known: &Known, s3: &S3) -> u64 {
+async fn delete_half(known: &LoadHistory, s3: &S3) -> u64 {
     let keys = s3.list(BUCKET).await.unwrap();
     let deletes = keys.iter().step_by(2).map(|key| async move {
         let answer = known.delete(s3, key).await.unwrap();
@@ -136,10 +136,10 @@ async fn delete_half(known: &Known, s3: &S3) -> u64 {
         .await as u64
 }
 
-async fn accepted_again(known: &Known, s3: &S3, size: u64) -> Duration {
+async fn accepted_again(known: &LoadHistory, s3: &S3, size: u64) -> Duration {
     let began = Instant::now();
     loop {
-        let answer: Answer = known.put(s3, "again", size).await.unwrap();
+        let answer: S3Attempt = known.put(s3, "again", size).await.unwrap();
         if answer.ok().is_some() {
             return began.elapsed();
         }

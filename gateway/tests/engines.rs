@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 use minikv_tests::server::{self, Server, Setup};
 
 fn setup(dir: &tempfile::TempDir, engine: &str) -> Setup {
@@ -16,7 +16,7 @@ fn setup(dir: &tempfile::TempDir, engine: &str) -> Setup {
 }
 
 /// Runs a workload and kills the server in the middle of it.
-async fn killed_under_load(server: Server, known: &Known) {
+async fn killed_under_load(server: Server, known: &LoadHistory) {
     let (s3, stop) = (server.s3(), AtomicBool::new(false));
     let until = || stop.load(Ordering::Relaxed);
     let killer = async {
@@ -42,7 +42,7 @@ async fn stopped(server: Server) {
 
 async fn take_turns(engines: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
-    let known = Known::default();
+    let known = LoadHistory::default();
     let first = setup(&dir, "native").start().await.unwrap();
     known.create_bucket(&first.s3()).await.unwrap();
     stopped(first).await;
@@ -110,7 +110,7 @@ async fn engine_can_change_to_rocksdb_at_any_start() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn engine_missing_from_the_build_is_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let known = Known::default();
+    let known = LoadHistory::default();
     let server = setup(&dir, "native").start().await.unwrap();
     known.create_bucket(&server.s3()).await.unwrap();
     stopped(server).await;

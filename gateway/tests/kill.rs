@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 use minikv_tests::server::{self, Setup};
 
 fn setup(dir: &tempfile::TempDir) -> Setup {
@@ -26,7 +26,7 @@ fn rounds(default: u32) -> u32 {
 async fn killed_server_has_everything_it_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let setup = setup(&dir);
-    let known = Known::default();
+    let known = LoadHistory::default();
     let server = setup.start().await.unwrap();
     known.create_bucket(&server.s3()).await.unwrap();
     let mut running = Some(server);
@@ -73,7 +73,7 @@ async fn killed_server_has_everything_it_acknowledged() {
 async fn clean_shutdown_completes_requests_and_replays_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let setup = setup(&dir);
-    let known = Known::default();
+    let known = LoadHistory::default();
     let server = setup.start().await.unwrap();
     let s3 = server.s3();
     known.create_bucket(&s3).await.unwrap();

@@ -34,6 +34,7 @@ mod notify;
 mod process;
 mod quota;
 mod recover;
+mod released_paths;
 mod replication;
 mod secrets;
 mod tls;

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use md5::{Digest, Md5};
 use minikv::auth::canonical::encode;
-use minikv::auth::signature_v2::{self, Signature};
+use minikv::auth::signature_v2::{self, V2Signature};
 use minikv::auth::signature_v4::{Signer, UNSIGNED_PAYLOAD};
 use minikv::object::etag::hex;
 use process::{Server, http_whole, ok, run, text};
@@ -257,7 +257,7 @@ fn use_presigned_urls(client: &mut Client<'_>) {
 
         let expires = (now() + 600).to_string();
         let text = signature_v2::text(&Method::GET, &HeaderMap::new(), &expires, "/demo/linked");
-        let signature = Signature::of(ROOT.1, &text).as_str().to_owned();
+        let signature = V2Signature::of(ROOT.1, &text).as_str().to_owned();
         let query = format!("AWSAccessKeyId={}&Expires={expires}", ROOT.0);
         let url = format!(
             "/demo/linked?{query}&Signature={}",

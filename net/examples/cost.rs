@@ -12,15 +12,16 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all, ready};
-use minikv_base::env::net::{KnownPeer, Lane, Net, NotSent};
+use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_net::{
-    Admission, Authority, JoinReply, JoinRequest, Membership, Network, NodeKey, NotAdmitted,
+    Authority, ClusterNetwork, JoinAdmission, JoinReply, JoinRequest, Membership, NodeKey,
+    NotAdmitted,
 };
 use tokio::net::TcpListener;
 
-struct Nobody;
+struct RejectAllJoins;
 
-impl Admission for Nobody {
+impl JoinAdmission for RejectAllJoins {
     fn admit(&self, _: JoinRequest) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>> {
         let why = "joining is disabled".to_owned();
         Box::pin(ready(Err(NotAdmitted::Refused(why))))
@@ -36,7 +37,7 @@ fn cpu() -> f64 {
     (ticks(11) + ticks(12)) / 100.0
 }
 
-async fn start(authority: &Authority, node: u64) -> (Arc<Network>, String) {
+async fn start(authority: &Authority, node: u64) -> (Arc<ClusterNetwork>, String) {
     let key = NodeKey::generate();
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let membership = Membership {
@@ -48,11 +49,11 @@ async fn start(authority: &Authority, node: u64) -> (Arc<Network>, String) {
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let network = Network::start(membership, listener, Arc::new(Nobody)).unwrap();
+    let network = ClusterNetwork::start(membership, listener, Arc::new(RejectAllJoins)).unwrap();
     (network, address)
 }
 
-async fn send(from: &Network, to: u64, lane: Lane, message: Bytes) {
+async fn send(from: &ClusterNetwork, to: u64, lane: TrafficClass, message: Bytes) {
     while let Err(error) = from.send(to, lane, message.clone()) {
         assert_eq!(error, NotSent::Full);
         from.room(to, lane).await;
@@ -68,7 +69,7 @@ async fn main() {
         address,
         key: Bytes::new(),
     }]);
-    for lane in Lane::ALL {
+    for lane in TrafficClass::ALL {
         send(&one, 2, lane, Bytes::new()).await;
         two.receive().await;
     }
@@ -79,15 +80,16 @@ async fn main() {
         let answering = async {
             for _ in 0..count {
                 let (from, message) = two.receive().await;
-                send(&two, from, Lane::Log, message).await;
+                send(&two, from, TrafficClass::Log, message).await;
             }
         };
         let asking = async {
-            join_all((0..at_once).map(|_| send(&one, 2, Lane::Log, question.clone()))).await;
+            join_all((0..at_once).map(|_| send(&one, 2, TrafficClass::Log, question.clone())))
+                .await;
             for answered in 1..=count {
                 one.receive().await;
                 if answered + at_once <= count {
-                    send(&one, 2, Lane::Log, question.clone()).await;
+                    send(&one, 2, TrafficClass::Log, question.clone()).await;
                 }
             }
         };
@@ -106,7 +108,7 @@ async fn main() {
     let (start, before) = (Instant::now(), cpu());
     let sending = async {
         for _ in 0..count {
-            send(&one, 2, Lane::Bulk, frame.clone()).await;
+            send(&one, 2, TrafficClass::Bulk, frame.clone()).await;
         }
     };
     let receiving = async {

@@ -18,7 +18,7 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use minikv_base::env::clock;
-use minikv_base::env::net::Lane;
+use minikv_base::env::net::TrafficClass;
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -31,7 +31,7 @@ use crate::connection::{Connection, Outgoing, receive};
 use crate::join::NotAdmitted;
 use crate::trust::key_of;
 use crate::wire::{self, Frame, Hello, LaneKind, frame::What};
-use crate::{Admission, MAX_MESSAGE, Shared, grpc, join, socket, tls};
+use crate::{JoinAdmission, MAX_MESSAGE, Shared, grpc, join, socket, tls};
 
 /// Timeout for the TLS handshake, and again for the first frame.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,7 +44,7 @@ const MAX_JOIN_REQUEST: usize = 64 << 10;
 pub(crate) async fn accept(
     shared: Arc<Shared>,
     listener: TcpListener,
-    admission: Arc<dyn Admission>,
+    admission: Arc<dyn JoinAdmission>,
 ) {
     let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
@@ -78,7 +78,7 @@ pub(crate) async fn accept(
                 },
             };
             let socket = CancellationToken::new();
-            let caller = Arc::new(Caller {
+            let caller = Arc::new(InboundConnection {
                 shared: accepting,
                 admission,
                 chain,
@@ -104,16 +104,16 @@ async fn handshake(shared: &Shared, stream: TcpStream) -> Option<TlsStream<TcpSt
 }
 
 /// The remote end of one connection.
-struct Caller {
+struct InboundConnection {
     shared: Arc<Shared>,
-    admission: Arc<dyn Admission>,
+    admission: Arc<dyn JoinAdmission>,
     chain: Vec<CertificateDer<'static>>,
     socket: CancellationToken,
     /// Held only by non-members.
     place: Option<OwnedSemaphorePermit>,
 }
 
-impl Caller {
+impl InboundConnection {
     async fn serve(self: Arc<Self>, stream: TlsStream<TcpStream>) {
         let caller = self.clone();
         let service = service_fn(move |request| caller.clone().answer(request));
@@ -161,9 +161,9 @@ impl Caller {
             return Err(Status::invalid_argument("missing hello frame"));
         };
         let lane = match hello.lane() {
-            LaneKind::Urgent => Lane::Urgent,
-            LaneKind::Log => Lane::Log,
-            LaneKind::Bulk => Lane::Bulk,
+            LaneKind::Urgent => TrafficClass::Urgent,
+            LaneKind::Log => TrafficClass::Log,
+            LaneKind::Bulk => TrafficClass::Bulk,
             LaneKind::Unknown => return Err(Status::invalid_argument("unknown traffic class")),
         };
         let own = Hello {

@@ -23,7 +23,7 @@ use futures::future::{Either, select};
 use futures::task::AtomicWaker;
 use http::HeaderMap;
 use minikv_base::env::clock;
-use minikv_base::env::net::Lane;
+use minikv_base::env::net::TrafficClass;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +32,7 @@ use tonic::{Status, Streaming};
 use crate::Shared;
 use crate::grpc;
 use crate::peer::Peer;
-use crate::queue::{Letter, Queue};
+use crate::queue::{Queue, QueuedMessage};
 use crate::wire::{Frame, Hello, Passed, Ping, Pong, frame::What};
 
 /// Interval between liveness checks.
@@ -144,7 +144,7 @@ impl Outgoing {
             let _ = frame.encode(&mut self.gathered);
         }
         while self.gathered.len() < GATHER {
-            let Some(Letter { message, between }) = self.queue.pop(&self.connection) else {
+            let Some(QueuedMessage { message, between }) = self.queue.pop(&self.connection) else {
                 break;
             };
             match between {
@@ -233,12 +233,12 @@ enum End {
 pub(crate) async fn receive(
     shared: Arc<Shared>,
     peer: Arc<Peer>,
-    lane: Lane,
+    lane: TrafficClass,
     connection: Arc<Connection>,
     mut frames: Streaming<Frame>,
 ) {
     let end = match lane {
-        Lane::Urgent => receive_and_watch(&shared, &peer, &connection, &mut frames).await,
+        TrafficClass::Urgent => receive_and_watch(&shared, &peer, &connection, &mut frames).await,
         _ => loop {
             match frames.message().await {
                 Ok(Some(frame)) => take(&shared, &peer, lane, &connection, frame).await,
@@ -301,14 +301,20 @@ async fn receive_and_watch(
         };
         silent = 0;
         match next {
-            Ok(Some(frame)) => take(shared, peer, Lane::Urgent, connection, frame).await,
+            Ok(Some(frame)) => take(shared, peer, TrafficClass::Urgent, connection, frame).await,
             Ok(None) => return End::Ended,
             Err(status) => return End::Broken(status),
         }
     }
 }
 
-async fn take(shared: &Shared, peer: &Peer, lane: Lane, connection: &Connection, frame: Frame) {
+async fn take(
+    shared: &Shared,
+    peer: &Peer,
+    lane: TrafficClass,
+    connection: &Connection,
+    frame: Frame,
+) {
     match frame.what {
         Some(What::Message(message)) => shared.inbox.put(lane, peer.node, message).await,
         Some(What::Ping(Ping { wall_ms })) => connection.send_own(What::Pong(Pong {

@@ -14,7 +14,7 @@ use hyper::client::conn::http2;
 use hyper::client::conn::http2::SendRequest;
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
-use minikv_base::env::net::Lane;
+use minikv_base::env::net::TrafficClass;
 use minikv_base::env::{clock, random};
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpStream, lookup_host};
@@ -25,7 +25,7 @@ use tonic::body::Body;
 
 use crate::connection::{Connection, Outgoing, receive};
 use crate::peer::Peer;
-use crate::trust::{Stranger, key_of};
+use crate::trust::{UntrustedPeer, key_of};
 use crate::wire::{Frame, Hello, LaneKind, frame::What};
 use crate::{MAX_MESSAGE, Shared, grpc, socket, tls};
 
@@ -48,7 +48,7 @@ pub(crate) enum DialError {
     #[error("identifies as node {0}; correct the address of one of the two nodes")]
     OtherNode(u64),
     #[error("is not trusted: {0}")]
-    Stranger(#[from] Stranger),
+    Stranger(#[from] UntrustedPeer),
     #[error("rejects this node: {0}")]
     Refused(String),
     #[error("dropped the connection: {0}")]
@@ -93,12 +93,20 @@ pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-async fn connect(shared: &Arc<Shared>, peer: &Arc<Peer>, lane: Lane) -> Result<(), DialError> {
+async fn connect(
+    shared: &Arc<Shared>,
+    peer: &Arc<Peer>,
+    lane: TrafficClass,
+) -> Result<(), DialError> {
     let connected = clock::timeout(TIMEOUT, connect_lane(shared, peer, lane)).await;
     connected.unwrap_or(Err(DialError::Timeout))
 }
 
-async fn connect_lane(shared: &Arc<Shared>, peer: &Arc<Peer>, lane: Lane) -> Result<(), DialError> {
+async fn connect_lane(
+    shared: &Arc<Shared>,
+    peer: &Arc<Peer>,
+    lane: TrafficClass,
+) -> Result<(), DialError> {
     let tls = shared.tls.read().connector.clone();
     let Connected {
         mut http,
@@ -151,11 +159,11 @@ async fn connect_lane(shared: &Arc<Shared>, peer: &Arc<Peer>, lane: Lane) -> Res
     Ok(())
 }
 
-fn kind_of(lane: Lane) -> LaneKind {
+fn kind_of(lane: TrafficClass) -> LaneKind {
     match lane {
-        Lane::Urgent => LaneKind::Urgent,
-        Lane::Log => LaneKind::Log,
-        Lane::Bulk => LaneKind::Bulk,
+        TrafficClass::Urgent => LaneKind::Urgent,
+        TrafficClass::Log => LaneKind::Log,
+        TrafficClass::Bulk => LaneKind::Bulk,
     }
 }
 

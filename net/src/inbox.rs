@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use minikv_base::env::net::Lane;
+use minikv_base::env::net::TrafficClass;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -17,20 +17,20 @@ const LIMIT: usize = 8 << 20;
 
 #[derive(Default)]
 pub(crate) struct Inbox {
-    lanes: Mutex<[Arrived; 3]>,
+    lanes: Mutex<[ReceiveQueue; 3]>,
     arrived: Notify,
     room: [Notify; 3],
 }
 
 #[derive(Default)]
-struct Arrived {
+struct ReceiveQueue {
     messages: VecDeque<(u64, Bytes)>,
     bytes: usize,
 }
 
 impl Inbox {
     /// Waits while the traffic class is full.
-    pub(crate) async fn put(&self, lane: Lane, from: u64, message: Bytes) {
+    pub(crate) async fn put(&self, lane: TrafficClass, from: u64, message: Bytes) {
         loop {
             let room = self.room[lane as usize].notified();
             {

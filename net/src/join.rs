@@ -5,7 +5,7 @@
 //!     │── TLS: shows its key, signed by itself ─────>│
 //!     │<── TLS: certificate, and the cluster's CA ───│
 //!     │ is this the CA that the token names?         │
-//!     │── the token's secret, zone, address ────────>│ asks the server (`Admission`)
+//!     │── the token's secret, zone, address ────────>│ asks the server (`JoinAdmission`)
 //!     │<── certificate, peers ───────────────────────│
 //! ```
 //! Always true:
@@ -33,7 +33,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Decides which machines may join. Implemented by the server.
-pub trait Admission: Send + Sync {
+pub trait JoinAdmission: Send + Sync {
     fn admit(&self, asked: JoinRequest) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>>;
 }
 

@@ -14,7 +14,7 @@
 //! * two nodes without a direct connection communicate through a third (`relay`).
 //!
 //! Elsewhere: message contents (`peer.proto`), which machines may join (the server's
-//! [`Admission`]), and simulated nodes (`minikv_sim`).
+//! [`JoinAdmission`]), and simulated nodes (`minikv_sim`).
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
@@ -52,18 +52,18 @@ use connection::Connection;
 use futures::future::BoxFuture;
 pub use identity::{Authority, CERTIFICATE_DAYS, NodeKey};
 use inbox::Inbox;
-pub use join::{Admission, JoinError, JoinReply, JoinRequest, NotAdmitted, ask_to_join};
-use minikv_base::env::net::{KnownPeer, Lane, Net, NotSent};
+pub use join::{JoinAdmission, JoinError, JoinReply, JoinRequest, NotAdmitted, ask_to_join};
+use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, random, task};
 use parking_lot::{Mutex, RwLock};
 use peer::{Opening, Peer};
-use queue::{Letter, NotTaken};
+use queue::{EnqueueError, QueuedMessage};
 use rustls::pki_types::CertificateDer;
 use tls::Tls;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use trust::{Stranger, Trust};
+use trust::{Trust, UntrustedPeer};
 
 /// The maximum message length. Entries and frames are at most 1 MiB, and some messages carry two.
 pub const MAX_MESSAGE: usize = 4 << 20;
@@ -103,7 +103,7 @@ pub struct Membership {
 
 /// The current state of the link to a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Link {
+pub struct PeerLink {
     pub node: u64,
     /// Empty if unknown.
     pub address: String,
@@ -116,7 +116,7 @@ pub struct Link {
 }
 
 /// This node's end of the network.
-pub struct Network {
+pub struct ClusterNetwork {
     shared: Arc<Shared>,
     key: NodeKey,
     authority: CertificateDer<'static>,
@@ -135,14 +135,14 @@ pub(crate) struct Shared {
     stopped: CancellationToken,
 }
 
-impl Network {
+impl ClusterNetwork {
     /// Starts accepting on `listener`. Peers are dialed when something is sent to them.
     pub fn start(
         membership: Membership,
         listener: TcpListener,
-        admission: Arc<dyn Admission>,
-    ) -> Result<Arc<Network>, NetError> {
-        let network = Network::without_port(membership)?;
+        admission: Arc<dyn JoinAdmission>,
+    ) -> Result<Arc<ClusterNetwork>, NetError> {
+        let network = ClusterNetwork::without_port(membership)?;
         let accepting = accept::accept(network.shared.clone(), listener, admission);
         *network.accepting.lock() = Some(network.shared.spawn(accepting));
         Ok(network)
@@ -150,7 +150,7 @@ impl Network {
 
     /// Creates a network that dials its peers but cannot be dialed. Peers respond on the
     /// connections that it opens.
-    pub fn without_port(membership: Membership) -> Result<Arc<Network>, NetError> {
+    pub fn without_port(membership: Membership) -> Result<Arc<ClusterNetwork>, NetError> {
         let Membership {
             cluster,
             node,
@@ -169,7 +169,7 @@ impl Network {
             inbox: Inbox::default(),
             stopped: CancellationToken::new(),
         });
-        Ok(Arc::new(Network {
+        Ok(Arc::new(ClusterNetwork {
             shared,
             key,
             authority,
@@ -186,13 +186,13 @@ impl Network {
     }
 
     /// All known peers, sorted by node ID.
-    pub fn links(&self) -> Vec<Link> {
+    pub fn links(&self) -> Vec<PeerLink> {
         let peers: Vec<Arc<Peer>> = self.shared.peers.read().values().cloned().collect();
         let link = |peer: &Arc<Peer>| {
             let mut link = peer.link();
             if let (Some(error), Some(between)) = (
                 &mut link.error,
-                self.shared.node_between(peer, Lane::Urgent),
+                self.shared.node_between(peer, TrafficClass::Urgent),
             ) {
                 // Writing to a `String` cannot fail.
                 let _ = write!(error, "; relaying through node {}", between.node);
@@ -213,7 +213,7 @@ impl Network {
     }
 }
 
-impl Drop for Network {
+impl Drop for ClusterNetwork {
     fn drop(&mut self) {
         self.shared.stop();
     }
@@ -237,8 +237,8 @@ fn tls_of(
     Tls::new(vec![certificate, authority.clone()], key).map_err(NetError::Tls)
 }
 
-impl Net for Network {
-    fn send(&self, to: u64, lane: Lane, message: Bytes) -> Result<(), NotSent> {
+impl Net for ClusterNetwork {
+    fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
         if message.len() > MAX_MESSAGE {
             return Err(NotSent::TooLong);
         }
@@ -246,14 +246,14 @@ impl Net for Network {
         let peer = peer.ok_or(NotSent::NotConnected)?;
         if let Some(between) = self.shared.node_between(&peer, lane) {
             self.shared.open(&peer, lane);
-            let letter = Letter {
+            let letter = QueuedMessage {
                 message,
                 between: Some((self.shared.node, to)),
             };
             return match between.queue(lane).push(letter) {
                 Ok(()) => Ok(()),
-                Err(NotTaken::Full) => Err(NotSent::Full),
-                Err(NotTaken::Closed(_)) => Err(NotSent::NotConnected),
+                Err(EnqueueError::Full) => Err(NotSent::Full),
+                Err(EnqueueError::Closed(_)) => Err(NotSent::NotConnected),
             };
         }
         let queue = peer.queue(lane);
@@ -266,20 +266,20 @@ impl Net for Network {
                 }
                 return Ok(());
             }
-            Err(NotTaken::Full) => return Err(NotSent::Full),
-            Err(NotTaken::Closed(letter)) => letter,
+            Err(EnqueueError::Full) => return Err(NotSent::Full),
+            Err(EnqueueError::Closed(letter)) => letter,
         };
         if !self.shared.open(&peer, lane) {
             return Err(NotSent::NotConnected);
         }
         match queue.push(letter) {
             Ok(()) => Ok(()),
-            Err(NotTaken::Full) => Err(NotSent::Full),
-            Err(NotTaken::Closed(_)) => Err(NotSent::NotConnected),
+            Err(EnqueueError::Full) => Err(NotSent::Full),
+            Err(EnqueueError::Closed(_)) => Err(NotSent::NotConnected),
         }
     }
 
-    fn room(&self, to: u64, lane: Lane) -> BoxFuture<'static, ()> {
+    fn room(&self, to: u64, lane: TrafficClass) -> BoxFuture<'static, ()> {
         let peer = self.shared.peers.read().get(&to).cloned();
         let Some(peer) = peer else {
             return Box::pin(futures::future::ready(()));
@@ -314,8 +314,8 @@ impl Shared {
     }
 
     /// Identifies the node that presented these certificates.
-    fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<u64, Stranger> {
-        let shown = chain.first().ok_or(Stranger::NoNode)?;
+    fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<u64, UntrustedPeer> {
+        let shown = chain.first().ok_or(UntrustedPeer::NoNode)?;
         self.trust.identify(shown, clock::wall_ms() / 1000)
     }
 
@@ -365,7 +365,7 @@ impl Shared {
 
     /// Returns whether a queue without a connection accepts messages, which it does during the
     /// first dial attempt.
-    fn open(self: &Arc<Self>, peer: &Arc<Peer>, lane: Lane) -> bool {
+    fn open(self: &Arc<Self>, peer: &Arc<Peer>, lane: TrafficClass) -> bool {
         let opening = peer.open();
         if opening == Opening::No {
             return false;
@@ -377,7 +377,12 @@ impl Shared {
         true
     }
 
-    fn attach(self: &Arc<Self>, peer: &Arc<Peer>, lane: Lane, connection: &Arc<Connection>) {
+    fn attach(
+        self: &Arc<Self>,
+        peer: &Arc<Peer>,
+        lane: TrafficClass,
+        connection: &Arc<Connection>,
+    ) {
         let is_second = peer.queue(lane).attach(connection.clone());
         // `stop` and `know` only closed the connections that existed at the time.
         if self.stopped.is_cancelled() || !self.trust.is_still(peer.node, &connection.key) {
@@ -397,7 +402,7 @@ impl Shared {
     }
 
     /// Handles the loss of the last connection of a traffic class.
-    fn lost(self: &Arc<Self>, peer: &Arc<Peer>, lane: Lane, error: Option<String>) {
+    fn lost(self: &Arc<Self>, peer: &Arc<Peer>, lane: TrafficClass, error: Option<String>) {
         if self.stopped.is_cancelled() {
             return;
         }
@@ -424,7 +429,7 @@ async fn forget(shared: Arc<Shared>, node: u64) {
         clock::sleep(FAREWELL).await;
         let mut peers = shared.peers.write();
         let Some(peer) = peers.get(&node) else { return };
-        if !peer.address().is_empty() || peer.missing().len() < Lane::ALL.len() {
+        if !peer.address().is_empty() || peer.missing().len() < TrafficClass::ALL.len() {
             return;
         }
         // Another holder may be about to attach a connection.

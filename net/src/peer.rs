@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::env::clock::{self, Instant};
-use minikv_base::env::net::Lane;
+use minikv_base::env::net::TrafficClass;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::Link;
+use crate::PeerLink;
 use crate::queue::Queue;
 
 /// Send queue limits in bytes, for votes and heartbeats, entries and requests, and frames.
@@ -77,7 +77,7 @@ impl Peer {
         }
     }
 
-    pub(crate) fn queue(&self, lane: Lane) -> &Arc<Queue> {
+    pub(crate) fn queue(&self, lane: TrafficClass) -> &Arc<Queue> {
         &self.queues[lane as usize]
     }
 
@@ -94,8 +94,8 @@ impl Peer {
     }
 
     /// Traffic classes without a connection.
-    pub(crate) fn missing(&self) -> Vec<Lane> {
-        let lanes = Lane::ALL.into_iter();
+    pub(crate) fn missing(&self) -> Vec<TrafficClass> {
+        let lanes = TrafficClass::ALL.into_iter();
         lanes
             .filter(|lane| !self.queue(*lane).is_connected())
             .collect()
@@ -214,10 +214,10 @@ impl Peer {
         }
     }
 
-    pub(crate) fn link(&self) -> Link {
-        let connected = self.queue(Lane::Urgent).is_connected();
+    pub(crate) fn link(&self) -> PeerLink {
+        let connected = self.queue(TrafficClass::Urgent).is_connected();
         let state = self.state.lock();
-        Link {
+        PeerLink {
             node: self.node,
             address: state.address.clone(),
             connected,

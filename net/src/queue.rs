@@ -25,24 +25,24 @@ use tokio::sync::Notify;
 use crate::connection::Connection;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum NotTaken {
+pub(crate) enum EnqueueError {
     Full,
     /// There is no connection.
-    Closed(Letter),
+    Closed(QueuedMessage),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Letter {
+pub(crate) struct QueuedMessage {
     pub message: Bytes,
     /// The original sender and final recipient of a relayed message. `None` for a direct message to
     /// the peer.
     pub between: Option<(u64, u64)>,
 }
 
-impl From<Bytes> for Letter {
-    fn from(message: Bytes) -> Letter {
+impl From<Bytes> for QueuedMessage {
+    fn from(message: Bytes) -> QueuedMessage {
         let between = None;
-        Letter { message, between }
+        QueuedMessage { message, between }
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Queue {
 
 #[derive(Default)]
 struct State {
-    waiting: VecDeque<Letter>,
+    waiting: VecDeque<QueuedMessage>,
     bytes: usize,
     /// The newest is last.
     connections: Vec<Arc<Connection>>,
@@ -87,15 +87,15 @@ impl Queue {
         }
     }
 
-    pub(crate) fn push(&self, letter: Letter) -> Result<(), NotTaken> {
+    pub(crate) fn push(&self, letter: QueuedMessage) -> Result<(), EnqueueError> {
         let mut state = self.state.lock();
         if state.is_closed() {
-            return Err(NotTaken::Closed(letter));
+            return Err(EnqueueError::Closed(letter));
         }
         // Same rule as for waiting senders: one that is woken can always enqueue, however long its
         // message is.
         if !state.has_room(self.limit) {
-            return Err(NotTaken::Full);
+            return Err(EnqueueError::Full);
         }
         state.bytes += letter.message.len();
         state.waiting.push_back(letter);
@@ -108,7 +108,7 @@ impl Queue {
     }
 
     /// The next message for this connection.
-    pub(crate) fn pop(&self, by: &Arc<Connection>) -> Option<Letter> {
+    pub(crate) fn pop(&self, by: &Arc<Connection>) -> Option<QueuedMessage> {
         let mut state = self.state.lock();
         let current = state.connections.last()?;
         if !Arc::ptr_eq(current, by) {
@@ -246,12 +246,12 @@ mod tests {
     fn push_succeeds_whenever_capacity_was_signaled() {
         let queue = Arc::new(Queue::new(10));
         queue.open();
-        let message = || Letter::from(Bytes::from_static(b"sixsix"));
+        let message = || QueuedMessage::from(Bytes::from_static(b"sixsix"));
         for _ in 0..2 {
             assert!(queue.room().now_or_never().is_some());
             assert_eq!(queue.push(message()), Ok(()));
         }
         assert!(queue.room().now_or_never().is_none());
-        assert_eq!(queue.push(message()), Err(NotTaken::Full));
+        assert_eq!(queue.push(message()), Err(EnqueueError::Full));
     }
 }

@@ -20,17 +20,20 @@
 
 use std::sync::Arc;
 
-use minikv_base::env::net::Lane;
+use minikv_base::env::net::TrafficClass;
 
 use crate::Shared;
 use crate::peer::Peer;
-use crate::queue::Letter;
+use crate::queue::QueuedMessage;
 use crate::wire::{Passed, Reaches, frame::What};
 
 impl Shared {
     /// The node that can relay messages to `to`, if there is no direct connection.
-    pub(crate) fn node_between(&self, to: &Peer, lane: Lane) -> Option<Arc<Peer>> {
-        if lane == Lane::Bulk || to.queue(lane).is_connected() || self.trust.is_removed(to.node) {
+    pub(crate) fn node_between(&self, to: &Peer, lane: TrafficClass) -> Option<Arc<Peer>> {
+        if lane == TrafficClass::Bulk
+            || to.queue(lane).is_connected()
+            || self.trust.is_removed(to.node)
+        {
             return None;
         }
         let peers = self.peers.read();
@@ -48,10 +51,10 @@ impl Shared {
         let peers = self.peers.read();
         let reached = peers
             .values()
-            .filter(|peer| !peer.missing().contains(&Lane::Log));
+            .filter(|peer| !peer.missing().contains(&TrafficClass::Log));
         let nodes: Vec<u64> = reached.map(|peer| peer.node).collect();
         for peer in peers.values() {
-            if let Some(connection) = peer.queue(Lane::Urgent).connection() {
+            if let Some(connection) = peer.queue(TrafficClass::Urgent).connection() {
                 let nodes = nodes.clone();
                 connection.send_own(What::Reaches(Reaches { nodes }));
             }
@@ -59,7 +62,7 @@ impl Shared {
     }
 
     /// Delivers a message relayed by `between`, or forwards a message for `between`.
-    pub(crate) async fn pass_on(&self, between: u64, lane: Lane, passed: Passed) {
+    pub(crate) async fn pass_on(&self, between: u64, lane: TrafficClass, passed: Passed) {
         let Passed { from, to, message } = passed;
         if to == self.node {
             let is_known = self.peers.read().contains_key(&from) && !self.trust.is_removed(from);
@@ -74,7 +77,7 @@ impl Shared {
             && peer.queue(lane).is_connected()
         {
             // The queue may be full.
-            let _ = peer.queue(lane).push(Letter {
+            let _ = peer.queue(lane).push(QueuedMessage {
                 message,
                 between: Some((from, to)),
             });

@@ -22,7 +22,7 @@ struct Cluster {
 }
 
 struct Node {
-    network: Arc<Network>,
+    network: Arc<ClusterNetwork>,
     address: String,
 }
 
@@ -78,15 +78,15 @@ impl Cluster {
 async fn start(membership: Membership) -> Node {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let admission = Arc::new(Porter(membership.cluster));
-    let network = Network::start(membership, listener, admission).unwrap();
+    let admission = Arc::new(SecretAdmission(membership.cluster));
+    let network = ClusterNetwork::start(membership, listener, admission).unwrap();
     Node { network, address }
 }
 
 /// Admits any machine that knows the secret.
-struct Porter(u128);
+struct SecretAdmission(u128);
 
-impl Admission for Porter {
+impl JoinAdmission for SecretAdmission {
     fn admit(&self, asked: JoinRequest) -> BoxFuture<'_, Result<JoinReply, NotAdmitted>> {
         let reply = match asked.secret.as_str() {
             "open" => Ok(JoinReply {
@@ -119,7 +119,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// Sends as the core does: waits for capacity, and retries after a failed connection attempt.
-async fn send(from: &Node, to: u64, lane: Lane, message: Bytes) {
+async fn send(from: &Node, to: u64, lane: TrafficClass, message: Bytes) {
     let sending = async {
         loop {
             match from.network.send(to, lane, message.clone()) {
@@ -137,7 +137,7 @@ async fn received(by: &Node) -> (u64, Bytes) {
 }
 
 /// Resends until the message arrives, since messages are lost with their connection.
-async fn passes(from: &Node, (to, by): (u64, &Node), lane: Lane, text: &'static str) {
+async fn passes(from: &Node, (to, by): (u64, &Node), lane: TrafficClass, text: &'static str) {
     let passing = async {
         loop {
             send(from, to, lane, Bytes::from_static(text.as_bytes())).await;
@@ -150,7 +150,7 @@ async fn passes(from: &Node, (to, by): (u64, &Node), lane: Lane, text: &'static 
     within("passing a message", passing).await;
 }
 
-fn link(of: &Node, to: u64) -> Link {
+fn link(of: &Node, to: u64) -> PeerLink {
     let links = of.network.links().into_iter();
     links.into_iter().find(|link| link.node == to).unwrap()
 }
@@ -159,7 +159,9 @@ fn link(of: &Node, to: u64) -> Link {
 async fn refused(from: &Node, to: u64) -> String {
     let mut error = None;
     until("an error", || {
-        let _ = from.network.send(to, Lane::Log, Bytes::from_static(b"?"));
+        let _ = from
+            .network
+            .send(to, TrafficClass::Log, Bytes::from_static(b"?"));
         error = link(from, to).error;
         error.is_some()
     })
@@ -176,7 +178,7 @@ fn bytes(len: usize) -> Bytes {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_of_any_length_arrive_whole_both_ways() {
     let (one, two) = Cluster::new().pair().await;
-    for lane in Lane::ALL {
+    for lane in TrafficClass::ALL {
         for len in [
             0,
             1,
@@ -199,7 +201,9 @@ async fn messages_of_any_length_arrive_whole_both_ways() {
             assert!(received(&one).await == (2, message), "{lane:?} {len}");
         }
     }
-    let too_long = one.network.send(2, Lane::Bulk, bytes(MAX_MESSAGE + 1));
+    let too_long = one
+        .network
+        .send(2, TrafficClass::Bulk, bytes(MAX_MESSAGE + 1));
     assert_eq!(too_long, Err(NotSent::TooLong));
     until("clocks", || link(&one, 2).clock_difference_ms.is_some()).await;
     let difference = link(&one, 2).clock_difference_ms.unwrap();
@@ -214,21 +218,21 @@ async fn messages_of_any_length_arrive_whole_both_ways() {
 async fn stalled_peer_has_a_bounded_queue_and_still_gets_votes() {
     let (one, two) = Cluster::new().pair().await;
     let frame = bytes(1 << 20);
-    send(&one, 2, Lane::Bulk, frame.clone()).await;
+    send(&one, 2, TrafficClass::Bulk, frame.clone()).await;
     let mut sent = 1;
     let mut full_since = clock::now();
     while full_since.elapsed() < Duration::from_millis(500) {
-        match one.network.send(2, Lane::Bulk, frame.clone()) {
+        match one.network.send(2, TrafficClass::Bulk, frame.clone()) {
             Ok(()) => (sent, full_since) = (sent + 1, clock::now()),
             Err(error) => assert_eq!(error, NotSent::Full),
         }
         clock::sleep(Duration::from_millis(2)).await;
     }
     assert!((8..40).contains(&sent), "{sent} MiB wait");
-    send(&one, 2, Lane::Urgent, Bytes::from_static(b"vote")).await;
+    send(&one, 2, TrafficClass::Urgent, Bytes::from_static(b"vote")).await;
     clock::sleep(Duration::from_millis(300)).await;
     assert_eq!(received(&two).await.1, "vote");
-    let room = within("queue capacity", one.network.room(2, Lane::Bulk));
+    let room = within("queue capacity", one.network.room(2, TrafficClass::Bulk));
     let reading = async {
         for _ in 0..sent {
             assert!(received(&two).await.1 == frame);
@@ -245,7 +249,7 @@ async fn simultaneous_dials_keep_one_connection_and_lose_nothing() {
     let talk = async |from: &Node, to: u64| {
         for number in 0..2_000_u32 {
             let number = Bytes::copy_from_slice(&number.to_be_bytes());
-            send(from, to, Lane::Log, number).await;
+            send(from, to, TrafficClass::Log, number).await;
         }
     };
     let listen = async |by: &Node| {
@@ -260,7 +264,7 @@ async fn simultaneous_dials_keep_one_connection_and_lose_nothing() {
     tokio::join!(talk(&one, 2), talk(&two, 1), listen(&one), listen(&two));
     let connections = |node: &Node, peer: u64| {
         let peers = node.network.shared.peers.read();
-        Lane::ALL.map(|lane| peers[&peer].queue(lane).connections())
+        TrafficClass::ALL.map(|lane| peers[&peer].queue(lane).connections())
     };
     until("one connection for each lane", || {
         connections(&one, 2) == [1; 3] && connections(&two, 1) == [1; 3]
@@ -307,7 +311,7 @@ async fn error_names_the_node_and_the_cause() {
     drop(closed);
     one.network.know(vec![at(&address)]);
     until("another error", || {
-        let _ = one.network.send(2, Lane::Log, Bytes::new());
+        let _ = one.network.send(2, TrafficClass::Log, Bytes::new());
         let error = link(&one, 2).error.unwrap_or_default();
         error.contains(&address) && error.contains("cannot be reached")
     })
@@ -344,13 +348,15 @@ async fn expired_certificate_is_accepted_only_for_a_known_key() {
     assert!(error.contains("compare the clocks"), "{error}");
     known.key = key;
     one.network.know(vec![known.clone()]);
-    send(&one, 2, Lane::Log, Bytes::from_static(b"welcome")).await;
+    send(&one, 2, TrafficClass::Log, Bytes::from_static(b"welcome")).await;
     assert_eq!(received(&two).await.1, "welcome");
     // A different key for this node ID is rejected, and its connection is closed.
     known.key = Bytes::from_static(&[7; 32]);
     one.network.know(vec![known]);
     until("a refusal", || {
-        let _ = one.network.send(2, Lane::Log, Bytes::from_static(b"?"));
+        let _ = one
+            .network
+            .send(2, TrafficClass::Log, Bytes::from_static(b"?"));
         let link = link(&one, 2);
         !link.connected
             && link
@@ -373,7 +379,7 @@ async fn removed_node_is_rejected_with_the_reason() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     two.network.know(vec![cluster.known(1, &one)]);
-    send(&two, 1, Lane::Log, Bytes::from_static(b"here")).await;
+    send(&two, 1, TrafficClass::Log, Bytes::from_static(b"here")).await;
     received(&one).await;
     one.network.know(Vec::new());
     two.network.stop().await;
@@ -388,20 +394,20 @@ async fn removed_node_is_rejected_with_the_reason() {
 async fn peer_that_restarts_on_another_port_is_reachable_again() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
-    send(&one, 2, Lane::Log, Bytes::from_static(b"before")).await;
+    send(&one, 2, TrafficClass::Log, Bytes::from_static(b"before")).await;
     received(&two).await;
     two.network.stop().await;
     until("a closed connection", || !link(&one, 2).connected).await;
     let two = cluster.start(2).await;
     two.network.know(vec![cluster.known(1, &one)]);
-    passes(&two, (1, &one), Lane::Urgent, "I moved").await;
-    passes(&one, (2, &two), Lane::Urgent, "heard").await;
+    passes(&two, (1, &one), TrafficClass::Urgent, "I moved").await;
+    passes(&one, (2, &two), TrafficClass::Urgent, "heard").await;
     // The peer restarts again. This time, its new address is supplied.
     two.network.stop().await;
     until("a closed connection", || !link(&one, 2).connected).await;
     let two = cluster.start(2).await;
     one.network.know(vec![cluster.known(2, &two)]);
-    passes(&one, (2, &two), Lane::Bulk, "found").await;
+    passes(&one, (2, &two), TrafficClass::Bulk, "found").await;
 }
 
 /// A firewall rule separates two of three nodes. The third relays their messages until it loses one
@@ -422,9 +428,9 @@ async fn disconnected_nodes_communicate_through_a_relay() {
     three
         .network
         .know(vec![cluster.known(2, &two), apart(1, &one)]);
-    passes(&two, (1, &one), Lane::Log, "to one").await;
-    passes(&two, (3, &three), Lane::Log, "to three").await;
-    for lane in [Lane::Urgent, Lane::Log] {
+    passes(&two, (1, &one), TrafficClass::Log, "to one").await;
+    passes(&two, (3, &three), TrafficClass::Log, "to three").await;
+    for lane in [TrafficClass::Urgent, TrafficClass::Log] {
         for len in [0, 10, 15_000, 20_000, MAX_MESSAGE] {
             let message = bytes(len);
             send(&one, 3, lane, message.clone()).await;
@@ -434,11 +440,11 @@ async fn disconnected_nodes_communicate_through_a_relay() {
         }
     }
     // Bulk data is not relayed: copies come from a directly connected node.
-    let bulk = one.network.send(3, Lane::Bulk, bytes(1));
+    let bulk = one.network.send(3, TrafficClass::Bulk, bytes(1));
     assert_eq!(bulk, Err(NotSent::NotConnected));
     three.network.stop().await;
     until("relaying to the stopped node ends", || {
-        one.network.send(3, Lane::Log, bytes(1)) == Err(NotSent::NotConnected)
+        one.network.send(3, TrafficClass::Log, bytes(1)) == Err(NotSent::NotConnected)
     })
     .await;
 }
@@ -485,7 +491,13 @@ async fn cut_cable_is_detected_within_seconds_on_both_sides() {
     let mut known = cluster.known(2, &two);
     known.address = cable(two.address.clone(), is_cut.clone()).await;
     one.network.know(vec![known]);
-    send(&one, 2, Lane::Bulk, Bytes::from_static(b"still here")).await;
+    send(
+        &one,
+        2,
+        TrafficClass::Bulk,
+        Bytes::from_static(b"still here"),
+    )
+    .await;
     received(&two).await;
     until("all connections", || {
         link(&one, 2).connected && link(&two, 1).connected
@@ -563,7 +575,7 @@ async fn garbage_on_the_port_does_not_affect_peers() {
         let _ = stream.write_all(&rubbish).await;
         silent.push(stream);
     }
-    send(&one, 2, Lane::Log, Bytes::from_static(b"through")).await;
+    send(&one, 2, TrafficClass::Log, Bytes::from_static(b"through")).await;
     assert_eq!(received(&two).await.1, "through");
 }
 
@@ -587,7 +599,7 @@ async fn garbage_frames_close_only_the_senders_connection() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
     let three = cluster.start(3).await;
-    send(&one, 2, Lane::Log, Bytes::from_static(b"before")).await;
+    send(&one, 2, TrafficClass::Log, Bytes::from_static(b"before")).await;
     received(&two).await;
     // A frame whose declared length exceeds the maximum.
     let mut bodies = vec![vec![0, 0xff, 0xff, 0xff, 0xff, 1]];
@@ -609,7 +621,7 @@ async fn garbage_frames_close_only_the_senders_connection() {
         let answer = frames_of(&three, &two, body).await;
         assert!(has_hello || answer.is_err());
     }
-    send(&one, 2, Lane::Log, Bytes::from_static(b"after")).await;
+    send(&one, 2, TrafficClass::Log, Bytes::from_static(b"after")).await;
     // Garbage that parsed as messages from node 3 was delivered as such.
     while received(&two).await != (1, Bytes::from_static(b"after")) {}
 }
@@ -617,7 +629,7 @@ async fn garbage_frames_close_only_the_senders_connection() {
 /// Starts node 2 as a gateway: a process without a port that is unknown to the other nodes.
 fn visitor(cluster: &Cluster, knows: Vec<KnownPeer>) -> Node {
     let visitor = Node {
-        network: Network::without_port(cluster.membership(2, now())).unwrap(),
+        network: ClusterNetwork::without_port(cluster.membership(2, now())).unwrap(),
         address: String::new(),
     };
     visitor.network.know(knows);
@@ -630,8 +642,8 @@ async fn portless_peer_gets_responses_and_is_forgotten_after_it_leaves() {
     let cluster = Cluster::new();
     let one = cluster.start(1).await;
     let visitor = visitor(&cluster, vec![cluster.known(1, &one)]);
-    passes(&visitor, (1, &one), Lane::Log, "question").await;
-    passes(&one, (2, &visitor), Lane::Log, "answer").await;
+    passes(&visitor, (1, &one), TrafficClass::Log, "question").await;
+    passes(&one, (2, &visitor), TrafficClass::Log, "answer").await;
     visitor.network.stop().await;
     until("the visitor is forgotten", || {
         one.network.links().is_empty()
@@ -646,8 +658,8 @@ async fn peer_not_listed_in_the_directory_cannot_relay() {
     let (one, three) = (cluster.start(1).await, cluster.start(3).await);
     let both = vec![cluster.known(1, &one), cluster.known(3, &three)];
     let visitor = visitor(&cluster, both);
-    passes(&visitor, (3, &three), Lane::Log, "to three").await;
-    passes(&visitor, (1, &one), Lane::Log, "to one").await;
+    passes(&visitor, (3, &three), TrafficClass::Log, "to three").await;
+    passes(&visitor, (1, &one), TrafficClass::Log, "to one").await;
     one.network.know(vec![KnownPeer {
         address: String::new(),
         ..cluster.known(3, &three)
@@ -657,15 +669,21 @@ async fn peer_not_listed_in_the_directory_cannot_relay() {
         shared.peer_or_new(2).reaches(3)
     })
     .await;
-    let sent = one.network.send(3, Lane::Log, bytes(1));
+    let sent = one.network.send(3, TrafficClass::Log, bytes(1));
     assert_eq!(sent, Err(NotSent::NotConnected));
     let forged = wire::Passed {
         from: 3,
         to: 1,
         message: Bytes::from_static(b"a vote"),
     };
-    shared.pass_on(2, Lane::Log, forged).await;
-    send(&visitor, 1, Lane::Log, Bytes::from_static(b"its own")).await;
+    shared.pass_on(2, TrafficClass::Log, forged).await;
+    send(
+        &visitor,
+        1,
+        TrafficClass::Log,
+        Bytes::from_static(b"its own"),
+    )
+    .await;
     loop {
         let (from, message) = received(&one).await;
         assert_eq!(from, 2);

@@ -21,7 +21,7 @@ use crate::identity::{name_of, node_in, sha256};
 
 /// Why a certificate is not accepted as that of a node in this cluster.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Stranger {
+pub(crate) enum UntrustedPeer {
     #[error("its certificate does not name a node")]
     NoNode,
     #[error("it is node {node} of another cluster, {cluster:032x}")]
@@ -92,29 +92,33 @@ impl Trust {
     }
 
     /// Returns the node ID for a certificate. `now` is in Unix seconds.
-    pub(crate) fn identify(&self, shown: &CertificateDer<'_>, now: u64) -> Result<u64, Stranger> {
-        let parsed = EndEntityCert::try_from(shown).map_err(|_| Stranger::NoNode)?;
+    pub(crate) fn identify(
+        &self,
+        shown: &CertificateDer<'_>,
+        now: u64,
+    ) -> Result<u64, UntrustedPeer> {
+        let parsed = EndEntityCert::try_from(shown).map_err(|_| UntrustedPeer::NoNode)?;
         let named = parsed.valid_dns_names().find_map(node_in);
-        let (node, cluster) = named.ok_or(Stranger::NoNode)?;
+        let (node, cluster) = named.ok_or(UntrustedPeer::NoNode)?;
         if cluster != self.cluster {
-            return Err(Stranger::OtherCluster { node, cluster });
+            return Err(UntrustedPeer::OtherCluster { node, cluster });
         }
         let roster = self.roster.read();
         if roster.removed.contains(&node) {
-            return Err(Stranger::Removed { node });
+            return Err(UntrustedPeer::Removed { node });
         }
         match roster.keys.get(&node) {
             Some(key) if key.is_empty() => {}
             Some(key) if key[..] == key_name(&parsed) => return Ok(node),
-            Some(_) => return Err(Stranger::OtherKey { node }),
+            Some(_) => return Err(UntrustedPeer::OtherKey { node }),
             None => {}
         }
         drop(roster);
         verify(&parsed, &self.authority, now).map_err(|error| match error {
             webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. } => {
-                Stranger::Clock { node }
+                UntrustedPeer::Clock { node }
             }
-            _ => Stranger::OtherAuthority { node },
+            _ => UntrustedPeer::OtherAuthority { node },
         })?;
         Ok(node)
     }

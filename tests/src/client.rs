@@ -11,32 +11,32 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minikv_core::ids::TenantId;
 use minikv_core::kv::{
-    Bucket, Change, Completed, Conditions, CreateBucket, CreateBucketError, Kv, KvError,
-    NewContent, NewPart, NewVersion, TransactWrite, UploadId, VersionSelector, Versioning,
+    Bucket, Completed, Conditions, CreateBucket, CreateBucketError, Kv, KvError, NewContent,
+    NewPart, NewVersion, TransactChange, TransactWrite, UploadId, VersionSelector, Versioning,
 };
 use parking_lot::Mutex;
 
-use crate::content::{Content, Piece};
+use crate::content::{Piece, TestContent};
 use crate::model::{Name, Op};
-use crate::oracle::{Broken, Oracle, Outcome};
+use crate::oracle::{OperationOutcome, Oracle, OracleViolation};
 
 pub const TENANT: TenantId = TenantId(1);
 
 /// The history, shared between clients.
-pub type Ledger = Arc<Mutex<Oracle>>;
+pub type SharedOracle = Arc<Mutex<Oracle>>;
 
 #[derive(Clone)]
-pub struct Client {
+pub struct RecordingClient {
     kv: Kv,
-    ledger: Ledger,
+    ledger: SharedOracle,
     /// Upload IDs, keyed by the labels that tests give them.
     uploads: Arc<Mutex<BTreeMap<String, UploadId>>>,
-    wrong: Arc<Mutex<Vec<Broken>>>,
+    wrong: Arc<Mutex<Vec<OracleViolation>>>,
 }
 
-impl Client {
-    pub fn new(kv: Kv, ledger: Ledger) -> Client {
-        Client {
+impl RecordingClient {
+    pub fn new(kv: Kv, ledger: SharedOracle) -> RecordingClient {
+        RecordingClient {
             kv,
             ledger,
             uploads: Arc::default(),
@@ -48,12 +48,12 @@ impl Client {
         &self.kv
     }
 
-    pub fn ledger(&self) -> &Ledger {
+    pub fn ledger(&self) -> &SharedOracle {
         &self.ledger
     }
 
     /// Responses that matched no possible state.
-    pub fn wrong_answers(&self) -> Vec<Broken> {
+    pub fn wrong_answers(&self) -> Vec<OracleViolation> {
         self.wrong.lock().clone()
     }
 
@@ -102,20 +102,20 @@ impl Client {
         let bucket = self.bucket(bucket).await?;
         let mut writes = Vec::new();
         for (key, piece) in puts {
-            let content = Content::from(*piece);
+            let content = TestContent::from(*piece);
             let key = Bytes::copy_from_slice(key.as_bytes());
             let staged = self.content_of(&bucket, &key, &content).await?;
             writes.push(TransactWrite {
                 bucket: bucket.clone(),
                 key,
-                change: Change::Put(version_of(&content), staged),
+                change: TransactChange::Put(version_of(&content), staged),
             });
         }
         self.ledger.lock().begin_transaction(&ops);
         let answer = self.kv.transact(Vec::new(), writes).await.map(drop);
         if let Err(broken) = self.ledger.lock().end_transaction(outcome(&answer)) {
             let told = format!("{broken}; the response was {answer:?}");
-            self.wrong.lock().push(Broken::Contradiction(told));
+            self.wrong.lock().push(OracleViolation::Contradiction(told));
         }
         answer
     }
@@ -127,7 +127,7 @@ impl Client {
         let answer = self.send(name, &op).await;
         if let Err(broken) = self.ledger.lock().end(name, outcome(&answer)) {
             let told = format!("{broken}; the response was {answer:?}");
-            self.wrong.lock().push(Broken::Contradiction(told));
+            self.wrong.lock().push(OracleViolation::Contradiction(told));
         }
         answer
     }
@@ -204,7 +204,7 @@ impl Client {
         &self,
         bucket: &Bucket,
         key: Bytes,
-        content: &Content,
+        content: &TestContent,
         conditions: Conditions,
     ) -> Result<(), KvError> {
         let new = version_of(content);
@@ -229,7 +229,7 @@ impl Client {
         &self,
         bucket: &Bucket,
         key: &Bytes,
-        content: &Content,
+        content: &TestContent,
     ) -> Result<NewContent, KvError> {
         let bytes = content.bytes();
         if bytes.len() <= self.kv.inline_limit() {
@@ -293,7 +293,7 @@ impl Client {
                 let part = parts.parts.iter().find(|part| part.number == *number)?;
                 Piece::of_etag(&part.etag)
             });
-            let content = Content(listed.collect());
+            let content = TestContent(listed.collect());
             let new = version_of(&content);
             let complete = self.kv.complete_upload(
                 bucket,
@@ -312,7 +312,7 @@ impl Client {
     }
 }
 
-fn version_of(content: &Content) -> NewVersion {
+fn version_of(content: &TestContent) -> NewVersion {
     NewVersion {
         etag: content.etag(),
         size: content.len(),
@@ -321,13 +321,13 @@ fn version_of(content: &Content) -> NewVersion {
     }
 }
 
-fn outcome(answer: &Result<(), KvError>) -> Outcome {
+fn outcome(answer: &Result<(), KvError>) -> OperationOutcome {
     match answer {
-        Ok(()) => Outcome::Done,
-        Err(KvError::Refused(_)) => Outcome::Refused,
+        Ok(()) => OperationOutcome::Done,
+        Err(KvError::Refused(_)) => OperationOutcome::Refused,
         Err(KvError::Unavailable(_) | KvError::SlowDown(_) | KvError::NoRoom(_)) => {
-            Outcome::NotDone
+            OperationOutcome::NotDone
         }
-        Err(KvError::Unknown(_) | KvError::Damaged(_)) => Outcome::Unknown,
+        Err(KvError::Unknown(_) | KvError::Damaged(_)) => OperationOutcome::Unknown,
     }
 }

@@ -80,9 +80,9 @@ fn next(state: &mut u64) -> u64 {
 
 /// The content of an object or a part.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Content(pub Vec<Piece>);
+pub struct TestContent(pub Vec<Piece>);
 
-impl Content {
+impl TestContent {
     /// Total length in bytes.
     pub fn len(&self) -> u64 {
         self.0.iter().map(|piece| piece.size).sum()
@@ -116,13 +116,13 @@ impl Content {
     }
 }
 
-impl From<Piece> for Content {
-    fn from(piece: Piece) -> Content {
-        Content(vec![piece])
+impl From<Piece> for TestContent {
+    fn from(piece: Piece) -> TestContent {
+        TestContent(vec![piece])
     }
 }
 
-impl fmt::Debug for Content {
+impl fmt::Debug for TestContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0[..] {
             [] => f.write_str("empty"),
@@ -151,7 +151,7 @@ pub struct WrongBytes {
 }
 
 /// Parses a content and verifies every byte.
-pub fn read(bytes: &[u8]) -> Result<Content, WrongBytes> {
+pub fn read(bytes: &[u8]) -> Result<TestContent, WrongBytes> {
     let len = bytes.len() as u64;
     let wrong = |at: usize, what: String| WrongBytes {
         at: at as u64,
@@ -182,7 +182,7 @@ pub fn read(bytes: &[u8]) -> Result<Content, WrongBytes> {
         pieces.push(piece);
         at += size as usize;
     }
-    Ok(Content(pieces))
+    Ok(TestContent(pieces))
 }
 
 #[cfg(test)]
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn single_changed_or_missing_byte_is_detected() {
-        let content = Content(vec![Piece::new(7, 16), Piece::new(8, 61)]);
+        let content = TestContent(vec![Piece::new(7, 16), Piece::new(8, 61)]);
         let bytes = content.bytes();
         assert_eq!(read(&bytes).unwrap(), content);
         for at in 0..bytes.len() {
@@ -205,7 +205,7 @@ mod tests {
                 "cut at {at}"
             );
         }
-        assert_eq!(read(b"").unwrap(), Content::default());
+        assert_eq!(read(b"").unwrap(), TestContent::default());
         let long = Piece::new(9, 3 * BLOCK as u64 + 100).bytes();
         for at in (0..long.len()).step_by(7) {
             let mut other = long.to_vec();

@@ -22,10 +22,10 @@ use std::sync::Arc;
 use minikv_core::env::sim::{Fault, OpKind, SimDisk};
 use parking_lot::Mutex;
 
-use crate::client::Ledger;
+use crate::client::SharedOracle;
 use crate::oracle::Oracle;
 use crate::phases::{self, PreparedStore};
-use crate::steps::{Shape, Step};
+use crate::steps::{CrashStep, Shape};
 
 /// A disk as a kill would leave it right then, and the history up to then.
 struct Moment {
@@ -39,7 +39,7 @@ type Moments = Arc<Mutex<Vec<Moment>>>;
 
 /// Starts recording the disk and the history before each operation. Syncs of paths that contain
 /// `lie` do nothing.
-fn record(moments: &Moments, disk: &SimDisk, ledger: &Ledger, lie: Option<&'static str>) {
+fn record(moments: &Moments, disk: &SimDisk, ledger: &SharedOracle, lie: Option<&'static str>) {
     let (moments, ledger) = (moments.clone(), ledger.clone());
     disk.on_op(move |disk, op| {
         if lie
@@ -182,7 +182,7 @@ impl<'a> Walk<'a> {
     }
 
     /// All crashes of these steps.
-    pub fn sequence(&mut self, store: &PreparedStore, steps: &[Step]) {
+    pub fn sequence(&mut self, store: &PreparedStore, steps: &[CrashStep]) {
         let names: Vec<String> = steps.iter().map(|step| format!("{step:?}")).collect();
         let label = Label {
             steps: names.join(" "),
@@ -204,7 +204,7 @@ impl<'a> Walk<'a> {
             steps: "FirstStart".to_owned(),
             crashes: Vec::new(),
         };
-        let (disk, ledger) = (SimDisk::new(1), Ledger::default());
+        let (disk, ledger) = (SimDisk::new(1), SharedOracle::default());
         let moments = Moments::default();
         record(&moments, &disk, &ledger, self.lie);
         let begun = phases::first_start(&disk, &ledger);
@@ -258,7 +258,7 @@ impl<'a> Walk<'a> {
         }
         self.tally.judged += 1;
         let moments = Moments::default();
-        let ledger: Ledger = Arc::new(Mutex::new(known));
+        let ledger: SharedOracle = Arc::new(Mutex::new(known));
         if again {
             record(&moments, &disk, &ledger, self.lie);
         }

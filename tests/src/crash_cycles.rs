@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Choice, Latency, Sim, SimDisk};
+use minikv_core::env::sim::{Latency, PowerCut, Sim, SimDisk};
 
-use crate::client::{Client, Ledger};
+use crate::client::{RecordingClient, SharedOracle};
 use crate::content::Piece;
 use crate::model::{Name, Op};
 use crate::phases;
@@ -26,7 +26,7 @@ const KEYS: u64 = 3;
 
 /// Counts of one seed.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Counts {
+pub struct CrashCycleCounts {
     /// Runs in which everything was read and checked.
     pub checked: u64,
     /// Runs that crashed before that.
@@ -36,12 +36,12 @@ pub struct Counts {
 }
 
 /// Crashes the node `crashes` times. The error says what was wrong, and in which run.
-pub fn crash_cycles(seed: u64, crashes: u64) -> Result<Counts, String> {
+pub fn crash_cycles(seed: u64, crashes: u64) -> Result<CrashCycleCounts, String> {
     let mut rng = Rng::new(seed);
     let mut disk = SimDisk::new(seed);
     disk.set_capacity(1 << 30);
-    let ledger = Ledger::default();
-    let mut counts = Counts::default();
+    let ledger = SharedOracle::default();
+    let mut counts = CrashCycleCounts::default();
     for run in 0..=crashes {
         if rng.percent(50) {
             let slowest = Duration::from_micros(1 + rng.below(20_000));
@@ -71,8 +71,8 @@ pub fn crash_cycles(seed: u64, crashes: u64) -> Result<Counts, String> {
         ledger.lock().crash();
         disk = match rng.below(3) {
             0 => disk.after_kill(),
-            1 => disk.after_power_cut(&Choice::None),
-            _ => disk.after_power_cut(&Choice::Random(rng.next_u64())),
+            1 => disk.after_power_cut(&PowerCut::None),
+            _ => disk.after_power_cut(&PowerCut::Random(rng.next_u64())),
         };
     }
     Ok(counts)
@@ -82,7 +82,7 @@ pub fn crash_cycles(seed: u64, crashes: u64) -> Result<Counts, String> {
 /// and the number of responses.
 fn one_run(
     disk: &SimDisk,
-    ledger: &Ledger,
+    ledger: &SharedOracle,
     mut rng: Rng,
     shuffled: bool,
     last: bool,
@@ -123,7 +123,7 @@ fn one_run(
 }
 
 async fn client(world: &World, number: u64, mut rng: Rng, rounds: u64, answered: &AtomicU64) {
-    let client: Client = world.client.clone();
+    let client: RecordingClient = world.client.clone();
     let bucket = if number.is_multiple_of(2) {
         "plain"
     } else {
@@ -145,7 +145,7 @@ async fn client(world: &World, number: u64, mut rng: Rng, rounds: u64, answered:
 }
 
 /// An operation that makes sense in a state that the key may have.
-fn choose(client: &Client, name: &Name, rng: &mut Rng) -> Op {
+fn choose(client: &RecordingClient, name: &Name, rng: &mut Rng) -> Op {
     let states = client.ledger().lock().possible(name);
     let uploads = states
         .first()
@@ -168,7 +168,7 @@ fn choose(client: &Client, name: &Name, rng: &mut Rng) -> Op {
     match rng.below(100) {
         0..40 => Op::Put(piece(rng).into()),
         40..50 => Op::PutIfAbsent(piece(rng).into()),
-        50..55 => Op::Put(crate::content::Content::default()),
+        50..55 => Op::Put(crate::content::TestContent::default()),
         55..70 => Op::CreateUpload(format!("u{:016x}", rng.next_u64())),
         _ => Op::Delete,
     }

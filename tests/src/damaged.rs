@@ -10,16 +10,16 @@ use minikv_core::env::clock;
 use minikv_core::env::sim::SimDisk;
 use minikv_core::node::NodeOptions;
 
-use crate::client::Ledger;
+use crate::client::SharedOracle;
 use crate::content::Piece;
 use crate::model::{Name, Op};
 use crate::observe::{self, DamagedReads};
-use crate::on_disk::{Kind, Spot, spots};
+use crate::on_disk::{Spot, SpotKind, spots};
 use crate::phases;
 use crate::world::{World, small_options};
 
 #[derive(Clone, Default, Debug)]
-pub struct Outcome {
+pub struct DamageOutcome {
     /// Why the node did not start.
     pub stopped: Option<String>,
     pub found: DamagedReads,
@@ -37,7 +37,7 @@ pub struct Outcome {
     pub replayed: u64,
 }
 
-impl Outcome {
+impl DamageOutcome {
     /// Whether the node served every read and write.
     pub fn serves_everything(&self) -> bool {
         self.stopped.is_none()
@@ -48,17 +48,17 @@ impl Outcome {
 }
 
 /// Starts a node on this disk, reads everything, gives the node a minute for repairs, and writes an object.
-pub fn run_on_damaged(disk: &SimDisk, ledger: &Ledger) -> Result<Outcome, String> {
+pub fn run_on_damaged(disk: &SimDisk, ledger: &SharedOracle) -> Result<DamageOutcome, String> {
     run_on_damaged_with(disk, ledger, &small_options())
 }
 
 /// `run_on_damaged` with other options.
 pub fn run_on_damaged_with(
     disk: &SimDisk,
-    ledger: &Ledger,
+    ledger: &SharedOracle,
     options: &NodeOptions,
-) -> Result<Outcome, String> {
-    let mut outcome = Outcome::default();
+) -> Result<DamageOutcome, String> {
+    let mut outcome = DamageOutcome::default();
     phases::simulate(5, async {
         let world = match World::start(disk, options, ledger.clone()).await {
             Ok(world) => world,
@@ -102,8 +102,8 @@ pub fn some(spots: Vec<Spot>, most: usize) -> Vec<Spot> {
 }
 
 /// Everything on a disk, by kind.
-pub fn by_kind(disk: &SimDisk) -> BTreeMap<Kind, Vec<Spot>> {
-    let mut kinds: BTreeMap<Kind, Vec<Spot>> = BTreeMap::new();
+pub fn by_kind(disk: &SimDisk) -> BTreeMap<SpotKind, Vec<Spot>> {
+    let mut kinds: BTreeMap<SpotKind, Vec<Spot>> = BTreeMap::new();
     for spot in spots(disk).into_iter().filter(|spot| spot.len > 0) {
         kinds.entry(spot.kind).or_default().push(spot);
     }

@@ -20,7 +20,6 @@
 pub mod client;
 pub mod cluster;
 pub mod content;
-pub mod counts;
 pub mod crash;
 pub mod crash_cycles;
 pub mod damaged;
@@ -40,6 +39,7 @@ pub mod s3;
 pub mod server;
 pub mod sign;
 pub mod steps;
+pub mod usage_check;
 pub mod world;
 
 /// Enables a planted bug for the rest of the process.

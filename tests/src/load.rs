@@ -18,10 +18,10 @@ use futures::StreamExt;
 use http::StatusCode;
 use parking_lot::Mutex;
 
-use crate::content::{self, Content, Piece};
-use crate::model::{KeyState, Name, Op};
-use crate::oracle::{Broken, Oracle, Outcome};
-use crate::s3::{Answer, S3};
+use crate::content::{self, Piece, TestContent};
+use crate::model::{ModelKeyState, Name, Op};
+use crate::oracle::{OperationOutcome, Oracle, OracleViolation};
+use crate::s3::{S3, S3Attempt};
 
 pub const BUCKET: &str = "load";
 /// The minimum size of a part other than the last.
@@ -29,7 +29,7 @@ const PART: u64 = 5 << 20;
 
 /// The clients' knowledge of the server, across all its restarts.
 #[derive(Clone, Default)]
-pub struct Known {
+pub struct LoadHistory {
     pub ledger: Arc<Mutex<Oracle>>,
     /// Uploads with acknowledged parts that were neither completed nor aborted.
     open: Arc<Mutex<Vec<OpenUpload>>>,
@@ -44,16 +44,16 @@ struct OpenUpload {
     parts: Vec<(Piece, String)>,
 }
 
-pub fn outcome(answer: &Answer) -> Outcome {
+pub fn outcome(answer: &S3Attempt) -> OperationOutcome {
     match answer.status() {
-        Some(status) if status.is_success() => Outcome::Done,
-        Some(StatusCode::INSUFFICIENT_STORAGE) => Outcome::NotDone,
-        Some(status) if status.is_client_error() => Outcome::Refused,
-        _ => Outcome::Unknown,
+        Some(status) if status.is_success() => OperationOutcome::Done,
+        Some(StatusCode::INSUFFICIENT_STORAGE) => OperationOutcome::NotDone,
+        Some(status) if status.is_client_error() => OperationOutcome::Refused,
+        _ => OperationOutcome::Unknown,
     }
 }
 
-impl Known {
+impl LoadHistory {
     pub async fn create_bucket(&self, s3: &S3) -> Result<(), String> {
         self.ledger.lock().begin_bucket(BUCKET, false);
         let answer = s3.create_bucket(BUCKET).await;
@@ -67,7 +67,7 @@ impl Known {
         Piece::new(1 + self.seeds.fetch_add(1, Ordering::Relaxed), size)
     }
 
-    pub async fn put(&self, s3: &S3, key: &str, size: u64) -> Result<Answer, Broken> {
+    pub async fn put(&self, s3: &S3, key: &str, size: u64) -> Result<S3Attempt, OracleViolation> {
         let piece = self.fresh(size);
         self.write(
             key,
@@ -77,7 +77,7 @@ impl Known {
         .await
     }
 
-    pub async fn delete(&self, s3: &S3, key: &str) -> Result<Answer, Broken> {
+    pub async fn delete(&self, s3: &S3, key: &str) -> Result<S3Attempt, OracleViolation> {
         self.write(key, Op::Delete, s3.delete(BUCKET, key)).await
     }
 
@@ -85,21 +85,21 @@ impl Known {
         &self,
         key: &str,
         op: Op,
-        request: impl Future<Output = Answer>,
-    ) -> Result<Answer, Broken> {
+        request: impl Future<Output = S3Attempt>,
+    ) -> Result<S3Attempt, OracleViolation> {
         let name = Name::new(BUCKET, key);
         self.ledger.lock().begin(&name, op);
         let answer = request.await;
         let outcome = outcome(&answer);
         self.ledger.lock().end(&name, outcome)?;
-        if outcome == Outcome::Done {
+        if outcome == OperationOutcome::Done {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
         }
         Ok(answer)
     }
 
     /// Creates an object from a two-part upload.
-    async fn upload(&self, s3: &S3, key: &str) -> Result<Answer, Broken> {
+    async fn upload(&self, s3: &S3, key: &str) -> Result<S3Attempt, OracleViolation> {
         let created = s3.create_upload(BUCKET, key).await;
         let Some(id) = created.ok().and_then(|reply| reply.element("UploadId")) else {
             return Ok(created);
@@ -123,8 +123,8 @@ impl Known {
         self.complete(s3, upload).await
     }
 
-    async fn complete(&self, s3: &S3, upload: OpenUpload) -> Result<Answer, Broken> {
-        let content = Content(upload.parts.iter().map(|(piece, _)| *piece).collect());
+    async fn complete(&self, s3: &S3, upload: OpenUpload) -> Result<S3Attempt, OracleViolation> {
+        let content = TestContent(upload.parts.iter().map(|(piece, _)| *piece).collect());
         let etags: Vec<String> = upload.parts.iter().map(|(_, etag)| etag.clone()).collect();
         let request = s3.complete(BUCKET, &upload.key, &upload.id, &etags);
         self.write(&upload.key, Op::Put(content), request).await
@@ -153,7 +153,7 @@ impl Known {
         workers: u64,
         keys: u64,
         until: &dyn Fn() -> bool,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), OracleViolation> {
         let worker = |worker: u64| async move {
             let mut rng =
                 worker.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ self.seeds.load(Ordering::Relaxed);
@@ -171,7 +171,7 @@ impl Known {
                     70..75 => self.upload(s3, &key).await?,
                     _ => self.delete(s3, &key).await?,
                 };
-                if let Answer::None(_) = answer {
+                if let S3Attempt::None(_) = answer {
                     return Ok(());
                 }
             }
@@ -210,9 +210,9 @@ impl Known {
             ));
         }
         let versions = seen.map(Some).into_iter().collect();
-        let state = KeyState {
+        let state = ModelKeyState {
             versions,
-            ..KeyState::default()
+            ..ModelKeyState::default()
         };
         let mut ledger = self.ledger.lock();
         ledger
@@ -231,11 +231,11 @@ impl Known {
 }
 
 /// Reads and verifies the content of a key.
-pub async fn read(s3: &S3, key: &str) -> Result<Option<Content>, String> {
+pub async fn read(s3: &S3, key: &str) -> Result<Option<TestContent>, String> {
     let answer = s3.get(BUCKET, key).await;
     match &answer {
-        Answer::Some(reply) if reply.status == StatusCode::NOT_FOUND => Ok(None),
-        Answer::Some(reply) if reply.status == StatusCode::OK => {
+        S3Attempt::Some(reply) if reply.status == StatusCode::NOT_FOUND => Ok(None),
+        S3Attempt::Some(reply) if reply.status == StatusCode::OK => {
             let body: &Bytes = &reply.body;
             content::read(body)
                 .map(Some)

@@ -1,13 +1,13 @@
 //! The reference model that the store is compared with: a key has versions and open uploads, and each operation changes them.
 //!
 //! It has no disk, log or time, and is small enough to verify by reading. Keys are independent, so
-//! the state of a store is one `KeyState` per key.
+//! the state of a store is one `ModelKeyState` per key.
 //!
 //! Elsewhere: which operations happened (`oracle`), what the bytes are (`content`).
 
 use std::collections::BTreeMap;
 
-use crate::content::{Content, Piece};
+use crate::content::{Piece, TestContent};
 
 /// Bucket and key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -27,26 +27,26 @@ impl Name {
 
 /// Everything a client can see of a key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
-pub struct KeyState {
+pub struct ModelKeyState {
     /// Newest first; `None` is a delete marker. Without versioning there is at most one.
-    pub versions: Vec<Option<Content>>,
+    pub versions: Vec<Option<TestContent>>,
     /// Open uploads by the label that the test gave them, with their parts.
     pub uploads: BTreeMap<String, BTreeMap<u32, Piece>>,
 }
 
-impl KeyState {
+impl ModelKeyState {
     /// What a GET returns.
-    pub fn current(&self) -> Option<&Content> {
+    pub fn current(&self) -> Option<&TestContent> {
         self.versions.first().and_then(Option::as_ref)
     }
 
     pub fn is_nothing(&self) -> bool {
-        *self == KeyState::default()
+        *self == ModelKeyState::default()
     }
 
     /// Bytes of all versions and parts.
     pub fn bytes(&self) -> u64 {
-        let versions: u64 = self.versions.iter().flatten().map(Content::len).sum();
+        let versions: u64 = self.versions.iter().flatten().map(TestContent::len).sum();
         let parts: u64 = self
             .uploads
             .values()
@@ -60,9 +60,9 @@ impl KeyState {
 /// An operation on a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op {
-    Put(Content),
+    Put(TestContent),
     /// `If-None-Match: *`
-    PutIfAbsent(Content),
+    PutIfAbsent(TestContent),
     /// Deletes the current version.
     Delete,
     CreateUpload(String),
@@ -78,7 +78,7 @@ pub enum Op {
 impl Op {
     /// The key's state after the operation, or `None` if it must be rejected without effect.
     /// `versioned` means that the bucket keeps old versions.
-    pub fn apply(&self, before: &KeyState, versioned: bool) -> Option<KeyState> {
+    pub fn apply(&self, before: &ModelKeyState, versioned: bool) -> Option<ModelKeyState> {
         let mut key = before.clone();
         match self {
             Op::Put(content) => key.write(Some(content.clone()), versioned),
@@ -107,7 +107,7 @@ impl Op {
                     .iter()
                     .map(|number| parts.get(number).copied())
                     .collect();
-                key.write(Some(Content(pieces?)), versioned);
+                key.write(Some(TestContent(pieces?)), versioned);
             }
             Op::Abort(label) => {
                 key.uploads.remove(label)?;
@@ -118,8 +118,8 @@ impl Op {
     }
 }
 
-impl KeyState {
-    fn write(&mut self, version: Option<Content>, versioned: bool) {
+impl ModelKeyState {
+    fn write(&mut self, version: Option<TestContent>, versioned: bool) {
         if !versioned {
             self.versions.clear();
         }

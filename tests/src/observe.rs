@@ -1,7 +1,7 @@
 //! Reads every byte of a store through its API, and cross-checks the responses.
 //!
 //! Always true: everything returned was read and verified, and GET, HEAD and both kinds of listing
-//! agreed. Anything else is `Broken::Contradiction`.
+//! agreed. Anything else is `OracleViolation::Contradiction`.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ use minikv_core::kv::{
 };
 
 use crate::client::TENANT;
-use crate::content::{self, Content, Piece};
-use crate::model::{KeyState, Name};
-use crate::oracle::{Broken, Oracle, Seen};
+use crate::content::{self, Piece, TestContent};
+use crate::model::{ModelKeyState, Name};
+use crate::oracle::{ObservedStore, Oracle, OracleViolation};
 
 /// Small, so that listings have several pages.
 const PAGE: u32 = 5;
@@ -31,7 +31,7 @@ pub enum ObserveError {
         cause: KvError,
     },
     #[error(transparent)]
-    Broken(#[from] Broken),
+    Broken(#[from] OracleViolation),
 }
 
 fn refused(what: impl Into<String>) -> impl FnOnce(KvError) -> ObserveError {
@@ -40,12 +40,12 @@ fn refused(what: impl Into<String>) -> impl FnOnce(KvError) -> ObserveError {
 }
 
 fn contradiction(what: String) -> ObserveError {
-    ObserveError::Broken(Broken::Contradiction(what))
+    ObserveError::Broken(OracleViolation::Contradiction(what))
 }
 
 /// Everything a store shows.
-pub async fn all(kv: &Kv) -> Result<Seen, ObserveError> {
-    let mut seen = Seen::default();
+pub async fn all(kv: &Kv) -> Result<ObservedStore, ObserveError> {
+    let mut seen = ObservedStore::default();
     let buckets = kv.buckets(TENANT).await.map_err(refused("list buckets"))?;
     for bucket in buckets {
         let again = kv
@@ -65,7 +65,7 @@ pub async fn all(kv: &Kv) -> Result<Seen, ObserveError> {
                 true => None,
                 false => Some(content_of(kv, version).await?),
             };
-            let key: &mut KeyState = keys.entry(text(&version.key)).or_default();
+            let key: &mut ModelKeyState = keys.entry(text(&version.key)).or_default();
             if version.is_latest != key.versions.is_empty() {
                 return Err(contradiction(format!("{version:?}: is_latest is wrong")));
             }
@@ -76,7 +76,7 @@ pub async fn all(kv: &Kv) -> Result<Seen, ObserveError> {
             .await
             .map_err(refused("list uploads"))?;
         for upload in open {
-            let key: &mut KeyState = keys.entry(text(&upload.key)).or_default();
+            let key: &mut ModelKeyState = keys.entry(text(&upload.key)).or_default();
             let parts = key.uploads.entry(text(&upload.meta)).or_default();
             let what = format!("parts of upload {}", text(&upload.meta));
             let found = kv
@@ -98,7 +98,7 @@ pub async fn all(kv: &Kv) -> Result<Seen, ObserveError> {
 }
 
 /// The current content of one key.
-pub async fn key(kv: &Kv, bucket: &Bucket, key: &str) -> Result<Option<Content>, ObserveError> {
+pub async fn key(kv: &Kv, bucket: &Bucket, key: &str) -> Result<Option<TestContent>, ObserveError> {
     let found = kv
         .head(bucket, key.as_bytes(), &VersionSelector::Current)
         .await;
@@ -200,7 +200,7 @@ async fn check_current(kv: &Kv, bucket: &Bucket, versions: &[Version]) -> Result
 }
 
 /// Reads and verifies the data of a version. For larger ones, also reads a range from the middle.
-pub async fn content_of(kv: &Kv, version: &Version) -> Result<Content, ObserveError> {
+pub async fn content_of(kv: &Kv, version: &Version) -> Result<TestContent, ObserveError> {
     let name = text(&version.key);
     let size = version.new.size;
     let bytes = read(kv, version, 0..size)
@@ -255,7 +255,7 @@ impl DamagedReads {
         &mut self,
         question: String,
         answer: Result<T, ObserveError>,
-    ) -> Result<Option<T>, Broken> {
+    ) -> Result<Option<T>, OracleViolation> {
         match answer {
             Ok(answer) => Ok(Some(answer)),
             Err(ObserveError::Broken(broken)) => Err(broken),
@@ -268,8 +268,8 @@ impl DamagedReads {
 }
 
 /// Requests everything that was ever written, one request at a time. A request may be rejected, but
-/// a wrong response is `Broken`.
-pub async fn read_damaged(kv: &Kv, known: &Oracle) -> Result<DamagedReads, Broken> {
+/// a wrong response is `OracleViolation`.
+pub async fn read_damaged(kv: &Kv, known: &Oracle) -> Result<DamagedReads, OracleViolation> {
     let mut found = DamagedReads::default();
     let mut buckets: BTreeMap<String, Bucket> = BTreeMap::new();
     for name in known.names() {
@@ -284,7 +284,7 @@ pub async fn read_damaged(kv: &Kv, known: &Oracle) -> Result<DamagedReads, Broke
             None => {}
             Some(Some(bucket)) => _ = buckets.insert(name.bucket.clone(), bucket),
             Some(None) => {
-                return Err(Broken::Contradiction(format!(
+                return Err(OracleViolation::Contradiction(format!(
                     "bucket {} is gone",
                     name.bucket
                 )));
@@ -302,7 +302,7 @@ pub async fn read_damaged(kv: &Kv, known: &Oracle) -> Result<DamagedReads, Broke
                 .iter()
                 .any(|state| state.current() == content.as_ref())
             {
-                return Err(Broken::Contradiction(format!(
+                return Err(OracleViolation::Contradiction(format!(
                     "GET {}: {content:?}, not {possible:?}",
                     name.key
                 )));
@@ -323,7 +323,7 @@ pub async fn read_damaged(kv: &Kv, known: &Oracle) -> Result<DamagedReads, Broke
             let names = known.names().filter(|name| name.bucket == bucket.name);
             let expected: Vec<String> = names.filter(there).map(|name| name.key.clone()).collect();
             if listed != expected {
-                return Err(Broken::Contradiction(format!(
+                return Err(OracleViolation::Contradiction(format!(
                     "LIST: {listed:?}, not {expected:?}"
                 )));
             }
@@ -336,7 +336,7 @@ pub async fn read_damaged(kv: &Kv, known: &Oracle) -> Result<DamagedReads, Broke
                 .map(|name| known.possible(name)[0].uploads.len())
                 .sum();
             if open.len() != expected {
-                return Err(Broken::Contradiction(format!(
+                return Err(OracleViolation::Contradiction(format!(
                     "{} uploads, not {expected}",
                     open.len()
                 )));

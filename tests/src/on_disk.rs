@@ -12,7 +12,7 @@ use minikv_core::env::sim::SimDisk;
 /// A byte range on the disk with a single meaning.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Spot {
-    pub kind: Kind,
+    pub kind: SpotKind,
     pub path: PathBuf,
     pub at: u64,
     pub len: u64,
@@ -23,7 +23,7 @@ pub struct Spot {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Kind {
+pub enum SpotKind {
     SegmentHeader,
     BatchHeader,
     BatchTable,
@@ -93,17 +93,17 @@ pub fn spots(disk: &SimDisk) -> Vec<Spot> {
             None => (name, false),
         };
         let kind = match stem {
-            "identity" if twin => Kind::IdentityTwin,
-            "identity" => Kind::Identity,
-            "boot" if twin => Kind::BootTwin,
-            "boot" => Kind::Boot,
-            "CURRENT" if twin => Kind::CurrentTwin,
-            "CURRENT" => Kind::Current,
-            run if run.ends_with(".run") && twin => Kind::RunTwin,
-            run if run.ends_with(".run") => Kind::Run,
-            manifest if manifest.starts_with("manifest-") && twin => Kind::ManifestTwin,
-            manifest if manifest.starts_with("manifest-") => Kind::Manifest,
-            _ => Kind::Other,
+            "identity" if twin => SpotKind::IdentityTwin,
+            "identity" => SpotKind::Identity,
+            "boot" if twin => SpotKind::BootTwin,
+            "boot" => SpotKind::Boot,
+            "CURRENT" if twin => SpotKind::CurrentTwin,
+            "CURRENT" => SpotKind::Current,
+            run if run.ends_with(".run") && twin => SpotKind::RunTwin,
+            run if run.ends_with(".run") => SpotKind::Run,
+            manifest if manifest.starts_with("manifest-") && twin => SpotKind::ManifestTwin,
+            manifest if manifest.starts_with("manifest-") => SpotKind::Manifest,
+            _ => SpotKind::Other,
         };
         spots.push(Spot {
             kind,
@@ -130,7 +130,7 @@ pub fn settled(spots: Vec<Spot>) -> Vec<Spot> {
         let mut batches: Vec<(PathBuf, u64)> = spots
             .iter()
             .filter(is_of)
-            .filter(|spot| spot.kind == Kind::BatchHeader)
+            .filter(|spot| spot.kind == SpotKind::BatchHeader)
             .map(|spot| (spot.path.clone(), spot.at))
             .collect();
         batches.sort();
@@ -184,13 +184,19 @@ fn segment(path: &Path, bytes: &[u8], spots: &mut Vec<Spot>) {
             });
         }
     };
-    add(Kind::SegmentHeader, 0, 48, 0, 0);
+    add(SpotKind::SegmentHeader, 0, 48, 0, 0);
     let mut at = FIRST_BATCH;
     while is_batch(bytes, at) {
         let count = number::<4>(bytes, at + 44) as usize;
         let end = at + number::<4>(bytes, at + 48) as usize;
-        add(Kind::BatchHeader, at, BATCH_HEADER, 0, 0);
-        add(Kind::BatchTable, at + BATCH_HEADER, TABLE_ROW * count, 0, 0);
+        add(SpotKind::BatchHeader, at, BATCH_HEADER, 0, 0);
+        add(
+            SpotKind::BatchTable,
+            at + BATCH_HEADER,
+            TABLE_ROW * count,
+            0,
+            0,
+        );
         at += BATCH_HEADER + TABLE_ROW * count;
         // A batch that recovery truncated ends where the next one begins.
         while at < end && !is_batch(bytes, at) {
@@ -201,16 +207,22 @@ fn segment(path: &Path, bytes: &[u8], spots: &mut Vec<Spot>) {
             let index = number::<8>(bytes, at + 24);
             let payload = number::<4>(bytes, at + 48) as usize;
             let head = number::<4>(bytes, at + 56) as usize;
-            add(Kind::RecordHeader(record), at, RECORD_HEADER, group, index);
             add(
-                Kind::RecordPayload(record),
+                SpotKind::RecordHeader(record),
+                at,
+                RECORD_HEADER,
+                group,
+                index,
+            );
+            add(
+                SpotKind::RecordPayload(record),
                 at + RECORD_HEADER,
                 payload,
                 group,
                 index,
             );
             add(
-                Kind::RecordHead(record),
+                SpotKind::RecordHead(record),
                 at + RECORD_HEADER + payload,
                 head,
                 group,

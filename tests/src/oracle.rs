@@ -18,10 +18,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::model::{KeyState, Name, Op};
+use crate::model::{ModelKeyState, Name, Op};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Outcome {
+pub enum OperationOutcome {
     /// Acknowledged.
     Done,
     /// Rejected because of the key's state (412, NoSuchUpload, …). Nothing was changed.
@@ -34,13 +34,13 @@ pub enum Outcome {
 
 /// A violated guarantee.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Broken {
+pub enum OracleViolation {
     /// A key has a state that its history does not explain.
     #[error("{name:?} shows {seen:?}, expected one of {possible:?}; history: {history}")]
     Unexplained {
         name: Name,
-        seen: Box<KeyState>,
-        possible: Vec<KeyState>,
+        seen: Box<ModelKeyState>,
+        possible: Vec<ModelKeyState>,
         history: String,
     },
     /// A response matches none of the key's possible states.
@@ -50,8 +50,8 @@ pub enum Broken {
     WrongAnswer {
         name: Name,
         op: Op,
-        outcome: Outcome,
-        possible: Vec<KeyState>,
+        outcome: OperationOutcome,
+        possible: Vec<ModelKeyState>,
         history: String,
     },
     /// A listing, a count or a status line contradicts the objects.
@@ -61,13 +61,13 @@ pub enum Broken {
 
 /// The contents of a store as seen through its API.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
-pub struct Seen {
+pub struct ObservedStore {
     /// Buckets and their keys. Keys with no versions or uploads are omitted.
-    pub buckets: BTreeMap<String, BTreeMap<String, KeyState>>,
+    pub buckets: BTreeMap<String, BTreeMap<String, ModelKeyState>>,
 }
 
-impl Seen {
-    pub fn key(&self, name: &Name) -> KeyState {
+impl ObservedStore {
+    pub fn key(&self, name: &Name) -> ModelKeyState {
         let keys = self.buckets.get(&name.bucket);
         keys.and_then(|keys| keys.get(&name.key))
             .cloned()
@@ -79,7 +79,7 @@ impl Seen {
         self.buckets
             .values()
             .flat_map(|keys| keys.values())
-            .map(KeyState::bytes)
+            .map(ModelKeyState::bytes)
             .sum()
     }
 }
@@ -101,16 +101,16 @@ struct BucketRecord {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct KeyRecord {
-    possible: BTreeSet<KeyState>,
+    possible: BTreeSet<ModelKeyState>,
     /// The operation in flight.
     open: Option<Op>,
-    history: Vec<(Op, Option<Outcome>)>,
+    history: Vec<(Op, Option<OperationOutcome>)>,
 }
 
 impl Default for KeyRecord {
     fn default() -> Self {
         KeyRecord {
-            possible: BTreeSet::from([KeyState::default()]),
+            possible: BTreeSet::from([ModelKeyState::default()]),
             open: None,
             history: Vec::new(),
         }
@@ -168,8 +168,8 @@ impl Oracle {
     }
 
     /// If the outcome is unknown, the transaction stays in doubt until `settle`.
-    pub fn end_transaction(&mut self, outcome: Outcome) -> Result<(), Broken> {
-        if outcome == Outcome::Unknown {
+    pub fn end_transaction(&mut self, outcome: OperationOutcome) -> Result<(), OracleViolation> {
+        if outcome == OperationOutcome::Unknown {
             return Ok(());
         }
         for (name, op) in std::mem::take(&mut self.transaction) {
@@ -181,8 +181,8 @@ impl Oracle {
     }
 
     /// A transaction in doubt must be visible either completely or not at all.
-    fn check_transaction(&self, seen: &Seen) -> Result<(), Broken> {
-        let shows = |outcome: Outcome| {
+    fn check_transaction(&self, seen: &ObservedStore) -> Result<(), OracleViolation> {
+        let shows = |outcome: OperationOutcome| {
             self.transaction.iter().all(|(name, op)| {
                 let versioned = self.is_versioned(&name.bucket);
                 let record = self.keys.get(name).cloned().unwrap_or_default();
@@ -190,15 +190,15 @@ impl Oracle {
                 after.contains(&seen.key(name))
             })
         };
-        if shows(Outcome::Done) || shows(Outcome::NotDone) {
+        if shows(OperationOutcome::Done) || shows(OperationOutcome::NotDone) {
             return Ok(());
         }
-        let shown: Vec<(&Name, KeyState)> = self
+        let shown: Vec<(&Name, ModelKeyState)> = self
             .transaction
             .iter()
             .map(|(name, _)| (name, seen.key(name)))
             .collect();
-        Err(Broken::Contradiction(format!(
+        Err(OracleViolation::Contradiction(format!(
             "transaction {:?} is partially applied: {shown:?}",
             self.transaction
         )))
@@ -221,7 +221,7 @@ impl Oracle {
     }
 
     /// Records an outcome. Returns an error if the response cannot be correct.
-    pub fn end(&mut self, name: &Name, outcome: Outcome) -> Result<(), Broken> {
+    pub fn end(&mut self, name: &Name, outcome: OperationOutcome) -> Result<(), OracleViolation> {
         let versioned = self.is_versioned(&name.bucket);
         let record = self.keys.entry(name.clone()).or_default();
         let Some(op) = record.open.take() else {
@@ -232,7 +232,7 @@ impl Oracle {
         }
         let after = record.after(&op, outcome, versioned);
         if after.is_empty() {
-            return Err(Broken::WrongAnswer {
+            return Err(OracleViolation::WrongAnswer {
                 name: name.clone(),
                 op,
                 outcome,
@@ -253,7 +253,7 @@ impl Oracle {
             .map(|(name, _)| name.clone())
             .collect();
         for name in open {
-            let unexplained = self.end(&name, Outcome::Unknown);
+            let unexplained = self.end(&name, OperationOutcome::Unknown);
             assert!(
                 unexplained.is_ok(),
                 "an unknown outcome leaves every state possible"
@@ -262,10 +262,10 @@ impl Oracle {
     }
 
     /// Whether the history explains everything that was seen.
-    pub fn check(&self, seen: &Seen) -> Result<(), Broken> {
+    pub fn check(&self, seen: &ObservedStore) -> Result<(), OracleViolation> {
         for (bucket, record) in &self.buckets {
             if !record.may_lack && !seen.buckets.contains_key(bucket) {
-                return Err(Broken::Contradiction(format!(
+                return Err(OracleViolation::Contradiction(format!(
                     "bucket {bucket} was acknowledged and is gone"
                 )));
             }
@@ -276,7 +276,7 @@ impl Oracle {
                 .get(bucket)
                 .is_some_and(|record| record.may_exist)
             {
-                return Err(Broken::Contradiction(format!(
+                return Err(OracleViolation::Contradiction(format!(
                     "bucket {bucket} was never created"
                 )));
             }
@@ -308,21 +308,26 @@ impl Oracle {
     }
 
     /// Whether the history explains this state of one key.
-    pub fn check_one(&self, name: &Name, seen: KeyState) -> Result<(), Broken> {
+    pub fn check_one(&self, name: &Name, seen: ModelKeyState) -> Result<(), OracleViolation> {
         let nothing = KeyRecord::default();
         self.check_key(name, self.keys.get(name).unwrap_or(&nothing), seen)
     }
 
-    fn check_key(&self, name: &Name, record: &KeyRecord, seen: KeyState) -> Result<(), Broken> {
+    fn check_key(
+        &self,
+        name: &Name,
+        record: &KeyRecord,
+        seen: ModelKeyState,
+    ) -> Result<(), OracleViolation> {
         let versioned = self.is_versioned(&name.bucket);
         let possible = match &record.open {
-            Some(op) => record.after(op, Outcome::Unknown, versioned),
+            Some(op) => record.after(op, OperationOutcome::Unknown, versioned),
             None => record.possible.clone(),
         };
         if possible.contains(&seen) {
             return Ok(());
         }
-        Err(Broken::Unexplained {
+        Err(OracleViolation::Unexplained {
             name: name.clone(),
             seen: Box::new(seen),
             possible: possible.into_iter().collect(),
@@ -331,7 +336,7 @@ impl Oracle {
     }
 
     /// Narrows the possible states to those that were seen and checked.
-    pub fn settle(&mut self, seen: &Seen) {
+    pub fn settle(&mut self, seen: &ObservedStore) {
         for (bucket, record) in &mut self.buckets {
             record.may_exist = seen.buckets.contains_key(bucket);
             record.may_lack = !record.may_exist;
@@ -343,7 +348,7 @@ impl Oracle {
     }
 
     /// `settle` for one key.
-    pub fn settle_one(&mut self, name: &Name, seen: KeyState) {
+    pub fn settle_one(&mut self, name: &Name, seen: ModelKeyState) {
         self.keys.entry(name.clone()).or_default().settle(seen);
     }
 
@@ -353,10 +358,10 @@ impl Oracle {
     }
 
     /// The states that a key may have.
-    pub fn possible(&self, name: &Name) -> Vec<KeyState> {
+    pub fn possible(&self, name: &Name) -> Vec<ModelKeyState> {
         let record = self.keys.get(name);
         record.map_or_else(
-            || vec![KeyState::default()],
+            || vec![ModelKeyState::default()],
             |record| record.possible.iter().cloned().collect(),
         )
     }
@@ -367,15 +372,20 @@ impl KeyRecord {
         self.possible.iter().all(|state| state.versions.is_empty())
     }
 
-    fn after(&self, op: &Op, outcome: Outcome, versioned: bool) -> BTreeSet<KeyState> {
+    fn after(
+        &self,
+        op: &Op,
+        outcome: OperationOutcome,
+        versioned: bool,
+    ) -> BTreeSet<ModelKeyState> {
         let mut after = BTreeSet::new();
         for state in &self.possible {
             let applied = op.apply(state, versioned);
             match outcome {
-                Outcome::Done => after.extend(applied),
-                Outcome::Refused => after.extend(applied.is_none().then(|| state.clone())),
-                Outcome::NotDone => after.extend([state.clone()]),
-                Outcome::Unknown => {
+                OperationOutcome::Done => after.extend(applied),
+                OperationOutcome::Refused => after.extend(applied.is_none().then(|| state.clone())),
+                OperationOutcome::NotDone => after.extend([state.clone()]),
+                OperationOutcome::Unknown => {
                     after.extend([Some(state.clone()), applied].into_iter().flatten())
                 }
             }
@@ -383,7 +393,7 @@ impl KeyRecord {
         after
     }
 
-    fn settle(&mut self, seen: KeyState) {
+    fn settle(&mut self, seen: ModelKeyState) {
         assert!(self.open.is_none(), "settled with an operation in flight");
         self.possible = BTreeSet::from([seen]);
     }
@@ -409,24 +419,24 @@ impl KeyRecord {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::content::{Content, Piece};
+    use crate::content::{Piece, TestContent};
 
-    fn content(seed: u64) -> Content {
+    fn content(seed: u64) -> TestContent {
         Piece::new(seed, 20).into()
     }
 
-    fn shows(content: Option<Content>) -> Seen {
-        let state = KeyState {
+    fn shows(content: Option<TestContent>) -> ObservedStore {
+        let state = ModelKeyState {
             versions: content.map(Some).into_iter().collect(),
-            ..KeyState::default()
+            ..ModelKeyState::default()
         };
         let keys = BTreeMap::from([("k".to_owned(), state)]);
-        Seen {
+        ObservedStore {
             buckets: BTreeMap::from([("b".to_owned(), keys)]),
         }
     }
 
-    fn oracle(steps: &[(Op, Option<Outcome>)]) -> Oracle {
+    fn oracle(steps: &[(Op, Option<OperationOutcome>)]) -> Oracle {
         let mut oracle = Oracle::new();
         oracle.begin_bucket("b", false);
         oracle.bucket_made("b");
@@ -442,7 +452,7 @@ mod tests {
 
     #[test]
     fn lost_acknowledged_write_is_reported() {
-        let done = Some(Outcome::Done);
+        let done = Some(OperationOutcome::Done);
         let oracle = oracle(&[(Op::Put(content(1)), done), (Op::Put(content(2)), done)]);
         assert!(oracle.check(&shows(Some(content(2)))).is_ok());
         assert!(
@@ -451,7 +461,7 @@ mod tests {
         );
         assert!(oracle.check(&shows(None)).is_err(), "the object is gone");
         assert!(
-            oracle.check(&Seen::default()).is_err(),
+            oracle.check(&ObservedStore::default()).is_err(),
             "the bucket is gone"
         );
     }
@@ -461,8 +471,8 @@ mod tests {
     #[test]
     fn write_without_a_response_may_or_may_not_be_visible() {
         let mut oracle = oracle(&[
-            (Op::Put(content(1)), Some(Outcome::Done)),
-            (Op::Put(content(2)), Some(Outcome::Unknown)),
+            (Op::Put(content(1)), Some(OperationOutcome::Done)),
+            (Op::Put(content(2)), Some(OperationOutcome::Unknown)),
             (Op::Delete, None),
         ]);
         for seen in [Some(content(1)), Some(content(2)), None] {
@@ -483,7 +493,7 @@ mod tests {
     /// A deleted object that comes back is as bad as a lost one.
     #[test]
     fn deleted_object_that_reappears_is_reported() {
-        let done = Some(Outcome::Done);
+        let done = Some(OperationOutcome::Done);
         let oracle = oracle(&[(Op::Put(content(1)), done), (Op::Delete, done)]);
         assert!(oracle.check(&shows(Some(content(1)))).is_err());
         assert!(oracle.check(&shows(None)).is_ok());
@@ -495,13 +505,13 @@ mod tests {
         let name = Name::new("b", "k");
         let mut oracle = oracle(&[]);
         oracle.begin(&name, Op::PutIfAbsent(content(1)));
-        assert!(oracle.end(&name, Outcome::Refused).is_err());
+        assert!(oracle.end(&name, OperationOutcome::Refused).is_err());
     }
 
     /// An interrupted transaction is visible with all of its writes or none.
     #[test]
     fn half_a_transaction_is_reported() {
-        let mut oracle = oracle(&[(Op::Put(content(1)), Some(Outcome::Done))]);
+        let mut oracle = oracle(&[(Op::Put(content(1)), Some(OperationOutcome::Done))]);
         let other = Name::new("b", "other");
         let both = [
             (Name::new("b", "k"), Op::Put(content(2))),
@@ -512,9 +522,9 @@ mod tests {
         let with = |k: u64, other: Option<u64>| {
             let mut seen = shows(Some(content(k)));
             if let Some(seed) = other {
-                let state = KeyState {
+                let state = ModelKeyState {
                     versions: vec![Some(content(seed))],
-                    ..KeyState::default()
+                    ..ModelKeyState::default()
                 };
                 let keys = seen.buckets.entry("b".to_owned()).or_default();
                 keys.insert("other".to_owned(), state);
@@ -535,13 +545,17 @@ mod tests {
         let (one, two) = (Piece::new(1, 20), Piece::new(2, 20));
         let up = || "u".to_owned();
         let oracle = oracle(&[
-            (Op::CreateUpload(up()), Some(Outcome::Done)),
-            (Op::Part(up(), 1, one), Some(Outcome::Done)),
-            (Op::Part(up(), 2, two), Some(Outcome::Done)),
-            (Op::Complete(up(), vec![2]), Some(Outcome::Done)),
+            (Op::CreateUpload(up()), Some(OperationOutcome::Done)),
+            (Op::Part(up(), 1, one), Some(OperationOutcome::Done)),
+            (Op::Part(up(), 2, two), Some(OperationOutcome::Done)),
+            (Op::Complete(up(), vec![2]), Some(OperationOutcome::Done)),
         ]);
         assert!(oracle.check(&shows(Some(two.into()))).is_ok());
-        assert!(oracle.check(&shows(Some(Content(vec![one, two])))).is_err());
+        assert!(
+            oracle
+                .check(&shows(Some(TestContent(vec![one, two]))))
+                .is_err()
+        );
         assert!(oracle.check(&shows(None)).is_err());
     }
 }

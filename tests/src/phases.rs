@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Choice, Sim, SimDisk};
+use minikv_core::env::sim::{PowerCut, Sim, SimDisk};
 use parking_lot::Mutex;
 
-use crate::client::{Client, Ledger};
+use crate::client::{RecordingClient, SharedOracle};
 use crate::content::Piece;
 use crate::model::{Name, Op};
 use crate::observe;
 use crate::oracle::Oracle;
-use crate::steps::{self, Shape, Step};
+use crate::steps::{self, CrashStep, Shape};
 use crate::world::{World, small_options, small_options_of};
 
 /// A transaction whose driver has died ends within this time.
@@ -41,7 +41,7 @@ impl PreparedStore {
 
     /// For other sequences. Everything in it is durable.
     pub fn shaped(shape: Shape) -> Result<PreparedStore, String> {
-        let (disk, ledger) = (SimDisk::new(1), Ledger::default());
+        let (disk, ledger) = (SimDisk::new(1), SharedOracle::default());
         disk.set_capacity(1 << 30);
         simulate(1, async {
             let options = small_options_of(shape.groups);
@@ -79,9 +79,9 @@ impl PreparedStore {
     }
 
     /// A store with one data group, made from the current contents of this disk, all of it durable.
-    pub fn of(disk: &SimDisk, ledger: &Ledger) -> PreparedStore {
+    pub fn of(disk: &SimDisk, ledger: &SharedOracle) -> PreparedStore {
         PreparedStore {
-            disk: disk.after_power_cut(&Choice::All),
+            disk: disk.after_power_cut(&PowerCut::All),
             known: ledger.lock().clone(),
             shape: Shape::ONE_GROUP,
         }
@@ -92,14 +92,14 @@ impl PreparedStore {
     }
 
     /// A copy to work on.
-    pub fn copy(&self) -> (SimDisk, Ledger) {
+    pub fn copy(&self) -> (SimDisk, SharedOracle) {
         let ledger = Arc::new(Mutex::new(self.known.clone()));
         (self.disk.after_kill(), ledger)
     }
 }
 
 /// The first start on an empty disk, and the first bucket and object.
-pub fn first_start(disk: &SimDisk, ledger: &Ledger) -> Result<(), String> {
+pub fn first_start(disk: &SimDisk, ledger: &SharedOracle) -> Result<(), String> {
     simulate(1, async {
         let world = World::start(disk, &small_options(), ledger.clone()).await;
         let world = world.map_err(|error| format!("a new node failed to start: {error}"))?;
@@ -110,8 +110,8 @@ pub fn first_start(disk: &SimDisk, ledger: &Ledger) -> Result<(), String> {
 /// Starts the node and runs the steps. `ready` is called between the two.
 pub fn work(
     disk: &SimDisk,
-    ledger: &Ledger,
-    steps: &[Step],
+    ledger: &SharedOracle,
+    steps: &[CrashStep],
     shape: Shape,
     ready: impl FnOnce(),
 ) -> Result<(), String> {
@@ -131,7 +131,7 @@ pub fn work(
 }
 
 /// Starts on the disk that a crash left, checks everything, and uses the store.
-pub fn recover(disk: &SimDisk, ledger: &Ledger, shape: Shape) -> Result<(), String> {
+pub fn recover(disk: &SimDisk, ledger: &SharedOracle, shape: Shape) -> Result<(), String> {
     simulate(3, async {
         let options = small_options_of(shape.groups);
         let world = World::start(disk, &options, ledger.clone()).await;
@@ -161,7 +161,7 @@ pub async fn check_everything(world: &World) -> Result<(), String> {
         oracle.check(&seen).map_err(|broken| broken.to_string())?;
         oracle.settle(&seen);
     }
-    crate::counts::check(world, &seen).await
+    crate::usage_check::check(world, &seen).await
 }
 
 /// Transactions that the crash interrupted must finish without changing anything that was observed.
@@ -211,7 +211,7 @@ async fn use_it(world: &World) -> Result<(), String> {
 }
 
 /// Returns an error if a response contradicts the history.
-fn check_answers(client: &Client) -> Result<(), String> {
+fn check_answers(client: &RecordingClient) -> Result<(), String> {
     match client.wrong_answers().first() {
         Some(broken) => Err(broken.to_string()),
         None => Ok(()),

@@ -66,7 +66,7 @@ pub static ALL: &[PlantedBug] = &[
     // Snapshots
     bug("applied-mark-behind", "the state's applied index is one lower than it should be", Unit("node", "changes_tests::feed_token_survives_a_crash")),
     bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub::payload_missing_from_a_snapshot_is_read_from_another_member")),
-    bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("storage", "engine::conformance::behaviour::on_native::installed_checkpoint_replaces_everything")),
+    bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("storage", "engine::conformance::behavior::on_native::installed_checkpoint_replaces_everything")),
     bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node", "copies_tests::rejected_snapshot_leaves_no_files")),
     // Boots
     bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
@@ -98,11 +98,11 @@ pub static ALL: &[PlantedBug] = &[
     bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state", "tests::changes::transaction_appears_in_the_feed_when_it_becomes_visible")),
     bug("token-skips-a-group", "a token skips a group's changes that did not fit in the page", Integration("members::reads::small_pages_of_the_change_feed_skip_no_change")),
     // Limits
-    bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", Unit("state", "deal::tests::quota_below_the_usage_allocates_nothing")),
-    bug("freed-room-counts-twice", "a group may use quota freed during an allocation, which also counts it", Unit("state", "tests::allowances::quota_freed_during_an_allocation_waits_for_the_next_one")),
+    bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", Unit("state", "quota_allocation::tests::quota_below_the_usage_allocates_nothing")),
+    bug("freed-room-counts-twice", "a group may use quota freed during an allocation, which also counts it", Unit("state", "tests::quota_shares::quota_freed_during_an_allocation_waits_for_the_next_one")),
     bug("refused-while-room-moves", "a write is rejected based on group usage measured at different times", Integration("quotas::write_fits_although_an_object_moves_during_allocation")),
     // TTL
-    bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state", "tests::timers::renewal_always_wins_over_the_earlier_timeout")),
+    bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state", "tests::ttl::renewal_always_wins_over_the_earlier_timeout")),
     bug("timers-by-the-wall-clock", "a leader counts short TTLs by its wall clock", Unit("cluster", "leader::timers::tests::short_ttl_ignores_the_wall_clock")),
     // Chunks
     bug("claim-below-majority", "a claim needs one copy only", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
@@ -127,12 +127,12 @@ pub static ALL: &[PlantedBug] = &[
     bug("data-removed-without-asking", "a node deletes its member once the directory names other nodes, without asking the group", Integration("members::leaving::drained_node_keeps_its_copy_while_the_group_counts_on_it")),
     bug("learner-counts-as-member", "a claim counts the copy of a learner", Unit("state", "tests::members::replacement_counts_only_once_it_has_every_chunk")),
     bug("openraft-before-the-state", "openraft changes the voters before the state has", Unit("cluster", "leader::membership::tests::change_that_is_no_longer_wanted_is_undone")),
-    bug("rehosted-votes-at-once", "a member that came back empty votes at once", Integration("members::coming_back::member_that_rejoins_empty_does_not_elect_a_stale_candidate")),
+    bug("rehosted-votes-at-once", "a member that came back empty votes at once", Integration("members::rejoining::member_that_rejoins_empty_does_not_elect_a_stale_candidate")),
     // Disks and damage
     bug("brought-back-to-any-checkpoint", "a repaired member gets a state that may be older than what it had acknowledged", Integration("scrub::member_with_a_damaged_log_is_repaired_and_votes_again")),
     bug("brought-back-with-the-old-vote", "a repaired member keeps the vote that it remembers", Integration("scrub::member_that_lost_its_vote_continues_in_an_unused_term")),
     bug("damaged-voter-votes", "a member that lost its newest entries votes before it is repaired", Integration("damage::only_damage_to_the_latest_vote_makes_a_group_read_only")),
-    bug("enospc-is-success", "a write to a full disk counts as done", Unit("storage", "engine::conformance::behaviour::on_native::failed_checkpoint_loses_nothing")),
+    bug("enospc-is-success", "a write to a full disk counts as done", Unit("storage", "engine::conformance::behavior::on_native::failed_checkpoint_loses_nothing")),
     bug("failed-fsync-is-tried-again", "a failed fsync is retried, and the retry is trusted", Unit("storage", "log::tests::writing::nothing_is_acknowledged_after_a_failed_write_or_fsync")),
     bug("misdirected-read-not-noticed", "checksums do not cover the position of a record", Integration("members::copies::misdirected_read_does_not_return_another_chunk")),
     bug("records-behind-a-torn-one-believed", "recovery keeps records after a torn one", Unit("storage", "log::tests::crashes::torn_tail_spanning_a_segment_roll_leaves_a_prefix")),

@@ -1,6 +1,6 @@
 //! An S3 client for tests: signed requests over HTTP/1.1.
 //!
-//! Always true: a request is sent once. If its connection breaks, the result is `Answer::None` and
+//! Always true: a request is sent once. If its connection breaks, the result is `S3Attempt::None` and
 //! the outcome is unknown.
 
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ pub struct S3 {
 }
 
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum S3Attempt {
     Some(Reply),
     /// The connection was refused, broke or timed out. Holds the reason.
     None(String),
@@ -53,19 +53,19 @@ impl Reply {
     }
 }
 
-impl Answer {
+impl S3Attempt {
     /// The status, if any.
     pub fn status(&self) -> Option<StatusCode> {
         match self {
-            Answer::Some(reply) => Some(reply.status),
-            Answer::None(_) => None,
+            S3Attempt::Some(reply) => Some(reply.status),
+            S3Attempt::None(_) => None,
         }
     }
 
     /// 2xx.
     pub fn ok(&self) -> Option<&Reply> {
         match self {
-            Answer::Some(reply) if reply.status.is_success() => Some(reply),
+            S3Attempt::Some(reply) if reply.status.is_success() => Some(reply),
             _ => None,
         }
     }
@@ -73,14 +73,14 @@ impl Answer {
     /// Describes the response for an error message.
     pub fn tell(&self) -> String {
         match self {
-            Answer::Some(reply) => {
+            S3Attempt::Some(reply) => {
                 format!(
                     "{} {}",
                     reply.status,
                     String::from_utf8_lossy(&reply.body[..reply.body.len().min(400)])
                 )
             }
-            Answer::None(why) => format!("no response: {why}"),
+            S3Attempt::None(why) => format!("no response: {why}"),
         }
     }
 }
@@ -114,13 +114,13 @@ impl S3 {
     }
 
     /// Sends one signed request.
-    pub async fn send(&self, method: Method, path_and_query: &str, body: Bytes) -> Answer {
+    pub async fn send(&self, method: Method, path_and_query: &str, body: Bytes) -> S3Attempt {
         match tokio::time::timeout(REQUEST_TIMEOUT, self.attempt(method, path_and_query, body))
             .await
         {
-            Ok(Ok(reply)) => Answer::Some(reply),
-            Ok(Err(why)) => Answer::None(why),
-            Err(_) => Answer::None(format!("no response within {REQUEST_TIMEOUT:?}")),
+            Ok(Ok(reply)) => S3Attempt::Some(reply),
+            Ok(Err(why)) => S3Attempt::None(why),
+            Err(_) => S3Attempt::None(format!("no response within {REQUEST_TIMEOUT:?}")),
         }
     }
 
@@ -223,31 +223,31 @@ impl S3 {
     }
 
     /// PUT bucket.
-    pub async fn create_bucket(&self, bucket: &str) -> Answer {
+    pub async fn create_bucket(&self, bucket: &str) -> S3Attempt {
         self.send(Method::PUT, &format!("/{bucket}"), Bytes::new())
             .await
     }
 
     /// PUT object.
-    pub async fn put(&self, bucket: &str, key: &str, body: Bytes) -> Answer {
+    pub async fn put(&self, bucket: &str, key: &str, body: Bytes) -> S3Attempt {
         self.send(Method::PUT, &format!("/{bucket}/{key}"), body)
             .await
     }
 
     /// GET object.
-    pub async fn get(&self, bucket: &str, key: &str) -> Answer {
+    pub async fn get(&self, bucket: &str, key: &str) -> S3Attempt {
         self.send(Method::GET, &format!("/{bucket}/{key}"), Bytes::new())
             .await
     }
 
     /// DELETE object.
-    pub async fn delete(&self, bucket: &str, key: &str) -> Answer {
+    pub async fn delete(&self, bucket: &str, key: &str) -> S3Attempt {
         self.send(Method::DELETE, &format!("/{bucket}/{key}"), Bytes::new())
             .await
     }
 
     /// All keys of a bucket, page by page.
-    pub async fn list(&self, bucket: &str) -> Result<Vec<String>, Answer> {
+    pub async fn list(&self, bucket: &str) -> Result<Vec<String>, S3Attempt> {
         let mut keys = Vec::new();
         let mut token = String::new();
         loop {
@@ -265,7 +265,7 @@ impl S3 {
     }
 
     /// CreateMultipartUpload. The upload ID is in the response.
-    pub async fn create_upload(&self, bucket: &str, key: &str) -> Answer {
+    pub async fn create_upload(&self, bucket: &str, key: &str) -> S3Attempt {
         self.send(
             Method::POST,
             &format!("/{bucket}/{key}?uploads"),
@@ -282,7 +282,7 @@ impl S3 {
         upload: &str,
         number: u32,
         body: Bytes,
-    ) -> Answer {
+    ) -> S3Attempt {
         let upload = escape(upload);
         let path = format!("/{bucket}/{key}?partNumber={number}&uploadId={upload}");
         self.send(Method::PUT, &path, body).await
@@ -295,7 +295,7 @@ impl S3 {
         key: &str,
         upload: &str,
         etags: &[String],
-    ) -> Answer {
+    ) -> S3Attempt {
         let mut xml = "<CompleteMultipartUpload>".to_owned();
         for (number, etag) in (1..).zip(etags) {
             xml += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
@@ -305,15 +305,15 @@ impl S3 {
         let answer = self.send(Method::POST, &path, xml.into()).await;
         match &answer {
             // Complete may return 200 with an error in the body.
-            Answer::Some(reply) if reply.element("Code").is_some() => {
-                Answer::None(format!("200 with an error: {}", answer.tell()))
+            S3Attempt::Some(reply) if reply.element("Code").is_some() => {
+                S3Attempt::None(format!("200 with an error: {}", answer.tell()))
             }
             _ => answer,
         }
     }
 
     /// AbortMultipartUpload.
-    pub async fn abort(&self, bucket: &str, key: &str, upload: &str) -> Answer {
+    pub async fn abort(&self, bucket: &str, key: &str, upload: &str) -> S3Attempt {
         let path = format!("/{bucket}/{key}?uploadId={}", escape(upload));
         self.send(Method::DELETE, &path, Bytes::new()).await
     }

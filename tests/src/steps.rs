@@ -17,17 +17,18 @@ use minikv_core::env::clock;
 use minikv_core::env::sim::SimDisk;
 use minikv_core::ids::VShard;
 use minikv_core::kv::{
-    Change, Check, Conditions, KvError, Must, NewContent, NewVersion, Refusal, TransactWrite,
+    Check, Conditions, KeyCondition, KvError, NewContent, NewVersion, Refusal, TransactChange,
+    TransactWrite,
 };
 
-use crate::client::Client;
+use crate::client::RecordingClient;
 use crate::content::Piece;
 use crate::model::{Name, Op};
 use crate::world::{INLINE, SEGMENT, World};
 
 /// The variant names are part of the crash state names, and so determine which states are sampled.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Step {
+pub enum CrashStep {
     PutInline,
     PutChunked,
     Overwrite,
@@ -77,49 +78,51 @@ impl Shape {
     };
 }
 
-impl Step {
-    pub const OF_ONE_GROUP: [Step; 10] = [
-        Step::PutInline,
-        Step::PutChunked,
-        Step::Overwrite,
-        Step::Delete,
-        Step::Complete,
-        Step::Abort,
-        Step::Roll,
-        Step::Compaction,
-        Step::Checkpoint,
-        Step::Release,
+impl CrashStep {
+    pub const OF_ONE_GROUP: [CrashStep; 10] = [
+        CrashStep::PutInline,
+        CrashStep::PutChunked,
+        CrashStep::Overwrite,
+        CrashStep::Delete,
+        CrashStep::Complete,
+        CrashStep::Abort,
+        CrashStep::Roll,
+        CrashStep::Compaction,
+        CrashStep::Checkpoint,
+        CrashStep::Release,
     ];
 
-    pub const OF_TWO_GROUPS: [Step; 5] = [
-        Step::Transact,
-        Step::TransactChunked,
-        Step::TransactRefused,
-        Step::DropBucket,
-        Step::Abandon,
+    pub const OF_TWO_GROUPS: [CrashStep; 5] = [
+        CrashStep::Transact,
+        CrashStep::TransactChunked,
+        CrashStep::TransactRefused,
+        CrashStep::DropBucket,
+        CrashStep::Abandon,
     ];
 
-    pub fn all() -> impl Iterator<Item = Step> + Clone {
-        Step::OF_ONE_GROUP.into_iter().chain(Step::OF_TWO_GROUPS)
+    pub fn all() -> impl Iterator<Item = CrashStep> + Clone {
+        CrashStep::OF_ONE_GROUP
+            .into_iter()
+            .chain(CrashStep::OF_TWO_GROUPS)
     }
 
     /// All sequences of one and two steps in one group.
-    pub fn sequences() -> Vec<Vec<Step>> {
-        one_and_two(Step::OF_ONE_GROUP.into_iter()).collect()
+    pub fn sequences() -> Vec<Vec<CrashStep>> {
+        one_and_two(CrashStep::OF_ONE_GROUP.into_iter()).collect()
     }
 
     /// All sequences of one and two steps that need two groups.
-    pub fn sequences_of_two_groups() -> Vec<Vec<Step>> {
-        let needs_two = |step: &Step| Step::OF_TWO_GROUPS.contains(step);
-        one_and_two(Step::all())
+    pub fn sequences_of_two_groups() -> Vec<Vec<CrashStep>> {
+        let needs_two = |step: &CrashStep| CrashStep::OF_TWO_GROUPS.contains(step);
+        one_and_two(CrashStep::all())
             .filter(|steps| steps.iter().any(needs_two))
             .collect()
     }
 
     /// All sequences of three steps.
-    pub fn sequences_of_three() -> Vec<Vec<Step>> {
-        let two = one_and_two(Step::all()).filter(|steps| steps.len() == 2);
-        two.flat_map(|two| Step::all().map(move |third| vec![two[0], two[1], third]))
+    pub fn sequences_of_three() -> Vec<Vec<CrashStep>> {
+        let two = one_and_two(CrashStep::all()).filter(|steps| steps.len() == 2);
+        two.flat_map(|two| CrashStep::all().map(move |third| vec![two[0], two[1], third]))
             .collect()
     }
 
@@ -128,36 +131,36 @@ impl Step {
         let client = &world.client;
         let seed = 1000 + place as u64;
         match self {
-            Step::PutInline => client.run(&key("new"), Op::Put(inline(seed).into())).await,
-            Step::PutChunked => client.run(&key("k"), Op::Put(chunked(seed).into())).await,
-            Step::Overwrite => client.run(&key("k"), Op::Put(inline(seed).into())).await,
-            Step::Delete => client.run(&key("k"), Op::Delete).await,
-            Step::Complete => {
+            CrashStep::PutInline => client.run(&key("new"), Op::Put(inline(seed).into())).await,
+            CrashStep::PutChunked => client.run(&key("k"), Op::Put(chunked(seed).into())).await,
+            CrashStep::Overwrite => client.run(&key("k"), Op::Put(inline(seed).into())).await,
+            CrashStep::Delete => client.run(&key("k"), Op::Delete).await,
+            CrashStep::Complete => {
                 client
                     .run(&key("k"), Op::Complete(upload(place), vec![1, 2]))
                     .await
             }
-            Step::Abort => {
+            CrashStep::Abort => {
                 let upload = upload(shape.places + place);
                 client.run(&key("k"), Op::Abort(upload)).await
             }
-            Step::Roll => roll(client, &world.disk, seed).await,
-            Step::Compaction => world.node.compact_now().await,
-            Step::Checkpoint => world.node.checkpoint_now().await,
-            Step::Release => world.node.sweep_now().await,
-            Step::Transact => {
+            CrashStep::Roll => roll(client, &world.disk, seed).await,
+            CrashStep::Compaction => world.node.compact_now().await,
+            CrashStep::Checkpoint => world.node.checkpoint_now().await,
+            CrashStep::Release => world.node.sweep_now().await,
+            CrashStep::Transact => {
                 let other = other(client).await?;
                 let puts = [("k", inline(seed)), (&other, inline(seed + 500))];
                 client.transact("b", &puts).await
             }
-            Step::TransactChunked => {
+            CrashStep::TransactChunked => {
                 let other = other(client).await?;
                 let puts = [("k", chunked(seed)), (&other, inline(seed + 500))];
                 client.transact("b", &puts).await
             }
-            Step::TransactRefused => refused(client, seed).await,
-            Step::DropBucket => client.delete_bucket(&empty_bucket(place)).await,
-            Step::Abandon => {
+            CrashStep::TransactRefused => refused(client, seed).await,
+            CrashStep::DropBucket => client.delete_bucket(&empty_bucket(place)).await,
+            CrashStep::Abandon => {
                 let bucket = client.bucket("b").await?;
                 let bytes = chunked(seed).bytes();
                 let (any, declared) = (Conditions::default(), Some(bytes.len() as u64));
@@ -173,7 +176,9 @@ impl Step {
 }
 
 /// All sequences of one and two of these steps.
-fn one_and_two(steps: impl Iterator<Item = Step> + Clone) -> impl Iterator<Item = Vec<Step>> {
+fn one_and_two(
+    steps: impl Iterator<Item = CrashStep> + Clone,
+) -> impl Iterator<Item = Vec<CrashStep>> {
     let one = steps.clone().map(|first| vec![first]);
     let two = steps
         .clone()
@@ -182,7 +187,7 @@ fn one_and_two(steps: impl Iterator<Item = Step> + Clone) -> impl Iterator<Item 
 }
 
 /// A key in another group than "k".
-async fn other(client: &Client) -> Result<String, KvError> {
+async fn other(client: &RecordingClient) -> Result<String, KvError> {
     let bucket = client.bucket("b").await?;
     let group = |key: &str| VShard::of(bucket.id, key.as_bytes()).0 % 2;
     let mut names = (0..).map(|number| format!("other-{number}"));
@@ -197,13 +202,13 @@ fn empty_bucket(place: usize) -> String {
 
 /// A transaction that is always rejected, after one of its two groups has prepared it. None of it
 /// may ever be visible.
-async fn refused(client: &Client, seed: u64) -> Result<(), KvError> {
+async fn refused(client: &RecordingClient, seed: u64) -> Result<(), KvError> {
     let bucket = client.bucket("b").await?;
     let other = other(client).await?;
     let writes = ["k", &other].map(|key| TransactWrite {
         bucket: bucket.clone(),
         key: Bytes::copy_from_slice(key.as_bytes()),
-        change: Change::Put(
+        change: TransactChange::Put(
             NewVersion {
                 etag: "refused".to_owned(),
                 size: 300,
@@ -215,7 +220,7 @@ async fn refused(client: &Client, seed: u64) -> Result<(), KvError> {
     let check = Check {
         bucket: bucket.clone(),
         key: "kept".into(),
-        must: Must::BeAbsent,
+        must: KeyCondition::BeAbsent,
     };
     match client.kv().transact(vec![check], Vec::from(writes)).await {
         Err(KvError::Refused(Refusal::CheckFailed(0))) => Ok(()),
@@ -243,7 +248,7 @@ fn chunked(seed: u64) -> Piece {
 }
 
 /// Writes until the log begins a new segment.
-async fn roll(client: &Client, disk: &SimDisk, seed: u64) -> Result<(), KvError> {
+async fn roll(client: &RecordingClient, disk: &SimDisk, seed: u64) -> Result<(), KvError> {
     let before = newest_segment(disk);
     for round in 0..4 * u64::from(SEGMENT) / INLINE {
         let filler = Piece::new(seed + 10_000 * (round + 1), INLINE);

@@ -19,7 +19,7 @@ use minikv_core::env::sim::{Scope, SimDisk};
 use minikv_core::kv::Credentials;
 use minikv_core::node::{Limits, Node, NodeOptions, StartError};
 
-use crate::client::{Client, Ledger};
+use crate::client::{RecordingClient, SharedOracle};
 
 /// Where the simulated node keeps its data.
 pub const DIR: &str = "/data";
@@ -27,7 +27,7 @@ pub const DIR: &str = "/data";
 /// A running node.
 pub struct World {
     pub node: Arc<Node>,
-    pub client: Client,
+    pub client: RecordingClient,
     pub disk: SimDisk,
     scope: Scope,
 }
@@ -37,7 +37,7 @@ impl World {
     pub async fn start(
         disk: &SimDisk,
         options: &NodeOptions,
-        ledger: Ledger,
+        ledger: SharedOracle,
     ) -> Result<World, StartError> {
         let scope = Scope::new("node");
         let started = scope.enter(Node::start(disk.env(), options.clone())).await;
@@ -45,7 +45,7 @@ impl World {
             unreachable!("no other code has this scope");
         };
         let node = node?;
-        let client = Client::new(node.kv(), ledger);
+        let client = RecordingClient::new(node.kv(), ledger);
         let disk = disk.clone();
         Ok(World {
             node,

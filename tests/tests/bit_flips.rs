@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use minikv_tests::damaged::{Outcome, by_kind, bytes_of, run_on_damaged, some};
+use minikv_tests::damaged::{DamageOutcome, by_kind, bytes_of, run_on_damaged, some};
 use minikv_tests::phases::PreparedStore;
 
 #[test]
@@ -41,7 +41,7 @@ fn flipped_bit_never_causes_a_wrong_response() {
     );
 }
 
-fn told(outcome: &Outcome) -> String {
+fn told(outcome: &DamageOutcome) -> String {
     match &outcome.stopped {
         Some(why) => format!("does not start: {why}"),
         None => format!(

@@ -8,7 +8,7 @@
 
 use minikv_tests::crash::{Selection, Tally, Walk};
 use minikv_tests::phases::PreparedStore;
-use minikv_tests::steps::{Shape, Step};
+use minikv_tests::steps::{CrashStep, Shape};
 
 fn selection(once: u64, twice: u64) -> Selection {
     let factor = std::env::var("MINIKV_CRASH_STRIDE")
@@ -48,12 +48,12 @@ fn assert_clean(tally: &Tally) {
 fn ignored_fsyncs_are_detected_for_every_kind_of_file() {
     let store = PreparedStore::new().unwrap();
     let selection = selection(2, 0);
-    let lies: [(&str, &[Step]); 5] = [
-        ("meta-", &[Step::PutInline]),
-        ("blob-", &[Step::PutChunked]),
-        ("/groups/", &[Step::Overwrite, Step::Checkpoint]),
-        ("/places/", &[Step::Delete, Step::Checkpoint]),
-        ("CURRENT", &[Step::Overwrite, Step::Checkpoint]),
+    let lies: [(&str, &[CrashStep]); 5] = [
+        ("meta-", &[CrashStep::PutInline]),
+        ("blob-", &[CrashStep::PutChunked]),
+        ("/groups/", &[CrashStep::Overwrite, CrashStep::Checkpoint]),
+        ("/places/", &[CrashStep::Delete, CrashStep::Checkpoint]),
+        ("CURRENT", &[CrashStep::Overwrite, CrashStep::Checkpoint]),
     ];
     for (lie, steps) in lies {
         let mut walk = Walk::new(&selection).lying_about(lie);
@@ -88,7 +88,7 @@ fn crash_anywhere_loses_nothing_acknowledged() {
     let store = PreparedStore::new().unwrap();
     let selection = selection(97, 997);
     let mut tally = Tally::default();
-    for steps in Step::sequences() {
+    for steps in CrashStep::sequences() {
         let mut walk = Walk::new(&selection);
         walk.sequence(&store, &steps);
         tally.add(walk.finish());
@@ -103,7 +103,7 @@ fn crash_anywhere_leaves_no_partial_transaction() {
     let store = PreparedStore::shaped(Shape::TWO_GROUPS).unwrap();
     let selection = selection(397, 4001);
     let mut tally = Tally::default();
-    for steps in Step::sequences_of_two_groups() {
+    for steps in CrashStep::sequences_of_two_groups() {
         let mut walk = Walk::new(&selection);
         walk.sequence(&store, &steps);
         tally.add(walk.finish());

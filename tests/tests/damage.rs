@@ -9,15 +9,15 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
-use minikv_core::env::sim::{Choice, SimDisk};
+use minikv_core::env::sim::{PowerCut, SimDisk};
 use minikv_core::node::{EngineKind, NodeOptions};
-use minikv_tests::client::Ledger;
+use minikv_tests::client::SharedOracle;
 use minikv_tests::content::Piece;
 use minikv_tests::damaged::{
-    Outcome, by_kind, bytes_of, run_on_damaged, run_on_damaged_with, some,
+    DamageOutcome, by_kind, bytes_of, run_on_damaged, run_on_damaged_with, some,
 };
 use minikv_tests::model::{Name, Op};
-use minikv_tests::on_disk::{Kind, Record, Spot};
+use minikv_tests::on_disk::{Record, Spot, SpotKind};
 use minikv_tests::phases::{self, PreparedStore};
 use minikv_tests::world::{World, small_options};
 
@@ -30,11 +30,11 @@ fn most() -> usize {
 static WORN: LazyLock<parking_lot::Mutex<PreparedStore>> =
     LazyLock::new(|| parking_lot::Mutex::new(PreparedStore::aged().unwrap()));
 
-fn worn() -> (SimDisk, Ledger) {
+fn worn() -> (SimDisk, SharedOracle) {
     WORN.lock().copy()
 }
 
-fn spots(kind: Kind) -> Vec<Spot> {
+fn spots(kind: SpotKind) -> Vec<Spot> {
     by_kind(&worn().0).remove(&kind).unwrap_or_default()
 }
 
@@ -43,7 +43,7 @@ fn flip(disk: &SimDisk, path: &Path, byte: u64) {
 }
 
 /// Flips bits in these spots, one at a time, and checks the outcome of each.
-fn each(spots: Vec<Spot>, check: impl Fn(&Spot, &Outcome)) -> usize {
+fn each(spots: Vec<Spot>, check: impl Fn(&Spot, &DamageOutcome)) -> usize {
     let spots = some(spots, most());
     for spot in &spots {
         for byte in bytes_of(spot) {
@@ -60,7 +60,7 @@ fn each(spots: Vec<Spot>, check: impl Fn(&Spot, &Outcome)) -> usize {
 
 /// All reads and writes succeed. `status` reports the damage with this text, or not at all if the
 /// bytes are no longer read. At least one spot is reported.
-fn harmless(kind: Kind, words: &str) {
+fn harmless(kind: SpotKind, words: &str) {
     let found = std::cell::Cell::new(0);
     each(spots(kind), |spot, outcome| {
         assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
@@ -80,7 +80,7 @@ const BYTES: [&str; 1] = ["data checksum mismatch"];
 
 /// At most one object is rejected, only for GET and with one of these messages, and `status` lists
 /// it.
-fn one_object(kind: Kind, words: &[&str]) {
+fn one_object(kind: SpotKind, words: &[&str]) {
     let refused = std::cell::Cell::new(0);
     each(live(kind), |spot, outcome| {
         assert_eq!(outcome.stopped, None);
@@ -110,7 +110,7 @@ fn one_object(kind: Kind, words: &[&str]) {
 }
 
 /// The spots of a kind that a request needs.
-fn live(kind: Kind) -> Vec<Spot> {
+fn live(kind: SpotKind) -> Vec<Spot> {
     let all = spots(kind);
     let (disk, ledger) = worn();
     let baseline = run_on_damaged(&disk, &ledger).unwrap().found.refused.len();
@@ -130,7 +130,7 @@ fn live(kind: Kind) -> Vec<Spot> {
 /// The header page holds two copies of the header.
 #[test]
 fn segment_header_is_read_from_its_second_copy_and_repaired() {
-    each(spots(Kind::SegmentHeader), |spot, outcome| {
+    each(spots(SpotKind::SegmentHeader), |spot, outcome| {
         assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
         let [line] = &outcome.damage[..] else {
             panic!("{outcome:?}")
@@ -138,41 +138,47 @@ fn segment_header_is_read_from_its_second_copy_and_repaired() {
         assert!(line.ends_with(": the header page of a segment"), "{line}");
     });
     let (disk, ledger) = worn();
-    let spot = &spots(Kind::SegmentHeader)[0];
+    let spot = &spots(SpotKind::SegmentHeader)[0];
     flip(&disk, &spot.path, spot.at);
     run_on_damaged(&disk, &ledger).unwrap();
-    let next = run_on_damaged(&disk.after_power_cut(&Choice::None), &ledger).unwrap();
+    let next = run_on_damaged(&disk.after_power_cut(&PowerCut::None), &ledger).unwrap();
     assert_eq!(next.damage, Vec::<String>::new(), "it was not repaired");
 }
 
 #[test]
 fn damaged_batch_header_hides_no_record() {
-    harmless(Kind::BatchHeader, ": a batch header");
+    harmless(SpotKind::BatchHeader, ": a batch header");
 }
 
 #[test]
 fn damaged_batch_table_hides_no_record() {
-    harmless(Kind::BatchTable, ": the table of a batch");
+    harmless(SpotKind::BatchTable, ": the table of a batch");
 }
 
 // ---- records of groups ----
 
 #[test]
 fn damaged_standing_record_is_harmless() {
-    harmless(Kind::RecordHeader(Record::Standing), ": a standing record");
-    harmless(Kind::RecordHead(Record::Standing), ": a standing record");
+    harmless(
+        SpotKind::RecordHeader(Record::Standing),
+        ": a standing record",
+    );
+    harmless(
+        SpotKind::RecordHead(Record::Standing),
+        ": a standing record",
+    );
 }
 
 #[test]
 fn damaged_purge_is_read_from_its_batch_table() {
-    harmless(Kind::RecordHeader(Record::Purge), ": a purge");
+    harmless(SpotKind::RecordHeader(Record::Purge), ": a purge");
 }
 
 #[test]
 fn only_damage_to_the_latest_vote_makes_a_group_read_only() {
     for kind in [
-        Kind::RecordHeader(Record::Vote),
-        Kind::RecordHead(Record::Vote),
+        SpotKind::RecordHeader(Record::Vote),
+        SpotKind::RecordHead(Record::Vote),
     ] {
         let votes = spots(kind);
         let newest = |group| votes.iter().rposition(|spot| spot.group == group).unwrap();
@@ -205,7 +211,7 @@ fn only_damage_to_the_latest_vote_makes_a_group_read_only() {
 
 /// An applied entry is in the checkpoint, so at most the inline content after a damaged header is
 /// lost.
-fn entry(kind: Kind, words: &str) {
+fn entry(kind: SpotKind, words: &str) {
     let checkpoints = run_on_damaged(&worn().0, &worn().1).unwrap().checkpoints;
     let (applied, unapplied): (Vec<Spot>, Vec<Spot>) = spots(kind)
         .into_iter()
@@ -250,19 +256,22 @@ fn entry(kind: Kind, words: &str) {
 #[test]
 fn damaged_entry_header_loses_its_payload_or_stops_the_group() {
     entry(
-        Kind::RecordHeader(Record::Entry),
+        SpotKind::RecordHeader(Record::Entry),
         ": the header of an entry",
     );
 }
 
 #[test]
 fn damaged_command_stops_the_group_only_if_not_yet_applied() {
-    entry(Kind::RecordHead(Record::Entry), ": the command of an entry");
+    entry(
+        SpotKind::RecordHead(Record::Entry),
+        ": the command of an entry",
+    );
 }
 
 #[test]
 fn damaged_inline_payload_affects_one_object() {
-    one_object(Kind::RecordPayload(Record::Entry), &BYTES);
+    one_object(SpotKind::RecordPayload(Record::Entry), &BYTES);
 }
 
 /// On a single node, a truncation only results from an accepted loss. Its batch table holds a copy
@@ -270,7 +279,7 @@ fn damaged_inline_payload_affects_one_object() {
 #[test]
 fn damaged_truncation_is_read_from_its_batch_table() {
     let (disk, _) = worn();
-    let heads = spots(Kind::RecordHead(Record::Entry));
+    let heads = spots(SpotKind::RecordHead(Record::Entry));
     let last = heads.iter().rfind(|spot| spot.group == 1).unwrap();
     flip(&disk, &last.path, last.at);
     phases::simulate(9, async {
@@ -280,16 +289,16 @@ fn damaged_truncation_is_read_from_its_batch_table() {
         Ok(())
     })
     .unwrap();
-    let before = run_on_damaged(&disk.after_kill(), &Ledger::default()).unwrap();
+    let before = run_on_damaged(&disk.after_kill(), &SharedOracle::default()).unwrap();
     assert_eq!((before.troubles.len(), before.stopped.clone()), (0, None));
     let truncations = by_kind(&disk)
-        .remove(&Kind::RecordHeader(Record::Truncate))
+        .remove(&SpotKind::RecordHeader(Record::Truncate))
         .unwrap();
     for spot in &truncations {
         for byte in bytes_of(spot) {
             let disk = disk.after_kill();
             flip(&disk, &spot.path, byte);
-            let outcome = run_on_damaged(&disk, &Ledger::default()).unwrap();
+            let outcome = run_on_damaged(&disk, &SharedOracle::default()).unwrap();
             assert_eq!(outcome.troubles, before.troubles);
             assert_eq!(outcome.checkpoints, before.checkpoints);
             assert!(
@@ -307,16 +316,16 @@ fn damaged_truncation_is_read_from_its_batch_table() {
 
 #[test]
 fn damaged_frame_affects_one_object() {
-    one_object(Kind::RecordHeader(Record::Frame), &HEADER);
-    one_object(Kind::RecordPayload(Record::Frame), &BYTES);
+    one_object(SpotKind::RecordHeader(Record::Frame), &HEADER);
+    one_object(SpotKind::RecordPayload(Record::Frame), &BYTES);
 }
 
 #[test]
 fn damaged_record_moved_by_compaction_affects_one_object() {
-    one_object(Kind::RecordHeader(Record::MovedPayload), &HEADER);
-    one_object(Kind::RecordPayload(Record::MovedPayload), &BYTES);
-    one_object(Kind::RecordHeader(Record::MovedFrame), &HEADER);
-    one_object(Kind::RecordPayload(Record::MovedFrame), &BYTES);
+    one_object(SpotKind::RecordHeader(Record::MovedPayload), &HEADER);
+    one_object(SpotKind::RecordPayload(Record::MovedPayload), &BYTES);
+    one_object(SpotKind::RecordHeader(Record::MovedFrame), &HEADER);
+    one_object(SpotKind::RecordPayload(Record::MovedFrame), &BYTES);
 }
 
 // ---- SSTables, manifests, CURRENT ----
@@ -326,7 +335,7 @@ fn damaged_record_moved_by_compaction_affects_one_object() {
 #[test]
 fn sstable_is_served_and_repaired_from_its_mirror_copy() {
     let repaired = std::cell::Cell::new(0);
-    for spot in spots(Kind::Run) {
+    for spot in spots(SpotKind::Run) {
         for byte in bytes_of(&spot) {
             let (disk, ledger) = worn();
             flip(&disk, &spot.path, byte);
@@ -353,7 +362,7 @@ fn sstable_is_served_and_repaired_from_its_mirror_copy() {
                 "{line}"
             );
             repaired.set(repaired.get() + 1);
-            let disk = disk.after_power_cut(&Choice::None);
+            let disk = disk.after_power_cut(&PowerCut::None);
             let twin = spot.path.with_file_name(format!("{name}.twin"));
             // A merge or a checkpoint may have replaced the SSTable in the meantime.
             if disk
@@ -375,7 +384,7 @@ fn sstable_is_served_and_repaired_from_its_mirror_copy() {
 /// The mirror copy is only read when the first copy is damaged.
 #[test]
 fn damaged_mirror_copy_of_an_sstable_is_harmless() {
-    each(spots(Kind::RunTwin), |spot, outcome| {
+    each(spots(SpotKind::RunTwin), |spot, outcome| {
         assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
         assert_eq!(outcome.damage, Vec::<String>::new());
     });
@@ -384,10 +393,10 @@ fn damaged_mirror_copy_of_an_sstable_is_harmless() {
 #[test]
 fn manifest_or_current_is_repaired_at_startup() {
     for kind in [
-        Kind::Manifest,
-        Kind::ManifestTwin,
-        Kind::Current,
-        Kind::CurrentTwin,
+        SpotKind::Manifest,
+        SpotKind::ManifestTwin,
+        SpotKind::Current,
+        SpotKind::CurrentTwin,
     ] {
         each(spots(kind), |spot, outcome| {
             assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
@@ -410,8 +419,8 @@ fn manifest_or_current_is_repaired_at_startup() {
 #[test]
 fn damage_to_both_manifests_or_both_currents_prevents_startup() {
     for (kind, twin) in [
-        (Kind::Manifest, Kind::ManifestTwin),
-        (Kind::Current, Kind::CurrentTwin),
+        (SpotKind::Manifest, SpotKind::ManifestTwin),
+        (SpotKind::Current, SpotKind::CurrentTwin),
     ] {
         for (spot, twin) in spots(kind).iter().zip(spots(twin)) {
             let (disk, ledger) = worn();
@@ -458,7 +467,7 @@ fn sstable_damaged_in_both_copies_is_named_in_read_errors() {
     let whole = many_rows();
     let kinds = by_kind(&whole.copy().0);
     let of_group = |spot: &&Spot| spot.path.to_string_lossy().contains("/g1/");
-    let run = kinds[&Kind::Run]
+    let run = kinds[&SpotKind::Run]
         .iter()
         .filter(of_group)
         .max_by_key(|spot| spot.len)
@@ -518,7 +527,7 @@ fn location_index_damaged_in_both_copies_is_named_in_errors() {
     let whole = many_rows();
     let kinds = by_kind(&whole.copy().0);
     let of_places = |spot: &&Spot| spot.path.to_string_lossy().contains("/places/");
-    let run = kinds[&Kind::Run]
+    let run = kinds[&SpotKind::Run]
         .iter()
         .filter(of_places)
         .max_by_key(|spot| spot.len)
@@ -556,10 +565,10 @@ fn location_index_damaged_in_both_copies_is_named_in_errors() {
 #[test]
 fn identity_and_boot_number_are_repaired_from_mirror_copies() {
     for (kind, file) in [
-        (Kind::Identity, "identity"),
-        (Kind::IdentityTwin, "identity"),
-        (Kind::Boot, "boot"),
-        (Kind::BootTwin, "boot"),
+        (SpotKind::Identity, "identity"),
+        (SpotKind::IdentityTwin, "identity"),
+        (SpotKind::Boot, "boot"),
+        (SpotKind::BootTwin, "boot"),
     ] {
         each(spots(kind), |spot, outcome| {
             assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
@@ -594,7 +603,7 @@ fn damage_to_both_copies_of_a_small_file_prevents_startup() {
 #[test]
 fn memtable_and_block_cache_are_rebuilt_from_log_and_sstables() {
     let (disk, ledger) = worn();
-    let outcome = run_on_damaged(&disk.after_power_cut(&Choice::None), &ledger).unwrap();
+    let outcome = run_on_damaged(&disk.after_power_cut(&PowerCut::None), &ledger).unwrap();
     assert!(outcome.serves_everything(), "{outcome:?}");
     assert!(outcome.replayed > 0, "the memtable was not empty");
     assert_eq!((outcome.damage.len(), outcome.repaired.len()), (0, 0));
@@ -615,7 +624,7 @@ fn memory_engine_is_rebuilt() {
     let outcome = run_on_damaged_with(&disk, &ledger, &in_memory()).unwrap();
     assert!(outcome.serves_everything(), "{outcome:?}");
     assert_eq!((outcome.damage.len(), outcome.repaired.len()), (0, 0));
-    let disk = disk.after_power_cut(&Choice::None);
+    let disk = disk.after_power_cut(&PowerCut::None);
     let again = run_on_damaged_with(&disk, &ledger, &in_memory()).unwrap();
     assert!(again.serves_everything(), "{again:?}");
     let back = run_on_damaged(&disk.after_kill(), &ledger).unwrap();
@@ -642,7 +651,7 @@ fn memory_engine_never_starts_empty() {
         );
     }
     let (disk, ledger) = worn();
-    for kind in [Kind::Run, Kind::RunTwin] {
+    for kind in [SpotKind::Run, SpotKind::RunTwin] {
         for spot in spots(kind) {
             if spot.path.to_string_lossy().contains("/groups/g1/") {
                 flip(&disk, &spot.path, 40);
@@ -688,19 +697,19 @@ fn writes_after_a_lost_tail_survive_the_next_crash() {
     // The batches starting at the first of the three objects.
     let blob = |spot: &&Spot| spot.path.to_string_lossy().contains("/blob-");
     let kinds = by_kind(&disk);
-    let frames: Vec<&Spot> = kinds[&Kind::RecordHeader(Record::Frame)]
+    let frames: Vec<&Spot> = kinds[&SpotKind::RecordHeader(Record::Frame)]
         .iter()
         .filter(blob)
         .collect();
     let first = frames[frames.len() - 3];
     let behind = |spot: &&Spot| (&spot.path, spot.at) > (&first.path, first.at.saturating_sub(200));
-    for kind in [Kind::BatchHeader, Kind::RecordHeader(Record::Frame)] {
+    for kind in [SpotKind::BatchHeader, SpotKind::RecordHeader(Record::Frame)] {
         for spot in kinds[&kind].iter().filter(blob).filter(behind) {
             flip(&disk, &spot.path, spot.at);
         }
     }
     phases::simulate(7, async {
-        let world = World::start(&disk, &small_options(), Ledger::default())
+        let world = World::start(&disk, &small_options(), SharedOracle::default())
             .await
             .unwrap();
         let damage = world.node.status().await.damage;
@@ -722,9 +731,9 @@ fn writes_after_a_lost_tail_survive_the_next_crash() {
         Ok(())
     })
     .unwrap();
-    for disk in [disk.after_kill(), disk.after_power_cut(&Choice::None)] {
+    for disk in [disk.after_kill(), disk.after_power_cut(&PowerCut::None)] {
         phases::simulate(8, async {
-            let world = World::start(&disk, &small_options(), Ledger::default())
+            let world = World::start(&disk, &small_options(), SharedOracle::default())
                 .await
                 .unwrap();
             let bucket = world.client.kv().bucket("b").await.unwrap().unwrap();

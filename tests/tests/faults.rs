@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Choice, Fault, OpKind, SimDisk};
-use minikv_tests::client::Ledger;
-use minikv_tests::content::{Content, Piece};
+use minikv_core::env::sim::{Fault, OpKind, PowerCut, SimDisk};
+use minikv_tests::client::SharedOracle;
+use minikv_tests::content::{Piece, TestContent};
 use minikv_tests::model::{Name, Op};
 use minikv_tests::observe;
 use minikv_tests::phases::{self, PreparedStore};
-use minikv_tests::steps::{Shape, Step};
+use minikv_tests::steps::{CrashStep, Shape};
 use minikv_tests::world::{World, small_options};
 
 /// Longer than a node takes to reject a request.
@@ -29,7 +29,7 @@ fn stride(default: usize) -> usize {
 
 /// Runs the ten single-group steps, ignoring errors. Stops early if a step gets no response.
 async fn all_steps(world: &World) {
-    for step in Step::OF_ONE_GROUP {
+    for step in CrashStep::OF_ONE_GROUP {
         if clock::timeout(STEP_TIMEOUT, step.run(world, 0, Shape::ONE_GROUP))
             .await
             .is_err()
@@ -83,9 +83,9 @@ fn survives(
         .map_err(|what| format!("{fault:?} at operation {number}, a {kind:?}: {what}"))
 }
 
-fn recovers(disk: &SimDisk, ledger: &Ledger) -> Result<(), String> {
-    let again = |known: &Ledger| Arc::new(parking_lot::Mutex::new(known.lock().clone()));
-    let cut = disk.after_power_cut(&Choice::None);
+fn recovers(disk: &SimDisk, ledger: &SharedOracle) -> Result<(), String> {
+    let again = |known: &SharedOracle| Arc::new(parking_lot::Mutex::new(known.lock().clone()));
+    let cut = disk.after_power_cut(&PowerCut::None);
     phases::recover(&cut, &again(ledger), Shape::ONE_GROUP)
         .map_err(|what| format!("after a power cut: {what}"))?;
     // Data that a failed fsync lost is still in the cache. Recovery must not rely on it.
@@ -93,7 +93,7 @@ fn recovers(disk: &SimDisk, ledger: &Ledger) -> Result<(), String> {
     phases::recover(&killed, ledger, Shape::ONE_GROUP)
         .map_err(|what| format!("after a kill: {what}"))?;
     ledger.lock().crash();
-    let cut = killed.after_power_cut(&Choice::None);
+    let cut = killed.after_power_cut(&PowerCut::None);
     phases::recover(&cut, ledger, Shape::ONE_GROUP)
         .map_err(|what| format!("after a kill and a power cut: {what}"))
 }
@@ -156,7 +156,7 @@ fn is_sync(kind: OpKind) -> bool {
 #[test]
 fn write_is_neither_acknowledged_nor_visible_before_its_fsync() {
     let store = PreparedStore::new().unwrap();
-    let new = Content::from(Piece::new(4242, 500));
+    let new = TestContent::from(Piece::new(4242, 500));
     let writes = [
         ("k", Op::Put(new.clone())),
         ("k", Op::Delete),
@@ -170,7 +170,7 @@ fn write_is_neither_acknowledged_nor_visible_before_its_fsync() {
     }
 }
 
-fn held_back(disk: &SimDisk, ledger: &Ledger, key: &str, op: Op) -> Result<(), String> {
+fn held_back(disk: &SimDisk, ledger: &SharedOracle, key: &str, op: Op) -> Result<(), String> {
     phases::simulate(2, async {
         let world = World::start(disk, &small_options(), ledger.clone()).await;
         let world = world.map_err(|error| error.to_string())?;

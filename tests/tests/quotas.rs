@@ -10,7 +10,7 @@ use minikv_core::env::sim::Sim;
 use minikv_core::kv::{AccountId, Conditions, KvError, Limit, Refusal, VersionSelector};
 use minikv_core::node::ClusterVersion;
 use minikv_tests::cluster::objects::content;
-use minikv_tests::cluster::request_steps::{Hold, RequestSteps, Step};
+use minikv_tests::cluster::request_steps::{Hold, ProtocolStep, RequestSteps};
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 
 /// Starts a cluster at the newest version, with an observer of its messages.
@@ -67,7 +67,7 @@ async fn while_one_group_hears_late<T>(
     work: impl Future<Output = T>,
     meanwhile: impl Future<Output = ()>,
 ) -> T {
-    let hold = steps.hold(Hold::Next(Step::CloseQuota));
+    let hold = steps.hold(Hold::Next(ProtocolStep::CloseQuota));
     let meanwhile = async {
         let is_held = || steps.kept(hold) > 0;
         let soon = Duration::from_secs(5);

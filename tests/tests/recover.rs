@@ -3,16 +3,16 @@
 
 #![allow(clippy::unwrap_used)]
 
-use minikv_core::env::sim::{Choice, SimDisk};
+use minikv_core::env::sim::{PowerCut, SimDisk};
 use minikv_core::ids::GroupId;
 use minikv_core::kv::KvError;
 use minikv_core::node::{Recovery, recover};
-use minikv_tests::client::Ledger;
-use minikv_tests::content::{Content, Piece};
+use minikv_tests::client::SharedOracle;
+use minikv_tests::content::{Piece, TestContent};
 use minikv_tests::damaged::by_kind;
 use minikv_tests::model::{Name, Op};
 use minikv_tests::observe;
-use minikv_tests::on_disk::{Kind, Record, Spot};
+use minikv_tests::on_disk::{Record, Spot, SpotKind};
 use minikv_tests::phases::{self, PreparedStore};
 use minikv_tests::world::{World, small_options};
 
@@ -35,7 +35,7 @@ fn unapplied(disk: &SimDisk) -> Vec<Spot> {
     assert_eq!(kept.trouble, None, "nothing was damaged yet");
     let kinds = by_kind(disk);
     let of_group = |spot: &&Spot| spot.group == GROUP.0;
-    let heads = kinds[&Kind::RecordHead(Record::Entry)].iter();
+    let heads = kinds[&SpotKind::RecordHead(Record::Entry)].iter();
     let heads: Vec<Spot> = heads.filter(of_group).cloned().collect();
     let checkpoint = checkpoint_of(disk);
     heads
@@ -47,7 +47,12 @@ fn unapplied(disk: &SimDisk) -> Vec<Spot> {
 fn checkpoint_of(disk: &SimDisk) -> u64 {
     let mut index = 0;
     phases::simulate(8, async {
-        let world = World::start(&disk.after_kill(), &small_options(), Ledger::default()).await;
+        let world = World::start(
+            &disk.after_kill(),
+            &small_options(),
+            SharedOracle::default(),
+        )
+        .await;
         let status = world.unwrap().node.status().await;
         index = status.groups[usize::from(GROUP.0)].checkpoint;
         Ok(())
@@ -62,7 +67,7 @@ fn flip(disk: &SimDisk, spot: &Spot) {
 }
 
 /// Reads a key of bucket "b".
-async fn get(world: &World, key: &str) -> Result<Option<Content>, observe::ObserveError> {
+async fn get(world: &World, key: &str) -> Result<Option<TestContent>, observe::ObserveError> {
     let bucket = world.client.kv().bucket("b").await.unwrap().unwrap();
     observe::key(world.client.kv(), &bucket, key).await
 }
@@ -81,7 +86,7 @@ async fn put(world: &World, key: &str, piece: Piece) {
 fn serves(disk: &SimDisk) -> Result<(), String> {
     phases::simulate(10, async {
         // The earlier history no longer applies.
-        let world = World::start(disk, &small_options(), Ledger::default()).await;
+        let world = World::start(disk, &small_options(), SharedOracle::default()).await;
         let world = world.map_err(|error| error.to_string())?;
         world.client.create_bucket("b", false).await.ok();
         world.node.ready()?;
@@ -172,7 +177,7 @@ fn lost_entry_is_reported_and_never_confused_with_later_ones() {
     );
     serves(&disk).unwrap();
     // The same holds after a crash, with everything that was written since.
-    let again = run(&disk.after_power_cut(&Choice::None), false).unwrap();
+    let again = run(&disk.after_power_cut(&PowerCut::None), false).unwrap();
     assert_eq!((again.trouble, again.incarnation), (None, 2));
 }
 
@@ -181,7 +186,7 @@ fn lost_entry_is_reported_and_never_confused_with_later_ones() {
 fn lost_vote_is_replaced_by_a_vote_in_an_unused_term() {
     let (disk, ledger) = PreparedStore::aged().unwrap().copy();
     let votes = by_kind(&disk)
-        .remove(&Kind::RecordHead(Record::Vote))
+        .remove(&SpotKind::RecordHead(Record::Vote))
         .unwrap();
     let newest = votes.iter().rfind(|spot| spot.group == GROUP.0).unwrap();
     flip(&disk, newest);
@@ -233,7 +238,7 @@ fn accepting_a_loss_may_crash_anywhere_and_be_repeated() {
         let Some(state) = whole.state_before(op) else {
             continue;
         };
-        for disk in [state.after_kill(), state.after_power_cut(&Choice::None)] {
+        for disk in [state.after_kill(), state.after_power_cut(&PowerCut::None)] {
             let found = run(&disk, false).unwrap_or_else(|what| panic!("op {op}: {what}"));
             match found.trouble {
                 // The recovery had finished.

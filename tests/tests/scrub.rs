@@ -8,14 +8,14 @@ use minikv_core::env::clock;
 use minikv_core::env::sim::{Fault, OpKind, Sim, SimDisk};
 use minikv_core::kv::KvError;
 use minikv_core::node::Limits;
-use minikv_tests::client::Ledger;
+use minikv_tests::client::SharedOracle;
 use minikv_tests::cluster::nodes::usual_latency;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 use minikv_tests::content::Piece;
 use minikv_tests::model::{Name, Op};
 use minikv_tests::observe;
-use minikv_tests::on_disk::{Kind, Record, settled, spots};
+use minikv_tests::on_disk::{Record, SpotKind, settled, spots};
 use minikv_tests::phases;
 use minikv_tests::world::{World, small_options};
 
@@ -55,7 +55,7 @@ fn repair_survives_a_power_cut() {
         world.damage(2, LARGE);
         world.damage(2, SMALL);
         clock::sleep(SCRUBBED).await;
-        let nothing = minikv_core::env::sim::Choice::None;
+        let nothing = minikv_core::env::sim::PowerCut::None;
         world.nodes.crash(2, Some(&nothing));
         world.nodes.start(2);
         let runs = || world.nodes.running(2).is_some();
@@ -149,7 +149,10 @@ fn rows_damaged_in_both_copies_come_from_another_member() {
         world.node(2).checkpoint_now().await.unwrap();
         let disk = world.nodes.disk(2);
         let mut rotten = 0;
-        for spot in spots(&disk).iter().filter(|spot| spot.kind == Kind::Run) {
+        for spot in spots(&disk)
+            .iter()
+            .filter(|spot| spot.kind == SpotKind::Run)
+        {
             if !spot.path.to_string_lossy().contains("/groups/") {
                 continue;
             }
@@ -193,7 +196,10 @@ fn damaged_rows_are_replaced_once_the_disk_allows_it() {
         clock::sleep(Duration::from_secs(1)).await;
         world.nodes.crash(2, None);
         let disk = world.nodes.disk(2);
-        for spot in spots(&disk).iter().filter(|spot| spot.kind == Kind::Run) {
+        for spot in spots(&disk)
+            .iter()
+            .filter(|spot| spot.kind == SpotKind::Run)
+        {
             if spot.path.to_string_lossy().contains("/groups/") && spot.len > 0 {
                 let twin = format!("{}.twin", spot.path.display());
                 disk.flip_bit(&spot.path, spot.at, 1).unwrap();
@@ -233,9 +239,9 @@ async fn restart_with_a_damaged_log(world: &ThreeNodes) {
     let mut rotten = 0;
     for spot in settled(spots(&disk)) {
         let of_log = [
-            Kind::RecordHeader(Record::Vote),
-            Kind::RecordHead(Record::Vote),
-            Kind::RecordHead(Record::Entry),
+            SpotKind::RecordHeader(Record::Vote),
+            SpotKind::RecordHead(Record::Vote),
+            SpotKind::RecordHead(Record::Entry),
         ];
         if of_log.contains(&spot.kind) && spot.len > 0 {
             disk.flip_bit(&spot.path, spot.at, 2).unwrap();
@@ -306,7 +312,7 @@ fn repair_restarts_immediately_if_its_checkpoint_is_gone() {
 /// object is rejected.
 #[test]
 fn single_node_reports_damage_and_never_serves_it() {
-    let (disk, ledger) = (SimDisk::new(5), Ledger::default());
+    let (disk, ledger) = (SimDisk::new(5), SharedOracle::default());
     disk.set_capacity(1 << 30);
     let mut options = small_options();
     options.limits = Limits {
@@ -325,7 +331,7 @@ fn single_node_reports_damage_and_never_serves_it() {
         world.node.checkpoint_now().await.unwrap();
         clock::sleep(Duration::from_secs(1)).await;
         let payload = |spot: &&minikv_tests::on_disk::Spot| {
-            spot.kind == Kind::RecordPayload(Record::Entry) && spot.len >= 2_000
+            spot.kind == SpotKind::RecordPayload(Record::Entry) && spot.len >= 2_000
         };
         let all = spots(&disk);
         let spot = all.iter().find(payload).unwrap();

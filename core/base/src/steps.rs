@@ -37,7 +37,7 @@ const MAX_NOTES: usize = 4;
 
 /// The thing that a request waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum WaitStep {
     /// An admission slot, which limits the number of concurrent requests.
     Admission,
     /// Body bytes from the client.
@@ -62,28 +62,28 @@ pub enum Step {
     ReadContent,
 }
 
-impl Step {
+impl WaitStep {
     pub fn name(self) -> &'static str {
         match self {
-            Step::Admission => "admission",
-            Step::Receive => "receive body",
-            Step::Encode => "hash and encode",
-            Step::Stage => "stage chunks",
-            Step::Room => "room in the log",
-            Step::Commit => "fsync and commit",
-            Step::Apply => "apply",
-            Step::Leader => "ask the leader",
-            Step::ReadIndex => "read index",
-            Step::RemoteRows => "rows of another node",
-            Step::ReadContent => "read content",
+            WaitStep::Admission => "admission",
+            WaitStep::Receive => "receive body",
+            WaitStep::Encode => "hash and encode",
+            WaitStep::Stage => "stage chunks",
+            WaitStep::Room => "room in the log",
+            WaitStep::Commit => "fsync and commit",
+            WaitStep::Apply => "apply",
+            WaitStep::Leader => "ask the leader",
+            WaitStep::ReadIndex => "read index",
+            WaitStep::RemoteRows => "rows of another node",
+            WaitStep::ReadContent => "read content",
         }
     }
 }
 
 /// One line of a recording. Times are relative to the start of the recording.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Line {
-    pub step: Step,
+pub struct StepTiming {
+    pub step: WaitStep,
     pub group: Option<GroupId>,
     /// When the first wait began.
     pub began: Duration,
@@ -100,18 +100,18 @@ pub struct Recording {
     began: Instant,
     /// The gateway's number for the request; 0 until it has one.
     number: AtomicU64,
-    lines: Mutex<Lines>,
+    lines: Mutex<RecordedSteps>,
 }
 
 #[derive(Debug, Default)]
-struct Lines {
-    lines: [Option<Open>; MAX_LINES],
+struct RecordedSteps {
+    lines: [Option<StepSlot>; MAX_LINES],
     notes: Vec<(&'static str, String)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Open {
-    line: Line,
+struct StepSlot {
+    line: StepTiming,
     /// The number of waits still in progress.
     running: u32,
 }
@@ -134,10 +134,10 @@ impl Recording {
     }
 
     /// In the order in which they began.
-    pub fn lines(&self) -> Vec<Line> {
+    pub fn lines(&self) -> Vec<StepTiming> {
         let lines = self.lines.lock();
         let lines = lines.lines.iter().map_while(Option::as_ref);
-        let shown = |open: &Open| Line {
+        let shown = |open: &StepSlot| StepTiming {
             ended: open.line.ended.filter(|_| open.running == 0),
             ..open.line
         };
@@ -152,7 +152,7 @@ impl Recording {
     }
 
     /// Returns the index of the line, or `None` if the recording is full.
-    fn enter(&self, step: Step, group: Option<GroupId>, now: Instant) -> Option<usize> {
+    fn enter(&self, step: WaitStep, group: Option<GroupId>, now: Instant) -> Option<usize> {
         let mut lines = self.lines.lock();
         for (place, slot) in lines.lines.iter_mut().enumerate() {
             match slot {
@@ -163,7 +163,7 @@ impl Recording {
                 }
                 Some(_) => {}
                 None => {
-                    let line = Line {
+                    let line = StepTiming {
                         step,
                         group,
                         began: now.since(self.began),
@@ -171,7 +171,7 @@ impl Recording {
                         waited: Duration::ZERO,
                         times: 1,
                     };
-                    *slot = Some(Open { line, running: 1 });
+                    *slot = Some(StepSlot { line, running: 1 });
                     return Some(place);
                 }
             }
@@ -233,7 +233,7 @@ pub struct Waiting {
     of: Option<(Arc<Recording>, usize, Instant)>,
 }
 
-pub fn begin(step: Step, group: Option<GroupId>) -> Waiting {
+pub fn begin(step: WaitStep, group: Option<GroupId>) -> Waiting {
     let of = CURRENT.try_with(|recording| {
         let now = clock::now();
         let place = recording.enter(step, group, now)?;
@@ -247,7 +247,7 @@ pub fn begin(step: Step, group: Option<GroupId>) -> Waiting {
 
 impl Waiting {
     /// Ends this wait at `at`, and records `step` from then until now.
-    pub fn then(mut self, step: Step, at: Option<Instant>) {
+    pub fn then(mut self, step: WaitStep, at: Option<Instant>) {
         if let (Some(at), Some((recording, place, from))) = (at, self.of.take()) {
             recording.leave(place, from, at);
             if let Some(place) = recording.enter(step, self.group, at) {
@@ -266,7 +266,7 @@ impl Drop for Waiting {
 }
 
 /// A wait that was measured elsewhere, and ends now.
-pub fn waited(step: Step, since: Instant) {
+pub fn waited(step: WaitStep, since: Instant) {
     let _ = CURRENT.try_with(|recording| {
         if let Some(place) = recording.enter(step, None, since) {
             recording.leave(place, since, clock::now());
@@ -279,14 +279,14 @@ pin_project! {
     pub struct Waits<F> {
         #[pin]
         future: F,
-        step: Step,
+        step: WaitStep,
         group: Option<GroupId>,
         waiting: Option<Waiting>,
     }
 }
 
 /// Records the time for which this future is not ready.
-pub fn waits<F: Future>(step: Step, group: Option<GroupId>, future: F) -> Waits<F> {
+pub fn waits<F: Future>(step: WaitStep, group: Option<GroupId>, future: F) -> Waits<F> {
     Waits {
         future,
         step,
@@ -339,17 +339,17 @@ mod tests {
             let recording = Recording::begin();
             let request = async {
                 number(7);
-                waits(Step::Room, GROUP, async {}).await;
+                waits(WaitStep::Room, GROUP, async {}).await;
                 for _ in 0..10 {
-                    waits(Step::Stage, GROUP, sleep(5)).await;
+                    waits(WaitStep::Stage, GROUP, sleep(5)).await;
                     sleep(1).await;
                 }
-                let commit = begin(Step::Commit, GROUP);
+                let commit = begin(WaitStep::Commit, GROUP);
                 sleep(4).await;
                 let applied = clock::now();
                 sleep(2).await;
-                commit.then(Step::Apply, Some(applied));
-                waits(Step::ReadContent, GROUP, sleep(1_000)).await;
+                commit.then(WaitStep::Apply, Some(applied));
+                waits(WaitStep::ReadContent, GROUP, sleep(1_000)).await;
             };
             let request = task::spawn(recorded(recording.clone(), request));
             sleep(100).await;
@@ -374,7 +374,7 @@ mod tests {
             let recording = Recording::begin();
             let request = async {
                 for group in 0..1_000 {
-                    waits(Step::Commit, Some(GroupId(group)), sleep(1)).await;
+                    waits(WaitStep::Commit, Some(GroupId(group)), sleep(1)).await;
                     note("rule", || group.to_string());
                 }
             };
@@ -382,7 +382,7 @@ mod tests {
             assert_eq!(recording.lines().len(), MAX_LINES);
             assert_eq!(recording.note("rule").as_deref(), Some("999"));
             // No recording is active here.
-            waits(Step::Commit, GROUP, sleep(1)).await;
+            waits(WaitStep::Commit, GROUP, sleep(1)).await;
             note("rule", || "another".to_owned());
             assert_eq!(recording.note("rule").as_deref(), Some("999"));
         });

@@ -11,7 +11,7 @@ use minikv_base::types::Bucket;
 use minikv_cluster::raft::handle::RaftHandle;
 use minikv_sim::{Latency, Scope, SimDisk, SimNet, run};
 use minikv_state::{keys, read};
-use minikv_storage::engine::Batch;
+use minikv_storage::engine::EngineBatch;
 
 use super::tests::{get, make_bucket, put};
 use super::{Cluster, Founders, Joining, Node, NodeOptions, sim_tests};
@@ -297,7 +297,7 @@ fn node_with_unreadable_rows_does_not_report_copies_as_complete() {
         let group = nodes.node(1).router.groups.get(GroupId(1)).unwrap();
         let damaged = Bytes::from_static(b"\xff");
         let changes = vec![(keys::missing_count(2), Some(damaged))];
-        let damage = Batch {
+        let damage = EngineBatch {
             changes,
             applied: None,
             digest_delta: None,

@@ -19,12 +19,12 @@ use std::path::Path;
 use minikv_base::env::task;
 use minikv_cluster::group::Group;
 use minikv_cluster::group::registry::Registry;
-use minikv_cluster::store::Store;
+use minikv_cluster::store::LocalStore;
 use prost::Message;
 
 use super::Node;
+use super::mirrored_file::{MirroredFile, MirroredRead};
 use super::storage::Storage;
-use super::twin_file::{Found, TwinFile};
 
 const FORMAT: u32 = 1;
 
@@ -40,11 +40,11 @@ struct CompleteCopies {
     items: u64,
 }
 
-fn file_in(dir: &Path) -> TwinFile {
-    TwinFile::new(dir, "complete", *b"minikvCC")
+fn file_in(dir: &Path) -> MirroredFile {
+    MirroredFile::new(dir, "complete", *b"minikvCC")
 }
 
-fn live_items(store: &Store) -> u64 {
+fn live_items(store: &LocalStore) -> u64 {
     let segments = store.places.segments().into_iter();
     segments.map(|(_, _, live)| live.items).sum()
 }
@@ -68,7 +68,7 @@ pub(super) fn schedule_searches(storage: &Storage, dir: &Path, boot: u64, groups
 }
 
 fn read(storage: &Storage, dir: &Path) -> Option<CompleteCopies> {
-    let Ok(Found::Intact { bodies, .. }) = file_in(dir).read(&*storage.disk) else {
+    let Ok(MirroredRead::Intact { bodies, .. }) = file_in(dir).read(&*storage.disk) else {
         return None;
     };
     let body = bodies.into_iter().find(|body| body.format == FORMAT)?;

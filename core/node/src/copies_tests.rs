@@ -18,7 +18,7 @@ use minikv_cluster::replica::snapshot_receiver;
 use minikv_cluster::store::search::Completeness;
 use minikv_proto::peer;
 use minikv_sim::{Scope, SimDisk, SimNet, run};
-use minikv_storage::log::{Item, LogEntry, LogId};
+use minikv_storage::log::{LogEntry, LogId, LogItem};
 
 use super::storage::Storage;
 use super::tests::{get, make_bucket, put};
@@ -91,7 +91,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-fn items(node: &Node) -> BTreeSet<Item> {
+fn items(node: &Node) -> BTreeSet<LogItem> {
     let all = node.store.places.items(None, usize::MAX).unwrap();
     all.into_iter()
         .filter(|item| item.group() == GROUP)
@@ -262,7 +262,7 @@ fn payloads_of_entries_that_a_snapshot_skipped_are_not_kept() {
                 index,
                 term: LOST_TERM,
             };
-            let place = storage.store.places.get(&Item::Payload(payload));
+            let place = storage.store.places.get(&LogItem::Payload(payload));
             assert_eq!(place.unwrap(), None, "entry {index}");
         }
     });

@@ -94,10 +94,10 @@ pub(crate) struct Gateways {
     own: Option<peer::Greet>,
     /// `None`: not read yet.
     tokens: RwLock<Option<GatewayTokens>>,
-    heard: Mutex<BTreeMap<NodeId, Heard>>,
+    heard: Mutex<BTreeMap<NodeId, LastGreeting>>,
 }
 
-struct Heard {
+struct LastGreeting {
     greet: peer::Greet,
     at: Instant,
 }
@@ -155,7 +155,7 @@ impl Gateways {
     ) -> Result<(), NotServed> {
         self.check(from, ClusterVersion(greet.newest), needed)?;
         let at = clock::now();
-        self.heard.lock().insert(from, Heard { greet, at });
+        self.heard.lock().insert(from, LastGreeting { greet, at });
         Ok(())
     }
 
@@ -192,7 +192,7 @@ impl Gateways {
                 address: gateway.address,
                 newest: gateway.newest,
             };
-            heard.insert(NodeId(gateway.id), Heard { greet, at });
+            heard.insert(NodeId(gateway.id), LastGreeting { greet, at });
         }
         heard.retain(|_, heard| heard.at.elapsed() < PRESENT_FOR);
     }

@@ -15,8 +15,6 @@
 //!   audit               consistency check for tests: stored data against the rows that reference it
 //! ```
 
-mod answers;
-mod audit;
 mod background;
 pub mod backup;
 mod boot;
@@ -26,14 +24,13 @@ mod cluster;
 #[cfg(test)]
 mod cluster_tests;
 mod complete_copies;
+mod consistency_check;
 #[cfg(test)]
 mod copies_tests;
 mod exclusion;
-mod footprint;
 #[cfg(test)]
 mod full_disk_tests;
 mod gateways;
-mod heard;
 #[cfg(test)]
 mod identity_tests;
 #[cfg(test)]
@@ -42,40 +39,43 @@ mod jobs_tests;
 mod lifecycle_tests;
 #[cfg(test)]
 mod lost_majority_tests;
+mod mirrored_file;
 mod options;
+mod peer_requests;
+mod proposal_dedup;
 #[cfg(test)]
 mod quota_tests;
 #[cfg(test)]
 mod read_tests;
 mod recover;
 #[cfg(test)]
-mod refused_tests;
+mod rejected_start_tests;
 mod running;
 #[cfg(test)]
 mod sim_tests;
 mod start;
+mod start_cleanup;
 mod start_error;
 mod status;
 mod storage;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
-mod timer_tests;
-#[cfg(test)]
 mod transact_tests;
 mod transport;
-mod twin_file;
+#[cfg(test)]
+mod ttl_tests;
 #[cfg(test)]
 mod unlink_tests;
 mod upkeep;
 
-pub use audit::GroupSessions;
 pub use background::ScrubCounts;
 pub use boot::identity::{StoredNode, stored_node};
 pub use cluster::{
     ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move, NodeOverview, Overview,
     Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused, VersionStatus,
 };
+pub use consistency_check::GroupSessions;
 pub use gateways::{Gateway, GatewayTokens};
 pub use minikv_proto::row::{MemberRole, NodeState};
 pub use minikv_state::cluster_version::ClusterVersion;

@@ -13,7 +13,7 @@ use minikv_base::types::{
     Versioning,
 };
 use minikv_cluster::kv::Kv;
-use minikv_sim::{Choice, Latency, Scope, SimDisk, run};
+use minikv_sim::{Latency, PowerCut, Scope, SimDisk, run};
 
 use super::cluster_tests::Nodes;
 use super::tests::{keys, make_bucket, new, put};
@@ -196,7 +196,7 @@ fn crashes_during_expiration_neither_repeat_nor_lose_anything() {
                     0 => disk.after_kill(),
                     _ => {
                         let at = random::below(choices.len() as u64) as usize;
-                        let cut: &Choice = &choices[at];
+                        let cut: &PowerCut = &choices[at];
                         disk.after_power_cut(cut)
                     }
                 };

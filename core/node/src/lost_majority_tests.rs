@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_base::env::{Env, clock};
 use minikv_base::types::Bucket;
-use minikv_sim::{Choice, Scope, SimDisk, SimNet, run};
+use minikv_sim::{PowerCut, Scope, SimDisk, SimNet, run};
 
 use super::tests::{get, make_bucket, put};
 use super::{
@@ -238,7 +238,7 @@ fn recover_cut_off_at(operation: Option<u64>) -> u64 {
         }
         world.running.remove(&2).unwrap().scope.kill();
         let after = world.disks.get_mut(&2).unwrap();
-        *after = after.after_power_cut(&Choice::None);
+        *after = after.after_power_cut(&PowerCut::None);
         world.run(2).await.unwrap();
         clock::sleep(Duration::from_secs(3)).await;
         match world.give_up(2, &[1, 3]).await {

@@ -14,10 +14,10 @@ use minikv_base::types::{
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_proto::{entry as wire, row};
 use minikv_sim::run;
-use minikv_state::answer::Answer;
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::entry::Body;
 use minikv_state::{keys, read};
-use minikv_storage::engine::Batch;
+use minikv_storage::engine::EngineBatch;
 use minikv_storage::log::WriteKind;
 
 use super::sim_tests;
@@ -49,7 +49,7 @@ fn rows_read(node: &Node) -> u64 {
 fn limit_many(node: &Node) {
     let ids = 1_000..1_000 + LIMITED;
     let write = |group_id, changes| {
-        let batch = Batch {
+        let batch = EngineBatch {
             changes,
             applied: None,
             digest_delta: None,
@@ -99,7 +99,7 @@ async fn close_and_stop(node: &Node, account: AccountId) {
             epoch,
         });
         let closed = group(node, of).propose_idempotent(close).await.unwrap();
-        assert!(matches!(closed, Answer::Done(_)), "{closed:?}");
+        assert!(matches!(closed, ApplyResult::Done(_)), "{closed:?}");
     }
 }
 
@@ -119,7 +119,7 @@ async fn deal_and_stop(node: &Node, account: AccountId) {
         shares: known.shares,
     });
     let dealt = directory.propose(deal, &[], WriteKind::Releasing).await;
-    assert!(matches!(dealt, Ok(Answer::Done(_))), "{dealt:?}");
+    assert!(matches!(dealt, Ok(ApplyResult::Done(_))), "{dealt:?}");
 }
 
 fn is_open_in(node: &Node, account: AccountId, of: GroupId) -> bool {

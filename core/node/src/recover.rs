@@ -29,15 +29,15 @@ use futures::future::BoxFuture;
 use minikv_base::env::disk::MemoryDisk;
 use minikv_base::env::{Env, task};
 use minikv_base::ids::{BucketId, GroupId, PayloadId};
-use minikv_cluster::group::checkpoint::Pressure;
+use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::group::{Group, MemberStatus, damaged_log};
 use minikv_cluster::raft::handle::RaftHandle;
 use minikv_cluster::raft::types::{vote_in_unused_term, voters_of};
-use minikv_cluster::replica::Mark;
-use minikv_state::answer::Answer;
+use minikv_cluster::replica::AppliedMark;
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::entry::{self, Body};
 use minikv_state::read;
-use minikv_storage::log::{Ack, EntryPart, IfRecordsLost, Item, LogError};
+use minikv_storage::log::{Ack, EntryPart, IfRecordsLost, LogError, LogItem};
 use tokio::sync::{Notify, oneshot};
 
 use super::boot::identity::{self, Identity};
@@ -194,7 +194,7 @@ async fn examine(
     ids: &[GroupId],
     accept: bool,
 ) -> Result<Vec<Recovery>, RecoverError> {
-    let pressure = Arc::new(Pressure::new(storage.budget.clone()));
+    let pressure = Arc::new(Backpressure::new(storage.budget.clone()));
     let grown = Arc::new(Notify::new());
     let open = |id| storage.open_group(id, identity, options, &grown, &pressure, None);
     let mut groups = Vec::new();
@@ -356,7 +356,7 @@ async fn give_up_lost(
                 index: lost.index,
                 term,
             };
-            let removed = storage.store.places.remove(&Item::Payload(payload));
+            let removed = storage.store.places.remove(&LogItem::Payload(payload));
             removed.map_err(failed(id))?;
         }
     }
@@ -372,7 +372,7 @@ async fn give_up_lost(
         .await
         .map_err(log_failed)?;
     // The checkpoint covers the entries up to its own, of which some may be lost.
-    let checkpoint = Mark::decode(group.replica.engine.durable().applied.as_ref());
+    let checkpoint = AppliedMark::decode(group.replica.engine.durable().applied.as_ref());
     if let Some(at) = checkpoint.map_err(failed(id))?.at {
         written(|ack| log.purge(id, at, ack))
             .await
@@ -410,7 +410,7 @@ async fn raise_incarnation(group: &Group, raft: &RaftHandle) -> Result<u32, Reco
     let incarnation = before.ok_or(RecoverError::NothingLeft { group: id })? + 1;
     let body = Body::RaiseIncarnation(minikv_proto::entry::RaiseIncarnation { incarnation });
     match group.propose_idempotent(body).await {
-        Ok(Answer::Done(_)) => Ok(incarnation),
+        Ok(ApplyResult::Done(_)) => Ok(incarnation),
         Ok(other) => Err(failed(id)(format!("{other:?}"))),
         Err(error) => Err(failed(id)(error)),
     }

@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, join_all};
 use minikv_base::env::disk::DirLock;
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{Env, clock, task};
-use minikv_base::jobs::Progress;
+use minikv_base::jobs::JobProgress;
 use minikv_base::types::KvError;
 use minikv_cluster::group::checkpoint::{self, Checkpoints};
 use minikv_cluster::group::registry::Registry;
@@ -21,7 +21,7 @@ use minikv_cluster::leader::leadership_transfer;
 use minikv_cluster::leader::lifecycle::Walker;
 use minikv_cluster::leader::sweep::{self, SweepLimits};
 use minikv_cluster::shard::router::Router;
-use minikv_cluster::store::Store;
+use minikv_cluster::store::LocalStore;
 use minikv_storage::engine::merge::Merger;
 use minikv_storage::log::{Log, LogError};
 use parking_lot::Mutex;
@@ -38,14 +38,14 @@ use super::upkeep::UpkeepRuns;
 use super::{Cluster, NodeOptions, StartError, start};
 
 /// The components that startup opened.
-pub(super) struct Parts {
+pub(super) struct NodeComponents {
     pub env: Env,
     pub options: NodeOptions,
     pub identity: Identity,
     pub boot: Boot,
     pub lock: Option<Box<dyn DirLock>>,
     pub log: Arc<Log>,
-    pub store: Arc<Store>,
+    pub store: Arc<LocalStore>,
     pub merger: Arc<Merger>,
     pub router: Arc<Router>,
     pub host: Arc<GroupHost>,
@@ -63,7 +63,7 @@ pub struct Node {
     pub(super) identity: Identity,
     pub(super) boot: Boot,
     pub(super) log: Arc<Log>,
-    pub(super) store: Arc<Store>,
+    pub(super) store: Arc<LocalStore>,
     pub(super) merger: Arc<Merger>,
     pub(super) router: Arc<Router>,
     pub(super) host: Arc<GroupHost>,
@@ -102,7 +102,7 @@ impl Node {
         Box::pin(start::start(env, options))
     }
 
-    pub(super) fn new(parts: Parts) -> Arc<Node> {
+    pub(super) fn new(parts: NodeComponents) -> Arc<Node> {
         let in_cluster = Arc::new(AtomicBool::new(parts.transport.is_none()));
         Arc::new(Node {
             compaction: Compaction::new(&parts.log),
@@ -234,7 +234,7 @@ impl Node {
 
     /// Abandons, expires and releases everything that is due by now.
     pub async fn sweep_now(&self) -> Result<(), KvError> {
-        while sweep::round(&self.router, &self.sweep_limits()).await? == Progress::Busy {}
+        while sweep::round(&self.router, &self.sweep_limits()).await? == JobProgress::Busy {}
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use minikv_base::env::{clock, random};
 use minikv_base::ids::{GroupId, PayloadId};
 use minikv_base::types::{Bucket, Conditions, NewContent, VersionSelector};
 use minikv_cluster::kv::Kv;
-use minikv_sim::{Choice, Fault, Latency, OpKind, Scope, SimDisk, run};
+use minikv_sim::{Fault, Latency, OpKind, PowerCut, Scope, SimDisk, run};
 use parking_lot::Mutex;
 
 use super::tests::{get, keys, make_bucket, new, put};
@@ -53,12 +53,12 @@ fn slow(disk: &SimDisk) {
 /// One writer's history of one key: the last acknowledged value, and later values that may have
 /// been stored.
 #[derive(Clone, Debug, Default)]
-struct ClusterState {
+struct KeyHistory {
     acknowledged: Option<Bytes>,
     maybe: Vec<Option<Bytes>>,
 }
 
-type History = Arc<Mutex<BTreeMap<String, ClusterState>>>;
+type History = Arc<Mutex<BTreeMap<String, KeyHistory>>>;
 
 fn value(writer: u64, step: u64, len: usize) -> Bytes {
     let seed = writer * 1000 + step;
@@ -124,7 +124,7 @@ async fn check(kv: &Kv, bucket: &Bucket, history: &History) {
         );
         history.lock().insert(
             key,
-            ClusterState {
+            KeyHistory {
                 acknowledged: found,
                 maybe: Vec::new(),
             },
@@ -176,7 +176,7 @@ fn acknowledged_writes_survive_kills_and_power_cuts() {
                 let choices = disk.power_cuts();
                 disk = match random::below(3) {
                     0 => disk.after_kill(),
-                    1 => disk.after_power_cut(&Choice::None),
+                    1 => disk.after_power_cut(&PowerCut::None),
                     _ => {
                         let at = random::below(choices.len() as u64) as usize;
                         disk.after_power_cut(&choices[at])
@@ -366,7 +366,7 @@ fn restart_does_not_revive_recently_deleted_data() {
 /// leader then replaces the entry, and the node crashes before the index is written again.
 #[test]
 fn payload_of_a_replaced_entry_is_not_kept() {
-    use minikv_storage::log::{Item, LogEntry, LogId};
+    use minikv_storage::log::{LogEntry, LogId, LogItem};
 
     use super::storage::Storage;
 
@@ -384,7 +384,8 @@ fn payload_of_a_replaced_entry_is_not_kept() {
         payload_len: 800,
         payload_damaged: false,
     };
-    let place = |storage: &Storage, term| storage.store.places.get(&Item::Payload(payload(term)));
+    let place =
+        |storage: &Storage, term| storage.store.places.get(&LogItem::Payload(payload(term)));
     // Each step is a run of its own, which ends with a kill.
     let step = |work: &str| {
         run(8, async {
@@ -428,7 +429,7 @@ fn payload_of_a_replaced_entry_is_not_kept() {
 #[test]
 fn unreferenced_payload_copy_is_not_kept() {
     use minikv_cluster::store::stage_watch::StageWatches;
-    use minikv_storage::log::Item;
+    use minikv_storage::log::LogItem;
 
     run(9, async {
         let disk = disk(9);
@@ -439,10 +440,11 @@ fn unreferenced_payload_copy_is_not_kept() {
         put(&kv, &bucket, "key", bytes.clone()).await;
         let places = &node.store.places;
         let all = places.items(None, 100).unwrap();
-        let is_of_data =
-            |item: &&Item| matches!(item, Item::Payload(id) if id.group != GroupId::DIRECTORY);
+        let is_of_data = |item: &&LogItem| matches!(item, LogItem::Payload(id) if id.group != GroupId::DIRECTORY);
         let named = all.iter().find(is_of_data).copied().unwrap();
-        let Item::Payload(id) = named else { panic!() };
+        let LogItem::Payload(id) = named else {
+            panic!()
+        };
         // The first payload was lost here and is fetched again. No row references the second.
         let stored = node.store.read_item(named).await.unwrap();
         places.remove(&named).unwrap();
@@ -454,14 +456,14 @@ fn unreferenced_payload_copy_is_not_kept() {
             let written = node.store.write_payload(id, stored.clone(), &watch);
             written.await.unwrap();
         }
-        places.remove(&Item::Payload(unnamed)).unwrap();
+        places.remove(&LogItem::Payload(unnamed)).unwrap();
         node.log.sync().await.unwrap();
 
         let killed = disk.after_kill();
         let node = start(&killed).await;
         clock::sleep(Duration::from_secs(5)).await;
         let places = &node.store.places;
-        assert_eq!(places.get(&Item::Payload(unnamed)).unwrap(), None);
+        assert_eq!(places.get(&LogItem::Payload(unnamed)).unwrap(), None);
         assert!(places.get(&named).unwrap().is_some());
         assert_eq!(node.unsettled_storage(&[]).unwrap(), Vec::<String>::new());
         node.shutdown(Duration::from_secs(5)).await;

@@ -6,7 +6,7 @@
 //! ```
 //! Always true:
 //! * nothing is written before the directory is locked and known to belong to this node;
-//! * a rejected start leaves the disk unchanged (`footprint`);
+//! * a rejected start leaves the disk unchanged (`start_cleanup`);
 //! * a group whose vote, last entries or unapplied entries are damaged does not campaign. A single
 //!   voter becomes read-only and reports it; a replica with peers participates again once they have
 //!   repaired it;
@@ -26,7 +26,7 @@ use futures::future::join_all;
 use minikv_base::env::disk::{DirLock, Disk};
 use minikv_base::env::{Env, task};
 use minikv_base::ids::NodeId;
-use minikv_cluster::group::checkpoint::{Checkpoints, Pressure};
+use minikv_cluster::group::checkpoint::{Backpressure, Checkpoints};
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
 use minikv_cluster::group::{Group, MemberStatus, damaged_log};
@@ -44,9 +44,9 @@ use super::boot::number;
 use super::cluster::hosted_file::{HostedGroups, Hosting};
 use super::cluster::hosting::GroupHost;
 use super::cluster::{founding, group_data};
-use super::footprint::{Footprint, LOCK};
 use super::gateways::Gateways;
-use super::running::{Node, Parts, stop_groups};
+use super::running::{Node, NodeComponents, stop_groups};
+use super::start_cleanup::{LOCK, StartCleanup};
 use super::storage::{self, Storage, checkpoint_limits, is_place_of};
 use super::transport::Transport;
 use super::{Cluster, EngineKind, NodeOptions, StartError, background};
@@ -110,13 +110,13 @@ pub fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DirLock>, StartError>
 
 /// Resources that are open before the `Node` exists.
 #[derive(Default)]
-struct Begun {
+struct StartupResources {
     lock: Option<Box<dyn DirLock>>,
     log: Option<Arc<Log>>,
     groups: Option<Arc<Registry>>,
 }
 
-impl Begun {
+impl StartupResources {
     /// Stops everything that writes to the directory.
     async fn stop(self) {
         if let Some(groups) = self.groups {
@@ -135,8 +135,8 @@ async fn open(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
         return Err(StartError::NotBuilt);
     }
     let disk = env.disk.clone();
-    let mut footprint = Footprint::before(&*disk, &options.data_dir);
-    let mut begun = Begun::default();
+    let mut footprint = StartCleanup::before(&*disk, &options.data_dir);
+    let mut begun = StartupResources::default();
     let opened = open_directory(env, options, &mut footprint, &mut begun).await;
     if opened.is_err() {
         let lock = begun.lock.take();
@@ -153,8 +153,8 @@ async fn open(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
 async fn open_directory(
     env: Env,
     options: NodeOptions,
-    footprint: &mut Footprint,
-    begun: &mut Begun,
+    footprint: &mut StartCleanup,
+    begun: &mut StartupResources,
 ) -> Result<Arc<Node>, StartError> {
     let disk = &*env.disk;
     let dir = &options.data_dir;
@@ -217,7 +217,7 @@ async fn open_directory(
     }
 
     let grown = Arc::new(Notify::new());
-    let pressure = Arc::new(Pressure::new(storage.budget.clone()));
+    let pressure = Arc::new(Backpressure::new(storage.budget.clone()));
     let peers = transport.as_ref().map(|transport| transport.peers());
     let (listed, is_new) = hosted_groups(&storage, &identity, &options).await?;
     let mut groups = Vec::new();
@@ -294,7 +294,7 @@ async fn open_directory(
         grown,
     });
     let walker = options.lifecycle.clone().map(Walker::new);
-    let node = Node::new(Parts {
+    let node = Node::new(NodeComponents {
         env,
         options,
         identity,

@@ -17,19 +17,19 @@ use minikv_base::env::Env;
 use minikv_base::env::disk::Disk;
 use minikv_base::ids::GroupId;
 use minikv_cluster::group::Group;
-use minikv_cluster::group::checkpoint::Pressure;
+use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::group::leader_memory::LeaderMemory;
 use minikv_cluster::replica::peers::Peers;
 use minikv_cluster::replica::snapshot_receiver::SnapshotDir;
-use minikv_cluster::replica::{CheckpointLimits, Mark, Replica};
-use minikv_cluster::store::{Store, UncheckedItems};
+use minikv_cluster::replica::{AppliedMark, CheckpointLimits, Replica};
+use minikv_cluster::store::{LocalStore, UncheckedItems};
 use minikv_storage::engine::block_cache::BlockCache;
 use minikv_storage::engine::budget::OverlayBudget;
 use minikv_storage::engine::database_engine::{DatabaseEngine, DatabaseOptions};
+use minikv_storage::engine::location_index::LocationIndex;
 use minikv_storage::engine::memory::Memory;
 use minikv_storage::engine::merge::Merger;
 use minikv_storage::engine::native::Native;
-use minikv_storage::engine::places::Places;
 #[cfg(feature = "rocksdb")]
 use minikv_storage::engine::rocksdb_table::RocksDb;
 use minikv_storage::engine::run_store::{IfMissing, StoreOptions};
@@ -37,7 +37,7 @@ use minikv_storage::engine::sled_table::Sled;
 use minikv_storage::engine::table::Database;
 use minikv_storage::engine::{Engine, EngineError};
 use minikv_storage::log::{
-    CompleteUpTo, Damage, DamageScope, IfRecordsLost, Item, Log, LogError, LogOptions, Position,
+    CompleteUpTo, Damage, DamageScope, IfRecordsLost, Log, LogError, LogItem, LogOptions, Position,
     Recovered, Stream, has_manifest,
 };
 use parking_lot::Mutex;
@@ -98,7 +98,7 @@ pub(super) fn check_room_for_new(disk: &dyn Disk, options: &NodeOptions) -> Resu
 
 pub(super) struct Storage {
     pub log: Arc<Log>,
-    pub store: Arc<Store>,
+    pub store: Arc<LocalStore>,
     cache: Arc<BlockCache>,
     pub budget: Arc<OverlayBudget>,
     pub merger: Arc<Merger>,
@@ -148,7 +148,7 @@ impl Storage {
             },
             cache: cache.clone(),
         };
-        let places = Places::open(places, budget.clone(), merger.clone());
+        let places = LocationIndex::open(places, budget.clone(), merger.clone());
         let places = places.await.map_err(StartError::state("places"))?;
         // The log may still hold items of a group that has left this node.
         let hosted = HostedGroups::read(&*env.disk, dir).await?;
@@ -160,13 +160,13 @@ impl Storage {
                 return;
             }
             match (places.insert_recovered(&seen.item, seen.place), seen.item) {
-                (Ok(_), Item::Frame { chunk, .. }) => {
+                (Ok(_), LogItem::Frame { chunk, .. }) => {
                     unchecked.stages.insert((chunk.vshard, chunk.stage));
                 }
-                (Ok(true), Item::Payload(payload)) if seen.place.stream == Stream::Blob => {
+                (Ok(true), LogItem::Payload(payload)) if seen.place.stream == Stream::Blob => {
                     unchecked.payloads.insert(payload);
                 }
-                (Ok(_), Item::Payload(_)) => {}
+                (Ok(_), LogItem::Payload(_)) => {}
                 (Err(error), _) => _ = fault.get_or_insert(error),
             }
         };
@@ -194,7 +194,7 @@ impl Storage {
             }
             return Err(StartError::state("places")(error));
         }
-        let store = Arc::new(Store::new(log.clone(), places));
+        let store = Arc::new(LocalStore::new(log.clone(), places));
         store.note_recovered(unchecked);
         for lost in &recovered.lost {
             store.damage.note_segment(lost, true);
@@ -259,7 +259,7 @@ impl Storage {
         identity: &Identity,
         options: &NodeOptions,
         grown: &Arc<Notify>,
-        pressure: &Arc<Pressure>,
+        pressure: &Arc<Backpressure>,
         peers: Option<Arc<dyn Peers>>,
     ) -> Result<Arc<Group>, StartError> {
         let purged = self.log.log_state(id).purged;
@@ -295,7 +295,7 @@ impl Storage {
             #[cfg(not(feature = "rocksdb"))]
             EngineKind::Rocksdb => return Err(StartError::NotBuilt),
         };
-        let mark = Mark::decode(engine.applied().as_ref()).map_err(StartError::state(id))?;
+        let mark = AppliedMark::decode(engine.applied().as_ref()).map_err(StartError::state(id))?;
         let applied = mark.at.map(|at| at.index);
         if purged.map(|at| at.index) > applied {
             return Err(StartError::CheckpointMissing(id));
@@ -327,7 +327,7 @@ impl Storage {
 }
 
 /// Removes the locations of entries and batches that the log has lost.
-async fn follow_log(places: &Places, recovered: &Recovered) -> Result<(), EngineError> {
+async fn follow_log(places: &LocationIndex, recovered: &Recovered) -> Result<(), EngineError> {
     for truncated in &recovered.truncated {
         places.remove_if(&truncated.item, truncated.place)?;
     }
@@ -343,7 +343,7 @@ async fn follow_log(places: &Places, recovered: &Recovered) -> Result<(), Engine
 }
 
 /// Whether the location index points to the damaged bytes for this item.
-pub(super) fn is_place_of(store: &Store, item: &Item, damage: &Damage) -> bool {
+pub(super) fn is_place_of(store: &LocalStore, item: &LogItem, damage: &Damage) -> bool {
     let place = store.places.get(item);
     let at = (damage.stream, damage.position);
     place.is_ok_and(|place| place.is_some_and(|place| (place.stream, place.position) == at))

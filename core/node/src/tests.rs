@@ -274,7 +274,7 @@ async fn objects_survive_a_restart() {
 /// check.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transaction_across_groups_is_atomic() {
-    use minikv_cluster::kv::{Change, Check, Must, TransactWrite};
+    use minikv_cluster::kv::{Check, KeyCondition, TransactChange, TransactWrite};
     let dir = tempfile::tempdir().unwrap();
     let node = start(&options(dir.path())).await;
     let kv = node.kv();
@@ -282,7 +282,7 @@ async fn transaction_across_groups_is_atomic() {
     let write = |key: &str, value: &'static str| TransactWrite {
         bucket: bucket.clone(),
         key: Bytes::copy_from_slice(key.as_bytes()),
-        change: Change::Put(
+        change: TransactChange::Put(
             new(value.len(), value),
             NewContent::Inline(Bytes::from_static(value.as_bytes())),
         ),
@@ -296,16 +296,16 @@ async fn transaction_across_groups_is_atomic() {
     for key in &all {
         assert_eq!(get(&kv, &bucket, key).await, "one");
     }
-    let check = |key: &str, must: Must| Check {
+    let check = |key: &str, must: KeyCondition| Check {
         bucket: bucket.clone(),
         key: Bytes::copy_from_slice(key.as_bytes()),
         must,
     };
     let checks = vec![
-        check(&all[0], Must::BePresent),
-        check(&all[1], Must::HaveEtag("one".to_owned())),
-        check("account-x", Must::BePresent),
-        check(&all[2], Must::BePresent),
+        check(&all[0], KeyCondition::BePresent),
+        check(&all[1], KeyCondition::HaveEtag("one".to_owned())),
+        check("account-x", KeyCondition::BePresent),
+        check(&all[2], KeyCondition::BePresent),
     ];
     let writes = all.iter().map(|key| write(key, "two")).collect();
     let refused = kv.transact(checks, writes).await;
@@ -318,14 +318,14 @@ async fn transaction_across_groups_is_atomic() {
     }
     let id = find(&kv, &bucket, &all[5]).await.unwrap().id;
     let checks = vec![
-        check(&all[5], Must::HaveVersion(id)),
-        check("account-x", Must::BeAbsent),
+        check(&all[5], KeyCondition::HaveVersion(id)),
+        check("account-x", KeyCondition::BeAbsent),
     ];
     let mut writes: Vec<TransactWrite> = all[..10].iter().map(|key| write(key, "three")).collect();
     writes.push(TransactWrite {
         bucket: bucket.clone(),
         key: Bytes::copy_from_slice(all[10].as_bytes()),
-        change: Change::Delete,
+        change: TransactChange::Delete,
     });
     kv.transact(checks, writes).await.unwrap();
     assert_eq!(get(&kv, &bucket, &all[9]).await, "three");

@@ -11,8 +11,8 @@ use minikv_base::env::clock;
 use minikv_base::env::disk::{Disk, Open};
 use minikv_base::ids::{GroupId, VShard};
 use minikv_base::types::{
-    AccountId, Bucket, Change, Check, KvError, Limit, Must, NewContent, NewVersion, Refusal,
-    TransactWrite, Written,
+    AccountId, Bucket, Check, KeyCondition, KvError, Limit, NewContent, NewVersion, Refusal,
+    TransactChange, TransactWrite, Written,
 };
 use minikv_cluster::kv::{Kv, MAX_INLINE_TOGETHER};
 use minikv_sim::{SimDisk, run};
@@ -52,7 +52,7 @@ fn in_both_groups(bucket: &Bucket, count: usize) -> Vec<Bytes> {
     pairs.take(count).collect()
 }
 
-fn write(bucket: &Bucket, key: &Bytes, change: Change) -> TransactWrite {
+fn write(bucket: &Bucket, key: &Bytes, change: TransactChange) -> TransactWrite {
     TransactWrite {
         bucket: bucket.clone(),
         key: key.clone(),
@@ -60,9 +60,9 @@ fn write(bucket: &Bucket, key: &Bytes, change: Change) -> TransactWrite {
     }
 }
 
-fn inline(len: usize) -> Change {
+fn inline(len: usize) -> TransactChange {
     let bytes = Bytes::from(vec![7; len]);
-    Change::Put(new(len, "etag"), NewContent::Inline(bytes))
+    TransactChange::Put(new(len, "etag"), NewContent::Inline(bytes))
 }
 
 async fn put_all(kv: &Kv, bucket: &Bucket, keys: &[Bytes], len: usize) -> Answer {
@@ -101,7 +101,7 @@ fn oversized_transaction_is_rejected_permanently() {
             tags: vec![1; 16 << 10].into(),
             ..new(0, "etag")
         };
-        let put = || Change::Put(described.clone(), NewContent::Inline(Bytes::new()));
+        let put = || TransactChange::Put(described.clone(), NewContent::Inline(Bytes::new()));
         let writes = keys.iter().map(|key| write(&bucket, key, put()));
         let too_much = kv.transact(Vec::new(), writes.collect()).await;
         assert!(is_too_large(&too_much), "{too_much:?}");
@@ -130,7 +130,9 @@ fn full_disk_accepts_delete_only_transactions() {
         for keys in [&one, &both] {
             let written = put_all(&kv, &bucket, keys, 100).await;
             assert!(matches!(written, Err(KvError::NoRoom(_))), "{written:?}");
-            let deletes = keys.iter().map(|key| write(&bucket, key, Change::Delete));
+            let deletes = keys
+                .iter()
+                .map(|key| write(&bucket, key, TransactChange::Delete));
             kv.transact(Vec::new(), deletes.collect()).await.unwrap();
         }
         assert_eq!(super::tests::keys(&kv, &bucket).await, [""; 0]);
@@ -181,7 +183,7 @@ fn rejected_transaction_leaves_no_staged_value() {
             let mut writes = Vec::new();
             for key in &keys {
                 let staged = stage(&kv, &bucket, key, large.clone()).await;
-                let change = Change::Put(new(large.len(), "large"), staged);
+                let change = TransactChange::Put(new(large.len(), "large"), staged);
                 writes.push(write(&bucket, key, change));
             }
             assert!(kv.usage(&bucket).await.unwrap().reserved >= 600_000);
@@ -189,7 +191,7 @@ fn rejected_transaction_leaves_no_staged_value() {
             let check = Check {
                 bucket: bucket.clone(),
                 key: keys[1].clone(),
-                must: Must::BePresent,
+                must: KeyCondition::BePresent,
             };
             let refused = kv.transact(vec![check], writes).await;
             let check_failed = Refusal::CheckFailed(0);
@@ -234,7 +236,7 @@ fn transactions_use_a_quota_up_to_its_last_byte() {
             );
             let deletes = keys[..4]
                 .iter()
-                .map(|key| write(&bucket, key, Change::Delete));
+                .map(|key| write(&bucket, key, TransactChange::Delete));
             kv.transact(Vec::new(), deletes.collect()).await.unwrap();
             // The response is sent once the transaction is decided. The groups apply it slightly
             // later.

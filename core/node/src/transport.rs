@@ -1,7 +1,7 @@
 //! RPCs between nodes, over `env::net`. All groups share its lanes (traffic classes).
 //!
 //! ```text
-//!   group ── ask ──> lane, number, wait ── message ──> │net│ ──> the peer's `answers` ── reply, on the same lane ──┐
+//!   group ── ask ──> lane, number, wait ── message ──> │net│ ──> the peer's `peer_requests` ── reply, on the same lane ──┐
 //!     <── the response, or a timeout error <── number found <── │net│ <─────────────────────────────────────────────┘
 //! ```
 //! Always true:
@@ -14,12 +14,12 @@
 //! * a message is dropped if it cannot be decoded, comes from another cluster, or comes from an
 //!   older boot of its sender than the newest known one;
 //! * a request that this build does not know gets a response that says so;
-//! * a proposal that is delivered twice is handled once (`heard`), and only by the boot that it was
+//! * a proposal that is delivered twice is handled once (`proposal_dedup`), and only by the boot that it was
 //!   sent to;
 //! * a removed node is told that it was removed, and its messages are otherwise ignored. The same
 //!   applies to a node that was given up when the cluster lost its quorum.
 //!
-//! Elsewhere: request handlers (`answers`), boot confirmation (`boot::exchange`).
+//! Elsewhere: request handlers (`peer_requests`), boot confirmation (`boot::exchange`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_base::env::clock::Instant;
-use minikv_base::env::net::{KnownPeer, Lane, Net, NotSent};
+use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
@@ -43,10 +43,10 @@ use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use tokio::sync::oneshot;
 
-use super::answers::{self, NodeService};
 use super::boot::exchange::BootExchange;
 use super::gateways::{self, Gateways, NotServed};
-use super::heard::HeardProposals;
+use super::peer_requests::{self, NodeService};
+use super::proposal_dedup::ProposalDedup;
 
 /// For requests that do not specify a timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ pub(super) struct Inner {
     pub(super) boots: Arc<BootExchange>,
     next_number: AtomicU64,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<reply::What>>>,
-    heard: Mutex<HeardProposals>,
+    heard: Mutex<ProposalDedup>,
     /// The replicas that serve requests on this node; `None` until the groups are open.
     pub(super) groups: RwLock<Option<Arc<Registry>>>,
     pub(super) service: RwLock<Option<Arc<dyn NodeService>>>,
@@ -118,7 +118,7 @@ impl Transport {
         let mut introduced = self.introduced.lock();
         for peer in peers {
             if peer != self.inner.node && introduced.insert(peer) {
-                let asking = Arc::new(Asking(self.inner.clone()));
+                let asking = Arc::new(TransportPeers(self.inner.clone()));
                 let (boots, gateways) = (self.inner.boots.clone(), self.inner.gateways.clone());
                 let exchange = match gateways.own() {
                     None => task::spawn(boots.keep_asking(peer, asking)),
@@ -132,7 +132,7 @@ impl Transport {
     }
 
     pub(super) fn peers(&self) -> Arc<dyn Peers> {
-        Arc::new(Asking(self.inner.clone()))
+        Arc::new(TransportPeers(self.inner.clone()))
     }
 
     /// Starts serving requests for these groups.
@@ -242,7 +242,7 @@ impl Inner {
                 within_ms,
             })) => {
                 let inner = self.clone();
-                let question = Question {
+                let question = PeerRequest {
                     from,
                     number: message.number,
                     boot: message.boot,
@@ -286,7 +286,7 @@ impl Inner {
         let needed = self.cluster_cache.version();
         let refused = match self.gateways.greeted(from, greet, needed) {
             Ok(()) => String::new(),
-            Err(error @ NotServed::NotKnownYet) => return answers::failed(error),
+            Err(error @ NotServed::NotKnownYet) => return peer_requests::failed(error),
             Err(error) => error.to_string(),
         };
         reply::What::Greeted(peer::Greeted {
@@ -299,23 +299,23 @@ impl Inner {
     /// If the response is late or cannot be sent, the peer's request times out.
     async fn answer_in_time(
         self: Arc<Self>,
-        question: Question,
+        question: PeerRequest,
         group: u32,
         what: Option<ask::What>,
     ) {
-        let Question {
+        let PeerRequest {
             from,
             number,
             boot,
             deadline,
         } = question;
-        let lane = what.as_ref().map_or(Lane::Log, lane_of);
+        let lane = what.as_ref().map_or(TrafficClass::Log, lane_of);
         let is_given_up = what.as_ref().is_some_and(only_looks_up);
         let answer = async {
             match what {
                 Some(what) => self.answer(from, boot, group, what).await,
                 // A request from a newer build. Respond, so that it does not wait for its timeout.
-                None => answers::not_known_here(self.node),
+                None => peer_requests::not_known_here(self.node),
             }
         };
         let what = match is_given_up {
@@ -348,7 +348,7 @@ impl Inner {
     async fn send(
         &self,
         to: NodeId,
-        lane: Lane,
+        lane: TrafficClass,
         message: &mut peer::Message,
         deadline: Instant,
     ) -> Result<(), NotSent> {
@@ -369,7 +369,7 @@ impl Inner {
 }
 
 /// A request from a peer.
-struct Question {
+struct PeerRequest {
     from: NodeId,
     number: u64,
     /// The sender's boot.
@@ -386,16 +386,18 @@ fn time_left(within_ms: u64) -> Duration {
 }
 
 /// A response uses the same lane as its request.
-fn lane_of(what: &ask::What) -> Lane {
+fn lane_of(what: &ask::What) -> TrafficClass {
     use ask::What;
     match what {
-        What::Vote(_) | What::PreVote(_) | What::Transfer(_) => Lane::Urgent,
-        What::Boot(_) | What::Greet(_) | What::Report(_) => Lane::Urgent,
-        What::Append(append) if append.entries.is_empty() => Lane::Urgent,
-        What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => Lane::Bulk,
-        What::Piece(_) | What::Payloads(_) => Lane::Bulk,
-        What::Backup(asked) if matches!(asked.what, Some(backup::ask::What::Read(_))) => Lane::Bulk,
-        _ => Lane::Log,
+        What::Vote(_) | What::PreVote(_) | What::Transfer(_) => TrafficClass::Urgent,
+        What::Boot(_) | What::Greet(_) | What::Report(_) => TrafficClass::Urgent,
+        What::Append(append) if append.entries.is_empty() => TrafficClass::Urgent,
+        What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => TrafficClass::Bulk,
+        What::Piece(_) | What::Payloads(_) => TrafficClass::Bulk,
+        What::Backup(asked) if matches!(asked.what, Some(backup::ask::What::Read(_))) => {
+            TrafficClass::Bulk
+        }
+        _ => TrafficClass::Log,
     }
 }
 
@@ -424,21 +426,21 @@ fn asks_about_boots(content: &Content) -> bool {
 }
 
 /// The client through which groups send requests to their peers.
-struct Asking(Arc<Inner>);
+struct TransportPeers(Arc<Inner>);
 
 /// An entry in the table of pending requests; removed when dropped.
-struct Waiting {
+struct PendingRequestGuard {
     inner: Arc<Inner>,
     number: u64,
 }
 
-impl Drop for Waiting {
+impl Drop for PendingRequestGuard {
     fn drop(&mut self) {
         self.inner.waiting.lock().remove(&self.number);
     }
 }
 
-impl Peers for Asking {
+impl Peers for TransportPeers {
     fn nodes(&self) -> Vec<NodeId> {
         let mut nodes: BTreeSet<NodeId> = self.0.boots.founders().collect();
         nodes.extend(
@@ -473,7 +475,7 @@ impl Peers for Asking {
             let number = inner.next_number.fetch_add(1, Ordering::Relaxed);
             let (sender, answer) = oneshot::channel();
             inner.waiting.lock().insert(number, sender);
-            let waiting = Waiting {
+            let waiting = PendingRequestGuard {
                 inner: inner.clone(),
                 number,
             };
@@ -520,11 +522,11 @@ mod tests {
     struct Narrow {
         is_full: AtomicBool,
         room: Arc<Notify>,
-        sent: Mutex<Vec<(Lane, peer::Message)>>,
+        sent: Mutex<Vec<(TrafficClass, peer::Message)>>,
     }
 
     impl Net for Narrow {
-        fn send(&self, _: u64, lane: Lane, message: Bytes) -> Result<(), NotSent> {
+        fn send(&self, _: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
             if self.is_full.load(Ordering::Relaxed) {
                 return Err(NotSent::Full);
             }
@@ -533,7 +535,7 @@ mod tests {
             Ok(())
         }
 
-        fn room(&self, _: u64, _: Lane) -> BoxFuture<'static, ()> {
+        fn room(&self, _: u64, _: TrafficClass) -> BoxFuture<'static, ()> {
             let room = self.room.clone();
             Box::pin(async move { room.notified().await })
         }
@@ -574,7 +576,7 @@ mod tests {
             assert!(asked.await.unwrap().is_err());
             assert_eq!(start.elapsed().as_millis(), 1_000);
             let (lane, message) = net.sent.lock().pop().unwrap();
-            assert_eq!(lane, Lane::Log);
+            assert_eq!(lane, TrafficClass::Log);
             let Some(Content::Ask(ask)) = message.content else {
                 panic!("{message:?}");
             };
@@ -667,14 +669,14 @@ mod tests {
             ..Default::default()
         };
         for (what, lane) in [
-            (What::Vote(Default::default()), Lane::Urgent),
-            (What::PreVote(Default::default()), Lane::Urgent),
-            (What::Append(Default::default()), Lane::Urgent),
-            (What::Boot(Default::default()), Lane::Urgent),
-            (What::Append(entries), Lane::Log),
-            (What::Propose(Default::default()), Lane::Log),
-            (What::StoreFrame(Default::default()), Lane::Bulk),
-            (What::FetchPayload(Default::default()), Lane::Bulk),
+            (What::Vote(Default::default()), TrafficClass::Urgent),
+            (What::PreVote(Default::default()), TrafficClass::Urgent),
+            (What::Append(Default::default()), TrafficClass::Urgent),
+            (What::Boot(Default::default()), TrafficClass::Urgent),
+            (What::Append(entries), TrafficClass::Log),
+            (What::Propose(Default::default()), TrafficClass::Log),
+            (What::StoreFrame(Default::default()), TrafficClass::Bulk),
+            (What::FetchPayload(Default::default()), TrafficClass::Bulk),
         ] {
             assert_eq!(lane_of(&what), lane, "{what:?}");
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::env::clock;
-use minikv_sim::{Choice, run};
+use minikv_sim::{PowerCut, run};
 
 use super::tests::{get, make_bucket, put};
 use super::{Node, sim_tests};
@@ -47,7 +47,7 @@ fn segment_is_deleted_only_after_no_durable_location_refers_to_it() {
             assert!(!is_referenced, "{stream} segment {number}");
         }
 
-        let disk = disk.after_power_cut(&Choice::None);
+        let disk = disk.after_power_cut(&PowerCut::None);
         let node = Node::start(disk.env(), options).await.unwrap();
         for number in (0..OBJECTS).step_by(4) {
             let read = get(&node.kv(), &bucket, &number.to_string()).await;

@@ -8,6 +8,6 @@ mod net;
 #[cfg(test)]
 mod tests;
 
-pub use disk::{Choice, Crashed, Fate, Fault, Latency, Op, OpKind, SimDisk, Unsynced};
+pub use disk::{Crashed, Fate, Fault, Latency, Op, OpKind, PowerCut, SimDisk, Unsynced};
 pub use minikv_base::env::sim::*;
 pub use net::{Delivery, NetworkConditions, SentMessage, SimNet};

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use minikv_base::env::net::{Lane, Net, NotSent};
+use minikv_base::env::net::{Net, NotSent, TrafficClass};
 use openraft_rt::AsyncRuntime;
 use openraft_rt_sim::{SimInstant, SimRuntime};
 use parking_lot::Mutex;
@@ -202,7 +202,7 @@ struct Port {
 }
 
 impl Net for Port {
-    fn send(&self, to: u64, _: Lane, message: Bytes) -> Result<(), NotSent> {
+    fn send(&self, to: u64, _: TrafficClass, message: Bytes) -> Result<(), NotSent> {
         let delivery = match &mut *self.shared.tap.lock() {
             Some(tap) => tap(SentMessage {
                 from: self.node,

@@ -11,17 +11,17 @@
 //! * An entry takes at most `MAX_OPERATIONS` engine operations. Longer work continues in further
 //!   entries.
 //!
-//! Elsewhere: the context that rules run in (`applying`), the rows they read and write (`ledger`).
+//! Elsewhere: the context that rules run in (`apply_context`), the rows they read and write (`write_set`).
 
 use bytes::Bytes;
 use minikv_base::ids::{GroupId, PayloadId, StageId, VShard};
 use minikv_base::types::content::ChunkRun;
 use minikv_storage::engine::{EngineError, View};
 
-use super::answer::{Answer, Done};
-use super::applying::{Applying, Stop, unsupported};
+use super::apply_context::{ApplyContext, Stop, unsupported};
+use super::apply_result::{ApplyResult, Done};
 use super::entry::{Body, Entry};
-use super::session::Admission;
+use super::session::CommandAdmission;
 
 pub const MAX_OPERATIONS: u32 = 1000;
 
@@ -38,7 +38,7 @@ pub struct Applied {
     /// Key and new row, ascending by key. `None` deletes the row.
     pub changes: Vec<(Bytes, Option<Bytes>)>,
     /// The result for the proposer.
-    pub answer: Answer,
+    pub answer: ApplyResult,
     /// Bytes that no row refers to any more. This node may drop them once the changes are in the engine.
     pub dropped: Vec<Dropped>,
     /// Newly referenced chunks. This node checks its copies and fetches missing ones.
@@ -75,29 +75,29 @@ pub fn apply(view: &dyn View, group: &GroupContext, entry: &Entry) -> Result<App
         .body
         .as_ref()
         .ok_or(ApplyError::UnknownEntry { index: group.index })?;
-    let mut applying = Applying::new(view, group, entry);
+    let mut applying = ApplyContext::new(view, group, entry);
     match run(&mut applying, entry, body) {
         Ok(answer) => Ok(applying.finish(answer)),
         Err(Stop::TryAgain(again)) => {
             applying.undo();
-            Ok(applying.finish(Answer::TryAgain(again)))
+            Ok(applying.finish(ApplyResult::TryAgain(again)))
         }
         Err(Stop::Engine(error)) => Err(error.into()),
         // `run` handles rejections by the rules itself. This one comes from its cleanup.
         Err(Stop::Refused(refusal)) => {
             applying.undo();
-            Ok(applying.finish(Answer::Refused(refusal)))
+            Ok(applying.finish(ApplyResult::Refused(refusal)))
         }
     }
 }
 
-fn run(applying: &mut Applying, entry: &Entry, body: &Body) -> Result<Answer, Stop> {
+fn run(applying: &mut ApplyContext, entry: &Entry, body: &Body) -> Result<ApplyResult, Stop> {
     let session = match &entry.command {
         None => None,
         Some(command) => match applying.admit_command(command)? {
-            Admission::AppliedBefore(answer) => return Ok(answer),
-            Admission::TryAgain(again) => return Err(again.into()),
-            Admission::New(session) => Some((command, session)),
+            CommandAdmission::AppliedBefore(answer) => return Ok(answer),
+            CommandAdmission::TryAgain(again) => return Err(again.into()),
+            CommandAdmission::New(session) => Some((command, session)),
         },
     };
     let applied = apply_rules(applying, body).and_then(|done| {
@@ -106,12 +106,12 @@ fn run(applying: &mut Applying, entry: &Entry, body: &Body) -> Result<Answer, St
         Ok(done)
     });
     let answer = match applied {
-        Ok(done) => Answer::Done(done),
+        Ok(done) => ApplyResult::Done(done),
         Err(Stop::Refused(refusal)) => {
             applying.undo();
             end_refused_stages(applying, body)?;
             applying.book()?;
-            Answer::Refused(refusal)
+            ApplyResult::Refused(refusal)
         }
         Err(stop) => return Err(stop),
     };
@@ -121,7 +121,7 @@ fn run(applying: &mut Applying, entry: &Entry, body: &Body) -> Result<Answer, St
     Ok(answer)
 }
 
-fn apply_rules(applying: &mut Applying, body: &Body) -> Result<Done, Stop> {
+fn apply_rules(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
     let nothing = |()| Done::Nothing;
     match body {
         Body::FormGroup(form) => applying.form_group(form),
@@ -193,7 +193,7 @@ fn apply_rules(applying: &mut Applying, body: &Body) -> Result<Done, Stop> {
 }
 
 /// A rejected claim is final, so its stage ends in the same entry.
-fn end_refused_stages(applying: &mut Applying, body: &Body) -> Result<(), Stop> {
+fn end_refused_stages(applying: &mut ApplyContext, body: &Body) -> Result<(), Stop> {
     match body {
         Body::Put(put) => applying.end_refused_stage(put.target.as_ref(), put.content.as_ref()),
         Body::ClaimPart(claim) => {

@@ -26,11 +26,11 @@ use minikv_base::types::content::Malformed;
 use minikv_proto::{entry as wire, row};
 use row::{ChangeCause, ChangeKind, Uncovered};
 
-use super::answer::Done;
-use super::applying::{Applying, Place, Stop, unsupported};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported};
+use super::apply_result::Done;
 use super::entry::Body;
 use super::keys;
-use super::ledger::{damaged, decode};
+use super::write_set::{damaged, decode};
 
 /// Rows are trimmed once this many exceed the limit.
 const TRIMMED_TOGETHER: u64 = 64;
@@ -64,7 +64,7 @@ impl NewChanges {
     }
 }
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// Enables the feed, or changes its settings.
     pub fn keep_changes(&mut self, keep: &wire::KeepChanges) -> Result<Done, Stop> {
         if keep.limit == 0 {
@@ -123,7 +123,7 @@ impl Applying<'_> {
     /// Records that `written` replaces `before` as the newest version.
     pub fn note_written(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         before: Option<&row::Version>,
         written: &row::Version,
     ) -> Result<(), Stop> {
@@ -149,7 +149,7 @@ impl Applying<'_> {
     /// Records that a version's tags or lock changed.
     pub fn note_altered(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         kind: ChangeKind,
         current: &row::Current,
         altered: &row::Version,
@@ -171,7 +171,7 @@ impl Applying<'_> {
     /// `after`.
     pub fn note_removed(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         before: Option<u64>,
         after: Option<&row::Version>,
         gone: &row::Version,
@@ -203,7 +203,7 @@ impl Applying<'_> {
         Ok(())
     }
 
-    fn change(&self, place: &Place, kind: ChangeKind, version: &row::Version) -> row::Change {
+    fn change(&self, place: &WriteTarget, kind: ChangeKind, version: &row::Version) -> row::Change {
         row::Change {
             bucket: place.bucket.0,
             key: place.key.clone(),
@@ -279,7 +279,7 @@ fn seq_of(version: Option<&row::Version>) -> u64 {
 }
 
 #[cfg(feature = "planted")]
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// For the planted bug: the entry that assigned the change's sequence number.
     fn index_of(&mut self, change: &row::Change) -> Result<u64, Stop> {
         let vshard = VShard::of(minikv_base::ids::BucketId(change.bucket), &change.key);

@@ -7,9 +7,9 @@
 //! ```text
 //!   version 1   everything that was written before there was a cluster version
 //!   version 2   `GiveUpNodes`
-//!   version 3   users, access keys and policies (`identity`), tenants that are deleted, quotas (`allowance`)
+//!   version 3   users, access keys and policies (`identity`), tenants that are deleted, quotas (`quota_share`)
 //!   version 4   `SetTags.replaces`
-//!   version 5   the feed of changes, times to live (`timer`), conditions on a revision (`Conditions.if_match_seq`)
+//!   version 5   the feed of changes, times to live (`ttl`), conditions on a revision (`Conditions.if_match_seq`)
 //!   version 6   changes record what the removal of a version uncovers (`KeepChanges.record_uncovered`)
 //!   version 7   changes record who requested them (`Target.origin`); gateway settings that an older build would ignore
 //! ```
@@ -22,8 +22,8 @@ use minikv_proto::{entry as wire, row};
 use minikv_storage::engine::{EngineError, View};
 
 use super::entry::Body;
-use super::ledger::decode;
-use super::{identity, keys, read, timer};
+use super::write_set::decode;
+use super::{identity, keys, read, ttl};
 
 /// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -80,7 +80,7 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         body if has_origin(body) => ORIGINS,
         Body::SetTags(set) if set.replaces.is_some() => REPLACES_TAGS,
         Body::Renew(_) | Body::TimeOut(_) => TIMERS,
-        body if timer::sets_one(body) => TIMERS,
+        body if ttl::sets_one(body) => TIMERS,
         _ if conditions(body).is_some_and(|conditions| conditions.if_match_seq.is_some()) => {
             REVISIONS
         }

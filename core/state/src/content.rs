@@ -16,16 +16,16 @@ use minikv_proto::row::content::Kind;
 use minikv_proto::{entry as wire, row};
 
 use super::apply::Dropped;
-use super::applying::{Applying, Place, Stop, unsupported};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported};
 use super::keys;
-use super::ledger::damaged;
+use super::write_set::damaged;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// The content that an entry supplies for a version or part of `size` bytes at `place`. Ends
     /// the stage that it claims.
     pub fn take_content(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         content: Option<&wire::NewContent>,
         size: u64,
         upload: &[u8],

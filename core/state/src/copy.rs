@@ -9,13 +9,13 @@ use minikv_base::types::Refusal;
 use minikv_base::types::content::Malformed;
 use minikv_proto::{entry as wire, row};
 
-use super::answer::{Done, TryAgain};
-use super::applying::{Applying, Place, Stop, unsupported, written};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported, written};
+use super::apply_result::{Done, TryAgain};
 use super::conditions;
 use super::put::checked;
 use super::version::VersionRef;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn copy(&mut self, copy: &wire::Copy) -> Result<Done, Stop> {
         let place = self.place(copy.target.as_ref())?;
         let source = self.source(&place, copy)?;
@@ -44,13 +44,13 @@ impl Applying<'_> {
         Ok(answer)
     }
 
-    fn source(&mut self, place: &Place, copy: &wire::Copy) -> Result<Place, Stop> {
+    fn source(&mut self, place: &WriteTarget, copy: &wire::Copy) -> Result<WriteTarget, Stop> {
         let bucket = BucketId(copy.source_bucket);
         if VShard::of(bucket, &copy.source_key) != place.vshard {
             return Err(unsupported("sharing content between vshards"));
         }
         self.facts(bucket, copy.source_epoch)?;
-        Ok(Place {
+        Ok(WriteTarget {
             bucket,
             key: copy.source_key.clone(),
             ..place.clone()
@@ -59,7 +59,7 @@ impl Applying<'_> {
 
     fn source_version(
         &mut self,
-        source: &Place,
+        source: &WriteTarget,
         seq: u64,
     ) -> Result<(row::Current, row::Version), Stop> {
         let current = self.current(source)?;

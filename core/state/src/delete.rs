@@ -5,12 +5,12 @@ use minikv_base::types::Deleted;
 use minikv_base::types::content::Malformed;
 use minikv_proto::{entry as wire, row};
 
-use super::answer::Done;
-use super::applying::{Applying, Place, Stop};
+use super::apply_context::{ApplyContext, Stop, WriteTarget};
+use super::apply_result::Done;
 use super::conditions;
 use super::version::VersionRef;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn delete(&mut self, delete: &wire::Delete) -> Result<Done, Stop> {
         let place = self.place(delete.target.as_ref())?;
         let current = self.current(&place)?;
@@ -33,7 +33,7 @@ impl Applying<'_> {
     /// Without versioning, removes the key. Otherwise adds a delete marker, even where there was no object.
     pub fn delete_key(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         current: row::Current,
     ) -> Result<Option<row::Version>, Stop> {
         if place.versioning == row::Versioning::Off {

@@ -11,11 +11,11 @@ use minikv_base::types::content::{Malformed, group_of, vshard_of};
 use minikv_base::types::{AccountId, Refusal};
 use minikv_proto::{entry as wire, row};
 
-use super::answer::{Done, TryAgain, bucket_of_row};
-use super::applying::{Applying, Stop, unsupported};
+use super::apply_context::{ApplyContext, Stop, unsupported};
+use super::apply_result::{Done, TryAgain, bucket_of_row};
 use super::content::of_row;
 use super::intent::TxnRef;
-use super::ledger::damaged;
+use super::write_set::damaged;
 use super::{identity, keys, lock};
 
 /// The tenant that exists from the start.
@@ -25,7 +25,7 @@ const MAX_FOUNDERS: usize = 7;
 /// The maximum size of settings or values, in bytes.
 const MAX_SETTINGS: usize = 256 << 10;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// Founds the cluster: creates the root credential, the default tenant and an owner for every
     /// shard.
     pub fn found_cluster(&mut self, found: &wire::FoundCluster) -> Result<Done, Stop> {

@@ -17,10 +17,10 @@ pub use minikv_proto::entry::{Entry, entry::Body};
 use prost::Message;
 
 use super::cluster_version::{ClusterVersion, needed_by};
-use super::timer::ttl_to_wire;
+use super::ttl::ttl_to_wire;
 
 #[derive(Clone, Debug)]
-pub struct Frame {
+pub struct DecodedEntry {
     pub entry: Entry,
     /// The inline payload's range within the entry's bytes. May be empty.
     pub payload: Range<u32>,
@@ -38,14 +38,14 @@ pub fn encode(mut entry: Entry, payload: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-pub fn decode(bytes: &Bytes) -> Result<Frame, Malformed> {
+pub fn decode(bytes: &Bytes) -> Result<DecodedEntry, Malformed> {
     let mut rest = bytes.clone();
     let entry = Entry::decode_length_delimited(&mut rest).map_err(|_| Malformed("entry"))?;
     if rest.len() != entry.payload_len as usize {
         return Err(Malformed("payload length of an entry"));
     }
     let end = u32::try_from(bytes.len()).map_err(|_| Malformed("length of an entry"))?;
-    Ok(Frame {
+    Ok(DecodedEntry {
         payload: end - entry.payload_len..end,
         entry,
     })
@@ -53,7 +53,7 @@ pub fn decode(bytes: &Bytes) -> Result<Frame, Malformed> {
 
 /// Why an entry forwarded by another node was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum NotTaken {
+pub enum ForwardedEntryError {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// It comes from a newer build. Proposing only the known part of it would stop every replica.
@@ -63,7 +63,7 @@ pub enum NotTaken {
 
 /// An entry forwarded by another node, to be proposed here.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Taken {
+pub struct ForwardedEntry {
     pub bytes: Bytes,
     pub payload_len: u32,
     pub needs: ClusterVersion,
@@ -71,14 +71,14 @@ pub struct Taken {
 
 /// Replaces the time of a forwarded entry, and leaves all other bytes unchanged. Rejects an entry
 /// that this build cannot decode completely.
-pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<Taken, NotTaken> {
+pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<ForwardedEntry, ForwardedEntryError> {
     let frame = decode(bytes)?;
     let mut rest = bytes.clone();
     let len = prost::decode_length_delimiter(&mut rest).map_err(|_| Malformed("entry"))?;
     // Unknown fields are dropped in decoding, so they show up as a length mismatch.
     let body = match &frame.entry.body {
         Some(body) if frame.entry.encoded_len() == len => body,
-        _ => return Err(NotTaken::NotKnown),
+        _ => return Err(ForwardedEntryError::NotKnown),
     };
     let time = |now_ms| Entry {
         now_ms,
@@ -98,7 +98,7 @@ pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<Taken, NotTaken> {
     prost::encode_length_delimiter(len, &mut out).expect("the buffer grows");
     out.extend_from_slice(&new);
     out.extend_from_slice(&rest);
-    Ok(Taken {
+    Ok(ForwardedEntry {
         bytes: out.freeze(),
         payload_len: frame.entry.payload_len,
         needs: needed_by(body),
@@ -202,7 +202,7 @@ mod tests {
         for (before, after) in [(0, 1), (1, 0), (1, 1 << 40), (1 << 40, (1 << 40) + 1)] {
             let came = encode(entry(before), b"content");
             let leaves = with_time(&came, after).unwrap();
-            let taken = Taken {
+            let taken = ForwardedEntry {
                 bytes: encode(entry(after), b"content"),
                 payload_len: 7,
                 needs: ClusterVersion::FIRST,
@@ -223,11 +223,11 @@ mod tests {
         for of in [no_kind, entry(5)] {
             let bytes = with_unknown_field(of, &field);
             assert!(decode(&bytes).is_ok());
-            assert_eq!(with_time(&bytes, 6), Err(NotTaken::NotKnown));
+            assert_eq!(with_time(&bytes, 6), Err(ForwardedEntryError::NotKnown));
         }
         assert_eq!(
             with_time(&encode(Entry::default(), b""), 6),
-            Err(NotTaken::NotKnown)
+            Err(ForwardedEntryError::NotKnown)
         );
     }
 }

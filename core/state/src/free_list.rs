@@ -13,14 +13,14 @@ use minikv_base::ids::{BucketId, VShard};
 use minikv_base::types::content::{self, ChunkRun};
 use minikv_proto::{entry as wire, row};
 
-use super::answer::Done;
 use super::apply::Dropped;
-use super::applying::{Applying, Stop, unsupported};
+use super::apply_context::{ApplyContext, Stop, unsupported};
+use super::apply_result::Done;
 use super::content::of_row;
 use super::keys::{self, KeyRange};
-use super::ledger::{damaged, decode};
 use super::upload::is_listed;
 use super::usage::Delta;
+use super::write_set::{damaged, decode};
 
 /// Items that one entry may release.
 pub const MAX_RELEASED: usize = 450;
@@ -29,7 +29,7 @@ const PARTS_PER_ENTRY: usize = 150;
 /// An entry that reaches this many engine operations leaves the rest to the next one.
 const OPERATIONS_PER_ENTRY: u32 = 900;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// Puts an upload, or its unlisted parts, on the free list.
     pub fn free_upload(
         &mut self,

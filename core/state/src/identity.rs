@@ -20,8 +20,8 @@ use minikv_base::types::content::Malformed;
 use minikv_base::types::{AccountId, Refusal};
 use minikv_proto::{entry as wire, row};
 
-use super::answer::{Done, TryAgain};
-use super::applying::{Applying, Stop};
+use super::apply_context::{ApplyContext, Stop};
+use super::apply_result::{Done, TryAgain};
 use super::cluster_version::ClusterVersion;
 use super::keys;
 
@@ -30,7 +30,7 @@ pub const TABLE: u8 = 3;
 /// The cluster version that introduced them.
 pub const VERSION: ClusterVersion = ClusterVersion(3);
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub(super) fn put_identity(&mut self, key: Bytes, put: &wire::PutOpaque) -> Result<Done, Stop> {
         let revision = self.raise_identity(put.revision)?;
         match &put.value {

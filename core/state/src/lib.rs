@@ -7,29 +7,25 @@
 //! serve readers; `keys` defines the row keys. Nothing here depends on an engine, only on the trait
 //! `View`.
 
-mod allowance;
-pub mod answer;
 pub mod apply;
-mod applying;
+mod apply_context;
+pub mod apply_result;
+mod bucket_state;
 mod changes;
+pub mod claim;
 pub mod cluster_version;
 mod conditions;
 mod content;
 mod copy;
-pub mod deal;
-mod decide;
 mod delete;
 mod directory;
 pub mod entry;
-mod expire;
-mod facts;
-mod forming;
+mod form_group;
 pub mod free_list;
-mod giving_up;
 pub mod identity;
 pub mod intent;
 pub mod keys;
-mod ledger;
+mod lifecycle;
 mod list;
 pub mod list_merge;
 pub mod list_uploads;
@@ -38,20 +34,24 @@ pub mod lock;
 mod members;
 mod missing_copies;
 mod nodes;
-pub mod placement;
 mod prepare;
 mod put;
+mod quorum_recovery;
+pub mod quota_allocation;
+mod quota_share;
 pub mod read;
 pub mod replicas;
 pub mod restored;
 pub mod session;
 mod stage;
 mod tags;
-pub mod timer;
 pub mod transact;
+pub mod ttl;
+mod txn_decision;
 mod upload;
 mod usage;
 mod version;
+mod write_set;
 
 #[cfg(any(test, feature = "test-support"))]
 #[doc(hidden)]

@@ -28,7 +28,7 @@ pub(super) const MAX_ROWS_PER_PAGE: u32 = 20_000;
 /// Keys that a source may skip before it reports its progress.
 pub(super) const MAX_KEYS_PASSED: u32 = 32;
 
-pub(super) enum Step<T> {
+pub(super) enum ListStep<T> {
     /// An item and its key.
     Item(Bytes, T),
     /// Nothing to list up to this key. There may be more.
@@ -50,10 +50,10 @@ impl From<EngineError> for Stopped {
 }
 
 /// The items of one shard, in key order.
-pub(super) trait Source {
+pub(super) trait ListSource {
     type Item;
     /// Adds the rows that it reads to `rows_read`.
-    fn next(&mut self, rows_read: &mut u32) -> Result<Step<Self::Item>, Stopped>;
+    fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Self::Item>, Stopped>;
     /// Seeks past all keys that start with `prefix`.
     fn skip_past(&mut self, prefix: &[u8]);
 }
@@ -77,13 +77,13 @@ impl RollUp<'_> {
     }
 }
 
-pub(super) enum Line<T> {
+pub(super) enum ListLine<T> {
     Item(T),
     Prefix(Bytes),
 }
 
-pub(super) struct Lines<T> {
-    pub lines: Vec<Line<T>>,
+pub(super) struct ListLines<T> {
+    pub lines: Vec<ListLine<T>>,
     /// There may be more.
     pub truncated: bool,
     /// Set if the page ended early: everything up to this key was examined, though the last line
@@ -94,12 +94,12 @@ pub(super) struct Lines<T> {
 /// Merges the sources into at most `max` lines.
 ///
 /// `heads` has one entry for each source that is not at its end: the key of its item, or the key up to which it has nothing.
-pub(super) fn merge<S: Source>(
+pub(super) fn merge<S: ListSource>(
     sources: &mut [S],
     roll_up: &RollUp,
     max: usize,
-) -> Result<Lines<S::Item>, Stopped> {
-    let mut page = Lines {
+) -> Result<ListLines<S::Item>, Stopped> {
+    let mut page = ListLines {
         lines: Vec::new(),
         truncated: false,
         passed: None,
@@ -127,7 +127,7 @@ pub(super) fn merge<S: Source>(
                 return Ok(page);
             }
             let prefix = key.slice_ref(prefix);
-            page.lines.push(Line::Prefix(prefix.clone()));
+            page.lines.push(ListLine::Prefix(prefix.clone()));
             pull_past(sources, at, &prefix, &mut items, &mut heads, &mut rows_read)?;
             while heads
                 .peek()
@@ -144,7 +144,7 @@ pub(super) fn merge<S: Source>(
             page.truncated = true;
             return Ok(page);
         }
-        page.lines.push(Line::Item(item));
+        page.lines.push(ListLine::Item(item));
         pull(sources, at, &mut items, &mut heads, &mut rows_read)?;
     }
     Ok(page)
@@ -152,7 +152,7 @@ pub(super) fn merge<S: Source>(
 
 type Heads = BinaryHeap<Reverse<(Bytes, usize)>>;
 
-fn pull<S: Source>(
+fn pull<S: ListSource>(
     sources: &mut [S],
     at: usize,
     items: &mut [Option<S::Item>],
@@ -160,17 +160,17 @@ fn pull<S: Source>(
     rows_read: &mut u32,
 ) -> Result<(), Stopped> {
     match sources[at].next(rows_read)? {
-        Step::Item(key, item) => {
+        ListStep::Item(key, item) => {
             items[at] = Some(item);
             heads.push(Reverse((key, at)));
         }
-        Step::Passed(key) => heads.push(Reverse((key, at))),
-        Step::End => {}
+        ListStep::Passed(key) => heads.push(Reverse((key, at))),
+        ListStep::End => {}
     }
     Ok(())
 }
 
-fn pull_past<S: Source>(
+fn pull_past<S: ListSource>(
     sources: &mut [S],
     at: usize,
     prefix: &[u8],

@@ -34,7 +34,7 @@ struct GroupPages {
     resume: Option<ListPoint>,
 }
 
-pub enum Next {
+pub enum MergeStep {
     /// Request more from these groups (numbered from 0), starting at these points, and pass the
     /// pages to `feed`.
     Ask(Vec<(usize, ListPoint)>),
@@ -70,7 +70,7 @@ impl Merge {
     }
 
     /// Merges as far as the pages allow.
-    pub fn step(&mut self) -> Next {
+    pub fn step(&mut self) -> MergeStep {
         loop {
             self.drop_listed_prefix();
             let fronts = self.groups.iter().enumerate();
@@ -94,19 +94,19 @@ impl Merge {
             let smallest = smallest.map(|(_, at)| at);
             let is_full = self.items.len() == self.max;
             if is_full && smallest.is_some() {
-                return Next::Page(self.page(true));
+                return MergeStep::Page(self.page(true));
             }
             if !asks.is_empty() {
                 if is_full {
                     if self.rounds_when_full == MAX_ROUNDS_WHEN_FULL {
-                        return Next::Page(self.page(true));
+                        return MergeStep::Page(self.page(true));
                     }
                     self.rounds_when_full += 1;
                 }
-                return Next::Ask(asks);
+                return MergeStep::Ask(asks);
             }
             let Some(at) = smallest else {
-                return Next::Page(self.page(false));
+                return MergeStep::Page(self.page(false));
             };
             self.items.extend(self.groups[at].items.pop_front());
         }

@@ -7,8 +7,8 @@ use minikv_proto::row;
 use minikv_storage::engine::{EngineError, RowIter, View};
 
 use super::keys::{self, KeyRange};
-use super::ledger::{damaged, decode};
-use super::list::{Line, RollUp, Source, Step, Stopped, merge};
+use super::list::{ListLine, ListSource, ListStep, RollUp, Stopped, merge};
+use super::write_set::{damaged, decode};
 
 pub fn page(
     view: &dyn View,
@@ -30,8 +30,8 @@ pub fn page(
         Err(Stopped::Undecided(_)) => return Err(damaged(b"", "an upload cannot have an intent")),
     };
     let items = lines.lines.into_iter().map(|line| match line {
-        Line::Item(upload) => UploadsItem::Upload(upload),
-        Line::Prefix(prefix) => UploadsItem::Prefix(prefix),
+        ListLine::Item(upload) => UploadsItem::Upload(upload),
+        ListLine::Prefix(prefix) => UploadsItem::Prefix(prefix),
     });
     Ok(UploadsPage {
         items: items.collect(),
@@ -77,12 +77,12 @@ impl<'a> Uploads<'a> {
     }
 }
 
-impl Source for Uploads<'_> {
+impl ListSource for Uploads<'_> {
     type Item = Upload;
 
-    fn next(&mut self, rows_read: &mut u32) -> Result<Step<Upload>, Stopped> {
+    fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Upload>, Stopped> {
         let Some(found) = self.rows.next() else {
-            return Ok(Step::End);
+            return Ok(ListStep::End);
         };
         let (row_key, row) = found?;
         *rows_read += 1;
@@ -90,7 +90,7 @@ impl Source for Uploads<'_> {
         let (_, key, name) = parsed.ok_or_else(|| damaged(&row_key, "key of an upload"))?;
         let open: row::OpenUpload = decode(&row_key, row)?;
         let id = UploadId::of_name(name);
-        Ok(Step::Item(
+        Ok(ListStep::Item(
             key.clone(),
             Upload {
                 key,

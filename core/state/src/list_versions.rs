@@ -8,9 +8,9 @@ use minikv_storage::engine::skip_scan::SkipScan;
 use minikv_storage::engine::{EngineError, View};
 
 use super::keys::{self, KeyRange};
-use super::ledger::{damaged, decode};
-use super::list::{Line, MAX_KEYS_PASSED, RollUp, Source, Step, Stopped, merge};
+use super::list::{ListLine, ListSource, ListStep, MAX_KEYS_PASSED, RollUp, Stopped, merge};
 use super::read::{Decisions, Lookup, Visible, version_of_row, visible};
+use super::write_set::{damaged, decode};
 
 pub fn page(
     view: &dyn View,
@@ -36,8 +36,8 @@ pub fn page(
         .lines
         .into_iter()
         .map(|line| match line {
-            Line::Item(version) => ListItem::Version(version),
-            Line::Prefix(prefix) => ListItem::Prefix(prefix),
+            ListLine::Item(version) => ListItem::Version(version),
+            ListLine::Prefix(prefix) => ListItem::Prefix(prefix),
         })
         .collect();
     let resume = lines.truncated.then(|| match (lines.passed, items.last()) {
@@ -201,14 +201,14 @@ impl<'a> Versions<'a> {
         Ok(true)
     }
 
-    fn item(&mut self, version: row::Version) -> Result<Step<Box<Version>>, Stopped> {
+    fn item(&mut self, version: row::Version) -> Result<ListStep<Box<Version>>, Stopped> {
         let is_latest = self.listed == 0;
         self.listed += 1;
         let key = self.key.clone();
         let (vshard, bucket) = (self.vshard, self.bucket);
         let version = version_of_row(vshard, bucket, key.clone(), version, is_latest, self.ttl_ms)
             .map_err(|malformed| damaged(&key, malformed.0))?;
-        Ok(Step::Item(key, Box::new(version)))
+        Ok(ListStep::Item(key, Box::new(version)))
     }
 
     fn next_older(&mut self, rows_read: &mut u32) -> Result<Option<row::Version>, Stopped> {
@@ -239,11 +239,11 @@ fn past_key(vshard: VShard, bucket: BucketId, key: &[u8]) -> (Bytes, Bytes) {
     )
 }
 
-impl Source for Versions<'_> {
+impl ListSource for Versions<'_> {
     // Boxed, because an item moves through two merges.
     type Item = Box<Version>;
 
-    fn next(&mut self, rows_read: &mut u32) -> Result<Step<Box<Version>>, Stopped> {
+    fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Box<Version>>, Stopped> {
         let mut passed = 0;
         loop {
             if self.all_versions {
@@ -259,10 +259,10 @@ impl Source for Versions<'_> {
                 return self.item(newest);
             }
             if passed >= MAX_KEYS_PASSED {
-                return Ok(Step::Passed(self.key.clone()));
+                return Ok(ListStep::Passed(self.key.clone()));
             }
             if !self.next_key(rows_read)? {
-                return Ok(Step::End);
+                return Ok(ListStep::End);
             }
             passed += 1;
         }

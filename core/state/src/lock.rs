@@ -26,8 +26,8 @@ use minikv_base::types::{Period, Refusal};
 use minikv_proto::row::LockMode;
 use minikv_proto::{entry as wire, row};
 
-use super::answer::Done;
-use super::applying::{Applying, Place, Stop, written};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, written};
+use super::apply_result::Done;
 use super::put;
 use super::version::VersionRef;
 
@@ -37,12 +37,12 @@ const DAYS_OF_A_YEAR: u64 = 365;
 const MAX_DAYS: u32 = 36_500;
 const MAX_YEARS: u32 = 100;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// Copies the gateway's metadata into a new version. Its lock is the one that the client
     /// requested, with the bucket's default retention if the request has none.
     pub fn describe(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         version: &mut row::Version,
         new: &wire::NewVersion,
         asked: Option<row::Lock>,
@@ -67,7 +67,7 @@ impl Applying<'_> {
     }
 
     /// The latest time of an entry that made a version in this bucket, this one included.
-    fn latest_ms(&mut self, place: &Place) -> Result<u64, Stop> {
+    fn latest_ms(&mut self, place: &WriteTarget) -> Result<u64, Stop> {
         let now_ms = self.now_ms;
         let row = self.bucket_or_new(place.bucket)?;
         row.latest_ms = row.latest_ms.max(now_ms);

@@ -10,21 +10,21 @@
 //! Always true: a learner is admitted only when it has every chunk, and when a majority of the new members has each.
 //!
 //! Elsewhere: proposing the steps and changing openraft's membership (`leader::membership`), how
-//! claims count members (`placement`).
+//! claims count members (`claim`).
 
 use std::collections::BTreeSet;
 
 use minikv_proto::{entry as wire, row};
 
-use super::answer::TryAgain;
-use super::applying::{Applying, Stop, unsupported};
+use super::apply_context::{ApplyContext, Stop, unsupported};
+use super::apply_result::TryAgain;
 use super::keys;
-use super::ledger::{damaged, decode};
+use super::write_set::{damaged, decode};
 
 /// Items of the list of missing copies that one entry may read.
 const MAX_MISSING_READ: usize = 900;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn members(&mut self) -> Result<row::Members, Stop> {
         let key = keys::members();
         Ok(self

@@ -6,7 +6,7 @@
 //! * A count of items is maintained per node, so checking whether a member has everything takes one
 //!   read.
 //!
-//! Elsewhere: adding items to the list (`placement`), fetching the copies (`repair`).
+//! Elsewhere: adding items to the list (`claim`), fetching the copies (`repair`).
 
 use std::collections::BTreeSet;
 
@@ -14,11 +14,11 @@ use minikv_base::ids::StageId;
 use minikv_base::types::content::Malformed;
 use minikv_proto::{entry as wire, row};
 
-use super::applying::{Applying, Stop};
+use super::apply_context::{ApplyContext, Stop};
+use super::claim::MAX_COPY_RUNS;
 use super::keys;
-use super::placement::MAX_COPY_RUNS;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// No row refers to the chunks of this stage any more, so no member needs a copy.
     pub fn forget_missing_copies(&mut self, stage: StageId) -> Result<(), Stop> {
         for (key, _) in self

@@ -20,10 +20,10 @@ use minikv_base::types::content::Malformed;
 use minikv_proto::row::NodeState;
 use minikv_proto::{entry as wire, row};
 
-use super::answer::{Done, TryAgain};
-use super::applying::{Applying, Stop, unsupported};
+use super::apply_context::{ApplyContext, Stop, unsupported};
+use super::apply_result::{Done, TryAgain};
 use super::keys;
-use super::ledger::decode;
+use super::write_set::decode;
 
 /// The maximum length of a disk ID, zone or address, in bytes.
 const MAX_NAME: usize = 255;
@@ -32,7 +32,7 @@ const MAX_GROUPS: usize = 257;
 /// The maximum number of node rows that an entry reads, including those of removed nodes.
 const MAX_NODES: usize = 900;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn join_node(&mut self, join: &wire::JoinNode) -> Result<Done, Stop> {
         let asked = join.node.as_ref().ok_or(Malformed("no node"))?;
         let names = [asked.join.len(), asked.zone.len(), asked.address.len()];

@@ -20,19 +20,19 @@ use minikv_base::types::content::Malformed;
 use minikv_base::types::{Refusal, Written};
 use minikv_proto::{entry as wire, row};
 
-use super::answer::{Done, TryAgain};
-use super::applying::{Applying, Place, Stop, intent_of, unsupported, written};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, intent_of, unsupported, written};
+use super::apply_result::{Done, TryAgain};
+use super::claim::stage_room;
 use super::content::of_row;
 use super::intent::{TxnRef, txn_name};
 use super::keys;
-use super::ledger::{damaged, decode};
-use super::placement::stage_room;
 use super::put::checked;
 use super::transact::{check_part, inline_pieces, mark_shared};
 use super::usage::Delta;
 use super::version::VersionRef;
+use super::write_set::{damaged, decode};
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn prepare(&mut self, prepare: &wire::Prepare) -> Result<Done, Stop> {
         if self.command.is_none() {
             return Err(unsupported("a prepare without a session"));
@@ -112,7 +112,7 @@ impl Applying<'_> {
 
     fn lay_intent(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         mut current: row::Current,
         txn: &TxnRef,
         write: Option<row::intent::Write>,
@@ -132,7 +132,7 @@ impl Applying<'_> {
     /// The version that a commit will install. Its data and quota are reserved from now on.
     fn intended_put(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         current: &row::Current,
         put: &wire::WritePut,
         txn: &TxnRef,
@@ -177,7 +177,7 @@ impl Applying<'_> {
         self.charges.must_fit = true;
         for held in &prepared.keys {
             let bucket = BucketId(held.bucket);
-            let mut place = Place {
+            let mut place = WriteTarget {
                 vshard: VShard::of(bucket, &held.key),
                 bucket,
                 key: held.key.clone(),
@@ -219,7 +219,7 @@ impl Applying<'_> {
 
     fn finish_put(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         current: row::Current,
         version: row::Version,
         ttl_ms: u64,

@@ -3,10 +3,10 @@
 use minikv_base::types::content::Malformed;
 use minikv_proto::entry as wire;
 
-use super::answer::Done;
-use super::applying::{Applying, Stop, written};
+use super::apply_context::{ApplyContext, Stop, written};
+use super::apply_result::Done;
 use super::conditions;
-use super::timer::check_ttl;
+use super::ttl::check_ttl;
 
 /// The maximum metadata size of a version or upload, in bytes.
 pub(super) const MAX_META: usize = 16 << 10;
@@ -15,7 +15,7 @@ pub(super) const MAX_TAGS: usize = 16 << 10;
 /// The maximum size of an object or reservation: 64 TiB. Sums of many still fit into 64 bits.
 pub(super) const MAX_SIZE: u64 = 1 << 46;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn put(&mut self, put: &wire::Put) -> Result<Done, Stop> {
         let place = self.place(put.target.as_ref())?;
         let current = self.current(&place)?;

@@ -14,7 +14,7 @@ use minikv_storage::engine::{EngineError, View};
 use prost::Message;
 
 use super::entry::Body;
-use super::ledger::decode;
+use super::write_set::decode;
 use super::{cluster_version, keys, read};
 
 /// The directory's table of opaque rows that holds the number.

@@ -14,9 +14,9 @@ use minikv_proto::row;
 use minikv_storage::engine::EngineError;
 use prost::Message;
 
-use super::forming::{COUNTER_JUMP, SEQ_JUMP};
+use super::form_group::{COUNTER_JUMP, SEQ_JUMP};
 use super::keys::{self, KeyRange};
-use super::ledger::decode;
+use super::write_set::decode;
 
 pub struct NewCluster {
     pub id: u128,

@@ -16,10 +16,10 @@ use minikv_base::ids::TxnId;
 use minikv_proto::entry as wire;
 use minikv_proto::row;
 
-use crate::answer::{Answer, Done, TryAgain};
-use crate::applying::{Applying, Stop, unsupported};
+use crate::apply_context::{ApplyContext, Stop, unsupported};
+use crate::apply_result::{ApplyResult, Done, TryAgain};
 use crate::keys;
-use crate::ledger::{damaged, decode};
+use crate::write_set::{damaged, decode};
 
 /// Sequences that a session may have open at a time. A gateway that has used them all waits.
 pub const WINDOW: u64 = 4096;
@@ -31,37 +31,37 @@ const MAX_ENDED: usize = 20;
 const MAX_RESULTS: usize = 300;
 
 /// Whether a command may be applied.
-pub(super) enum Admission {
+pub(super) enum CommandAdmission {
     /// It was applied before, with this result.
-    AppliedBefore(Answer),
+    AppliedBefore(ApplyResult),
     /// Not now.
     TryAgain(TryAgain),
     /// Yes. Pass its result to `keep_result`.
     New(row::Session),
 }
 
-impl Applying<'_> {
-    pub fn admit_command(&mut self, command: &wire::Command) -> Result<Admission, Stop> {
+impl ApplyContext<'_> {
+    pub fn admit_command(&mut self, command: &wire::Command) -> Result<CommandAdmission, Stop> {
         let session: Option<row::Session> = self.ledger.row(&keys::session(command.session))?;
         let Some(session) = session.filter(|session| !session.ended) else {
-            return Ok(Admission::TryAgain(TryAgain::SessionGone));
+            return Ok(CommandAdmission::TryAgain(TryAgain::SessionGone));
         };
         if command.sequence < session.lowest || command.sequence < command.lowest {
-            return Ok(Admission::TryAgain(TryAgain::SessionGone));
+            return Ok(CommandAdmission::TryAgain(TryAgain::SessionGone));
         }
         let highest = minikv_base::planted!("session-result-not-looked-up", 0, session.highest);
         if command.sequence <= highest {
             let key = keys::result(command.session, command.sequence);
             if let Some(result) = self.ledger.get(&key)? {
                 let answer =
-                    Answer::of_wire(decode(&key, result)?).map_err(|m| damaged(&key, m.0))?;
-                return Ok(Admission::AppliedBefore(answer));
+                    ApplyResult::of_wire(decode(&key, result)?).map_err(|m| damaged(&key, m.0))?;
+                return Ok(CommandAdmission::AppliedBefore(answer));
             }
         }
         if command.sequence >= session.lowest.max(command.lowest).saturating_add(WINDOW) {
-            return Ok(Admission::TryAgain(TryAgain::NotYet));
+            return Ok(CommandAdmission::TryAgain(TryAgain::NotYet));
         }
-        Ok(Admission::New(session))
+        Ok(CommandAdmission::New(session))
     }
 
     /// Stores a final result, and deletes some results of closed sequences.
@@ -69,7 +69,7 @@ impl Applying<'_> {
         &mut self,
         command: &wire::Command,
         mut session: row::Session,
-        answer: &Answer,
+        answer: &ApplyResult,
     ) -> Result<(), Stop> {
         let result = keys::result(command.session, command.sequence);
         if command.sequence > session.highest {

@@ -1,5 +1,5 @@
 //! Stages: quota is reserved and chunks may be written, but nothing is visible yet. Claims are in
-//! `placement`.
+//! `claim`.
 //!
 //! Always true:
 //! * A claim applies only to an open stage, so a late one changes nothing and no tombstone is needed.
@@ -10,9 +10,9 @@ use minikv_base::types::Refusal;
 use minikv_base::types::content::{upload_name, vshard_of};
 use minikv_proto::{entry as wire, row};
 
-use super::answer::Done;
-use super::applying::{Applying, Stop, unsupported};
-use super::placement::stage_room;
+use super::apply_context::{ApplyContext, Stop, unsupported};
+use super::apply_result::Done;
+use super::claim::stage_room;
 use super::put::MAX_SIZE;
 use super::usage::Delta;
 use super::{conditions, keys};
@@ -22,7 +22,7 @@ const MAX_ABANDONED: usize = 100;
 /// In bytes.
 const MAX_PRINCIPAL: usize = 1024;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn open_stage(&mut self, open: &wire::OpenStage) -> Result<Done, Stop> {
         let place = self.place(open.target.as_ref())?;
         if open.principal.len() > MAX_PRINCIPAL || open.reserve > MAX_SIZE {

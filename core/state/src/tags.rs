@@ -9,13 +9,13 @@ use minikv_base::types::Refusal;
 use minikv_base::types::content::Malformed;
 use minikv_proto::{entry as wire, row};
 
-use super::answer::Done;
-use super::applying::{Applying, Place, Stop, written};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, written};
+use super::apply_result::Done;
 use super::keys;
 use super::put::MAX_TAGS;
 use super::version::VersionRef;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn set_tags(&mut self, set: &wire::SetTags) -> Result<Done, Stop> {
         if set.tags.len() > MAX_TAGS {
             return Err(Malformed("tags too large").into());
@@ -47,7 +47,7 @@ impl Applying<'_> {
     /// Writes a changed version back to where `find` found it.
     pub fn put_back(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         mut current: row::Current,
         version: row::Version,
     ) -> Result<(), Stop> {

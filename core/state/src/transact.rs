@@ -9,15 +9,15 @@ use minikv_base::types::Refusal;
 use minikv_base::types::content::Malformed;
 use minikv_proto::{entry as wire, row};
 
-use super::answer::Done;
-use super::applying::{Applying, Stop, unsupported, written};
+use super::apply_context::{ApplyContext, Stop, unsupported, written};
+use super::apply_result::Done;
 use super::conditions;
 use super::put::checked;
 
 /// Maximum number of checks and writes per group. Each may take a dozen engine operations.
 pub const MAX_ITEMS: usize = 64;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn transact(&mut self, transact: &wire::Transact) -> Result<Done, Stop> {
         let part = transact.part.as_ref().ok_or(Malformed("no part"))?;
         check_part(part)?;

@@ -18,19 +18,19 @@ use minikv_base::types::content::{Malformed, upload_name, vshard_of};
 use minikv_base::types::{Refusal, Written};
 use minikv_proto::{entry as wire, row};
 
-use super::answer::{Completed, Done, TryAgain};
-use super::applying::{Applying, Place, Stop, unsupported, written};
+use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported, written};
+use super::apply_result::{Completed, Done, TryAgain};
 use super::keys::{self, UploadName};
-use super::ledger::damaged;
 use super::put::{MAX_META, checked};
 use super::usage::Delta;
+use super::write_set::damaged;
 use super::{conditions, lock};
 
 const MAX_PART: u32 = 10_000;
 /// Maximum number of uploads that one entry may expire.
 const MAX_EXPIRED: usize = 100;
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     pub fn create_upload(&mut self, create: &wire::CreateUpload) -> Result<Done, Stop> {
         let place = self.place(create.target.as_ref())?;
         if create.meta.len() > MAX_META {
@@ -68,7 +68,11 @@ impl Applying<'_> {
     }
 
     /// The upload with this name, if it belongs to this key and is open.
-    pub fn open_upload(&mut self, place: &Place, name: &UploadName) -> Result<row::Upload, Stop> {
+    pub fn open_upload(
+        &mut self,
+        place: &WriteTarget,
+        name: &UploadName,
+    ) -> Result<row::Upload, Stop> {
         let upload = self.upload_of(place, name)?;
         if upload.completed.is_some() {
             Err(Refusal::NoSuchUpload.into())
@@ -77,7 +81,7 @@ impl Applying<'_> {
         }
     }
 
-    fn upload_of(&mut self, place: &Place, name: &UploadName) -> Result<row::Upload, Stop> {
+    fn upload_of(&mut self, place: &WriteTarget, name: &UploadName) -> Result<row::Upload, Stop> {
         let upload: Option<row::Upload> = self.ledger.row(&keys::upload(place.vshard, name))?;
         let ours = |u: &row::Upload| u.bucket == place.bucket.0 && u.key == place.key && !u.freed;
         Ok(upload.filter(ours).ok_or(Refusal::NoSuchUpload)?)
@@ -250,7 +254,7 @@ impl Applying<'_> {
 }
 
 /// The result of the original Complete.
-fn completed_before(place: &Place, completed: &row::Completed) -> Completed {
+fn completed_before(place: &WriteTarget, completed: &row::Completed) -> Completed {
     Completed {
         written: Written {
             id: VersionId::seal(place.vshard, completed.seq),

@@ -12,10 +12,10 @@ use minikv_base::ids::{BucketId, TenantId};
 use minikv_base::types::AccountId;
 use minikv_proto::row;
 
-use crate::allowance::take;
-use crate::applying::{Applying, Stop};
+use crate::apply_context::{ApplyContext, Stop};
 use crate::keys;
-use crate::ledger::damaged;
+use crate::quota_share::take;
+use crate::write_set::damaged;
 
 /// How an entry changes usage.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -123,7 +123,7 @@ fn add_to<T: PartialEq>(list: &mut Vec<(T, Delta)>, name: T, delta: Delta) {
     }
 }
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// Records a usage change for `book` to apply.
     pub fn charge(&mut self, bucket: BucketId, delta: Delta) -> Result<(), Stop> {
         let row = self.bucket(bucket)?;

@@ -14,10 +14,10 @@
 use minikv_base::types::Refusal;
 use minikv_proto::row;
 
-use super::applying::{Applying, Place, Stop};
+use super::apply_context::{ApplyContext, Stop, WriteTarget};
 use super::keys;
-use super::ledger::{damaged, decode};
 use super::usage::Delta;
+use super::write_set::{damaged, decode};
 
 /// Identifies a version of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,11 +35,11 @@ impl VersionRef {
     }
 }
 
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// A version that will follow `current`, still without content.
     pub fn next_version(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         current: &row::Current,
     ) -> Result<row::Version, Stop> {
         let previous_ms = current
@@ -56,7 +56,7 @@ impl Applying<'_> {
 
     pub fn delete_marker(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         current: &row::Current,
     ) -> Result<row::Version, Stop> {
         Ok(row::Version {
@@ -69,7 +69,7 @@ impl Applying<'_> {
     /// the existing null version; all other versions are kept.
     pub fn install(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         mut current: row::Current,
         new: row::Version,
         ttl_ms: u64,
@@ -115,7 +115,7 @@ impl Applying<'_> {
 
     pub fn find(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         current: &row::Current,
         which: VersionRef,
     ) -> Result<Option<row::Version>, Stop> {
@@ -140,7 +140,7 @@ impl Applying<'_> {
     /// marker is rejected; the gateway then reads the key again to give its client the details.
     pub fn find_object(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         current: &row::Current,
         which: Option<VersionRef>,
     ) -> Result<row::Version, Stop> {
@@ -160,7 +160,7 @@ impl Applying<'_> {
     /// the newest.
     pub fn remove(
         &mut self,
-        place: &Place,
+        place: &WriteTarget,
         mut current: row::Current,
         gone: row::Version,
     ) -> Result<(), Stop> {
@@ -204,7 +204,7 @@ impl Applying<'_> {
         self.drop_version(place, gone)
     }
 
-    fn newest_older(&mut self, place: &Place) -> Result<Option<row::Version>, Stop> {
+    fn newest_older(&mut self, place: &WriteTarget) -> Result<Option<row::Version>, Stop> {
         let range = keys::olders_of_key(place.vshard, place.bucket, &place.key);
         match self.ledger.scan(&range, 1)?.pop() {
             Some((key, row)) => Ok(Some(decode(&key, row)?)),
@@ -212,7 +212,7 @@ impl Applying<'_> {
         }
     }
 
-    fn take_older(&mut self, place: &Place, seq: u64) -> Result<row::Version, Stop> {
+    fn take_older(&mut self, place: &WriteTarget, seq: u64) -> Result<row::Version, Stop> {
         let key = keys::older(place.vshard, place.bucket, &place.key, seq);
         let version = self
             .ledger
@@ -224,7 +224,7 @@ impl Applying<'_> {
 
     /// Releases the content and usage of a version that is no longer in any row. Every removed
     /// version passes through here, so this is where object lock is enforced.
-    fn drop_version(&mut self, place: &Place, gone: row::Version) -> Result<(), Stop> {
+    fn drop_version(&mut self, place: &WriteTarget, gone: row::Version) -> Result<(), Stop> {
         self.check_lock(&gone)?;
         self.charge(place.bucket, Delta::version(&gone, -1))?;
         self.drop_content(place.vshard, gone.content)
@@ -232,7 +232,7 @@ impl Applying<'_> {
 }
 
 #[cfg(feature = "planted")]
-impl Applying<'_> {
+impl ApplyContext<'_> {
     /// The planted bug: the version with the later time becomes the newest.
     fn newest_by_clock(&self, current: &mut row::Current, mut new: row::Version) -> row::Version {
         if let Some(former) = &mut current.version

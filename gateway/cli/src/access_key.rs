@@ -12,21 +12,21 @@ use minikv_model::object::text::{self, Syntax};
 use minikv_model::object::{dates, span};
 use serde_json::{Value, json};
 
-use super::client::Call;
+use super::client::ClientCall;
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
-use super::identity::{Place, print, with_json};
+use super::identity::{TenantScopeArgs, print, with_json};
 use super::ls::to_the_second;
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 pub struct AccessKeyArgs {
     #[command(subcommand)]
-    what: What,
+    what: AccessKeyCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum AccessKeyCommand {
     /// Create an access key. The secret key is shown only once.
     #[command(
         after_help = "Examples:\n  minikv access-key create --user alice\n  minikv access-key create --user ci --expires 30d\n  minikv access-key create --user alice --policy only-photos.json    limited to what both alice's policies and the file allow"
@@ -42,7 +42,7 @@ enum What {
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
         #[command(flatten)]
-        place: Place,
+        place: TenantScopeArgs,
     },
     /// List access keys
     #[command(
@@ -53,22 +53,22 @@ enum What {
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
         #[command(flatten)]
-        place: Place,
+        place: TenantScopeArgs,
     },
     /// Replace the secret of an access key. The old secret stops working immediately.
     #[command(
         after_help = "Examples:\n  minikv access-key rotate UNUQ3ZDAHJ2LQK6XZV5T\n\nTo rotate without downtime, create a second key, switch all clients to it, and then delete the first key."
     )]
-    Rotate(Named),
+    Rotate(AccessKeyIdArgs),
     /// Disable an access key, effective immediately
     #[command(after_help = "Examples:\n  minikv access-key disable UNUQ3ZDAHJ2LQK6XZV5T")]
-    Disable(Named),
+    Disable(AccessKeyIdArgs),
     /// Enable a disabled access key
     #[command(after_help = "Examples:\n  minikv access-key enable UNUQ3ZDAHJ2LQK6XZV5T")]
-    Enable(Named),
+    Enable(AccessKeyIdArgs),
     /// Delete an access key
     #[command(after_help = "Examples:\n  minikv access-key delete UNUQ3ZDAHJ2LQK6XZV5T")]
-    Delete(Named),
+    Delete(AccessKeyIdArgs),
     /// Print a bearer token for the HTTP port (9001), for programs that cannot sign requests
     #[command(
         after_help = "Examples:\n  minikv access-key token --ttl 12h\n  curl -H \"Authorization: Bearer $(minikv access-key token)\" http://127.0.0.1:9001/admin/v1/status\n\nThe token is generated without contacting the server and has the permissions of the access key that signs it. To revoke the token, disable or rotate that key."
@@ -78,16 +78,16 @@ enum What {
         #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "1h")]
         ttl: u64,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
 }
 
 #[derive(Args, Debug)]
-struct Named {
+struct AccessKeyIdArgs {
     /// Access key ID, as shown by `minikv access-key ls`
     access_key_id: String,
     #[command(flatten)]
-    target: Box<TargetArgs>,
+    target: Box<ConnectionArgs>,
 }
 
 /// Parses a duration such as `30d` into seconds.
@@ -99,7 +99,7 @@ fn seconds(text: &str) -> Result<u64, String> {
 
 pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Create {
+        AccessKeyCommand::Create {
             user,
             expires,
             policy,
@@ -122,11 +122,11 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
                 policy,
                 ..KeyRequest::default()
             };
-            let call = Call::new(Method::POST).path("/admin/v1/access-keys");
+            let call = ClientCall::new(Method::POST).path("/admin/v1/access-keys");
             let made: KeyAnswer = place.change(with_json(call, &request)).await?;
             show(&made, output)
         }
-        What::Ls { user, place } => {
+        AccessKeyCommand::Ls { user, place } => {
             let mut call = place.call(Method::GET, &["access-keys"]);
             if let Some(user) = &user {
                 call = call.query("user", user);
@@ -159,19 +159,23 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
                 ]
             })
         }
-        What::Rotate(key) => {
+        AccessKeyCommand::Rotate(key) => {
             let made: KeyAnswer = change(&key, Method::POST, "rotate").await?;
             show(&made, output)
         }
-        What::Disable(key) => done(&key, Method::POST, "disable", "disabled", output).await,
-        What::Enable(key) => done(&key, Method::POST, "enable", "enabled", output).await,
-        What::Delete(key) => done(&key, Method::DELETE, "", "deleted", output).await,
-        What::Token { ttl, target } => token(ttl, &target, output),
+        AccessKeyCommand::Disable(key) => {
+            done(&key, Method::POST, "disable", "disabled", output).await
+        }
+        AccessKeyCommand::Enable(key) => {
+            done(&key, Method::POST, "enable", "enabled", output).await
+        }
+        AccessKeyCommand::Delete(key) => done(&key, Method::DELETE, "", "deleted", output).await,
+        AccessKeyCommand::Token { ttl, target } => token(ttl, &target, output),
     }
 }
 
-fn token(ttl: u64, target: &TargetArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
+fn token(ttl: u64, target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
+    let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
     let keys = target.keys()?;
     if keys.session_token.is_some() {
         let what = "temporary credentials cannot sign tokens";
@@ -205,11 +209,11 @@ fn show(made: &KeyAnswer, output: Output) -> Result<(), Failure> {
 }
 
 async fn change<T: serde::de::DeserializeOwned>(
-    key: &Named,
+    key: &AccessKeyIdArgs,
     method: Method,
     what: &str,
 ) -> Result<T, Failure> {
-    let call = Call::new(method).path("/admin/v1/access-keys");
+    let call = ClientCall::new(method).path("/admin/v1/access-keys");
     let call = call.part(&key.access_key_id);
     let call = match what {
         "" => call,
@@ -219,7 +223,7 @@ async fn change<T: serde::de::DeserializeOwned>(
 }
 
 async fn done(
-    key: &Named,
+    key: &AccessKeyIdArgs,
     method: Method,
     what: &str,
     word: &str,

@@ -11,11 +11,11 @@ use minikv_service::tenancy::audit::search::{Found, Search};
 use minikv_service::tenancy::audit::verify::Verified;
 use serde_json::{Value, json};
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
-use super::target::TargetArgs;
 
 const PATH: &str = "/admin/v1/audit";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,11 +28,11 @@ const MAX_SKEW_MS: u64 = 900_000;
 #[derive(Args, Debug)]
 pub struct AuditArgs {
     #[command(subcommand)]
-    what: What,
+    what: AuditCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum AuditCommand {
     /// Show the most recent audit records
     #[command(
         after_help = "Examples:\n  minikv audit tail\n  minikv audit tail -n 100 --outcome refused\n  minikv audit tail --follow --json | jq .eventName"
@@ -45,9 +45,9 @@ enum What {
         #[arg(short, long)]
         follow: bool,
         #[command(flatten)]
-        which: Which,
+        which: AuditFilter,
         #[command(flatten)]
-        target: TargetArgs,
+        target: ConnectionArgs,
     },
     /// Search the audit trail, oldest record first
     #[command(
@@ -61,20 +61,20 @@ enum What {
         #[arg(long, value_name = "WHEN", value_parser = time)]
         until: Option<u64>,
         #[command(flatten)]
-        which: Which,
+        which: AuditFilter,
         #[command(flatten)]
-        target: TargetArgs,
+        target: ConnectionArgs,
     },
     /// Check that no audit record is missing or has been modified
     #[command(after_help = "Examples:\n  minikv audit verify")]
     Verify {
         #[command(flatten)]
-        target: TargetArgs,
+        target: ConnectionArgs,
     },
 }
 
 #[derive(Args, Debug)]
-struct Which {
+struct AuditFilter {
     /// Filter by bucket
     #[arg(long)]
     bucket: Option<String>,
@@ -98,7 +98,7 @@ struct Which {
     request: Option<String>,
 }
 
-impl Which {
+impl AuditFilter {
     fn search(self) -> Search {
         Search {
             bucket: self.bucket,
@@ -130,7 +130,7 @@ pub(super) fn time(text: &str) -> Result<u64, String> {
 
 pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Search {
+        AuditCommand::Search {
             since,
             until,
             which,
@@ -164,7 +164,7 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
             );
             Ok(())
         }
-        What::Tail {
+        AuditCommand::Tail {
             lines,
             follow,
             which,
@@ -208,9 +208,9 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
                 search.last = None;
             }
         }
-        What::Verify { target } => {
+        AuditCommand::Verify { target } => {
             let path = format!("{PATH}/verify");
-            let found: Verified = ask(&target, Call::new(Method::GET).path(&path)).await?;
+            let found: Verified = ask(&target, ClientCall::new(Method::GET).path(&path)).await?;
             output.answer(|| verified(&found), || json!(found))?;
             match found.problems.is_empty() {
                 true => Ok(()),
@@ -223,8 +223,8 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-pub(super) async fn find(target: &TargetArgs, search: &Search) -> Result<Found, Failure> {
-    let mut call = Call::new(Method::GET).path(PATH);
+pub(super) async fn find(target: &ConnectionArgs, search: &Search) -> Result<Found, Failure> {
+    let mut call = ClientCall::new(Method::GET).path(PATH);
     if let Value::Object(words) = json!(search) {
         for (name, value) in words {
             let text = value

@@ -9,25 +9,25 @@ use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
 use minikv_model::config::Environment;
 use minikv_model::object::compression::Codec;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::ls::to_the_second;
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 pub struct BucketArgs {
     #[command(subcommand)]
-    what: What,
+    what: BucketCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum BucketCommand {
     /// List your buckets, or all buckets if you use the root key
     #[command(after_help = "Examples:\n  minikv bucket ls")]
     Ls {
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Create a bucket
     #[command(after_help = "Examples:\n  minikv bucket create photos")]
@@ -35,7 +35,7 @@ enum What {
         /// Bucket name: 3 to 63 lowercase letters, digits, dots and hyphens
         name: String,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Show or set the compression of new objects in a bucket
     #[command(
@@ -48,7 +48,7 @@ enum What {
         #[arg(value_name = "WORD", value_parser = compression_word)]
         set: Option<String>,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Delete an empty bucket
     #[command(after_help = "Examples:\n  minikv bucket delete photos")]
@@ -56,25 +56,25 @@ enum What {
         /// Bucket name
         name: String,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
 }
 
 pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
     let (method, name, target, done) = match args.what {
-        What::Ls { target } => return list(&target, output).await,
-        What::Compression { name, set, target } => {
+        BucketCommand::Ls { target } => return list(&target, output).await,
+        BucketCommand::Compression { name, set, target } => {
             return compression(&name, set, &target, output).await;
         }
-        What::Create { name, target } => (Method::PUT, name, target, "created"),
-        What::Delete { name, target } => (Method::DELETE, name, target, "deleted"),
+        BucketCommand::Create { name, target } => (Method::PUT, name, target, "created"),
+        BucketCommand::Delete { name, target } => (Method::DELETE, name, target, "deleted"),
     };
-    let client = Client::new(Target::find(
+    let client = CliClient::new(ServerConnection::find(
         &target,
         &Environment::of_process(),
         Prefer::Environment,
     )?)?;
-    client.send(Call::new(method).bucket(&name)).await?;
+    client.send(ClientCall::new(method).bucket(&name)).await?;
     output.answer(
         || format!("{done} {name}"),
         || serde_json::json!({ "bucket": name, "done": done }),
@@ -82,10 +82,10 @@ pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Root sees the buckets of all owners, others their own.
-async fn list(target: &TargetArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
-    let client = Client::new(target.clone())?;
-    let answer = client.send_xml(Call::new(Method::GET)).await?;
+async fn list(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
+    let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
+    let client = CliClient::new(target.clone())?;
+    let answer = client.send_xml(ClientCall::new(Method::GET)).await?;
     let lists = answer.all("Buckets").flat_map(|list| list.all("Bucket"));
     let own: Vec<(&str, &str)> = lists
         .map(|bucket| (bucket.text_of("Name"), bucket.text_of("CreationDate")))
@@ -110,10 +110,13 @@ async fn list(target: &TargetArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Only the HTTP port can list the buckets of all owners.
-async fn of_all_owners(target: Target, own: &[(&str, &str)]) -> Result<Vec<Listed>, Failure> {
+async fn of_all_owners(
+    target: ServerConnection,
+    own: &[(&str, &str)],
+) -> Result<Vec<Listed>, Failure> {
     let http = target.http.clone();
-    let call = Call::new(Method::GET).path("/admin/v1/buckets");
-    let client = Client::admin(target)?;
+    let call = ClientCall::new(Method::GET).path("/admin/v1/buckets");
+    let client = CliClient::admin(target)?;
     let call = call.service("minikv").once();
     let AllBuckets { buckets } = client.send_json(call).await?;
     // The two endpoints may come from different sources, so check that they are the same server.
@@ -157,13 +160,13 @@ fn compression_word(text: &str) -> Result<String, String> {
 async fn compression(
     name: &str,
     set: Option<String>,
-    target: &TargetArgs,
+    target: &ConnectionArgs,
     output: Output,
 ) -> Result<(), Failure> {
-    let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
-    let client = Client::admin(target)?;
+    let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
+    let client = CliClient::admin(target)?;
     let path = format!("/admin/v1/buckets/{name}/compression");
-    let call = |method| Call::new(method).path(&path).service("minikv");
+    let call = |method| ClientCall::new(method).path(&path).service("minikv");
     let call = match set {
         None => call(Method::GET),
         Some(word) => call(Method::PUT).query("to", &word),

@@ -2,11 +2,11 @@
 
 use clap::{Args, ValueEnum};
 use minikv_model::config::Environment;
-use minikv_model::config::client_snippets::{Access, Client, Endpoint, snippet};
+use minikv_model::config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
 
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::Failure;
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 #[command(
@@ -15,13 +15,13 @@ use super::target::{Prefer, Target, TargetArgs};
 pub struct ClientConfigArgs {
     /// Client to configure
     #[arg(value_enum)]
-    client: Client,
+    client: SnippetClient,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub fn run(args: &ClientConfigArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(
+    let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::DataDirectory,

@@ -8,22 +8,22 @@ use minikv_server::cluster::address::parse_node;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
 use super::cluster_status;
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::Output;
 use super::recover_cluster as recover;
-use super::target::{Prefer, Target, TargetArgs};
 use super::token::{self, TokenArgs};
 
 #[derive(Args, Debug)]
 pub struct ClusterArgs {
     #[command(subcommand)]
-    what: What,
+    what: ClusterCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum ClusterCommand {
     /// Print a join token and the commands that use it. Node tokens are valid for 24 hours, gateway tokens until revoked.
     #[command(
         after_help = "Examples:\n  minikv cluster token\n  minikv cluster token --role gateway\n  minikv cluster token --list          list the gateway tokens\n  minikv cluster token --revoke 2      revoke token 2 and stop the gateways that joined with it\n  minikv server --join $(minikv cluster token --json | jq -r '.token + \"@\" + .address')"
@@ -35,7 +35,7 @@ enum What {
     )]
     Status {
         #[command(flatten)]
-        target: TargetArgs,
+        target: ConnectionArgs,
     },
     /// Move all data from a node to other nodes while it continues to serve requests
     #[command(
@@ -64,18 +64,18 @@ enum What {
         /// Number of replicas: 3 or 5. It cannot be lower than the number of replicas that already exist.
         copies: u32,
         #[command(flatten)]
-        target: TargetArgs,
+        target: ConnectionArgs,
     },
     /// Recover a cluster from its surviving nodes after a majority is permanently lost
     #[command(after_help = recover::HELP)]
-    Recover(recover::RecoverArgs),
+    Recover(recover::RecoverClusterArgs),
     /// Finalize an upgrade: allow the nodes to write formats that the older minikv cannot read
     #[command(
         after_help = "Examples:\n  minikv cluster upgrade\n\nRun this command after all nodes have been upgraded. A cluster finalizes automatically one day after its last node is upgraded; a single node does so when a request needs a newer feature. Until the upgrade is finalized, you can roll back to the older minikv."
     )]
     Upgrade {
         #[command(flatten)]
-        target: TargetArgs,
+        target: ConnectionArgs,
     },
 }
 
@@ -84,40 +84,42 @@ struct NodeArgs {
     /// Node ID, as shown by `minikv cluster status`
     node: String,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 /// The base path of the cluster admin API.
 pub(super) const PATH: &str = "/admin/v1/cluster";
 
 /// A status request that also works on a cluster without a quorum.
-pub(super) fn status_call() -> Call {
-    Call::new(Method::GET).path(PATH).query("partial", "true")
+pub(super) fn status_call() -> ClientCall {
+    ClientCall::new(Method::GET)
+        .path(PATH)
+        .query("partial", "true")
 }
 
 pub(super) async fn ask<T: DeserializeOwned>(
-    target: &TargetArgs,
-    call: Call,
+    target: &ConnectionArgs,
+    call: ClientCall,
 ) -> Result<T, Failure> {
-    let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
-    let client = Client::admin(target)?;
+    let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
+    let client = CliClient::admin(target)?;
     client.send_json(call.service("minikv")).await
 }
 
-/// A join token from the server that `target` names.
-pub async fn invite(target: &TargetArgs) -> Result<Invitation, Failure> {
-    let call = Call::new(Method::POST).path(&format!("{PATH}/token"));
+/// A join token from the server that `connection` names.
+pub async fn invite(target: &ConnectionArgs) -> Result<Invitation, Failure> {
+    let call = ClientCall::new(Method::POST).path(&format!("{PATH}/token"));
     ask(target, call).await
 }
 
-pub async fn status(target: &TargetArgs) -> Result<ClusterStatus, Failure> {
+pub async fn status(target: &ConnectionArgs) -> Result<ClusterStatus, Failure> {
     ask(target, status_call()).await
 }
 
 pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Token(args) => token::run(args, output).await,
-        What::Status { target } => {
+        ClusterCommand::Token(args) => token::run(args, output).await,
+        ClusterCommand::Status { target } => {
             let status = status(&target).await?;
             output.answer(|| cluster_status::text(&status), || json!(status))?;
             if status.quorum {
@@ -126,31 +128,31 @@ pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
                 Err(cluster_status::no_quorum())
             }
         }
-        What::Upgrade { target } => {
-            let call = Call::new(Method::POST).path(&format!("{PATH}/upgrade"));
+        ClusterCommand::Upgrade { target } => {
+            let call = ClientCall::new(Method::POST).path(&format!("{PATH}/upgrade"));
             let done: serde_json::Value = ask(&target, call).await?;
             let text = format!("the cluster version is now {}", done["cluster_version"]);
             output.answer(|| text, || done)
         }
-        What::Replicas { copies, target } => {
-            let call = Call::new(Method::POST).path(&format!("{PATH}/replicas/{copies}"));
+        ClusterCommand::Replicas { copies, target } => {
+            let call = ClientCall::new(Method::POST).path(&format!("{PATH}/replicas/{copies}"));
             let done = ask::<serde_json::Value>(&target, call).await?;
             let text = format!(
                 "the cluster will keep {copies} copies of all data once it has that many nodes"
             );
             output.answer(|| text, || done)
         }
-        What::Drain(node) => change(node, "drain", false, output).await,
-        What::Undrain(node) => change(node, "undrain", false, output).await,
-        What::Remove { node, force } => change(node, "remove", force, output).await,
-        What::Recover(args) => recover::run(args, output).await,
+        ClusterCommand::Drain(node) => change(node, "drain", false, output).await,
+        ClusterCommand::Undrain(node) => change(node, "undrain", false, output).await,
+        ClusterCommand::Remove { node, force } => change(node, "remove", force, output).await,
+        ClusterCommand::Recover(args) => recover::run(args, output).await,
     }
 }
 
 async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Result<(), Failure> {
     let node = parse_node(&args.node);
     let node = node.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
-    let mut call = Call::new(Method::POST).path(&format!("{PATH}/nodes/{node}/{what}"));
+    let mut call = ClientCall::new(Method::POST).path(&format!("{PATH}/nodes/{node}/{what}"));
     if force {
         call = call.query("force", "true");
     }

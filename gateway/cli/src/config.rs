@@ -11,11 +11,11 @@ use super::server::ServerArgs;
 #[derive(Args, Debug)]
 pub struct ConfigArgs {
     #[command(subcommand)]
-    what: What,
+    what: ConfigCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum ConfigCommand {
     /// Print an example config file that documents every setting
     #[command(after_help = "Examples:\n  minikv config example > minikv.toml")]
     Example,
@@ -26,8 +26,8 @@ enum What {
 
 pub fn run(args: ConfigArgs, output: Output) -> Result<(), Failure> {
     let server = match args.what {
-        What::Example => return print(&example::example()),
-        What::Show(server) => server,
+        ConfigCommand::Example => return print(&example::example()),
+        ConfigCommand::Show(server) => server,
     };
     let loaded = load(&server.given(), &Environment::of_process())?;
     let table = toml::Table::try_from(&loaded.config).unwrap_or_default();

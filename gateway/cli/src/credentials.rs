@@ -12,11 +12,11 @@ use super::output::Output;
 #[derive(Args, Debug)]
 pub struct CredentialsArgs {
     #[command(subcommand)]
-    what: What,
+    what: CredentialsCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum CredentialsCommand {
     /// Print the root access key and secret key
     #[command(
         after_help = "Examples:\n  minikv credentials show\n  minikv credentials show --data-dir /var/lib/minikv --json"
@@ -29,7 +29,7 @@ enum What {
 }
 
 pub fn run(args: &CredentialsArgs, output: Output) -> Result<(), Failure> {
-    let What::Show { data_dir } = &args.what;
+    let CredentialsCommand::Show { data_dir } = &args.what;
     let data_dir = sources::data_dir(data_dir.as_deref(), &Environment::of_process())?;
     let path = credentials::path(&data_dir);
     let file = credentials::read(&data_dir)

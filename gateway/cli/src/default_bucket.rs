@@ -6,9 +6,9 @@ use http::Method;
 use minikv_admin::http::kv::default_bucket::{DefaultBucket, PATH};
 use minikv_model::object::name::KV_BUCKET;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::object_name;
 use super::exit::{Exit, Failure};
-use super::target::object_name;
 
 /// A key or prefix with its bucket.
 pub struct Resolved {
@@ -37,12 +37,12 @@ impl Resolved {
     }
 }
 
-fn call(method: Method) -> Call {
-    Call::new(method).service("minikv").path(PATH)
+fn call(method: Method) -> ClientCall {
+    ClientCall::new(method).service("minikv").path(PATH)
 }
 
 /// `None` for an older server that has only the `kv` bucket.
-async fn find(client: &Client) -> Result<Option<DefaultBucket>, Failure> {
+async fn find(client: &CliClient) -> Result<Option<DefaultBucket>, Failure> {
     match client.send_json(call(Method::GET)).await {
         Err(failure) if failure.exit == Exit::NotFound => Ok(None),
         // Older servers return this to non-root users for unknown paths on the HTTP port.
@@ -52,13 +52,13 @@ async fn find(client: &Client) -> Result<Option<DefaultBucket>, Failure> {
 }
 
 /// The name of the caller's default bucket.
-pub async fn name(client: &Client) -> Result<String, Failure> {
+pub async fn name(client: &CliClient) -> Result<String, Failure> {
     let found = find(client).await?;
     Ok(found.map_or_else(|| KV_BUCKET.to_owned(), |bucket| bucket.name))
 }
 
 /// Resolves `BUCKET/PREFIX` or a bare prefix, with or without `s3://`.
-pub async fn prefix(client: &Client, text: &str) -> Result<Resolved, Failure> {
+pub async fn prefix(client: &CliClient, text: &str) -> Result<Resolved, Failure> {
     let text = text.strip_prefix("s3://").unwrap_or(text);
     let (bucket, key, is_bare) = match text.split_once('/') {
         Some((bucket, key)) => (bucket.to_owned(), key, false),
@@ -72,7 +72,7 @@ pub async fn prefix(client: &Client, text: &str) -> Result<Resolved, Failure> {
 }
 
 /// Resolves `BUCKET/KEY` or a bare key for a write, and creates the default bucket if the key is bare.
-pub async fn for_write(client: &Client, text: &str) -> Result<(String, String), Failure> {
+pub async fn for_write(client: &CliClient, text: &str) -> Result<(String, String), Failure> {
     let (bucket, key) = object_name(text)?;
     if text.strip_prefix("s3://").unwrap_or(text).contains('/') {
         return Ok((bucket, key));

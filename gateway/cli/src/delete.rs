@@ -4,11 +4,11 @@ use clap::Args;
 use http::Method;
 use minikv_model::config::Environment;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection, object_name};
 use super::default_bucket;
 use super::exit::Failure;
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs, object_name};
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  minikv delete photos/2026/a.jpg\n  minikv delete hello")]
@@ -19,19 +19,19 @@ pub struct DeleteArgs {
     #[arg(long, value_name = "ETAG")]
     if_match: Option<String>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
     object_name(&args.object)?;
-    let client = Client::new(Target::find(
+    let client = CliClient::new(ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
     )?)?;
     let name = default_bucket::prefix(&client, &args.object).await?;
     let (bucket, key) = (&name.bucket, &name.key);
-    let call = Call::new(Method::DELETE)
+    let call = ClientCall::new(Method::DELETE)
         .bucket(bucket)
         .key(key)
         .header_if("if-match", args.if_match.as_deref());

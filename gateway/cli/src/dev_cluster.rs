@@ -23,9 +23,9 @@ use minikv_server::shutdown::Signals;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::cluster;
+use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use super::target::TargetArgs;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -78,10 +78,10 @@ impl DevNode {
         Some(format!("{}={}", stored.node, self.address(2)))
     }
 
-    fn target(&self) -> TargetArgs {
-        TargetArgs {
+    fn target(&self) -> ConnectionArgs {
+        ConnectionArgs {
             data_dir: Some(self.dir.clone()),
-            ..TargetArgs::default()
+            ..ConnectionArgs::default()
         }
     }
 

@@ -4,9 +4,9 @@ use clap::{Args, ValueEnum};
 use minikv_model::config::Environment;
 use minikv_model::config::client_snippets::shell_quoted;
 
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::Failure;
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  eval \"$(minikv env)\"\n  minikv env --shell fish | source")]
@@ -15,7 +15,7 @@ pub struct EnvArgs {
     #[arg(long, value_enum, default_value = "bash")]
     shell: Shell,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -27,7 +27,7 @@ enum Shell {
 }
 
 pub fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(
+    let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::DataDirectory,
@@ -49,7 +49,7 @@ pub fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
     )
 }
 
-pub fn variables(target: &Target) -> Result<Vec<(&'static str, String)>, Failure> {
+pub fn variables(target: &ServerConnection) -> Result<Vec<(&'static str, String)>, Failure> {
     let keys = target.keys()?;
     let mut variables = vec![
         ("AWS_ENDPOINT_URL_S3", target.s3.to_string()),

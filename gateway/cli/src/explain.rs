@@ -11,11 +11,11 @@ use minikv_service::tenancy::audit::search::Search;
 use serde_json::{Value, json};
 
 use super::audit::{find, line, time, who};
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
-use super::target::TargetArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -34,7 +34,7 @@ pub struct ExplainArgs {
     #[arg(long, value_name = "WHEN", default_value = "1h", value_parser = time)]
     since: u64,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: ExplainArgs, output: Output) -> Result<(), Failure> {
@@ -44,7 +44,7 @@ pub async fn run(args: ExplainArgs, output: Output) -> Result<(), Failure> {
         let words = "a request ID has 16 hexadecimal digits, such as 6C1F0D9E3B7A4825";
         return Err(Failure::new(Exit::Usage, words));
     }
-    let call = Call::new(Method::GET).path(&format!("/admin/v1/requests/{request}"));
+    let call = ClientCall::new(Method::GET).path(&format!("/admin/v1/requests/{request}"));
     let forgotten = match ask::<RequestExplained>(&args.target, call).await {
         Ok(explained) => return output.answer(|| text(&explained), || json!(explained)),
         Err(failure) if failure.code.as_deref() == Some("NoSuchRequest") => failure,

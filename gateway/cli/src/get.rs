@@ -18,11 +18,11 @@ use indicatif::ProgressBar;
 use minikv_base::env::random;
 use minikv_model::config::Environment;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection, object_name};
 use super::default_bucket;
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs, object_name};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -39,7 +39,7 @@ pub struct GetArgs {
     #[arg(long, value_name = "RANGE", allow_hyphen_values = true)]
     range: Option<String>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
@@ -49,14 +49,14 @@ pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Usage, "--json requires an output file")
             .fix(format!("minikv get --json {} FILE", args.object)));
     }
-    let client = Client::new(Target::find(
+    let client = CliClient::new(ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
     )?)?;
     let name = default_bucket::prefix(&client, &args.object).await?;
     let (bucket, key) = (&name.bucket, &name.key);
-    let mut call = Call::new(Method::GET)
+    let mut call = ClientCall::new(Method::GET)
         .bucket(bucket)
         .key(key)
         .header("x-amz-checksum-mode", "ENABLED");
@@ -91,7 +91,7 @@ pub async fn run(args: GetArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub(super) async fn into_file(
-    client: &Client,
+    client: &CliClient,
     headers: &HeaderMap,
     body: Incoming,
     path: &Path,
@@ -136,7 +136,7 @@ pub(super) async fn into_file(
 
 /// Returns the number of bytes copied. `to` describes the destination in errors.
 async fn copy(
-    client: &Client,
+    client: &CliClient,
     headers: &HeaderMap,
     mut body: Incoming,
     out: &mut impl Write,

@@ -7,10 +7,10 @@ use clap::Args;
 use http::{Method, StatusCode};
 use minikv_model::config::Environment;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 #[command(
@@ -21,18 +21,20 @@ pub struct HealthArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 5)]
     timeout: u64,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 /// Exits with code 0 if the server is ready, and 6 otherwise.
 pub async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(
+    let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
     )?;
-    let call = Call::new(Method::GET).path("/readyz").query("verbose", "");
-    let client = Client::unsigned(target)?;
+    let call = ClientCall::new(Method::GET)
+        .path("/readyz")
+        .query("verbose", "");
+    let client = CliClient::unsigned(target)?;
     let asked = client.try_once(&call);
     let (status, text) = tokio::time::timeout(Duration::from_secs(args.timeout), asked)
         .await

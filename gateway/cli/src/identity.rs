@@ -7,27 +7,27 @@ use http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::client::Call;
-use super::client::body::Content;
+use super::client::ClientCall;
+use super::client::body::CallBody;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::output::Output;
-use super::target::TargetArgs;
 
 /// The server, and a tenant on it.
 #[derive(Args, Debug)]
-pub struct Place {
+pub struct TenantScopeArgs {
     /// Tenant to operate on; defaults to your own
     #[arg(long, value_name = "NAME")]
     pub tenant: Option<String>,
     #[command(flatten)]
-    pub target: Box<TargetArgs>,
+    pub target: Box<ConnectionArgs>,
 }
 
-impl Place {
+impl TenantScopeArgs {
     /// Builds a request for this tenant. `path` holds the segments after `/admin/v1/`.
-    pub fn call(&self, method: Method, path: &[&str]) -> Call {
-        let call = Call::new(method).path("/admin/v1");
+    pub fn call(&self, method: Method, path: &[&str]) -> ClientCall {
+        let call = ClientCall::new(method).path("/admin/v1");
         let call = path.iter().fold(call, |call, part| call.part(part));
         match &self.tenant {
             Some(tenant) => call.query("tenant", tenant),
@@ -36,18 +36,18 @@ impl Place {
     }
 
     /// Sends a change without retries, because a repeat would be rejected as already done.
-    pub async fn change<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+    pub async fn change<T: DeserializeOwned>(&self, call: ClientCall) -> Result<T, Failure> {
         ask(&self.target, call.once()).await
     }
 
-    pub async fn read<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+    pub async fn read<T: DeserializeOwned>(&self, call: ClientCall) -> Result<T, Failure> {
         ask(&self.target, call).await
     }
 }
 
-pub fn with_json(call: Call, body: &impl Serialize) -> Call {
+pub fn with_json(call: ClientCall, body: &impl Serialize) -> ClientCall {
     let text = serde_json::to_vec(body).unwrap_or_default();
-    call.content(Content::Bytes(Bytes::from(text)), None)
+    call.content(CallBody::Bytes(Bytes::from(text)), None)
 }
 
 /// Prints lines in columns, or one JSON value for each.

@@ -13,18 +13,18 @@ use super::output::Output;
 #[derive(Args, Debug)]
 pub struct KeyArgs {
     #[command(subcommand)]
-    what: What,
+    what: KeyCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum KeyCommand {
     /// List key names and versions, without the key material
     #[command(
         after_help = "Examples:\n  minikv key list\n  minikv key list --data-dir /var/lib/minikv --json"
     )]
     List {
         #[command(flatten)]
-        place: Place,
+        place: KeyringArgs,
     },
     /// Add a key for SSE-KMS; the first key in a new key ring is also used for SSE-S3
     #[command(
@@ -34,7 +34,7 @@ enum What {
         /// Key ID that clients send: letters, digits, `-`, `_` or `.`
         name: String,
         #[command(flatten)]
-        place: Place,
+        place: KeyringArgs,
     },
     /// Add a key version for new objects; older versions are kept to decrypt existing objects
     #[command(
@@ -44,12 +44,12 @@ enum What {
         /// Key name; defaults to the SSE-S3 key
         name: Option<String>,
         #[command(flatten)]
-        place: Place,
+        place: KeyringArgs,
     },
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct KeyringArgs {
     /// The server's data directory [env: MINIKV_DATA_DIR]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -58,7 +58,7 @@ struct Place {
     keyring: Option<PathBuf>,
 }
 
-impl Place {
+impl KeyringArgs {
     fn path(&self) -> Result<PathBuf, Failure> {
         let environment = Environment::of_process();
         if let Some(named) = &self.keyring {
@@ -75,19 +75,19 @@ impl Place {
 
 pub fn run(args: &KeyArgs, output: Output) -> Result<(), Failure> {
     let ring = match &args.what {
-        What::List { place } => {
+        KeyCommand::List { place } => {
             let path = place.path()?;
             keyring::read(&path).map_err(failed)?.ok_or_else(|| {
                 Failure::new(Exit::NotFound, format!("no key ring {}", path.display()))
                     .fix("start a server there first, or specify another location: --data-dir DIR or --keyring FILE")
             })?
         }
-        What::Add { name, place } => keyring::change(&place.path()?, |ring| match ring {
+        KeyCommand::Add { name, place } => keyring::change(&place.path()?, |ring| match ring {
             None => KeyRing::new(name, new_key()),
             Some(mut ring) => ring.add(name, new_key()).map(|()| ring),
         })
         .map_err(failed)?,
-        What::Rotate { name, place } => keyring::change(&place.path()?, |ring| {
+        KeyCommand::Rotate { name, place } => keyring::change(&place.path()?, |ring| {
             let absent = || RingError::Absent(name.clone().unwrap_or(FIRST_KEY.to_owned()));
             let mut ring = ring.ok_or_else(absent)?;
             let name = name.clone().unwrap_or(ring.current_name().to_owned());

@@ -12,9 +12,9 @@
 )]
 
 pub mod client;
+pub mod connection;
 pub mod exit;
 pub mod output;
-pub mod target;
 
 mod access_key;
 mod audit;
@@ -40,6 +40,7 @@ mod import;
 mod interrupt;
 mod key;
 mod ls;
+mod maintenance;
 mod man;
 mod notify_target;
 mod path_flags;
@@ -59,7 +60,6 @@ mod status;
 mod tenant;
 mod token;
 mod txn;
-mod upkeep;
 mod usage;
 mod user;
 mod value_file;
@@ -151,11 +151,11 @@ enum Command {
     /// Show the server's status
     Status(status::StatusArgs),
     /// Check for corrupt or missing data
-    Verify(upkeep::VerifyArgs),
+    Verify(maintenance::VerifyArgs),
     /// Repair corrupt or missing data from other copies, and report what remains
-    Repair(upkeep::RepairArgs),
+    Repair(maintenance::RepairArgs),
     /// Reclaim disk space from data that is no longer needed
-    Compact(upkeep::CompactArgs),
+    Compact(maintenance::CompactArgs),
     /// Distribute data and load evenly across the nodes of a cluster
     Rebalance(rebalance::RebalanceArgs),
     /// Add, list, drain and remove cluster nodes
@@ -229,9 +229,9 @@ pub fn main() -> ExitCode {
         Some(Command::Backup(args)) => on_client_runtime(backup::run(*args, output)),
         Some(Command::Restore(args)) => on_client_runtime(backup::restore::run(*args, output)),
         Some(Command::Status(args)) => on_client_runtime(status::run(args, output)),
-        Some(Command::Verify(args)) => on_client_runtime(upkeep::verify(args, output)),
-        Some(Command::Repair(args)) => on_client_runtime(upkeep::repair(args, output)),
-        Some(Command::Compact(args)) => on_client_runtime(upkeep::compact(args, output)),
+        Some(Command::Verify(args)) => on_client_runtime(maintenance::verify(args, output)),
+        Some(Command::Repair(args)) => on_client_runtime(maintenance::repair(args, output)),
+        Some(Command::Compact(args)) => on_client_runtime(maintenance::compact(args, output)),
         Some(Command::Rebalance(args)) => on_client_runtime(rebalance::run(args, output)),
         Some(Command::Cluster(args)) => on_client_runtime(cluster::run(args, output)),
         Some(Command::DevCluster(args)) => on_client_runtime(dev_cluster::run(args, output)),

@@ -5,11 +5,11 @@ use http::Method;
 use minikv_model::config::Environment;
 use minikv_service::outbound::xml::{Element, url_decoded};
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::default_bucket::{self, Resolved};
 use super::exit::Failure;
 use super::output::{Output, print, visible};
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -25,11 +25,11 @@ pub struct LsArgs {
     #[arg(short, long)]
     recursive: bool,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
-    let client = Client::new(Target::find(
+    let client = CliClient::new(ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
@@ -47,7 +47,7 @@ pub async fn run(args: LsArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn objects(
-    client: &Client,
+    client: &CliClient,
     name: &Resolved,
     recursive: bool,
     output: Output,
@@ -55,7 +55,7 @@ async fn objects(
     let mut token = String::new();
     let mut count = 0;
     loop {
-        let mut call = Call::new(Method::GET)
+        let mut call = ClientCall::new(Method::GET)
             .bucket(&name.bucket)
             .query("list-type", "2")
             .query("encoding-type", "url")

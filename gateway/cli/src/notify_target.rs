@@ -8,23 +8,23 @@ use minikv_admin::http::targets::{TargetRequest, Targets};
 use minikv_service::outbound::TargetLine;
 use serde_json::Value;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::identity::{print, with_json};
 use super::ls::to_the_second;
 use super::output::Output;
-use super::target::TargetArgs;
 use super::value_file;
 
 #[derive(Args, Debug)]
 pub struct NotifyTargetArgs {
     #[command(subcommand)]
-    what: What,
+    what: NotifyTargetCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum NotifyTargetCommand {
     /// Add or replace a webhook target for bucket notification rules
     #[command(
         after_help = "Examples:\n  minikv target add hooks --url http://127.0.0.1:8080/events\n  minikv target add hooks --url https://hooks.example/minikv --token-file token.txt\n  mc event add ALIAS/BUCKET arn:minikv:sqs::hooks:webhook --event put,delete\n\nWhen you replace a target, its queued events are delivered to the new URL. Link-local, multicast and metadata addresses are rejected."
@@ -42,13 +42,13 @@ enum What {
         #[arg(long = "tenant", value_name = "NAME")]
         tenants: Vec<String>,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// List targets and show whether they have queued events
     #[command(after_help = "Examples:\n  minikv target ls\n  minikv target ls --json")]
     Ls {
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Send a test event to a target
     #[command(after_help = "Examples:\n  minikv target test hooks")]
@@ -56,7 +56,7 @@ enum What {
         /// Target name
         name: String,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Delete a target that no rule refers to
     #[command(after_help = "Examples:\n  minikv target delete hooks")]
@@ -67,16 +67,16 @@ enum What {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
 }
 
 const PATH: &str = "/admin/v1/targets";
 
 pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> {
-    let call = |method, name: &str| Call::new(method).path(PATH).part(name);
+    let call = |method, name: &str| ClientCall::new(method).path(PATH).part(name);
     match args.what {
-        What::Add {
+        NotifyTargetCommand::Add {
             name,
             url,
             token_file,
@@ -98,8 +98,8 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
                 || done,
             )
         }
-        What::Ls { target } => {
-            let Targets { targets } = ask(&target, Call::new(Method::GET).path(PATH)).await?;
+        NotifyTargetCommand::Ls { target } => {
+            let Targets { targets } = ask(&target, ClientCall::new(Method::GET).path(PATH)).await?;
             print(
                 output,
                 ["target", "url", "rules", "tenants", ""],
@@ -116,12 +116,12 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
                 },
             )
         }
-        What::Test { name, target } => {
+        NotifyTargetCommand::Test { name, target } => {
             let call = call(Method::POST, &name).part("test");
             let done: Value = ask(&target, call.once()).await?;
             output.answer(|| format!("{name} accepted a test event"), || done)
         }
-        What::Delete {
+        NotifyTargetCommand::Delete {
             name,
             force,
             target,

@@ -14,21 +14,21 @@ use minikv_service::ops::Explained;
 use minikv_service::tenancy::identity::list::PolicyDocument;
 use serde_json::{Value, json};
 
-use super::client::Call;
-use super::client::body::Content;
+use super::client::ClientCall;
+use super::client::body::CallBody;
 use super::cluster::ask;
 use super::exit::Failure;
-use super::identity::{Place, print};
+use super::identity::{TenantScopeArgs, print};
 use super::output::Output;
 
 #[derive(Args, Debug)]
 pub struct PolicyArgs {
     #[command(subcommand)]
-    what: What,
+    what: PolicyCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum PolicyCommand {
     /// Create or replace a policy in the AWS JSON format
     #[command(
         after_help = "Examples:\n  minikv policy put only-photos only-photos.json\n  minikv policy get readonly | minikv policy put mine -        start from a built-in policy\n\nA policy created with the root key and without --tenant is available to all tenants."
@@ -42,23 +42,23 @@ enum What {
         #[arg(long, value_name = "DIALECT", value_parser = ["aws", "minio"])]
         dialect: Option<String>,
         #[command(flatten)]
-        place: Place,
+        place: TenantScopeArgs,
     },
     /// Print a policy
     #[command(after_help = "Examples:\n  minikv policy get readonly")]
-    Get(Named),
+    Get(PolicyNameArgs),
     /// List policies, starting with the built-in ones
     #[command(after_help = "Examples:\n  minikv policy ls")]
     Ls {
         #[command(flatten)]
-        place: Place,
+        place: TenantScopeArgs,
     },
     /// Attach a policy to a user
     #[command(after_help = "Examples:\n  minikv policy attach readonly --user alice")]
-    Attach(OfUser),
+    Attach(PolicyAttachmentArgs),
     /// Detach a policy from a user
     #[command(after_help = "Examples:\n  minikv policy detach readonly --user alice")]
-    Detach(OfUser),
+    Detach(PolicyAttachmentArgs),
     /// Show whether a request would be allowed, and why
     #[command(after_help = "\
 Examples:
@@ -71,26 +71,26 @@ The request is evaluated as if it were sent now from this machine, or from the -
     Explain(Explain),
     /// Delete a policy that is not attached to any user
     #[command(after_help = "Examples:\n  minikv policy delete only-photos")]
-    Delete(Named),
+    Delete(PolicyNameArgs),
 }
 
 #[derive(Args, Debug)]
-struct Named {
+struct PolicyNameArgs {
     /// Policy name
     name: String,
     #[command(flatten)]
-    place: Place,
+    place: TenantScopeArgs,
 }
 
 #[derive(Args, Debug)]
-struct OfUser {
+struct PolicyAttachmentArgs {
     /// Policy name
     name: String,
     /// User name
     #[arg(long, value_name = "NAME")]
     user: String,
     #[command(flatten)]
-    place: Place,
+    place: TenantScopeArgs,
 }
 
 #[derive(Args, Debug)]
@@ -112,7 +112,7 @@ struct Explain {
     #[arg(long, value_name = "ADDRESS")]
     source_ip: Option<IpAddr>,
     #[command(flatten)]
-    place: Place,
+    place: TenantScopeArgs,
 }
 
 /// Reads a file, or standard input if the path is `-`.
@@ -128,7 +128,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 
 pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Put {
+        PolicyCommand::Put {
             name,
             file,
             dialect,
@@ -139,15 +139,17 @@ pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
             if let Some(dialect) = &dialect {
                 call = call.query("dialect", dialect);
             }
-            let done: Value = place.read(call.content(Content::Bytes(text), None)).await?;
+            let done: Value = place
+                .read(call.content(CallBody::Bytes(text), None))
+                .await?;
             output.answer(|| format!("put policy {name}"), || done)
         }
-        What::Get(Named { name, place }) => {
+        PolicyCommand::Get(PolicyNameArgs { name, place }) => {
             let call = place.call(Method::GET, &["policies", &name]);
             let found: PolicyDocument = place.read(call).await?;
             output.answer(|| found.policy.clone(), || json!(found))
         }
-        What::Ls { place } => {
+        PolicyCommand::Ls { place } => {
             let call = place.call(Method::GET, &["policies"]);
             let Policies { policies } = place.read(call).await?;
             print(output, ["policy", "tenant", ""], &policies, |policy| {
@@ -164,10 +166,10 @@ pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
                 [policy.name.clone(), of.to_owned(), about]
             })
         }
-        What::Explain(question) => explain(question, output).await,
-        What::Attach(of) => change(&of, "attach", "attached", "to", output).await,
-        What::Detach(of) => change(&of, "detach", "detached", "from", output).await,
-        What::Delete(Named { name, place }) => {
+        PolicyCommand::Explain(question) => explain(question, output).await,
+        PolicyCommand::Attach(of) => change(&of, "attach", "attached", "to", output).await,
+        PolicyCommand::Detach(of) => change(&of, "detach", "detached", "from", output).await,
+        PolicyCommand::Delete(PolicyNameArgs { name, place }) => {
             let call = place.call(Method::DELETE, &["policies", &name]);
             let done: Value = place.change(call).await?;
             output.answer(|| format!("deleted policy {name}"), || done)
@@ -185,7 +187,7 @@ async fn explain(asked: Explain, output: Output) -> Result<(), Failure> {
         anyone: asked.anyone,
         source_ip: asked.source_ip,
     };
-    let mut call = Call::new(Method::GET).path("/admin/v1/explain");
+    let mut call = ClientCall::new(Method::GET).path("/admin/v1/explain");
     if let Value::Object(words) = json!(question) {
         for (name, value) in words {
             let text = value
@@ -214,13 +216,13 @@ async fn explain(asked: Explain, output: Output) -> Result<(), Failure> {
 }
 
 async fn change(
-    of: &OfUser,
+    of: &PolicyAttachmentArgs,
     what: &str,
     done: &str,
     word: &str,
     output: Output,
 ) -> Result<(), Failure> {
-    let OfUser { name, user, place } = of;
+    let PolicyAttachmentArgs { name, user, place } = of;
     let call = place.call(Method::POST, &["policies", name, what]);
     let answer: Value = place.change(call.query("user", user)).await?;
     output.answer(|| format!("{done} {name} {word} user {user}"), || answer)

@@ -13,8 +13,8 @@ use std::path::PathBuf;
 use minikv_model::config::{Environment, Secret, text_file};
 use minikv_model::object::text::Syntax;
 
+use crate::connection::ClientCredentials;
 use crate::exit::{Exit, Failure};
-use crate::target::Keys;
 
 /// Settings of one profile, from both files.
 #[derive(Default)]
@@ -67,7 +67,7 @@ impl Profile {
         self.values.get("region").cloned()
     }
 
-    pub fn keys(&self) -> Result<Keys, Failure> {
+    pub fn keys(&self) -> Result<ClientCredentials, Failure> {
         let value = |name: &str| self.values.get(name);
         let (Some(access_key), Some(secret_key)) =
             (value("aws_access_key_id"), value("aws_secret_access_key"))
@@ -92,7 +92,7 @@ impl Profile {
             .iter()
             .map(|path| path.display().to_string())
             .collect();
-        Ok(Keys {
+        Ok(ClientCredentials {
             access_key: access_key.clone(),
             secret_key: Secret::new(secret_key),
             session_token: value("aws_session_token").map(Secret::new),

@@ -25,12 +25,12 @@ use minikv_model::config::Environment;
 use minikv_service::kv::parse_ttl;
 use minikv_service::outbound::xml::escaped;
 
-use super::client::body::{Content, Progress};
-use super::client::{Call, Client};
+use super::client::body::{CallBody, ProgressCallback};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection, object_name};
 use super::default_bucket;
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs, object_name};
 
 /// Largest object for a single request.
 const MAX_SINGLE_PUT: u64 = 64 << 20;
@@ -65,7 +65,7 @@ pub struct PutArgs {
     #[arg(long, value_name = "TIME", conflicts_with = "if_match", value_parser = time_to_live)]
     ttl: Option<String>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 fn time_to_live(text: &str) -> Result<String, String> {
@@ -75,27 +75,27 @@ fn time_to_live(text: &str) -> Result<String, String> {
 }
 
 struct Put<'a> {
-    client: &'a Client,
+    client: &'a CliClient,
     bucket: &'a str,
     key: &'a str,
     args: &'a PutArgs,
     /// The HTTP port client and the TTL, if the object has one. The S3 API does not support TTLs.
-    lasting: Option<(Client, &'a str)>,
+    lasting: Option<(CliClient, &'a str)>,
     bar: ProgressBar,
 }
 
 pub async fn run(args: PutArgs, output: Output) -> Result<(), Failure> {
     object_name(&args.object)?;
-    let target = Target::find(
+    let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
     )?;
     let lasting = match &args.ttl {
-        Some(ttl) => Some((Client::admin(target.clone())?, &**ttl)),
+        Some(ttl) => Some((CliClient::admin(target.clone())?, &**ttl)),
         None => None,
     };
-    let client = Client::new(target)?;
+    let client = CliClient::new(target)?;
     let writer = lasting.as_ref().map_or(&client, |(client, _)| client);
     let (bucket, key) = default_bucket::for_write(writer, &args.object).await?;
     let bar = output.progress_bar(0);
@@ -168,7 +168,7 @@ impl Put<'_> {
     async fn file(&self, file: Arc<File>, size: u64) -> Result<(u64, String), Failure> {
         self.bar.set_length(size);
         if size <= MAX_SINGLE_PUT || self.lasting.is_some() {
-            let content = Content::Range {
+            let content = CallBody::Range {
                 file,
                 offset: 0,
                 len: size,
@@ -178,7 +178,7 @@ impl Put<'_> {
         let part = size.div_ceil(MAX_PARTS).max(MIN_PART);
         let parts = (0..size.div_ceil(part)).map(move |at| {
             let offset = at * part;
-            Ok(Content::Range {
+            Ok(CallBody::Range {
                 file: file.clone(),
                 offset,
                 len: part.min(size - offset),
@@ -195,7 +195,7 @@ impl Put<'_> {
         let (source, first) = next_part(source, MIN_PART).await?;
         if (first.len() as u64) < MIN_PART {
             let size = first.len() as u64;
-            return Ok((size, self.whole(Content::Bytes(first)).await?));
+            return Ok((size, self.whole(CallBody::Bytes(first)).await?));
         }
         if self.lasting.is_some() {
             let what = format!(
@@ -230,7 +230,7 @@ impl Put<'_> {
                     } else {
                         source
                     };
-                    Ok(Some((Content::Bytes(part), (source, None, number + 1))))
+                    Ok(Some((CallBody::Bytes(part), (source, None, number + 1))))
                 }
             },
         );
@@ -241,14 +241,14 @@ impl Put<'_> {
 
     /// Returns false on any error.
     async fn is_bucket(&self, name: &str) -> bool {
-        let call = Call::new(Method::HEAD).bucket(name).once();
+        let call = ClientCall::new(Method::HEAD).bucket(name).once();
         self.client.send(call).await.is_ok()
     }
 
     /// Returns the ETag, or the revision if the object has a TTL.
-    async fn whole(&self, content: Content) -> Result<String, Failure> {
+    async fn whole(&self, content: CallBody) -> Result<String, Failure> {
         let call = match &self.lasting {
-            Some((_, ttl)) => Call::new(Method::PUT)
+            Some((_, ttl)) => ClientCall::new(Method::PUT)
                 .service("minikv")
                 .path("/kv/v1")
                 .part(self.bucket)
@@ -270,7 +270,7 @@ impl Put<'_> {
 
     async fn in_parts(
         &self,
-        parts: impl stream::Stream<Item = Result<Content, Failure>>,
+        parts: impl stream::Stream<Item = Result<CallBody, Failure>>,
         parallel: usize,
     ) -> Result<String, Failure> {
         let create = self
@@ -305,7 +305,7 @@ impl Put<'_> {
     async fn send_parts(
         &self,
         id: &str,
-        parts: impl stream::Stream<Item = Result<Content, Failure>>,
+        parts: impl stream::Stream<Item = Result<CallBody, Failure>>,
         parallel: usize,
     ) -> Result<String, Failure> {
         let sending = parts.enumerate().map(|(at, content)| async move {
@@ -333,7 +333,7 @@ impl Put<'_> {
             .call(Method::POST)
             .query("uploadId", id)
             .header("content-type", "application/xml")
-            .content(Content::Bytes(Bytes::from(list)), None);
+            .content(CallBody::Bytes(Bytes::from(list)), None);
         let answer = self.client.send_xml(self.conditions(complete)).await?;
         // S3 may respond with 200 and an error in the body.
         match answer.text_of("ETag") {
@@ -345,28 +345,32 @@ impl Put<'_> {
         }
     }
 
-    fn call(&self, method: Method) -> Call {
-        Call::new(method).bucket(self.bucket).key(self.key)
+    fn call(&self, method: Method) -> ClientCall {
+        ClientCall::new(method).bucket(self.bucket).key(self.key)
     }
 
-    fn conditions(&self, call: Call) -> Call {
+    fn conditions(&self, call: ClientCall) -> ClientCall {
         call.header_if("if-none-match", self.args.no_overwrite.then_some("*"))
             .header_if("if-match", self.args.if_match.as_deref())
     }
 
-    fn progress(&self) -> Progress {
+    fn progress(&self) -> ProgressCallback {
         let bar = self.bar.clone();
         Arc::new(move |bytes| bar.inc(bytes))
     }
 
     /// Creates a missing bucket `kv` if it is the caller's default bucket. For any other missing bucket, says how to create it.
-    async fn with_bucket(&self, call: Call) -> Result<(http::HeaderMap, Bytes), Failure> {
+    async fn with_bucket(&self, call: ClientCall) -> Result<(http::HeaderMap, Bytes), Failure> {
         match self.client.send(call.clone()).await {
             Err(failure) if failure.code.as_deref() == Some("NoSuchBucket") => {
                 if self.bucket != "kv" || default_bucket::name(self.client).await? != "kv" {
                     return Err(failure.fix(format!("minikv bucket create {}", self.bucket)));
                 }
-                match self.client.send(Call::new(Method::PUT).bucket("kv")).await {
+                match self
+                    .client
+                    .send(ClientCall::new(Method::PUT).bucket("kv"))
+                    .await
+                {
                     // Another client may have created it in the meantime.
                     Err(failure) if failure.exit != Exit::Precondition => Err(failure),
                     _ => self.client.send(call).await,
@@ -400,7 +404,7 @@ async fn next_part<R: Read + Send + 'static>(
     }
 }
 
-async fn checksum(content: &Content) -> Result<String, Failure> {
+async fn checksum(content: &CallBody) -> Result<String, Failure> {
     content
         .crc64nvme()
         .await

@@ -6,21 +6,21 @@ use minikv_admin::http::quotas::Quota;
 use minikv_model::auth::canonical::encode;
 use serde_json::json;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use super::target::TargetArgs;
 use super::usage::{all, limit, line, used};
 
 #[derive(Args, Debug)]
 pub struct QuotaArgs {
     #[command(subcommand)]
-    what: What,
+    what: QuotaCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum QuotaCommand {
     /// Set the quota of a tenant or a bucket
     #[command(after_help = "\
 Examples:
@@ -32,7 +32,7 @@ is kept even if it is over the quota. A bucket's usage also counts toward its te
 uploads in progress count, and delete markers count as objects. Without --objects, the limit is one object per KiB, and at least 1000.")]
     Set {
         #[command(flatten)]
-        whose: Whose,
+        whose: QuotaOwnerArgs,
         /// Maximum total size, such as 500GB or 10TiB
         #[arg(long, value_name = "SIZE", value_parser = parse_size, required_unless_present = "objects")]
         bytes: Option<u64>,
@@ -40,13 +40,13 @@ uploads in progress count, and delete markers count as objects. Without --object
         #[arg(long, value_name = "NUMBER")]
         objects: Option<u64>,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// List quotas and their current usage
     #[command(after_help = "Examples:\n  minikv quota ls")]
     Ls {
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Show the quota of a tenant or a bucket
     #[command(
@@ -54,9 +54,9 @@ uploads in progress count, and delete markers count as objects. Without --object
     )]
     Get {
         #[command(flatten)]
-        whose: Whose,
+        whose: QuotaOwnerArgs,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Remove the quota of a tenant or a bucket
     #[command(
@@ -64,15 +64,15 @@ uploads in progress count, and delete markers count as objects. Without --object
     )]
     Unset {
         #[command(flatten)]
-        whose: Whose,
+        whose: QuotaOwnerArgs,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
 }
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
-struct Whose {
+struct QuotaOwnerArgs {
     /// Tenant name; `default` owns everything that belongs to no other tenant
     tenant: Option<String>,
     /// Bucket name
@@ -80,14 +80,14 @@ struct Whose {
     bucket: Option<String>,
 }
 
-impl Whose {
-    fn call(&self, method: Method) -> Call {
+impl QuotaOwnerArgs {
+    fn call(&self, method: Method) -> ClientCall {
         let (kind, name) = match (&self.tenant, &self.bucket) {
             (_, Some(bucket)) => ("buckets", bucket.as_str()),
             (tenant, None) => ("tenants", tenant.as_deref().unwrap_or_default()),
         };
         let path = format!("/admin/v1/quotas/{kind}/{}", encode(name, false));
-        Call::new(method).path(&path)
+        ClientCall::new(method).path(&path)
     }
 
     fn kind(&self) -> &'static str {
@@ -100,8 +100,8 @@ impl Whose {
 
 pub async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Ls { target } => list(&target, output).await,
-        What::Get { whose, target } => {
+        QuotaCommand::Ls { target } => list(&target, output).await,
+        QuotaCommand::Get { whose, target } => {
             let quota: Quota = ask(&target, whose.call(Method::GET)).await?;
             if !quota.is_limited() {
                 let none = format!("{} {} has no quota", whose.kind(), quota.name);
@@ -109,11 +109,11 @@ pub async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
             }
             print(&whose, &quota, output)
         }
-        What::Unset { whose, target } => {
+        QuotaCommand::Unset { whose, target } => {
             let quota: Quota = ask(&target, whose.call(Method::DELETE)).await?;
             print(&whose, &quota, output)
         }
-        What::Set {
+        QuotaCommand::Set {
             whose,
             bytes,
             objects,
@@ -141,7 +141,7 @@ pub async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn print(whose: &Whose, quota: &Quota, output: Output) -> Result<(), Failure> {
+fn print(whose: &QuotaOwnerArgs, quota: &Quota, output: Output) -> Result<(), Failure> {
     let text = || {
         let (kind, name) = (whose.kind(), &quota.name);
         format!("{kind} {name}: {} of {}", used(quota), limit(quota))
@@ -149,7 +149,7 @@ fn print(whose: &Whose, quota: &Quota, output: Output) -> Result<(), Failure> {
     output.answer(text, || json!(quota))
 }
 
-async fn list(target: &TargetArgs, output: Output) -> Result<(), Failure> {
+async fn list(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
     for tenant in all(target).await?.tenants {
         let of_buckets = tenant.buckets.iter().map(|bucket| ("bucket", bucket));
         let quotas = std::iter::once(("tenant", &tenant.quota)).chain(of_buckets);

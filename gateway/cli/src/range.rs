@@ -6,11 +6,11 @@ use http::Method;
 use minikv_admin::http::kv::{Item, Items};
 use minikv_model::config::Environment;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::default_bucket;
 use super::exit::Failure;
 use super::output::{Output, print, visible};
-use super::target::{Prefer, Target, TargetArgs};
 
 const PAGE: u32 = 1_000;
 
@@ -39,16 +39,16 @@ pub struct RangeArgs {
     #[arg(long)]
     values: bool,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: RangeArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(
+    let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
     )?;
-    let client = Client::admin(target)?;
+    let client = CliClient::admin(target)?;
     let name = args.prefix.as_deref().unwrap_or_default();
     let resolved = default_bucket::prefix(&client, name).await?;
     let (bucket, prefix) = (&resolved.bucket, &resolved.key);
@@ -56,7 +56,7 @@ pub async fn run(args: RangeArgs, output: Output) -> Result<(), Failure> {
     let mut next: Option<String> = None;
     while left > 0 {
         let limit = left.min(PAGE.into()).to_string();
-        let mut call = Call::new(Method::GET)
+        let mut call = ClientCall::new(Method::GET)
             .service("minikv")
             .path("/kv/v1")
             .part(bucket)

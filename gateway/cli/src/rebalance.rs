@@ -9,11 +9,11 @@ use indicatif::ProgressStyle;
 use minikv_admin::http::rebalance::Rebalance;
 use serde_json::json;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::{ask, status};
+use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::output::Output;
-use super::target::TargetArgs;
 
 const PATH: &str = "/admin/v1/cluster/rebalance";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,7 +31,7 @@ pub struct RebalanceArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: RebalanceArgs, output: Output) -> Result<(), Failure> {
@@ -57,8 +57,8 @@ pub async fn run(args: RebalanceArgs, output: Output) -> Result<(), Failure> {
     output.answer(|| format!("{}done\n", text(&done)), || json!(done))
 }
 
-async fn ask_for(target: &TargetArgs, method: Method) -> Result<Rebalance, Failure> {
-    ask(target, Call::new(method).path(PATH)).await
+async fn ask_for(target: &ConnectionArgs, method: Method) -> Result<Rebalance, Failure> {
+    ask(target, ClientCall::new(method).path(PATH)).await
 }
 
 fn is_asked(output: Output) -> bool {
@@ -76,7 +76,7 @@ fn agrees(plan: &Rebalance) -> Result<bool, Failure> {
 }
 
 /// Waits until every group is on its assigned nodes.
-async fn wait_for_groups(target: &TargetArgs, output: Output) -> Result<(), Failure> {
+async fn wait_for_groups(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
     let bar = output.progress_bar(0);
     if let Ok(style) = ProgressStyle::with_template("{pos} of {len} groups settled {wide_bar}") {
         bar.set_style(style);

@@ -10,7 +10,7 @@ use minikv_base::env::Env;
 use minikv_base::ids::GroupId;
 use minikv_model::config::{Environment, sources};
 use minikv_node::{NodeOptions, RecoverError, Recovery, StartError, recover, recover_all};
-use minikv_server::holder;
+use minikv_server::lock_holder;
 
 use super::exit::{Exit, Failure, chain};
 use super::output::Output;
@@ -75,8 +75,8 @@ fn failure(error: &RecoverError, data_dir: &std::path::Path) -> Failure {
         RecoverError::NoGroup { .. } => failed(Exit::NotFound),
         RecoverError::HasPeers { .. } => failed(Exit::Precondition),
         RecoverError::Start(StartError::InUse { dir }) => {
-            let pid =
-                holder::of(data_dir).map_or_else(String::new, |pid| format!(" (process {pid})"));
+            let pid = lock_holder::of(data_dir)
+                .map_or_else(String::new, |pid| format!(" (process {pid})"));
             let what = format!("{dir} is in use by a running minikv server{pid}");
             Failure::new(Exit::Precondition, what).fix("stop the server, then run this again")
         }

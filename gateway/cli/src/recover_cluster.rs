@@ -13,11 +13,11 @@ use minikv_model::object::dates::rfc3339;
 use minikv_server::cluster::address::parse_node;
 use serde_json::json;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use super::target::TargetArgs;
 
 pub const HELP: &str = "\
 Examples:
@@ -29,7 +29,7 @@ Run this command on a surviving node while its server is running. It fails if a 
 remains. To replace a lost node afterward: minikv server --join TOKEN@HOST:9002 --replace 2";
 
 #[derive(Args, Debug)]
-pub struct RecoverArgs {
+pub struct RecoverClusterArgs {
     /// Comma-separated IDs of all permanently lost nodes
     #[arg(long, value_name = "NODE,...", required = true, value_delimiter = ',')]
     lost: Vec<String>,
@@ -40,15 +40,15 @@ pub struct RecoverArgs {
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
-pub async fn run(args: RecoverArgs, output: Output) -> Result<(), Failure> {
+pub async fn run(args: RecoverClusterArgs, output: Output) -> Result<(), Failure> {
     let lost = args.lost.iter().map(|node| parse_node(node.trim()));
     let lost: Result<Vec<u64>, _> = lost.collect();
     let lost = lost.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
     let lost = list(&lost, ",");
-    let call = |method| Call::new(method).path(PATH).query("lost", &lost);
+    let call = |method| ClientCall::new(method).path(PATH).query("lost", &lost);
     let plan: Recovery = ask(&args.target, call(Method::GET)).await?;
     if args.dry_run {
         return output.answer(|| text(&plan), || json!(plan));
@@ -126,13 +126,13 @@ fn done_text(done: &Recovery) -> String {
 
 #[cfg(test)]
 mod tests {
-    use minikv_admin::http::recover::Group;
+    use minikv_admin::http::recover::GroupToRecover;
 
     use super::*;
 
     #[test]
     fn recovery_plan_shows_what_would_be_lost() {
-        let group = |group, complete_until_ms, missing_contents| Group {
+        let group = |group, complete_until_ms, missing_contents| GroupToRecover {
             group,
             node: 1,
             members: vec![1],

@@ -4,11 +4,11 @@
 use hyper::body::Incoming;
 use minikv_service::outbound::stall::ResponseBody;
 
-use crate::client::body::Content;
+use crate::client::body::CallBody;
 
-impl Content {
+impl CallBody {
     #[deprecated(note = "use `Content::response`")]
-    pub fn answer(body: Incoming, len: u64) -> Content {
-        Content::response(ResponseBody::new(body, None), len)
+    pub fn answer(body: Incoming, len: u64) -> CallBody {
+        CallBody::response(ResponseBody::new(body, None), len)
     }
 }

@@ -6,29 +6,29 @@ use minikv_admin::http::replication::{Begun, Links};
 use minikv_service::ops::replication::{LinkLine, Resync};
 use serde_json::json;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::identity::print;
 use super::ls::to_the_second;
 use super::output::Output;
-use super::target::TargetArgs;
 
 #[derive(Args, Debug)]
 pub struct ReplicationArgs {
     #[command(subcommand)]
-    what: What,
+    what: ReplicationCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum ReplicationCommand {
     /// Show replication destinations, the backlog and its age, and failures with their causes
     #[command(
         after_help = "Examples:\n  minikv replication status\n  minikv replication status --json | jq .failures"
     )]
     Status {
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Copy objects that are missing at a bucket's destination: existing objects and those that it rejected earlier
     #[command(
@@ -38,7 +38,7 @@ enum What {
         /// Name of a bucket that has replication rules
         bucket: String,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
 }
 
@@ -46,16 +46,17 @@ const PATH: &str = "/admin/v1/replication";
 
 pub async fn run(args: ReplicationArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Status { target } => {
-            let Links { replication } = ask(&target, Call::new(Method::GET).path(PATH)).await?;
+        ReplicationCommand::Status { target } => {
+            let Links { replication } =
+                ask(&target, ClientCall::new(Method::GET).path(PATH)).await?;
             let header = ["bucket", "replicated to", "waiting", ""];
             print(output, header, &replication, |link| {
                 let to = format!("{}:{}", link.site, link.destination);
                 [link.bucket.clone(), to, waiting(link), state(link)]
             })
         }
-        What::Resync { bucket, target } => {
-            let call = Call::new(Method::POST).path(PATH);
+        ReplicationCommand::Resync { bucket, target } => {
+            let call = ClientCall::new(Method::POST).path(PATH);
             let call = call.part(&bucket).part("resync");
             let begun: Begun = ask(&target, call).await?;
             output.answer(

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::builder::{NonEmptyStringValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use minikv_model::config::settings::{Setting, settings};
-use minikv_model::config::sources::Given;
-use minikv_model::config::{Environment, Origin, load, minio};
+use minikv_model::config::sources::ConfigArguments;
+use minikv_model::config::{Environment, SettingOrigin, load, minio};
 use minikv_server::{self as serve, banner::Ready};
 
 use super::exit::{Exit, Failure, chain};
@@ -54,8 +54,8 @@ pub struct ServerCommand {
 }
 
 impl ServerArgs {
-    pub fn given(&self) -> Given {
-        Given {
+    pub fn given(&self) -> ConfigArguments {
+        ConfigArguments {
             config: self.config.clone(),
             flags: self.settings.0.clone(),
             directories: Vec::new(),
@@ -65,8 +65,8 @@ impl ServerArgs {
 }
 
 impl ServerCommand {
-    pub fn given(&self) -> Given {
-        Given {
+    pub fn given(&self) -> ConfigArguments {
+        ConfigArguments {
             directories: self.directories.clone(),
             ..self.args.given()
         }
@@ -210,7 +210,7 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
         (false, true) => Ready::Json,
         (false, false) => Ready::Text,
     };
-    if ready == Ready::Silent && loaded.origin("log") == Origin::Default {
+    if ready == Ready::Silent && loaded.origin("log") == SettingOrigin::Default {
         loaded.config.log = "warn".to_owned();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -7,23 +7,23 @@ use http::Method;
 use minikv_admin::http::sites::{SiteRequest, Sites};
 use serde_json::Value;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::identity::{print, with_json};
 use super::notify_target::allowed_tenants;
 use super::output::Output;
-use super::target::TargetArgs;
 use super::value_file;
 
 #[derive(Args, Debug)]
 pub struct SiteArgs {
     #[command(subcommand)]
-    what: What,
+    what: SiteCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum SiteCommand {
     /// Add or replace a site: an S3 store that buckets can be replicated to
     #[command(
         after_help = "Examples:\n  minikv site add away --endpoint https://s3.away.example --access-key AK --secret-key-file secret.txt\n  minikv site add aws --endpoint https://s3.eu-central-1.amazonaws.com --region eu-central-1 --access-key AK --secret-key-file secret.txt\n\nReplication rules refer to a bucket at the site as arn:minikv:replication::away:BUCKET. The access key determines what can be written to the site, so grant it access only to the buckets it needs. Link-local, multicast and metadata addresses are rejected."
@@ -50,13 +50,13 @@ enum What {
         #[arg(long = "tenant", value_name = "NAME")]
         tenants: Vec<String>,
         #[command(flatten)]
-        own: Own,
+        own: LocalServerArgs,
     },
     /// List sites and the buckets that are replicated to them
     #[command(after_help = "Examples:\n  minikv site ls\n  minikv site ls --json")]
     Ls {
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Check that a site accepts the access key
     #[command(after_help = "Examples:\n  minikv site test away")]
@@ -64,7 +64,7 @@ enum What {
         /// Site name
         name: String,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Delete a site that no bucket is replicated to
     #[command(after_help = "Examples:\n  minikv site delete away")]
@@ -75,14 +75,14 @@ enum What {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
 }
 
 /// The server to add the site to. Its keys come from the data directory or the environment, because
 /// the key flags refer to the site.
 #[derive(Args, Debug)]
-struct Own {
+struct LocalServerArgs {
     /// Address of this server's HTTP port, such as http://127.0.0.1:9001 [env: MINIKV_HTTP_ENDPOINT]
     #[arg(long, value_name = "URL")]
     http_endpoint: Option<String>,
@@ -94,9 +94,9 @@ struct Own {
 const PATH: &str = "/admin/v1/sites";
 
 pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
-    let call = |method, name: &str| Call::new(method).path(PATH).part(name);
+    let call = |method, name: &str| ClientCall::new(method).path(PATH).part(name);
     match args.what {
-        What::Add {
+        SiteCommand::Add {
             name,
             endpoint,
             access_key,
@@ -115,10 +115,10 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
                 ca: ca_cert.as_deref().map(value_file::read).transpose()?,
                 tenants,
             };
-            let target = TargetArgs {
+            let target = ConnectionArgs {
                 http_endpoint: own.http_endpoint,
                 data_dir: own.data_dir,
-                ..TargetArgs::default()
+                ..ConnectionArgs::default()
             };
             let call = with_json(call(Method::PUT, &name), &request);
             let done: Value = ask(&target, call).await?;
@@ -128,8 +128,8 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
                 || done,
             )
         }
-        What::Ls { target } => {
-            let Sites { sites } = ask(&target, Call::new(Method::GET).path(PATH)).await?;
+        SiteCommand::Ls { target } => {
+            let Sites { sites } = ask(&target, ClientCall::new(Method::GET).path(PATH)).await?;
             let header = ["site", "endpoint", "access key", "buckets", "tenants"];
             print(output, header, &sites, |site| {
                 let (name, endpoint) = (site.name.clone(), site.endpoint.clone());
@@ -142,12 +142,12 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
                 ]
             })
         }
-        What::Test { name, target } => {
+        SiteCommand::Test { name, target } => {
             let call = call(Method::POST, &name).part("test");
             let done: Value = ask(&target, call.once()).await?;
             output.answer(|| format!("{name} accepts the access key"), || done)
         }
-        What::Delete {
+        SiteCommand::Delete {
             name,
             force,
             target,

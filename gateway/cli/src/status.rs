@@ -3,31 +3,31 @@
 use clap::Args;
 use comfy_table::{Table, presets};
 use http::Method;
-use minikv_admin::http::admin::{FailingJob, Lifecycle, Status};
+use minikv_admin::http::status::{FailingJob, Lifecycle, Status};
 use minikv_model::config::Environment;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  minikv status\n  minikv status --json | jq .groups")]
 pub struct StatusArgs {
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: StatusArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(
+    let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
     )?;
-    let client = Client::admin(target)?;
+    let client = CliClient::admin(target)?;
     let (_, answer) = client
         .send(
-            Call::new(Method::GET)
+            ClientCall::new(Method::GET)
                 .path("/admin/v1/status")
                 .service("minikv"),
         )

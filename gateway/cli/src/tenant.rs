@@ -5,22 +5,22 @@ use http::Method;
 use minikv_admin::http::identity::{TenantRequest, Tenants};
 use serde_json::Value;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::identity::{print, with_json};
 use super::ls::to_the_second;
 use super::output::Output;
-use super::target::TargetArgs;
 
 #[derive(Args, Debug)]
 pub struct TenantArgs {
     #[command(subcommand)]
-    what: What,
+    what: TenantCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum TenantCommand {
     /// Create a tenant
     #[command(
         after_help = "Examples:\n  minikv tenant create acme\n  minikv tenant create beta --own-names\n  minikv user create alice --tenant acme --policy tenant-admin"
@@ -32,13 +32,13 @@ enum What {
         #[arg(long)]
         own_names: bool,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// List tenants
     #[command(after_help = "Examples:\n  minikv tenant ls")]
     Ls {
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
     /// Delete a tenant that has no buckets, users or policies
     #[command(after_help = "Examples:\n  minikv tenant delete acme")]
@@ -46,7 +46,7 @@ enum What {
         /// Tenant name
         name: String,
         #[command(flatten)]
-        target: Box<TargetArgs>,
+        target: Box<ConnectionArgs>,
     },
 }
 
@@ -54,18 +54,18 @@ const PATH: &str = "/admin/v1/tenants";
 
 pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Create {
+        TenantCommand::Create {
             name,
             own_names,
             target,
         } => {
-            let call = Call::new(Method::POST).path(PATH).once();
+            let call = ClientCall::new(Method::POST).path(PATH).once();
             let request = TenantRequest { name, own_names };
             let done: Value = ask(&target, with_json(call, &request)).await?;
             output.answer(|| format!("created tenant {}", request.name), || done)
         }
-        What::Ls { target } => {
-            let Tenants { tenants } = ask(&target, Call::new(Method::GET).path(PATH)).await?;
+        TenantCommand::Ls { target } => {
+            let Tenants { tenants } = ask(&target, ClientCall::new(Method::GET).path(PATH)).await?;
             let header = ["tenant", "account", "users", "created"];
             print(output, header, &tenants, |tenant| {
                 [
@@ -76,8 +76,8 @@ pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
                 ]
             })
         }
-        What::Delete { name, target } => {
-            let call = Call::new(Method::DELETE).path(PATH).part(&name);
+        TenantCommand::Delete { name, target } => {
+            let call = ClientCall::new(Method::DELETE).path(PATH).part(&name);
             let done: Value = ask(&target, call.once()).await?;
             output.answer(|| format!("deleted tenant {name}"), || done)
         }

@@ -4,21 +4,21 @@ use clap::Args;
 use http::Method;
 use minikv_admin::http::cluster::Invitation;
 use minikv_admin::http::gateways::{GatewayToken, GatewayTokenList};
-use minikv_model::config::Role;
+use minikv_model::config::ServerRole;
 use minikv_model::object::dates;
 use serde_json::json;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::{PATH, ask, invite};
+use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::output::Output;
-use super::target::TargetArgs;
 
 #[derive(Args, Debug)]
 pub struct TokenArgs {
     /// Role of the server that joins with the token: node or gateway
     #[arg(long, value_name = "ROLE", default_value_t)]
-    role: Role,
+    role: ServerRole,
     /// Print only TOKEN@HOST:PORT, the value for --join
     #[arg(long, conflicts_with_all = ["list", "revoke"])]
     join_only: bool,
@@ -29,14 +29,14 @@ pub struct TokenArgs {
     #[arg(long, value_name = "NUMBER", conflicts_with = "role")]
     revoke: Option<u32>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: TokenArgs, output: Output) -> Result<(), Failure> {
     let target = &args.target;
     let tokens = format!("{PATH}/gateway-tokens");
     if let Some(number) = args.revoke {
-        let call = Call::new(Method::DELETE).path(&format!("{tokens}/{number}"));
+        let call = ClientCall::new(Method::DELETE).path(&format!("{tokens}/{number}"));
         let done: serde_json::Value = ask(target, call).await?;
         let text = format!(
             "revoked token {number}; gateways that joined with it will stop within seconds"
@@ -44,7 +44,8 @@ pub async fn run(args: TokenArgs, output: Output) -> Result<(), Failure> {
         return output.answer(|| text, || done);
     }
     if args.list {
-        let list: GatewayTokenList = ask(target, Call::new(Method::GET).path(&tokens)).await?;
+        let list: GatewayTokenList =
+            ask(target, ClientCall::new(Method::GET).path(&tokens)).await?;
         return output.answer(|| listed(&list), || json!(list));
     }
     let text = |made: &Invitation, explained: fn(&Invitation) -> String| match args.join_only {
@@ -52,12 +53,12 @@ pub async fn run(args: TokenArgs, output: Output) -> Result<(), Failure> {
         false => explained(made),
     };
     match args.role {
-        Role::Node => {
+        ServerRole::Node => {
             let made = invite(target).await?;
             output.answer(|| text(&made, invitation), || json!(made))
         }
-        Role::Gateway => {
-            let made: Invitation = ask(target, Call::new(Method::POST).path(&tokens)).await?;
+        ServerRole::Gateway => {
+            let made: Invitation = ask(target, ClientCall::new(Method::POST).path(&tokens)).await?;
             output.answer(|| text(&made, for_gateways), || json!(made))
         }
     }

@@ -14,11 +14,11 @@ use minikv_model::config::Environment;
 use minikv_model::object::text::{self, Syntax};
 use serde_json::Value;
 
-use super::client::body::Content;
-use super::client::{Call, Client};
+use super::client::body::CallBody;
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::{Output, print};
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -35,7 +35,7 @@ pub struct TxnArgs {
     /// JSON document; use `-` for standard input
     file: PathBuf,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 #[derive(Args, Debug)]
@@ -49,12 +49,12 @@ pub struct BatchArgs {
     /// JSON document; use `-` for standard input
     file: PathBuf,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn txn(args: TxnArgs, output: Output) -> Result<(), Failure> {
     // Never retried: the first attempt may have changed the result of the checks.
-    let sent = send("/kv/v1/_txn", &args.file, &args.target, Call::once).await?;
+    let sent = send("/kv/v1/_txn", &args.file, &args.target, ClientCall::once).await?;
     show(&sent, output)
 }
 
@@ -71,7 +71,7 @@ pub async fn batch(args: BatchArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-struct Sent {
+struct WriteReport {
     /// A description of each write, for text output.
     writes: Vec<String>,
     results: Vec<Outcome>,
@@ -80,20 +80,20 @@ struct Sent {
 async fn send(
     path: &str,
     file: &Path,
-    target: &TargetArgs,
-    with: impl FnOnce(Call) -> Call,
-) -> Result<Sent, Failure> {
+    target: &ConnectionArgs,
+    with: impl FnOnce(ClientCall) -> ClientCall,
+) -> Result<WriteReport, Failure> {
     let text = read(file)?;
-    let target = Target::find(target, &Environment::of_process(), Prefer::Environment)?;
-    let client = Client::admin(target)?;
+    let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
+    let client = CliClient::admin(target)?;
     let writes = writes_of(&text);
-    let call = Call::new(Method::POST)
+    let call = ClientCall::new(Method::POST)
         .service("minikv")
         .path(path)
         .header("content-type", "application/json")
-        .content(Content::Bytes(Bytes::from(text)), None);
+        .content(CallBody::Bytes(Bytes::from(text)), None);
     let Results { results } = client.send_json(with(call)).await?;
-    Ok(Sent { writes, results })
+    Ok(WriteReport { writes, results })
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
@@ -124,7 +124,7 @@ fn writes_of(text: &str) -> Vec<String> {
     writes.map(what).collect()
 }
 
-impl Sent {
+impl WriteReport {
     fn failed(&self) -> usize {
         let failed = self.results.iter().filter(|one| one.error.is_some());
         failed.count()
@@ -144,7 +144,7 @@ impl Sent {
     }
 }
 
-fn show(sent: &Sent, output: Output) -> Result<(), Failure> {
+fn show(sent: &WriteReport, output: Output) -> Result<(), Failure> {
     match output.json {
         true => print(&serde_json::json!({ "results": sent.results }).to_string()),
         false => print(&sent.text()),
@@ -165,7 +165,7 @@ mod tests {
             error: None,
         };
         let results = vec![of(Some("00000000002a1000")), of(None)];
-        let sent = Sent { writes, results };
+        let sent = WriteReport { writes, results };
         assert_eq!(
             sent.text(),
             "00000000002a1000  put kv/a\ndone              delete kv/b\\n\n"

@@ -5,12 +5,12 @@ use http::Method;
 use minikv_admin::http::quotas::{AllUsage, Quota};
 use serde_json::json;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::cluster::ask;
+use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::output::Output;
 use super::status::size;
-use super::target::TargetArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -22,7 +22,7 @@ The figures are exact and require no scan, because every write updates them. Quo
 and uploads in progress, and objects include versions, delete markers and open uploads.")]
 pub struct UsageArgs {
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: UsageArgs, output: Output) -> Result<(), Failure> {
@@ -30,8 +30,8 @@ pub async fn run(args: UsageArgs, output: Output) -> Result<(), Failure> {
     output.answer(|| text(&usage), || json!(usage))
 }
 
-pub(super) async fn all(target: &TargetArgs) -> Result<AllUsage, Failure> {
-    ask(target, Call::new(Method::GET).path("/admin/v1/usage")).await
+pub(super) async fn all(target: &ConnectionArgs) -> Result<AllUsage, Failure> {
+    ask(target, ClientCall::new(Method::GET).path("/admin/v1/usage")).await
 }
 
 fn text(usage: &AllUsage) -> String {

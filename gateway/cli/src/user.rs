@@ -5,20 +5,20 @@ use http::Method;
 use minikv_admin::http::identity::{UserRequest, Users};
 use serde_json::Value;
 
-use super::client::Call;
+use super::client::ClientCall;
 use super::exit::Failure;
-use super::identity::{Place, print, with_json};
+use super::identity::{TenantScopeArgs, print, with_json};
 use super::ls::to_the_second;
 use super::output::Output;
 
 #[derive(Args, Debug)]
 pub struct UserArgs {
     #[command(subcommand)]
-    what: What,
+    what: UserCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum UserCommand {
     /// Create a user
     #[command(
         after_help = "Examples:\n  minikv user create alice --policy readwrite\n  minikv access-key create --user alice          create the user's first access key\n  minikv user create bob --tenant acme --policy tenant-admin\n\nA user without a policy has no permissions. The built-in policies are readonly, readwrite, writeonly, tenant-admin, operator and admin; `minikv policy ls` shows what each allows."
@@ -30,41 +30,41 @@ enum What {
         #[arg(long = "policy", value_name = "NAME")]
         policies: Vec<String>,
         #[command(flatten)]
-        place: Place,
+        place: TenantScopeArgs,
     },
     /// List users
     #[command(after_help = "Examples:\n  minikv user ls\n  minikv user ls --tenant acme --json")]
     Ls {
         #[command(flatten)]
-        place: Place,
+        place: TenantScopeArgs,
     },
     /// Disable a user. All of the user's access keys stop working immediately.
     #[command(after_help = "Examples:\n  minikv user disable alice")]
-    Disable(Named),
+    Disable(UserNameArgs),
     /// Enable a disabled user
     #[command(after_help = "Examples:\n  minikv user enable alice")]
-    Enable(Named),
+    Enable(UserNameArgs),
     /// Delete a user and all of the user's access keys. Buckets are kept.
     #[command(after_help = "Examples:\n  minikv user delete alice")]
-    Delete(Named),
+    Delete(UserNameArgs),
 }
 
 #[derive(Args, Debug)]
-struct Named {
+struct UserNameArgs {
     /// User name
     name: String,
     #[command(flatten)]
-    place: Place,
+    place: TenantScopeArgs,
 }
 
 pub async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
     match args.what {
-        What::Create {
+        UserCommand::Create {
             name,
             policies,
             place,
         } => create(name, policies, &place, output).await,
-        What::Ls { place } => {
+        UserCommand::Ls { place } => {
             let Users { users } = place.read(place.call(Method::GET, &["users"])).await?;
             let header = ["user", "tenant", "policies", "keys", "created", ""];
             print(output, header, &users, |user| {
@@ -79,16 +79,20 @@ pub async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
                 ]
             })
         }
-        What::Disable(user) => change(&user, Method::POST, &["disable"], "disabled", output).await,
-        What::Enable(user) => change(&user, Method::POST, &["enable"], "enabled", output).await,
-        What::Delete(user) => change(&user, Method::DELETE, &[], "deleted", output).await,
+        UserCommand::Disable(user) => {
+            change(&user, Method::POST, &["disable"], "disabled", output).await
+        }
+        UserCommand::Enable(user) => {
+            change(&user, Method::POST, &["enable"], "enabled", output).await
+        }
+        UserCommand::Delete(user) => change(&user, Method::DELETE, &[], "deleted", output).await,
     }
 }
 
 async fn create(
     name: String,
     policies: Vec<String>,
-    place: &Place,
+    place: &TenantScopeArgs,
     output: Output,
 ) -> Result<(), Failure> {
     let request = UserRequest {
@@ -96,7 +100,7 @@ async fn create(
         tenant: place.tenant.clone(),
         policies,
     };
-    let call = Call::new(Method::POST).path("/admin/v1/users");
+    let call = ClientCall::new(Method::POST).path("/admin/v1/users");
     let done: Value = place.change(with_json(call, &request)).await?;
     let name = &request.name;
     output.answer(|| format!("created user {name}"), || done)?;
@@ -114,7 +118,7 @@ async fn create(
 }
 
 async fn change(
-    user: &Named,
+    user: &UserNameArgs,
     method: Method,
     what: &[&str],
     done: &str,

@@ -15,11 +15,11 @@ use minikv_admin::http::kv::{Item, Items};
 use minikv_model::config::Environment;
 use minikv_service::kv::NOW;
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::default_bucket;
 use super::exit::{Exit, Failure};
 use super::output::{Output, print, visible};
-use super::target::{Prefer, Target, TargetArgs};
 
 const PAGE: &str = "1000";
 /// Delay before reconnecting, or before checking again for a bucket that does not exist yet.
@@ -54,26 +54,26 @@ pub struct WatchArgs {
     )]
     after: Option<String>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
-struct Watched<'a> {
-    client: Client,
+struct PrefixWatcher<'a> {
+    client: CliClient,
     bucket: &'a str,
     prefix: &'a str,
     output: Output,
 }
 
 pub async fn run(args: WatchArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(
+    let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
     )?;
     let name = args.prefix.as_deref().unwrap_or_default();
-    let client = Client::admin(target)?;
+    let client = CliClient::admin(target)?;
     let name = default_bucket::prefix(&client, name).await?;
-    let watched = Watched {
+    let watched = PrefixWatcher {
         client,
         bucket: &name.bucket,
         prefix: &name.key,
@@ -122,9 +122,9 @@ struct Progress {
     is_connected: bool,
 }
 
-impl Watched<'_> {
-    fn call(&self) -> Call {
-        Call::new(Method::GET)
+impl PrefixWatcher<'_> {
+    fn call(&self) -> ClientCall {
+        ClientCall::new(Method::GET)
             .service("minikv")
             .path("/kv/v1")
             .part(self.bucket)

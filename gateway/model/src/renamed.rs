@@ -1,11 +1,11 @@
 //! Public items of released versions that this crate no longer uses. They keep programs written
 //! against those versions compiling.
 
-use crate::auth::member::Member;
+use crate::auth::member::DirectoryUser;
 use crate::auth::policy::Policy;
 use crate::auth::session::Session;
 
-impl Member {
+impl DirectoryUser {
     #[deprecated(note = "use `Principal::asks_object_tags`")]
     pub fn asks_object_tags(&self) -> bool {
         let attached = self.policies.iter().map(|attached| &attached.policy);

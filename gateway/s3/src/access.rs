@@ -1,12 +1,12 @@
 //! Hooks that s3s calls after it has identified the operation and before it reads the body.
 //!
 //! Always true: s3s has no keys, so it rejects any request that still has a signature. A request
-//! without a `Call` bypassed `front` and is also rejected.
+//! without a `S3Call` bypassed `front` and is also rejected.
 
 use std::sync::Arc;
 
 use http::Method;
-use minikv_model::auth::principal::Role;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_service::ops::{self, OpContext, OpError};
 use minikv_service::tenancy::bucket::BucketRef;
 use s3s::access::{S3Access, S3AccessContext};
@@ -14,7 +14,7 @@ use s3s::auth::{S3Auth, SecretKey};
 use s3s::path::S3Path;
 use s3s::{S3Result, s3_error};
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::lock;
 use super::route;
@@ -36,9 +36,13 @@ pub struct Routes {
 
 impl Routes {
     /// Authorizes an anonymous request before its body is parsed.
-    async fn check_unsigned(&self, cx: &S3AccessContext<'_>, call: &Call) -> Result<(), WireError> {
+    async fn check_unsigned(
+        &self,
+        cx: &S3AccessContext<'_>,
+        call: &S3Call,
+    ) -> Result<(), WireError> {
         let brings_document = matches!(*cx.method(), Method::PUT | Method::POST);
-        if call.caller.role != Role::Nobody || !brings_document {
+        if call.caller.role != PrincipalRole::Nobody || !brings_document {
             return Ok(());
         }
         let (bucket, key) = match cx.s3_path() {
@@ -61,7 +65,7 @@ impl Routes {
 #[async_trait::async_trait]
 impl S3Access for Routes {
     async fn check(&self, cx: &mut S3AccessContext<'_>) -> S3Result<()> {
-        let Some(call) = cx.extensions_mut().get::<Arc<Call>>().cloned() else {
+        let Some(call) = cx.extensions_mut().get::<Arc<S3Call>>().cloned() else {
             return Err(s3_error!(AccessDenied));
         };
         let allowed = match take_route(&call, cx.s3_op().name()) {
@@ -74,7 +78,7 @@ impl S3Access for Routes {
 
 /// Assigns the operation to a call. Fails if the call has parameters or headers that belong to
 /// another operation.
-pub fn take_route(call: &Call, operation: &str) -> Result<(), WireError> {
+pub fn take_route(call: &S3Call, operation: &str) -> Result<(), WireError> {
     let route = route::admit(operation, &call.query)?;
     call.set_route(route);
     lock::check_place(route.name, &call.headers)

@@ -8,13 +8,13 @@
 //! Always true: an unsupported ACL is rejected with an error that names it.
 
 use minikv_model::object::acl::{
-    Acl, Asked, Canned, Grant, Grantee, Ownership, Permission, TooManyGrants,
+    Acl, Canned, Grant, Grantee, Ownership, Permission, RequestedAcl, TooManyGrants,
 };
 use minikv_service::ops::{self, OpContext};
 use s3s::S3Response;
 use s3s::dto::*;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::Reply;
@@ -62,7 +62,7 @@ pub fn unknown(what: &str) -> WireError {
 }
 
 /// `x-amz-acl` or `x-amz-grant-*` of a write.
-pub fn asked(call: &Call) -> Result<Asked, WireError> {
+pub fn asked(call: &S3Call) -> Result<RequestedAcl, WireError> {
     let canned = call.header("x-amz-acl").and_then(Canned::by_name);
     let mut grants = Vec::new();
     let mut place = None;
@@ -80,9 +80,9 @@ pub fn asked(call: &Call) -> Result<Asked, WireError> {
         }
     }
     match (canned, place) {
-        (None, None) => Ok(Asked::Nothing),
-        (Some(canned), None) => Ok(Asked::Canned(canned)),
-        (None, Some(place)) => Ok(Asked::Grants {
+        (None, None) => Ok(RequestedAcl::Nothing),
+        (Some(canned), None) => Ok(RequestedAcl::Canned(canned)),
+        (None, Some(place)) => Ok(RequestedAcl::Grants {
             acl: Acl::new(grants)?,
             owner: None,
             place,
@@ -94,7 +94,7 @@ pub fn asked(call: &Call) -> Result<Asked, WireError> {
 }
 
 /// `x-amz-object-ownership` of a new bucket.
-pub fn ownership(call: &Call) -> Result<Option<Ownership>, WireError> {
+pub fn ownership(call: &S3Call) -> Result<Option<Ownership>, WireError> {
     const NAME: &str = "x-amz-object-ownership";
     let Some(name) = call.header(NAME) else {
         return Ok(None);
@@ -107,9 +107,11 @@ pub fn ownership(call: &Call) -> Result<Option<Ownership>, WireError> {
 }
 
 /// Like `asked`, for an object.
-pub fn of_object(call: &Call) -> Result<Asked, WireError> {
+pub fn of_object(call: &S3Call) -> Result<RequestedAcl, WireError> {
     match asked(call)? {
-        Asked::Canned(Canned::LogDeliveryWrite) => Err(unknown("x-amz-acl: log-delivery-write")),
+        RequestedAcl::Canned(Canned::LogDeliveryWrite) => {
+            Err(unknown("x-amz-acl: log-delivery-write"))
+        }
         asked => Ok(asked),
     }
 }
@@ -155,18 +157,21 @@ fn no_mail(address: &str) -> WireError {
 }
 
 /// The ACL of PutBucketAcl or PutObjectAcl, from the headers or the body.
-fn of_document(in_headers: Asked, policy: Option<AccessControlPolicy>) -> Result<Asked, WireError> {
+fn of_document(
+    in_headers: RequestedAcl,
+    policy: Option<AccessControlPolicy>,
+) -> Result<RequestedAcl, WireError> {
     match (in_headers, policy) {
-        (Asked::Nothing, Some(policy)) => {
+        (RequestedAcl::Nothing, Some(policy)) => {
             let grants = policy.grants.unwrap_or_default();
             let grants: Result<_, _> = grants.into_iter().map(grant).collect();
-            Ok(Asked::Grants {
+            Ok(RequestedAcl::Grants {
                 acl: Acl::new(grants?)?,
                 owner: policy.owner.and_then(|owner| owner.id),
                 place: "other grants",
             })
         }
-        (Asked::Nothing, None) => {
+        (RequestedAcl::Nothing, None) => {
             let message = "Your request was missing a required header";
             Err(WireError::bad("MissingSecurityHeader", message)
                 .detail("MissingHeaderName", "x-amz-acl"))
@@ -195,7 +200,7 @@ fn grant(grant: s3s::dto::Grant) -> Result<Grant, WireError> {
     })
 }
 
-fn answer(ctx: &OpContext, call: &Call, (owner, acl): (String, Acl)) {
+fn answer(ctx: &OpContext, call: &S3Call, (owner, acl): (String, Acl)) {
     const TYPE: &str = "xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=";
     let mut document = Document::new("AccessControlPolicy");
     document.somebody(ctx, "Owner", &owner);
@@ -228,7 +233,7 @@ fn answer(ctx: &OpContext, call: &Call, (owner, acl): (String, Acl)) {
 
 pub async fn get_bucket_acl(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketAclInput,
 ) -> Reply<GetBucketAclOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -242,7 +247,7 @@ pub async fn get_bucket_acl(
 
 pub async fn put_bucket_acl(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketAclInput,
 ) -> Reply<PutBucketAclOutput> {
     let acl = of_document(asked(call)?, input.access_control_policy)?;
@@ -253,7 +258,7 @@ pub async fn put_bucket_acl(
 
 pub async fn get_object_acl(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetObjectAclInput,
 ) -> Reply<GetObjectAclOutput> {
     let object = headers::version(call, input.bucket, input.key, input.version_id);
@@ -267,7 +272,7 @@ pub async fn get_object_acl(
 
 pub async fn put_object_acl(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutObjectAclInput,
 ) -> Reply<PutObjectAclOutput> {
     let acl = of_document(of_object(call)?, input.access_control_policy)?;
@@ -279,7 +284,7 @@ pub async fn put_object_acl(
 /// Returns `BucketOwnerEnforced`, unless another value was set or the controls were deleted.
 pub async fn get_bucket_ownership_controls(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketOwnershipControlsInput,
 ) -> Reply<GetBucketOwnershipControlsOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -294,7 +299,7 @@ pub async fn get_bucket_ownership_controls(
 
 pub async fn put_bucket_ownership_controls(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketOwnershipControlsInput,
 ) -> Reply<PutBucketOwnershipControlsOutput> {
     let [rule] = input.ownership_controls.rules.as_slice() else {
@@ -309,7 +314,7 @@ pub async fn put_bucket_ownership_controls(
 
 pub async fn delete_bucket_ownership_controls(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteBucketOwnershipControlsInput,
 ) -> Reply<DeleteBucketOwnershipControlsOutput> {
     let bucket = headers::bucket(call, input.bucket);

@@ -9,7 +9,7 @@ use minikv_service::ops::{self, OpContext};
 use s3s::S3Response;
 use s3s::dto::{GetObjectAttributesInput, GetObjectAttributesOutput};
 
-use super::call::Call;
+use super::call::S3Call;
 use super::encryption;
 use super::error::WireError;
 use super::headers;
@@ -27,7 +27,7 @@ impl From<AttributesError> for WireError {
     }
 }
 
-fn number(call: &Call, name: &'static str, otherwise: u32) -> Result<u32, WireError> {
+fn number(call: &S3Call, name: &'static str, otherwise: u32) -> Result<u32, WireError> {
     match call.header(name) {
         None | Some("") => Ok(otherwise),
         Some(text) => text.parse().map_err(|_| {
@@ -42,7 +42,7 @@ fn number(call: &Call, name: &'static str, otherwise: u32) -> Result<u32, WireEr
 
 pub async fn get_object_attributes(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetObjectAttributesInput,
 ) -> Reply<GetObjectAttributesOutput> {
     let values = call.headers.get_all("x-amz-object-attributes").iter();

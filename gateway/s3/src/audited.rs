@@ -7,7 +7,7 @@
 //! Always true: a record contains no header except `User-Agent`, and no query parameter except the
 //! version.
 //!
-//! Elsewhere: access log lines (`logged`).
+//! Elsewhere: access log lines (`access_log_record`).
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -25,17 +25,17 @@ use minikv_service::tenancy::audit::Audit;
 use minikv_service::tenancy::audit::record::{
     Identity, Lines, Parameters, Record, Traffic, cut, is_read,
 };
-use minikv_service::trace::Handled;
+use minikv_service::trace::RequestRecord;
 
 use super::ApiName;
+use super::access_log_format::TlsParameters;
+use super::access_log_record::{self, ResponseSummary};
 use super::error::ErrorCode;
 use super::host::Hosts;
-use super::log_line::Secured;
-use super::logged::{self, Answered};
 
 /// The verified caller, stored as a response extension.
 #[derive(Clone, Debug)]
-pub struct Who {
+pub struct AuditedCaller {
     pub(super) caller: Caller,
     uri: Uri,
     /// Bucket and key, if the host and path do not identify them as in S3.
@@ -43,12 +43,12 @@ pub struct Who {
     /// The per-key results of DeleteObjects.
     pub(super) deleted: Option<Arc<[Deletion]>>,
     /// The keys changed by a non-S3 call that affects several keys.
-    changed: Vec<Changed>,
+    changed: Vec<ChangedKey>,
 }
 
-impl Who {
-    pub(super) fn new(caller: &Caller, uri: Uri, deleted: Vec<Deletion>) -> Who {
-        Who {
+impl AuditedCaller {
+    pub(super) fn new(caller: &Caller, uri: Uri, deleted: Vec<Deletion>) -> AuditedCaller {
+        AuditedCaller {
             caller: caller.clone(),
             uri,
             named: None,
@@ -58,7 +58,7 @@ impl Who {
     }
 
     /// Copies the caller's details into the request's record.
-    pub fn tell(&self, handled: &mut Handled) {
+    pub fn tell(&self, handled: &mut RequestRecord) {
         handled.who = Some(self.caller.principal().clone());
         handled.tenant = self.caller.buckets().tenant();
         handled.named = self.named.clone().map(Box::new);
@@ -70,10 +70,10 @@ impl Who {
     }
 
     /// For a non-S3 call on this bucket.
-    pub(super) fn about(caller: &Caller, uri: Uri, bucket: Option<String>) -> Who {
-        Who {
+    pub(super) fn about(caller: &Caller, uri: Uri, bucket: Option<String>) -> AuditedCaller {
+        AuditedCaller {
             named: bucket.map(|bucket| (bucket, String::new())),
-            ..Who::new(caller, uri, Vec::new())
+            ..AuditedCaller::new(caller, uri, Vec::new())
         }
     }
 
@@ -82,12 +82,12 @@ impl Who {
         caller: &Caller,
         uri: Uri,
         named: (String, String),
-        changed: Vec<Changed>,
-    ) -> Who {
-        Who {
+        changed: Vec<ChangedKey>,
+    ) -> AuditedCaller {
+        AuditedCaller {
             named: Some(named),
             changed,
-            ..Who::new(caller, uri, Vec::new())
+            ..AuditedCaller::new(caller, uri, Vec::new())
         }
     }
 }
@@ -104,7 +104,7 @@ pub struct Deletion {
 
 /// A key that a call changed, or was not allowed to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Changed {
+pub struct ChangedKey {
     pub api: &'static str,
     pub bucket: String,
     pub key: String,
@@ -120,7 +120,7 @@ pub struct Auditor {
 }
 
 /// Request details captured before the request is handled.
-pub struct Asked {
+pub struct RequestSummary {
     pub(super) method: Method,
     pub(super) uri: Uri,
     pub(super) version: Version,
@@ -129,15 +129,15 @@ pub struct Asked {
     pub(super) referer: Option<HeaderValue>,
     authorization: Option<HeaderValue>,
     pub(super) address: Option<IpAddr>,
-    pub(super) secured: Option<Secured>,
+    pub(super) secured: Option<TlsParameters>,
 }
 
-impl Asked {
+impl RequestSummary {
     /// `secured` holds the connection's TLS parameters.
-    pub fn of<B>(request: &Request<B>, secured: Option<Secured>) -> Asked {
+    pub fn of<B>(request: &Request<B>, secured: Option<TlsParameters>) -> RequestSummary {
         let header = |name| request.headers().get(name).cloned();
         let client = request.extensions().get::<ClientAddress>();
-        Asked {
+        RequestSummary {
             method: request.method().clone(),
             uri: request.uri().clone(),
             version: request.version(),
@@ -151,16 +151,16 @@ impl Asked {
     }
 
     /// For a request whose path is not in S3 form. `uri` gives the bucket and key in S3 form.
-    pub fn as_of_s3(self, uri: Uri) -> Asked {
-        Asked { uri, ..self }
+    pub fn as_of_s3(self, uri: Uri) -> RequestSummary {
+        RequestSummary { uri, ..self }
     }
 }
 
 /// A finished request to be recorded in the audit trail, in access logs, or in both.
-pub struct Ended {
+pub struct FinishedRequest {
     pub(super) auditor: Arc<Auditor>,
-    pub(super) asked: Asked,
-    pub(super) who: Option<Who>,
+    pub(super) asked: RequestSummary,
+    pub(super) who: Option<AuditedCaller>,
     pub(super) api: &'static str,
     pub(super) error: Option<&'static str>,
     pub(super) id: Option<HeaderValue>,
@@ -171,23 +171,24 @@ pub struct Ended {
     pub took: Duration,
     is_audited: bool,
     /// For access logs.
-    answered: Option<Answered>,
+    answered: Option<ResponseSummary>,
 }
 
 impl Auditor {
     /// Returns `None` if the request is neither audited nor logged.
     pub fn ended<B>(
         self: &Arc<Auditor>,
-        asked: Asked,
+        asked: RequestSummary,
         answer: &mut Response<B>,
-    ) -> Option<Box<Ended>> {
+    ) -> Option<Box<FinishedRequest>> {
         let status = answer.status();
         let extensions = answer.extensions();
         let api = extensions.get::<ApiName>().map_or("Unknown", |name| name.0);
         let is_refused = matches!(status, StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED);
         let is_audited = self.audit.is_some() && (is_refused || !is_read(api));
         let code = extensions.get::<ErrorCode>().map(|code| code.0);
-        let answered = logged::answered(extensions.get::<Who>(), api, code, answer);
+        let answered =
+            access_log_record::answered(extensions.get::<AuditedCaller>(), api, code, answer);
         if !is_audited && answered.is_none() {
             return None;
         }
@@ -197,9 +198,9 @@ impl Auditor {
             None if status.is_server_error() => Some("InternalError"),
             code => code,
         };
-        let who = answer.extensions_mut().remove::<Who>();
+        let who = answer.extensions_mut().remove::<AuditedCaller>();
         let header = |name| answer.headers().get(name).cloned();
-        Some(Box::new(Ended {
+        Some(Box::new(FinishedRequest {
             auditor: self.clone(),
             asked,
             who,
@@ -238,9 +239,9 @@ pub(super) fn lossy(value: Option<&HeaderValue>) -> Cow<'_, str> {
     String::from_utf8_lossy(value.map_or(&[][..], HeaderValue::as_bytes))
 }
 
-impl Ended {
+impl FinishedRequest {
     /// Call this after the response was sent or abandoned.
-    pub fn record(self: Box<Ended>, traffic: Traffic) {
+    pub fn record(self: Box<FinishedRequest>, traffic: Traffic) {
         let now_ms = self.auditor.ops.now_ms();
         if let Some(answered) = &self.answered {
             self.log(answered, now_ms, traffic);
@@ -289,7 +290,7 @@ impl Ended {
         let key = redact(&key);
         let who = self.who.as_ref();
         let identity = match who {
-            Some(Who { caller, .. }) => {
+            Some(AuditedCaller { caller, .. }) => {
                 let names = self.auditor.ops.keys();
                 lines.identity(caller.principal(), || names.name_of(caller.canonical_id()))
             }

@@ -11,7 +11,7 @@ use s3s::dto::{
     ServerSideEncryption, ServerSideEncryptionByDefault, ServerSideEncryptionRule,
 };
 
-use super::call::Call;
+use super::call::S3Call;
 use super::encryption::argument;
 use super::error::WireError;
 use super::headers;
@@ -28,7 +28,7 @@ pub fn for_s3s(xml: &[u8]) -> Bytes {
 
 pub async fn get_bucket_encryption(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketEncryptionInput,
 ) -> Reply<GetBucketEncryptionOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -63,7 +63,7 @@ pub async fn get_bucket_encryption(
 
 pub async fn put_bucket_encryption(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketEncryptionInput,
 ) -> Reply<PutBucketEncryptionOutput> {
     let rules = input.server_side_encryption_configuration.rules;
@@ -127,7 +127,7 @@ fn blocks_customer_keys(xml: &[u8]) -> Result<Option<bool>, WireError> {
 
 pub async fn delete_bucket_encryption(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteBucketEncryptionInput,
 ) -> Reply<DeleteBucketEncryptionOutput> {
     let bucket = headers::bucket(call, input.bucket);

@@ -1,13 +1,13 @@
 //! Bucket operations.
 
-use minikv_model::auth::facts::LOCATION;
+use minikv_model::auth::condition_values::LOCATION;
 use minikv_service::ops::{self, OpContext};
 use minikv_service::store::Versioning;
 use s3s::S3Response;
 use s3s::dto::*;
 
 use super::acl;
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::minio;
@@ -17,7 +17,7 @@ use super::xml::Document;
 
 pub async fn list_buckets(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: ListBucketsInput,
 ) -> Reply<ListBucketsOutput> {
     let request = ops::ListBuckets {
@@ -47,7 +47,7 @@ pub async fn list_buckets(
 
 pub async fn create_bucket(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: CreateBucketInput,
 ) -> Reply<CreateBucketOutput> {
     let configuration = input.create_bucket_configuration.unwrap_or_default();
@@ -80,7 +80,7 @@ pub async fn create_bucket(
 
 pub async fn head_bucket(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: HeadBucketInput,
 ) -> Reply<HeadBucketOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -93,7 +93,7 @@ pub async fn head_bucket(
 
 pub async fn delete_bucket(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteBucketInput,
 ) -> Reply<DeleteBucketOutput> {
     let deleted = ops::delete_bucket(ctx, &call.caller, &headers::bucket(call, input.bucket)).await;
@@ -104,7 +104,7 @@ pub async fn delete_bucket(
 /// S3 leaves the location of us-east-1 empty.
 pub async fn get_bucket_location(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketLocationInput,
 ) -> Reply<GetBucketLocationOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -119,7 +119,7 @@ pub async fn get_bucket_location(
 
 pub async fn get_bucket_versioning(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketVersioningInput,
 ) -> Reply<GetBucketVersioningOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -137,7 +137,7 @@ pub async fn get_bucket_versioning(
 
 pub async fn put_bucket_versioning(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketVersioningInput,
 ) -> Reply<PutBucketVersioningOutput> {
     let asked = input.versioning_configuration;

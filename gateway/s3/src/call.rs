@@ -27,7 +27,7 @@ use super::route::Route;
 use super::xml::Document;
 
 /// Dereferences to the headers and query of the caller's request.
-pub struct Call {
+pub struct S3Call {
     pub caller: Caller,
     /// `http` or `https`, for URLs in responses.
     pub scheme: &'static str,
@@ -36,13 +36,13 @@ pub struct Call {
     /// The XML body, for elements that s3s's types do not have.
     pub document: Bytes,
     payload: Mutex<Option<Payload>>,
-    outcome: Mutex<Outcome>,
+    outcome: Mutex<ResponseOverrides>,
     route: OnceLock<Route>,
 }
 
 /// Parts of a response that s3s's types cannot express. They override those from s3s.
 #[derive(Default)]
-pub struct Outcome {
+pub struct ResponseOverrides {
     pub error: Option<WireError>,
     pub body: Option<ReplyBody>,
     pub status: Option<StatusCode>,
@@ -52,9 +52,9 @@ pub struct Outcome {
     pub deleted: Vec<Deletion>,
 }
 
-impl Call {
-    pub fn new(caller: Caller, scheme: &'static str, payload: Option<Payload>) -> Call {
-        Call {
+impl S3Call {
+    pub fn new(caller: Caller, scheme: &'static str, payload: Option<Payload>) -> S3Call {
+        S3Call {
             caller,
             scheme,
             bucket_in_host: false,
@@ -65,15 +65,15 @@ impl Call {
         }
     }
 
-    pub fn with_document(self, document: Bytes) -> Call {
-        Call { document, ..self }
+    pub fn with_document(self, document: Bytes) -> S3Call {
+        S3Call { document, ..self }
     }
 
     /// Extracts the call from an s3s request.
-    pub fn of<T>(request: &S3Request<T>) -> Result<Arc<Call>, S3Error> {
+    pub fn of<T>(request: &S3Request<T>) -> Result<Arc<S3Call>, S3Error> {
         request
             .extensions
-            .get::<Arc<Call>>()
+            .get::<Arc<S3Call>>()
             .cloned()
             .ok_or_else(|| s3_error!(InternalError))
     }
@@ -106,7 +106,7 @@ impl Call {
         self.outcome.lock().deleted = deleted;
     }
 
-    pub fn take_outcome(&self) -> Outcome {
+    pub fn take_outcome(&self) -> ResponseOverrides {
         std::mem::take(&mut self.outcome.lock())
     }
 
@@ -141,7 +141,7 @@ impl Call {
     }
 }
 
-impl Deref for Call {
+impl Deref for S3Call {
     type Target = RequestFacts;
 
     fn deref(&self) -> &RequestFacts {

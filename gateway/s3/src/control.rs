@@ -19,8 +19,8 @@ use minikv_service::tenancy::bucket::BucketRef;
 use s3s::dto::Tag;
 use s3s::xml::Deserializer;
 
-use super::audited::Who;
-use super::call::Call;
+use super::audited::AuditedCaller;
+use super::call::S3Call;
 use super::error::{WireError, stamp};
 use super::front;
 use super::host::Hosts;
@@ -58,7 +58,7 @@ pub async fn answer(
     let (done, who) = match front::admit(parts, leftover, ctx, hosts, v2, now).await {
         Ok(admitted) => (
             run(ctx, operation, &path, &admitted.call).await,
-            Some(Who::about(&admitted.call.caller, uri, bucket)),
+            Some(AuditedCaller::about(&admitted.call.caller, uri, bucket)),
         ),
         Err(error) => (Err(error), None),
     };
@@ -93,7 +93,7 @@ async fn run(
     ctx: &OpContext,
     operation: &str,
     path: &str,
-    call: &Call,
+    call: &S3Call,
 ) -> Result<Option<Tags>, WireError> {
     if operation == "Unknown" {
         let what = format!("{path} of S3 Control");

@@ -24,7 +24,7 @@ use s3s::dto::{
     GetBucketCorsOutput, PutBucketCorsInput, PutBucketCorsOutput,
 };
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::{WireError, stamp};
 use super::headers;
 use super::host::Hosts;
@@ -44,7 +44,7 @@ impl From<CorsError> for WireError {
 
 pub async fn put_bucket_cors(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketCorsInput,
 ) -> Reply<PutBucketCorsOutput> {
     let rule = |rule: CORSRule| -> Result<CorsRule, WireError> {
@@ -68,7 +68,7 @@ pub async fn put_bucket_cors(
 
 pub async fn get_bucket_cors(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketCorsInput,
 ) -> Reply<GetBucketCorsOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -103,7 +103,7 @@ pub async fn get_bucket_cors(
 
 pub async fn delete_bucket_cors(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteBucketCorsInput,
 ) -> Reply<DeleteBucketCorsOutput> {
     let bucket = headers::bucket(call, input.bucket);

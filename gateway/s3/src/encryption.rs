@@ -7,9 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, StatusCode};
 use minikv_model::object::encryption::keys::{CustomerKey, CustomerKeyError};
-use minikv_model::object::encryption::{Asked, AskedKms, EncryptionError, Guard};
+use minikv_model::object::encryption::{EncryptionError, Guard, RequestedEncryption, RequestedKms};
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::objects::header;
 
@@ -93,7 +93,7 @@ impl From<EncryptionError> for WireError {
     }
 }
 
-fn key_of(call: &Call, names: [&'static str; 3]) -> Result<Option<CustomerKey>, WireError> {
+fn key_of(call: &S3Call, names: [&'static str; 3]) -> Result<Option<CustomerKey>, WireError> {
     let [algorithm, key, md5] = names.map(|name| call.header(name));
     CustomerKey::parse(algorithm, key, md5).map_err(|error| {
         let message = error.to_string();
@@ -110,7 +110,7 @@ fn key_of(call: &Call, names: [&'static str; 3]) -> Result<Option<CustomerKey>, 
 
 /// The client key for a call that reads an object or writes a part. Such calls reject all other
 /// encryption headers.
-pub fn customer_key(call: &Call) -> Result<Option<CustomerKey>, WireError> {
+pub fn customer_key(call: &S3Call) -> Result<Option<CustomerKey>, WireError> {
     if !is_mentioned(&call.headers) {
         return Ok(None);
     }
@@ -124,14 +124,14 @@ pub fn customer_key(call: &Call) -> Result<Option<CustomerKey>, WireError> {
 }
 
 /// The key of a copy's source.
-pub fn source_key(call: &Call) -> Result<Option<CustomerKey>, WireError> {
+pub fn source_key(call: &S3Call) -> Result<Option<CustomerKey>, WireError> {
     key_of(call, SOURCE_CUSTOMER)
 }
 
 /// The encryption that a write requests.
-pub fn asked(call: &Call) -> Result<Asked, WireError> {
+pub fn asked(call: &S3Call) -> Result<RequestedEncryption, WireError> {
     if !is_mentioned(&call.headers) {
-        return Ok(Asked::Nothing);
+        return Ok(RequestedEncryption::Nothing);
     }
     let said = |name: &'static str| call.header(name).filter(|text| !text.is_empty());
     let method = said(METHOD);
@@ -146,7 +146,7 @@ pub fn asked(call: &Call) -> Result<Asked, WireError> {
             .into_iter()
             .find(|name| call.headers.contains_key(*name));
         return match other {
-            None => Ok(Asked::Customer(key)),
+            None => Ok(RequestedEncryption::Customer(key)),
             Some(name) => Err(argument(
                 name,
                 "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
@@ -155,7 +155,7 @@ pub fn asked(call: &Call) -> Result<Asked, WireError> {
     }
     if method == Some("aws:kms") {
         let context = said(KMS_CONTEXT).map(context).transpose()?;
-        return Ok(Asked::Kms(AskedKms {
+        return Ok(RequestedEncryption::Kms(RequestedKms {
             key: said(KMS_KEY).map(str::to_owned),
             context: context.unwrap_or_default(),
             bucket_key,
@@ -171,8 +171,8 @@ pub fn asked(call: &Call) -> Result<Asked, WireError> {
         ));
     }
     match method {
-        None => Ok(Asked::Nothing),
-        Some("AES256") => Ok(Asked::S3),
+        None => Ok(RequestedEncryption::Nothing),
+        Some("AES256") => Ok(RequestedEncryption::S3),
         Some(other) => Err(method_error(other)),
     }
 }
@@ -202,7 +202,7 @@ fn context(text: &str) -> Result<String, WireError> {
 }
 
 /// Adds the encryption headers to a response.
-pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &Call) {
+pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
     let Some(guard) = guard else { return };
     if let Some(method) = guard.name() {
         header(out, METHOD, method);
@@ -226,7 +226,7 @@ pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &Call) {
 }
 
 /// Like `tell`, plus the SSE-KMS context, which only responses to writes include.
-pub fn tell_writer(out: &mut HeaderMap, guard: Option<&Guard>, call: &Call) {
+pub fn tell_writer(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
     tell(out, guard, call);
     if let Some(Guard::Kms(kms)) = guard
         && !kms.context.is_empty()

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Bytes, BytesMut};
 use http_body::Body;
 use minikv_model::auth::post_policy::Length;
-use minikv_service::store::payload::{PayloadError, Source};
+use minikv_service::store::payload::{PayloadError, PayloadSource};
 
 use super::request_body::{ClientBody, Leftover, broken};
 
@@ -47,7 +47,7 @@ pub enum FormError {
     NoFile,
 }
 
-pub struct Form {
+pub struct MultipartForm {
     inner: Option<ClientBody>,
     /// `CRLF --B`. A CRLF is prepended to the body so that the first delimiter looks like the
     /// others.
@@ -75,9 +75,9 @@ pub fn boundary(content_type: &str) -> Option<String> {
     ((1..=70).contains(&value.len()) && value.is_ascii()).then(|| value.to_owned())
 }
 
-impl Form {
-    pub fn new(inner: ClientBody, boundary: &str, leftover: Leftover) -> Form {
-        Form {
+impl MultipartForm {
+    pub fn new(inner: ClientBody, boundary: &str, leftover: Leftover) -> MultipartForm {
+        MultipartForm {
             inner: Some(inner),
             delimiter: format!("\r\n--{boundary}").into_bytes(),
             held: BytesMut::from("\r\n"),
@@ -243,7 +243,7 @@ fn find(hay: &[u8], needle: &[u8]) -> Option<usize> {
     None
 }
 
-impl Source for Form {
+impl PayloadSource for MultipartForm {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
         while !self.ended {
             let found = find(&self.held, &self.delimiter);
@@ -286,7 +286,7 @@ impl Source for Form {
     }
 }
 
-impl Drop for Form {
+impl Drop for MultipartForm {
     fn drop(&mut self) {
         if let Some(inner) = self.inner.take()
             && !inner.is_end_stream()
@@ -307,13 +307,13 @@ mod tests {
     use super::super::request_body::StdError;
     use super::*;
 
-    fn form(body: &[u8], piece: usize) -> Form {
+    fn form(body: &[u8], piece: usize) -> MultipartForm {
         let pieces: Vec<Result<Frame<Bytes>, StdError>> = body
             .chunks(piece.max(1))
             .map(|piece| Ok(Frame::data(Bytes::copy_from_slice(piece))))
             .collect();
         let inner = UnsyncBoxBody::new(StreamBody::new(futures::stream::iter(pieces)));
-        Form::new(inner, "B", Leftover::default())
+        MultipartForm::new(inner, "B", Leftover::default())
     }
 
     fn whole(key: &str, file: &[u8]) -> Vec<u8> {
@@ -323,7 +323,10 @@ mod tests {
         body
     }
 
-    fn read(mut form: Form, length: Option<Length>) -> Result<(Fields, Vec<u8>), FormError> {
+    fn read(
+        mut form: MultipartForm,
+        length: Option<Length>,
+    ) -> Result<(Fields, Vec<u8>), FormError> {
         futures::executor::block_on(async {
             let fields = form.fields().await?;
             if let Some(length) = length {

@@ -14,7 +14,7 @@ use http::header::{
     IF_MODIFIED_SINCE, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE, TRANSFER_ENCODING,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
-use minikv_model::object::checksum::{Algorithm, Kind};
+use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 
 use super::acl;
 use super::encryption;
@@ -163,7 +163,9 @@ pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
             "checksum-algorithm" => {
                 std::str::from_utf8(value).is_ok_and(|v| Algorithm::by_name(v).is_some())
             }
-            "checksum-type" => std::str::from_utf8(value).is_ok_and(|v| Kind::by_name(v).is_some()),
+            "checksum-type" => {
+                std::str::from_utf8(value).is_ok_and(|v| ChecksumKind::by_name(v).is_some())
+            }
             "checksum-mode" => true,
             _ if rest.starts_with("checksum-") => Algorithm::by_header(name.as_str()).is_some(),
             _ => true,

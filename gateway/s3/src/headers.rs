@@ -6,7 +6,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use minikv_model::auth::canonical;
-use minikv_model::object::checksum::{Algorithm, Checksum, Kind};
+use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind};
 use minikv_model::object::conditions::{EtagList, ReadConditions};
 use minikv_model::object::copy_plan::Directive;
 use minikv_model::object::dates;
@@ -18,7 +18,7 @@ use minikv_service::ops::{ObjectHead, VersionRef};
 use minikv_service::store::Conditions;
 use minikv_service::tenancy::bucket::BucketRef;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::encryption;
 use super::error::WireError;
 use super::labels;
@@ -32,7 +32,7 @@ fn invalid(name: &str) -> WireError {
     .detail("ArgumentName", name)
 }
 
-pub fn bucket(call: &Call, name: String) -> BucketRef {
+pub fn bucket(call: &S3Call, name: String) -> BucketRef {
     BucketRef {
         name,
         expected_owner: call
@@ -41,7 +41,7 @@ pub fn bucket(call: &Call, name: String) -> BucketRef {
     }
 }
 
-pub fn version(call: &Call, name: String, key: String, version: Option<String>) -> VersionRef {
+pub fn version(call: &S3Call, name: String, key: String, version: Option<String>) -> VersionRef {
     VersionRef {
         bucket: bucket(call, name),
         key,
@@ -50,7 +50,7 @@ pub fn version(call: &Call, name: String, key: String, version: Option<String>) 
 }
 
 /// `x-amz-meta-*`.
-pub fn user_metadata(call: &Call) -> Result<UserMetadata, WireError> {
+pub fn user_metadata(call: &S3Call) -> Result<UserMetadata, WireError> {
     let mut entries = Vec::new();
     for (name, value) in &call.headers {
         let Some(short) = name
@@ -67,7 +67,7 @@ pub fn user_metadata(call: &Call) -> Result<UserMetadata, WireError> {
 }
 
 /// `x-amz-tagging`: a query string of keys and values. Some clients send an empty one.
-pub fn tags(call: &Call) -> Result<Tags, WireError> {
+pub fn tags(call: &S3Call) -> Result<Tags, WireError> {
     match call.headers.get("x-amz-tagging") {
         None => Ok(Tags::default()),
         Some(value) => {
@@ -79,14 +79,14 @@ pub fn tags(call: &Call) -> Result<Tags, WireError> {
 }
 
 /// The tags of a copy. `None`: those of its source (`x-amz-tagging-directive`).
-pub fn tags_of_copy(call: &Call) -> Result<Option<Tags>, WireError> {
+pub fn tags_of_copy(call: &S3Call) -> Result<Option<Tags>, WireError> {
     match directive(call, "x-amz-tagging-directive")? {
         Directive::Copy => Ok(None),
         Directive::Replace => tags(call).map(Some),
     }
 }
 
-fn etags(call: &Call, name: &str) -> Result<Option<EtagList>, WireError> {
+fn etags(call: &S3Call, name: &str) -> Result<Option<EtagList>, WireError> {
     let Some(text) = call.header(name) else {
         return Ok(None);
     };
@@ -94,12 +94,12 @@ fn etags(call: &Call, name: &str) -> Result<Option<EtagList>, WireError> {
 }
 
 /// Malformed dates are ignored, as HTTP requires.
-fn date(call: &Call, name: &str) -> Option<u64> {
+fn date(call: &S3Call, name: &str) -> Option<u64> {
     call.header(name).and_then(dates::parse_http_date)
 }
 
 /// `If-*` of a read.
-pub fn read_conditions(call: &Call) -> Result<ReadConditions, WireError> {
+pub fn read_conditions(call: &S3Call) -> Result<ReadConditions, WireError> {
     Ok(ReadConditions {
         if_match: etags(call, "if-match")?,
         if_none_match: etags(call, "if-none-match")?,
@@ -109,7 +109,7 @@ pub fn read_conditions(call: &Call) -> Result<ReadConditions, WireError> {
 }
 
 /// `x-amz-copy-source-if-*`.
-pub fn source_conditions(call: &Call) -> Result<ReadConditions, WireError> {
+pub fn source_conditions(call: &S3Call) -> Result<ReadConditions, WireError> {
     Ok(ReadConditions {
         if_match: etags(call, "x-amz-copy-source-if-match")?,
         if_none_match: etags(call, "x-amz-copy-source-if-none-match")?,
@@ -119,7 +119,7 @@ pub fn source_conditions(call: &Call) -> Result<ReadConditions, WireError> {
 }
 
 /// `If-*` of a write. S3 supports only ETag conditions here.
-pub fn write_conditions(call: &Call) -> Result<Conditions, WireError> {
+pub fn write_conditions(call: &S3Call) -> Result<Conditions, WireError> {
     Ok(Conditions {
         if_match: etags(call, "if-match")?.map(EtagList::strong_values),
         if_none_match: etags(call, "if-none-match")?.map(EtagList::values),
@@ -128,7 +128,7 @@ pub fn write_conditions(call: &Call) -> Result<Conditions, WireError> {
 }
 
 /// `If-Match` and `x-amz-if-match-*` of a delete.
-pub fn delete_conditions(call: &Call) -> Result<Conditions, WireError> {
+pub fn delete_conditions(call: &S3Call) -> Result<Conditions, WireError> {
     let size = match call.header("x-amz-if-match-size") {
         None => None,
         Some(text) => Some(text.parse().map_err(|_| invalid("x-amz-if-match-size"))?),
@@ -148,18 +148,19 @@ pub fn delete_conditions(call: &Call) -> Result<Conditions, WireError> {
 }
 
 /// `x-amz-checksum-algorithm`. Unknown values were rejected earlier.
-pub fn algorithm(call: &Call) -> Option<Algorithm> {
+pub fn algorithm(call: &S3Call) -> Option<Algorithm> {
     call.header("x-amz-checksum-algorithm")
         .and_then(Algorithm::by_name)
 }
 
 /// `x-amz-checksum-type`. Unknown values were rejected earlier.
-pub fn checksum_kind(call: &Call) -> Option<Kind> {
-    call.header("x-amz-checksum-type").and_then(Kind::by_name)
+pub fn checksum_kind(call: &S3Call) -> Option<ChecksumKind> {
+    call.header("x-amz-checksum-type")
+        .and_then(ChecksumKind::by_name)
 }
 
 /// `x-amz-metadata-directive`, `x-amz-tagging-directive`.
-pub fn directive(call: &Call, name: &'static str) -> Result<Directive, WireError> {
+pub fn directive(call: &S3Call, name: &'static str) -> Result<Directive, WireError> {
     match call.header(name) {
         None | Some("") => Ok(Directive::Copy),
         Some(text) => Directive::parse(text).ok_or_else(|| invalid(name)),
@@ -167,7 +168,7 @@ pub fn directive(call: &Call, name: &'static str) -> Result<Directive, WireError
 }
 
 /// The response headers for a GET or HEAD.
-pub fn of_object(call: &Call, head: &ObjectHead) -> Result<HeaderMap, WireError> {
+pub fn of_object(call: &S3Call, head: &ObjectHead) -> Result<HeaderMap, WireError> {
     let mut out = HeaderMap::with_capacity(16);
     let stored = &head.record.headers;
     stored.write_to(&mut out);
@@ -254,7 +255,7 @@ pub fn of_object(call: &Call, head: &ObjectHead) -> Result<HeaderMap, WireError>
     Ok(out)
 }
 
-fn wants_checksum(call: &Call) -> bool {
+fn wants_checksum(call: &S3Call) -> bool {
     call.header("x-amz-checksum-mode")
         .is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED"))
 }

@@ -3,7 +3,7 @@
 use http::HeaderMap;
 use minikv_model::object::labels::{LabelError, Labels};
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::objects::header;
 
@@ -21,7 +21,7 @@ impl From<LabelError> for WireError {
 }
 
 /// The labels that a write requests.
-pub fn asked(call: &Call) -> Result<Labels, WireError> {
+pub fn asked(call: &S3Call) -> Result<Labels, WireError> {
     Ok(Labels::new(call.header(CLASS), call.header(REDIRECT))?)
 }
 

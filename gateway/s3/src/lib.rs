@@ -12,6 +12,9 @@
 //! `docs/decisions/own-signatures.md`.
 
 mod access;
+mod access_log_config;
+pub mod access_log_format;
+mod access_log_record;
 mod acl;
 mod attributes;
 pub mod audited;
@@ -22,9 +25,9 @@ mod call;
 mod control;
 pub mod copy_source;
 mod cors;
-mod direct;
 mod encryption;
 pub mod error;
+mod fast_path;
 pub mod form_body;
 mod front;
 pub mod header_rules;
@@ -36,9 +39,6 @@ mod lifecycle;
 mod listen;
 mod listings;
 mod lock;
-pub mod log_line;
-mod logged;
-mod logging;
 mod minio;
 pub mod minio_admin;
 mod notification;

@@ -6,12 +6,12 @@ use minikv_model::object::lifecycle::check::{
     Conditions, Draft, DraftAbort, DraftExpiration, DraftFilter, DraftNoncurrent, LifecycleError,
     check,
 };
-use minikv_model::object::lifecycle::{self, Filter, Form, Lifecycle, Rule};
+use minikv_model::object::lifecycle::{self, BucketLifecycleRule, Filter, FilterForm, Lifecycle};
 use minikv_service::ops::{self, OpContext};
 use s3s::S3Response;
 use s3s::dto::*;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::{Reply, header};
@@ -38,7 +38,7 @@ fn minimum(varies: bool) -> &'static str {
 
 pub async fn put_bucket_lifecycle_configuration(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketLifecycleConfigurationInput,
 ) -> Reply<PutBucketLifecycleConfigurationOutput> {
     let varies = match call.header(MINIMUM) {
@@ -66,7 +66,7 @@ pub async fn put_bucket_lifecycle_configuration(
 
 pub async fn get_bucket_lifecycle_configuration(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketLifecycleConfigurationInput,
 ) -> Reply<GetBucketLifecycleConfigurationOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -94,7 +94,7 @@ pub async fn get_bucket_lifecycle_configuration(
 
 pub async fn delete_bucket_lifecycle(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteBucketLifecycleInput,
 ) -> Reply<DeleteBucketLifecycleOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -158,12 +158,12 @@ fn milliseconds(date: &Timestamp) -> Option<i64> {
     seconds.checked_mul(1000)?.checked_add(i64::from(beside))
 }
 
-fn show(document: &mut Document, rule: &Rule) {
+fn show(document: &mut Document, rule: &BucketLifecycleRule) {
     document.element("ID", &rule.id);
     match rule.filter.form {
-        Form::Prefix => document.maybe("Prefix", rule.filter.prefix.as_ref()),
-        Form::One => document.inside("Filter", |inner| show_filter(inner, &rule.filter)),
-        Form::And => document.inside("Filter", |inner| {
+        FilterForm::Prefix => document.maybe("Prefix", rule.filter.prefix.as_ref()),
+        FilterForm::One => document.inside("Filter", |inner| show_filter(inner, &rule.filter)),
+        FilterForm::And => document.inside("Filter", |inner| {
             inner.inside("And", |and| show_filter(and, &rule.filter));
         }),
     }

@@ -24,19 +24,21 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use minikv_model::auth::canonical;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event, is_event};
-use minikv_service::ops::{self, Changes, Endless, ObjectChange, OpContext, WatchObjects};
+use minikv_service::ops::{
+    self, Changes, ObjectChange, OpContext, UnboundedResponse, WatchObjects,
+};
 use minikv_service::tenancy::bucket::BucketRef;
 use serde_json::{Value, json};
 
-use super::audited::Who;
-use super::call::Call;
+use super::audited::AuditedCaller;
+use super::call::S3Call;
 use super::error::{WireError, stamp};
 use super::front;
 use super::host::Hosts;
 use super::reply_body::ReplyBody;
 use super::request_body::Leftover;
 use super::request_id::RequestId;
-use super::route::Place;
+use super::route::ResourceLevel;
 
 /// Whether this is a listen request, for one bucket or for all.
 pub fn listens(parts: &Parts) -> bool {
@@ -50,7 +52,7 @@ pub fn listens(parts: &Parts) -> bool {
 }
 
 /// The events that a client listens for.
-struct Wanted {
+struct EventFilter {
     events: Vec<String>,
     suffix: String,
     has_pings: bool,
@@ -75,12 +77,12 @@ pub async fn answer(
             let headers = answer.headers_mut();
             stamp(headers, id);
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-            answer.extensions_mut().insert(Endless);
+            answer.extensions_mut().insert(UnboundedResponse);
             answer
         }
         Err(error) => error.render(id, uri.path(), true),
     };
-    let who = Who::about(&call.caller, uri, None);
+    let who = AuditedCaller::about(&call.caller, uri, None);
     answer.extensions_mut().insert(who);
     Ok(answer)
 }
@@ -89,7 +91,7 @@ async fn begin(
     ctx: &OpContext,
     hosts: &Hosts,
     path: &str,
-    call: &Call,
+    call: &S3Call,
 ) -> Result<ReplyBody, WireError> {
     let request = WatchObjects {
         bucket: bucket_of(hosts, path, call)?,
@@ -97,7 +99,7 @@ async fn begin(
         after: None,
     };
     let events = call.query.iter().filter(|(name, _)| name == "events");
-    let wanted = Wanted {
+    let wanted = EventFilter {
         events: events.map(|(_, event)| event.clone()).collect(),
         suffix: call.parameter("suffix").unwrap_or_default().to_owned(),
         has_pings: call.parameter("ping").is_some(),
@@ -124,12 +126,12 @@ async fn begin(
     Ok(ReplyBody::wire(body))
 }
 
-fn bucket_of(hosts: &Hosts, path: &str, call: &Call) -> Result<BucketRef, WireError> {
+fn bucket_of(hosts: &Hosts, path: &str, call: &S3Call) -> Result<BucketRef, WireError> {
     let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
     let path = canonical::decode(path, false).map_err(bad_uri)?;
     let host = call.header("host").unwrap_or_default();
     let place = front::place(hosts, call.headers.get(HOST), &path);
-    if place != Place::Bucket {
+    if place != ResourceLevel::Bucket {
         let message = "ListenNotification is not implemented: specify one bucket, as in mc watch ALIAS/BUCKET";
         return Err(WireError::new(
             "NotImplemented",
@@ -141,7 +143,7 @@ fn bucket_of(hosts: &Hosts, path: &str, call: &Call) -> Result<BucketRef, WireEr
     Ok(BucketRef::named(hosts.bucket(host).unwrap_or_else(in_path)))
 }
 
-impl Wanted {
+impl EventFilter {
     /// Returns output even if no change matches, so that the connection is never idle for long.
     fn tell(&self, changes: &Changes, region: &str) -> Bytes {
         let mut lines = String::new();

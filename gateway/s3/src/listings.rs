@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use minikv_model::auth::canonical;
-use minikv_model::object::checksum::{Algorithm, Kind};
+use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 use minikv_model::object::listing::Naming;
 use minikv_model::object::metadata::DEFAULT_TYPE;
 use minikv_service::ops::{
@@ -18,7 +18,7 @@ use minikv_service::ops::{
 use s3s::S3Response;
 use s3s::dto::*;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::Reply;
@@ -56,7 +56,7 @@ pub fn prefixes<'a>(
     }
 }
 
-pub fn checksum(document: &mut Document, checksum: Option<(Algorithm, Kind)>) {
+pub fn checksum(document: &mut Document, checksum: Option<(Algorithm, ChecksumKind)>) {
     if let Some((algorithm, kind)) = checksum {
         document.element("ChecksumAlgorithm", algorithm.name());
         document.element("ChecksumType", kind.name());
@@ -121,7 +121,7 @@ fn object(
     }
 }
 
-fn wants_details(call: &Call) -> bool {
+fn wants_details(call: &S3Call) -> bool {
     call.parameter("metadata") == Some("true")
 }
 
@@ -164,7 +164,7 @@ fn page_document(page: &ObjectsReply, with_owner: bool) -> Document {
 
 pub async fn list_objects_v2(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: ListObjectsV2Input,
 ) -> Reply<ListObjectsV2Output> {
     let naming = naming(input.encoding_type.as_ref())?;
@@ -218,7 +218,7 @@ pub async fn list_objects_v2(
 
 pub async fn list_objects(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: ListObjectsInput,
 ) -> Reply<ListObjectsOutput> {
     // Type 2 is ListObjectsV2.
@@ -267,7 +267,7 @@ pub async fn list_objects(
 
 pub async fn list_object_versions(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: ListObjectVersionsInput,
 ) -> Reply<ListObjectVersionsOutput> {
     let naming = naming(input.encoding_type.as_ref())?;

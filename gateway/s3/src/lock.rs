@@ -12,7 +12,7 @@ use minikv_service::store::{Lock, Period, Retention};
 use s3s::S3Response;
 use s3s::dto::*;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::{Reply, header};
@@ -75,7 +75,7 @@ impl From<LockError> for WireError {
 }
 
 /// The lock that a write requests.
-pub fn asked(call: &Call) -> Result<Lock, WireError> {
+pub fn asked(call: &S3Call) -> Result<Lock, WireError> {
     if first(&call.headers).is_none() {
         return Ok(Lock::default());
     }
@@ -85,7 +85,7 @@ pub fn asked(call: &Call) -> Result<Lock, WireError> {
 }
 
 /// `x-amz-bypass-governance-retention`.
-pub fn bypass(call: &Call) -> Result<bool, WireError> {
+pub fn bypass(call: &S3Call) -> Result<bool, WireError> {
     match call.header(BYPASS) {
         None | Some("") => Ok(false),
         Some(text) if text.eq_ignore_ascii_case("true") => Ok(true),
@@ -107,7 +107,7 @@ pub fn tell(out: &mut HeaderMap, lock: &Lock) {
 
 pub async fn get_object_lock_configuration(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetObjectLockConfigurationInput,
 ) -> Reply<GetObjectLockConfigurationOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -131,7 +131,7 @@ pub async fn get_object_lock_configuration(
 
 pub async fn put_object_lock_configuration(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutObjectLockConfigurationInput,
 ) -> Reply<PutObjectLockConfigurationOutput> {
     let malformed = WireError::malformed_xml;
@@ -157,7 +157,7 @@ pub async fn put_object_lock_configuration(
 
 pub async fn get_object_retention(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetObjectRetentionInput,
 ) -> Reply<GetObjectRetentionOutput> {
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
@@ -171,7 +171,7 @@ pub async fn get_object_retention(
 
 pub async fn put_object_retention(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutObjectRetentionInput,
 ) -> Reply<PutObjectRetentionOutput> {
     let retention = retention(input.retention.ok_or_else(WireError::malformed_xml)?)?;
@@ -199,7 +199,7 @@ fn retention(asked: ObjectLockRetention) -> Result<Option<Retention>, WireError>
 
 pub async fn get_object_legal_hold(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetObjectLegalHoldInput,
 ) -> Reply<GetObjectLegalHoldOutput> {
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
@@ -212,7 +212,7 @@ pub async fn get_object_legal_hold(
 
 pub async fn put_object_legal_hold(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutObjectLegalHoldInput,
 ) -> Reply<PutObjectLegalHoldOutput> {
     let status = input.legal_hold.and_then(|hold| hold.status);

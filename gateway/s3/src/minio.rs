@@ -9,7 +9,7 @@ use http::header::USER_AGENT;
 use http::request::Parts;
 use http::{HeaderName, Method, Response, StatusCode};
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::reply_body::ReplyBody;
 use super::request_id::RequestId;
@@ -39,13 +39,13 @@ pub fn check_header(name: &str, value: &[u8]) -> Result<(), WireError> {
     Err(unsupported(name, instead))
 }
 
-fn is_forced(call: &Call) -> bool {
+fn is_forced(call: &S3Call) -> bool {
     call.header(FORCE_DELETE)
         .is_some_and(|value| is_true(value.as_bytes()))
 }
 
 /// `mc rm --purge` deletes all versions of all keys with a prefix.
-pub fn check_delete(call: &Call) -> Result<(), WireError> {
+pub fn check_delete(call: &S3Call) -> Result<(), WireError> {
     if is_forced(call) {
         return Err(unsupported(
             FORCE_DELETE,
@@ -57,7 +57,7 @@ pub fn check_delete(call: &Call) -> Result<(), WireError> {
 
 /// Forcing makes no difference for an empty bucket, so only the error for a non-empty one mentions
 /// the header.
-pub fn explain_not_forced(call: &Call, mut error: WireError) -> WireError {
+pub fn explain_not_forced(call: &S3Call, mut error: WireError) -> WireError {
     if error.code == "BucketNotEmpty" && is_forced(call) {
         let unsupported = unsupported(FORCE_DELETE, "delete all versions first");
         error.message = format!("{} ({})", error.message, unsupported.message);

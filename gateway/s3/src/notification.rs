@@ -1,12 +1,12 @@
 //! GetBucketNotificationConfiguration and PutBucketNotificationConfiguration.
 
 use minikv_model::object::etag::hex;
-use minikv_model::object::notification::{Rule, RuleError};
+use minikv_model::object::notification::{NotificationRule, NotificationRuleError};
 use minikv_service::ops::{self, OpContext};
 use s3s::S3Response;
 use s3s::dto::*;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::Reply;
@@ -15,7 +15,7 @@ use super::xml::Document;
 /// Returns an empty document for a bucket without rules.
 pub async fn get_bucket_notification_configuration(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketNotificationConfigurationInput,
 ) -> Reply<GetBucketNotificationConfigurationOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -32,7 +32,7 @@ pub async fn get_bucket_notification_configuration(
 
 pub async fn put_bucket_notification_configuration(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketNotificationConfigurationInput,
 ) -> Reply<PutBucketNotificationConfigurationOutput> {
     let asked = input.notification_configuration;
@@ -54,7 +54,7 @@ pub async fn put_bucket_notification_configuration(
         return Err(WireError::bad("NotImplemented", message));
     }
     let rules = asked.queue_configurations.unwrap_or_default().into_iter();
-    let rules: Vec<Rule> = rules.map(read).collect::<Result<_, _>>()?;
+    let rules: Vec<NotificationRule> = rules.map(read).collect::<Result<_, _>>()?;
     let bucket = headers::bucket(call, input.bucket);
     ops::put_bucket_notification(ctx, &call.caller, &bucket, &rules).await?;
     Ok(S3Response::new(
@@ -62,18 +62,18 @@ pub async fn put_bucket_notification_configuration(
     ))
 }
 
-fn read(asked: QueueConfiguration) -> Result<Rule, WireError> {
+fn read(asked: QueueConfiguration) -> Result<NotificationRule, WireError> {
     if asked.events.is_empty() {
         return Err(WireError::malformed_xml());
     }
-    let mut rule = Rule {
+    let mut rule = NotificationRule {
         id: match asked.id {
             Some(id) if !id.is_empty() => id,
             _ => hex(&ops::random_key()[..16]),
         },
         arn: asked.queue_arn,
         events: asked.events.into_iter().map(String::from).collect(),
-        ..Rule::default()
+        ..NotificationRule::default()
     };
     let filters = asked.filter.and_then(|filter| filter.key);
     let filters = filters.and_then(|key| key.filter_rules);
@@ -97,7 +97,7 @@ fn read(asked: QueueConfiguration) -> Result<Rule, WireError> {
     Ok(rule)
 }
 
-fn show(document: &mut Document, rule: &Rule) {
+fn show(document: &mut Document, rule: &NotificationRule) {
     document.element("Id", &rule.id);
     document.element("Queue", &rule.arn);
     for event in &rule.events {
@@ -120,11 +120,11 @@ fn show(document: &mut Document, rule: &Rule) {
     });
 }
 
-impl From<RuleError> for WireError {
-    fn from(error: RuleError) -> WireError {
+impl From<NotificationRuleError> for WireError {
+    fn from(error: NotificationRuleError) -> WireError {
         let name = match error {
-            RuleError::Arn(_) => "Queue",
-            RuleError::Event(..) => "Event",
+            NotificationRuleError::Arn(_) => "Queue",
+            NotificationRuleError::Event(..) => "Event",
             _ => "QueueConfiguration",
         };
         WireError::bad("InvalidArgument", error.to_string()).detail("ArgumentName", name)

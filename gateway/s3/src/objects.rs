@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use minikv_model::object::conditions::IfRange;
 use minikv_model::object::dates;
 use minikv_model::object::etag;
-use minikv_model::object::get_plan::AskedRange;
+use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::record::{ContentHeaders, ObjectRecord};
 use minikv_service::ops::{self, OpContext};
 use minikv_service::store::Conditions;
@@ -15,7 +15,7 @@ use s3s::dto::*;
 
 use super::acl;
 use super::audited::Deletion;
-use super::call::Call;
+use super::call::S3Call;
 use super::copy_source::SourceName;
 use super::encryption;
 use super::error::WireError;
@@ -36,7 +36,7 @@ pub(super) fn header(out: &mut HeaderMap, name: &'static str, value: &str) {
 
 pub async fn put_object(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutObjectInput,
 ) -> Reply<PutObjectOutput> {
     let request = ops::PutObject {
@@ -69,7 +69,7 @@ pub async fn put_object(
 }
 
 fn get(
-    call: &Call,
+    call: &S3Call,
     bucket: String,
     key: String,
     version: Option<String>,
@@ -80,7 +80,7 @@ fn get(
         key,
         version,
         conditions: headers::read_conditions(call)?,
-        range: call.header("range").and_then(AskedRange::parse),
+        range: call.header("range").and_then(RequestedRange::parse),
         if_range: call
             .header("if-range")
             .filter(|text| !text.is_empty())
@@ -93,7 +93,7 @@ fn get(
 }
 
 /// A 304 has the same cache headers as the 200, so `response-*` parameters override them there too.
-fn failed(call: &Call, error: ops::OpError) -> WireError {
+fn failed(call: &S3Call, error: ops::OpError) -> WireError {
     let mut error = WireError::from(error);
     if error.status == StatusCode::NOT_MODIFIED {
         for (name, parameter) in [
@@ -119,7 +119,7 @@ fn status(head: &ops::ObjectHead) -> StatusCode {
 
 pub async fn get_object(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetObjectInput,
 ) -> Reply<GetObjectOutput> {
     let request = get(
@@ -140,7 +140,7 @@ pub async fn get_object(
 
 pub async fn head_object(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: HeadObjectInput,
 ) -> Reply<HeadObjectOutput> {
     let request = get(
@@ -161,7 +161,7 @@ pub async fn head_object(
 
 pub async fn delete_object(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteObjectInput,
 ) -> Reply<DeleteObjectOutput> {
     minio::check_delete(call)?;
@@ -185,7 +185,7 @@ pub async fn delete_object(
 
 pub async fn delete_objects(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteObjectsInput,
 ) -> Reply<DeleteObjectsOutput> {
     minio::check_delete(call)?;
@@ -280,7 +280,7 @@ fn milliseconds(time: &Timestamp) -> Result<u64, WireError> {
 }
 
 /// The source of a copy.
-pub fn source(call: &Call) -> Result<ops::CopySource, WireError> {
+pub fn source(call: &S3Call) -> Result<ops::CopySource, WireError> {
     let SourceName {
         bucket,
         key,
@@ -302,7 +302,7 @@ pub fn source(call: &Call) -> Result<ops::CopySource, WireError> {
 
 pub async fn copy_object(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: CopyObjectInput,
 ) -> Reply<CopyObjectOutput> {
     let request = ops::CopyObject {

@@ -5,7 +5,7 @@ use minikv_service::ops::{self, Missing, OpContext, OpError};
 use s3s::S3Response;
 use s3s::dto::*;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::Reply;
@@ -23,7 +23,7 @@ fn of_bucket(error: OpError, name: &str) -> WireError {
 
 pub async fn get_bucket_policy(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketPolicyInput,
 ) -> Reply<GetBucketPolicyOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -36,7 +36,7 @@ pub async fn get_bucket_policy(
 
 pub async fn get_bucket_policy_status(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketPolicyStatusInput,
 ) -> Reply<GetBucketPolicyStatusOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -51,7 +51,7 @@ pub async fn get_bucket_policy_status(
 /// Uses the raw body, because a policy is stored exactly as it was written.
 pub async fn put_bucket_policy(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketPolicyInput,
 ) -> Reply<PutBucketPolicyOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -61,7 +61,7 @@ pub async fn put_bucket_policy(
 
 pub async fn delete_bucket_policy(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteBucketPolicyInput,
 ) -> Reply<DeleteBucketPolicyOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -71,7 +71,7 @@ pub async fn delete_bucket_policy(
 
 pub async fn get_public_access_block(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetPublicAccessBlockInput,
 ) -> Reply<GetPublicAccessBlockOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -87,7 +87,7 @@ pub async fn get_public_access_block(
 
 pub async fn put_public_access_block(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutPublicAccessBlockInput,
 ) -> Reply<PutPublicAccessBlockOutput> {
     let asked = input.public_access_block_configuration;
@@ -104,7 +104,7 @@ pub async fn put_public_access_block(
 
 pub async fn delete_public_access_block(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeletePublicAccessBlockInput,
 ) -> Reply<DeletePublicAccessBlockOutput> {
     let bucket = headers::bucket(call, input.bucket);

@@ -18,12 +18,12 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
-use minikv_model::auth::access_key::Keys;
-use minikv_model::auth::authenticate::{AuthError, Expected, authenticate_form};
-use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts, Signature, Transport};
+use minikv_model::auth::access_key::KeyLookup;
+use minikv_model::auth::authenticate::{AuthError, ExpectedScope, authenticate_form};
+use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts, SignatureInfo, Transport};
 use minikv_model::auth::canonical;
 use minikv_model::auth::claim::Version;
-use minikv_model::auth::post_policy::Policy;
+use minikv_model::auth::post_policy::PostPolicy;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::checksum::{Algorithm, Claims};
 use minikv_model::object::dates;
@@ -32,11 +32,11 @@ use minikv_model::object::tags::Tagged;
 use minikv_service::ops::OpContext;
 use minikv_service::store::payload::Payload;
 
-use super::audited::Who;
-use super::call::Call;
+use super::audited::AuditedCaller;
+use super::call::S3Call;
 use super::cors;
 use super::error::WireError;
-use super::form_body::{Fields, Form, FormError, boundary};
+use super::form_body::{Fields, FormError, MultipartForm, boundary};
 use super::front::Admitted;
 use super::header_rules;
 use super::host::Hosts;
@@ -103,7 +103,7 @@ pub async fn admit(
         .and_then(|v| v.to_str().ok());
     let boundary = content_type.and_then(boundary).ok_or_else(malformed)?;
     let body = leftover.take_body().ok_or_else(malformed)?;
-    let mut form = Form::new(body, &boundary, leftover.clone());
+    let mut form = MultipartForm::new(body, &boundary, leftover.clone());
     let mut said = form.fields().await?;
     said.bind_filename();
     said.check_single()?;
@@ -120,7 +120,7 @@ pub async fn admit(
     for (name, value) in &said.fields {
         minio::check_header(name, value.as_bytes())?;
     }
-    let policy = said.get("policy").map(Policy::read).transpose()?;
+    let policy = said.get("policy").map(PostPolicy::read).transpose()?;
     let key = match said.get("key") {
         Some(key) if !key.is_empty() => key.to_owned(),
         _ => {
@@ -181,7 +181,7 @@ pub async fn admit(
         signature,
     };
     let caller = Caller::new(who, facts).writing_by(WriteMethod::Post);
-    let call = Arc::new(Call::new(caller, hosts.scheme(), Some(payload)));
+    let call = Arc::new(S3Call::new(caller, hosts.scheme(), Some(payload)));
     let mut request = http::Request::new(s3s::Body::empty());
     *request.method_mut() = Method::PUT;
     *request.uri_mut() = path
@@ -197,11 +197,11 @@ pub async fn admit(
 
 /// Verifies the signature of the form's policy.
 async fn verify(said: &Fields, ctx: &OpContext, v2: bool) -> Result<Arc<Principal>, AuthError> {
-    let expected = Expected {
+    let expected = ExpectedScope {
         service: "s3",
         region: ctx.required_region(),
     };
-    let check = |keys: &dyn Keys| authenticate_form(|name| said.get(name), keys, expected, v2);
+    let check = |keys: &dyn KeyLookup| authenticate_form(|name| said.get(name), keys, expected, v2);
     let who = ctx.identities().verify_with_sessions(check).await?;
     Ok(ctx.identities().confirm_now(&who).await?)
 }
@@ -241,7 +241,7 @@ impl Fields {
     }
 
     /// The signature that the form claims to have. `None` if it has no credentials.
-    fn signature(&self) -> Option<Signature> {
+    fn signature(&self) -> Option<SignatureInfo> {
         let has = |name: &&str| self.get(name).is_some();
         let version = if ["awsaccesskeyid", "signature"].iter().any(has) {
             Version::V2
@@ -259,7 +259,7 @@ impl Fields {
             return None;
         };
         let date = self.get("x-amz-date").filter(|_| version == Version::V4);
-        Some(Signature {
+        Some(SignatureInfo {
             version,
             kind: "POST",
             signed_at: date.and_then(dates::parse_amz_date),
@@ -360,7 +360,7 @@ impl From<FormError> for WireError {
 
 impl FormReply {
     /// For the audit trail.
-    pub fn name(&self, who: &mut Who) {
+    pub fn name(&self, who: &mut AuditedCaller) {
         who.of_form(&self.bucket, &self.key);
     }
 

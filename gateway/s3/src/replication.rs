@@ -3,12 +3,12 @@
 use http::{HeaderMap, HeaderName, StatusCode};
 use minikv_model::object::etag::hex;
 use minikv_model::object::labels::Labels;
-use minikv_model::object::replication::{Replication, Rule};
+use minikv_model::object::replication::{BucketReplicationRule, Replication};
 use minikv_service::ops::{self, LEADS_TO, OpContext, STORE};
 use s3s::S3Response;
 use s3s::dto::*;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::{Reply, header};
@@ -18,7 +18,7 @@ const ENABLED: &str = "Enabled";
 
 pub async fn get_bucket_replication(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketReplicationInput,
 ) -> Reply<GetBucketReplicationOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -45,7 +45,7 @@ pub async fn get_bucket_replication(
 
 pub async fn delete_bucket_replication(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteBucketReplicationInput,
 ) -> Reply<DeleteBucketReplicationOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -55,7 +55,7 @@ pub async fn delete_bucket_replication(
 
 pub async fn put_bucket_replication(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketReplicationInput,
 ) -> Reply<PutBucketReplicationOutput> {
     let asked = input.replication_configuration;
@@ -76,7 +76,7 @@ fn missing(what: &str) -> WireError {
     WireError::invalid(format!("{what} must be specified for a rule with a Filter"))
 }
 
-fn read(asked: ReplicationRule) -> Result<Rule, WireError> {
+fn read(asked: ReplicationRule) -> Result<BucketReplicationRule, WireError> {
     refuse_unsupported(&asked)?;
     let Some(filter) = asked.filter else {
         return Err(WireError::unsupported(
@@ -96,7 +96,7 @@ fn read(asked: ReplicationRule) -> Result<Rule, WireError> {
     if Labels::new(storage_class.as_deref(), None).is_err() {
         return Err(WireError::malformed_xml());
     }
-    Ok(Rule {
+    Ok(BucketReplicationRule {
         id: match asked.id {
             Some(id) if !id.is_empty() => id,
             _ => hex(&ops::random_key()[..16]),
@@ -113,7 +113,7 @@ fn read(asked: ReplicationRule) -> Result<Rule, WireError> {
             .map(|existing| existing.status.as_str() == ENABLED),
         arn: asked.destination.bucket,
         storage_class,
-        ..Rule::default()
+        ..BucketReplicationRule::default()
     })
 }
 
@@ -162,7 +162,7 @@ fn word(is_enabled: bool) -> &'static str {
     if is_enabled { ENABLED } else { "Disabled" }
 }
 
-fn show(document: &mut Document, rule: &Rule) {
+fn show(document: &mut Document, rule: &BucketReplicationRule) {
     document.element("ID", &rule.id);
     document.element("Priority", rule.priority.to_string());
     document.element("Status", word(rule.is_enabled));
@@ -186,7 +186,7 @@ fn show(document: &mut Document, rule: &Rule) {
     });
 }
 
-fn show_filter(document: &mut Document, rule: &Rule) {
+fn show_filter(document: &mut Document, rule: &BucketReplicationRule) {
     document.maybe("Prefix", rule.prefix.as_ref());
     for (key, value) in &rule.tags {
         document.inside("Tag", |tag| {

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::StreamExt;
 use http_body::{Body, Frame, SizeHint};
-use minikv_service::store::{Content, KvError};
+use minikv_service::store::{ContentBytes, KvError};
 
 use super::request_body::StdError;
 
@@ -45,11 +45,11 @@ impl From<Bytes> for ReplyBody {
     }
 }
 
-impl From<Content> for ReplyBody {
-    fn from(content: Content) -> ReplyBody {
+impl From<ContentBytes> for ReplyBody {
+    fn from(content: ContentBytes) -> ReplyBody {
         match content {
-            Content::Bytes(bytes) => ReplyBody(Kind::Bytes(bytes)),
-            Content::Stream { first, rest, len } => ReplyBody(Kind::Stream {
+            ContentBytes::Bytes(bytes) => ReplyBody(Kind::Bytes(bytes)),
+            ContentBytes::Stream { first, rest, len } => ReplyBody(Kind::Stream {
                 first: Some(first),
                 rest,
                 left: len,
@@ -121,7 +121,7 @@ mod tests {
 
     fn stream(pieces: Vec<Result<Bytes, KvError>>, len: u64) -> Result<Bytes, StdError> {
         let rest = futures::stream::iter(pieces).boxed();
-        let body = ReplyBody::from(Content::Stream {
+        let body = ReplyBody::from(ContentBytes::Stream {
             first: Bytes::from_static(b"ab"),
             rest,
             len,

@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes};
 use http_body::Body;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
-use minikv_service::store::payload::{PayloadError, Source};
+use minikv_service::store::payload::{PayloadError, PayloadSource};
 use parking_lot::Mutex;
 
 use super::aws_chunked::Decoder;
@@ -139,7 +139,7 @@ pub(super) fn broken(error: StdError) -> PayloadError {
     PayloadError::Broken(error)
 }
 
-impl Source for RequestBody {
+impl PayloadSource for RequestBody {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
         loop {
             if self.decoder.is_none() {

@@ -487,7 +487,7 @@ fn other(name: &str, operation: &str) -> Option<WireError> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Place {
+pub enum ResourceLevel {
     Service,
     /// `/bucket`.
     Bucket,
@@ -496,12 +496,12 @@ pub enum Place {
 }
 
 /// The error for a request without an operation.
-pub fn no_operation(method: &str, place: Place, query: &[(String, String)]) -> WireError {
+pub fn no_operation(method: &str, place: ResourceLevel, query: &[(String, String)]) -> WireError {
     if let Some(error) = query.iter().find_map(|(name, _)| other(name, "")) {
         return error;
     }
     let plain = !query.iter().any(|(name, _)| find_resource(name).is_some());
-    if method == "POST" && place == Place::Bucket && plain {
+    if method == "POST" && place == ResourceLevel::Bucket && plain {
         let message = "Bucket POST must be of the enclosure-type multipart/form-data";
         return WireError::new(
             "PreconditionFailed",
@@ -517,16 +517,16 @@ pub fn no_operation(method: &str, place: Place, query: &[(String, String)]) -> W
 pub fn with_methods(
     error: WireError,
     method: &str,
-    place: Place,
+    place: ResourceLevel,
     query: &[(String, String)],
 ) -> WireError {
     let resource = query.iter().find_map(|(name, _)| find_resource(name));
     let (kind, methods): (&str, &[&str]) = match (resource, place) {
-        (Some(resource), Place::Bucket) => (resource.name, resource.bucket),
-        (Some(resource), Place::Object) => (resource.name, resource.object),
-        (_, Place::Service) => ("SERVICE", &["GET"]),
-        (None, Place::Bucket) => ("BUCKET", &["GET", "HEAD", "PUT", "DELETE", "POST"]),
-        (None, Place::Object) => ("OBJECT", &["GET", "HEAD", "PUT", "DELETE"]),
+        (Some(resource), ResourceLevel::Bucket) => (resource.name, resource.bucket),
+        (Some(resource), ResourceLevel::Object) => (resource.name, resource.object),
+        (_, ResourceLevel::Service) => ("SERVICE", &["GET"]),
+        (None, ResourceLevel::Bucket) => ("BUCKET", &["GET", "HEAD", "PUT", "DELETE", "POST"]),
+        (None, ResourceLevel::Object) => ("OBJECT", &["GET", "HEAD", "PUT", "DELETE"]),
     };
     error
         .detail("Method", method)

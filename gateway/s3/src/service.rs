@@ -21,12 +21,12 @@ use s3s::validation::{AwsNameValidation, NameValidation};
 
 use super::ApiName;
 use super::access::{NoKeys, Routes};
-use super::audited::Who;
+use super::audited::AuditedCaller;
 use super::control;
 use super::cors;
-use super::direct::Direct;
 use super::encryption;
 use super::error::{WireError, from_s3s, name_region, stamp};
+use super::fast_path::Direct;
 use super::front::{self, Admitted};
 use super::host::Hosts;
 use super::listen;
@@ -37,7 +37,7 @@ use super::reply_body::ReplyBody;
 use super::request_body::{Leftover, StdError, client_body};
 use super::request_id::RequestId;
 use super::request_xml;
-use super::route::{self, Place};
+use super::route::{self, ResourceLevel};
 use super::sts;
 use super::wire::Wire;
 
@@ -136,7 +136,7 @@ impl S3Service {
     {
         let id = RequestId::of_request();
         let (parts, body) = request.into_parts();
-        let asked = Asked::of(&parts, id);
+        let asked = ErrorContext::of(&parts, id);
         let waits = parts.headers.contains_key(EXPECT);
         let leftover = Leftover::holding(client_body(body));
 
@@ -201,7 +201,7 @@ impl S3Service {
         &self,
         parts: http::request::Parts,
         leftover: &Leftover,
-        asked: &Asked,
+        asked: &ErrorContext,
         now: u64,
     ) -> Response<ReplyBody> {
         let Inner {
@@ -214,7 +214,7 @@ impl S3Service {
         match post_object::admit(parts, leftover, ctx, hosts, cors_rules, v2, now).await {
             Ok((admitted, reply)) => {
                 let (mut response, _) = self.dispatch(admitted, asked).await;
-                if let Some(who) = response.extensions_mut().get_mut::<Who>() {
+                if let Some(who) = response.extensions_mut().get_mut::<AuditedCaller>() {
                     reply.name(who);
                 }
                 reply.render(response, hosts.scheme())
@@ -226,7 +226,7 @@ impl S3Service {
     async fn dispatch(
         &self,
         admitted: Admitted,
-        asked: &Asked,
+        asked: &ErrorContext,
     ) -> (Response<ReplyBody>, &'static str) {
         let Admitted { call, request } = admitted;
         let hosts = &self.inner.hosts;
@@ -242,7 +242,7 @@ impl S3Service {
             None => Box::pin(self.inner.s3s.call(request)).await,
         };
         let mut outcome = call.take_outcome();
-        let who = Who::new(&call.caller, uri, std::mem::take(&mut outcome.deleted));
+        let who = AuditedCaller::new(&call.caller, uri, std::mem::take(&mut outcome.deleted));
         let id = asked.id;
         let refused = |error: WireError| {
             let error = if error == WireError::malformed_xml() {
@@ -292,16 +292,16 @@ impl S3Service {
 }
 
 /// The request details that an error response needs.
-struct Asked {
+struct ErrorContext {
     id: RequestId,
     method: Method,
     uri: Uri,
     host: Option<HeaderValue>,
 }
 
-impl Asked {
-    fn of(parts: &http::request::Parts, id: RequestId) -> Asked {
-        Asked {
+impl ErrorContext {
+    fn of(parts: &http::request::Parts, id: RequestId) -> ErrorContext {
+        ErrorContext {
             id,
             method: parts.method.clone(),
             uri: parts.uri.clone(),
@@ -309,7 +309,7 @@ impl Asked {
         }
     }
 
-    fn place(&self, hosts: &Hosts) -> Place {
+    fn place(&self, hosts: &Hosts) -> ResourceLevel {
         let path = canonical::decode(self.uri.path(), false).unwrap_or_default();
         front::place(hosts, self.host.as_ref(), &path)
     }

@@ -7,7 +7,7 @@ use s3s::S3Response;
 use s3s::dto::*;
 use s3s::xml::{Deserialize, Deserializer};
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::Reply;
@@ -15,7 +15,7 @@ use super::reply_body::ReplyBody;
 use super::request_xml;
 use super::xml::Document;
 
-fn answer(call: &Call, tags: &Tags) {
+fn answer(call: &S3Call, tags: &Tags) {
     let mut document = Document::new("Tagging");
     document.inside("TagSet", |set| {
         for (key, value) in tags.iter() {
@@ -72,7 +72,7 @@ fn text(version: Option<VersionName>) -> Option<String> {
 
 pub async fn get_object_tagging(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetObjectTaggingInput,
 ) -> Reply<GetObjectTaggingOutput> {
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
@@ -86,7 +86,7 @@ pub async fn get_object_tagging(
 
 pub async fn put_object_tagging(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutObjectTaggingInput,
 ) -> Reply<PutObjectTaggingOutput> {
     let tags = tags_of(Tagged::Object, input.tagging)?;
@@ -99,7 +99,7 @@ pub async fn put_object_tagging(
 
 pub async fn delete_object_tagging(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteObjectTaggingInput,
 ) -> Reply<DeleteObjectTaggingOutput> {
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
@@ -112,7 +112,7 @@ pub async fn delete_object_tagging(
 
 pub async fn get_bucket_tagging(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketTaggingInput,
 ) -> Reply<GetBucketTaggingOutput> {
     let bucket = headers::bucket(call, input.bucket);
@@ -128,7 +128,7 @@ pub async fn get_bucket_tagging(
 
 pub async fn put_bucket_tagging(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: PutBucketTaggingInput,
 ) -> Reply<PutBucketTaggingOutput> {
     let tags = tags_of(Tagged::Bucket, input.tagging)?;
@@ -140,7 +140,7 @@ pub async fn put_bucket_tagging(
 
 pub async fn delete_bucket_tagging(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: DeleteBucketTaggingInput,
 ) -> Reply<DeleteBucketTaggingOutput> {
     let bucket = headers::bucket(call, input.bucket);

@@ -10,7 +10,7 @@ use minikv_service::store::Bucket as Facts;
 use s3s::S3Response;
 use s3s::dto::*;
 
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::Reply;
@@ -18,14 +18,14 @@ use super::xml::Document;
 
 const NO_CONFIGURATION: &str = "The specified configuration does not exist.";
 
-async fn facts(ctx: &OpContext, call: &Call, bucket: String) -> Result<Facts, WireError> {
+async fn facts(ctx: &OpContext, call: &S3Call, bucket: String) -> Result<Facts, WireError> {
     let bucket = headers::bucket(call, bucket);
     Ok(ops::head_bucket(ctx, &call.caller, call.action()?, &bucket).await?)
 }
 
 async fn none<T>(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     bucket: String,
     code: &'static str,
     message: &str,
@@ -37,7 +37,7 @@ async fn none<T>(
 macro_rules! not_found {
     ($($method:ident: $input:ident -> $output:ident = $code:literal, $message:expr;)*) => {
         $(
-            pub async fn $method(ctx: &OpContext, call: &Call, input: $input) -> Reply<$output> {
+            pub async fn $method(ctx: &OpContext, call: &S3Call, input: $input) -> Reply<$output> {
                 none(ctx, call, input.bucket, $code, $message).await
             }
         )*
@@ -68,7 +68,7 @@ not_found! {
 macro_rules! nothing_to_delete {
     ($($method:ident: $input:ident -> $output:ident;)*) => {
         $(
-            pub async fn $method(ctx: &OpContext, call: &Call, input: $input) -> Reply<$output> {
+            pub async fn $method(ctx: &OpContext, call: &S3Call, input: $input) -> Reply<$output> {
                 facts(ctx, call, input.bucket).await?;
                 Ok(S3Response::new($output::default()))
             }
@@ -83,7 +83,7 @@ nothing_to_delete! {
 macro_rules! empty_list {
     ($($method:ident: $input:ident -> $output:ident = $root:literal;)*) => {
         $(
-            pub async fn $method(ctx: &OpContext, call: &Call, input: $input) -> Reply<$output> {
+            pub async fn $method(ctx: &OpContext, call: &S3Call, input: $input) -> Reply<$output> {
                 facts(ctx, call, input.bucket).await?;
                 let mut document = Document::new($root);
                 document.flag("IsTruncated", false);
@@ -108,7 +108,7 @@ empty_list! {
 macro_rules! empty {
     ($($method:ident: $input:ident -> $output:ident = $root:literal;)*) => {
         $(
-            pub async fn $method(ctx: &OpContext, call: &Call, input: $input) -> Reply<$output> {
+            pub async fn $method(ctx: &OpContext, call: &S3Call, input: $input) -> Reply<$output> {
                 facts(ctx, call, input.bucket).await?;
                 call.answer_with(Document::new($root));
                 Ok(S3Response::new($output::default()))
@@ -124,7 +124,7 @@ empty! {
 
 pub async fn get_bucket_request_payment(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: GetBucketRequestPaymentInput,
 ) -> Reply<GetBucketRequestPaymentOutput> {
     facts(ctx, call, input.bucket).await?;
@@ -139,7 +139,7 @@ pub async fn get_bucket_request_payment(
 macro_rules! only {
     ($($method:ident: $input:ident -> $output:ident = $name:literal, $is_default:expr;)*) => {
         $(
-            pub async fn $method(ctx: &OpContext, call: &Call, input: $input) -> Reply<$output> {
+            pub async fn $method(ctx: &OpContext, call: &S3Call, input: $input) -> Reply<$output> {
                 let is_default: fn(&$input) -> bool = $is_default;
                 if !is_default(&input) {
                     return Err(WireError::missing_operation($name));
@@ -164,7 +164,7 @@ only! {
 /// Always fails, because every object is immediately readable.
 pub async fn restore_object(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: RestoreObjectInput,
 ) -> Reply<RestoreObjectOutput> {
     let object = headers::version(call, input.bucket, input.key, input.version_id);

@@ -12,7 +12,7 @@ use s3s::S3Response;
 use s3s::dto::*;
 
 use super::acl;
-use super::call::Call;
+use super::call::S3Call;
 use super::encryption;
 use super::error::WireError;
 use super::headers;
@@ -37,7 +37,7 @@ fn tell_abort(out: &mut HeaderMap, abort: Option<&Abort>) {
 
 pub async fn create_multipart_upload(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: CreateMultipartUploadInput,
 ) -> Reply<CreateMultipartUploadOutput> {
     let request = ops::CreateMultipartUpload {
@@ -72,7 +72,7 @@ pub async fn create_multipart_upload(
 
 pub async fn upload_part(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: UploadPartInput,
 ) -> Reply<UploadPartOutput> {
     let request = ops::UploadPart {
@@ -95,7 +95,7 @@ pub async fn upload_part(
 
 pub async fn upload_part_copy(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: UploadPartCopyInput,
 ) -> Reply<UploadPartCopyOutput> {
     let request = ops::UploadPartCopy {
@@ -127,7 +127,7 @@ pub async fn upload_part_copy(
 }
 
 /// Size and checksum of the whole object, from the headers.
-fn claims(call: &Call) -> Result<WholeClaims, WireError> {
+fn claims(call: &S3Call) -> Result<WholeClaims, WireError> {
     let mut checksum = None;
     for algorithm in Algorithm::ALL {
         if let Some(text) = call.header(algorithm.header())
@@ -155,7 +155,7 @@ fn claims(call: &Call) -> Result<WholeClaims, WireError> {
 
 pub async fn complete_multipart_upload(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: CompleteMultipartUploadInput,
 ) -> Reply<CompleteMultipartUploadOutput> {
     let request = ops::CompleteMultipartUpload {
@@ -198,7 +198,7 @@ pub async fn complete_multipart_upload(
 
 pub async fn abort_multipart_upload(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: AbortMultipartUploadInput,
 ) -> Reply<AbortMultipartUploadOutput> {
     let request = ops::AbortMultipartUpload {
@@ -212,7 +212,7 @@ pub async fn abort_multipart_upload(
 
 pub async fn list_parts(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: ListPartsInput,
 ) -> Reply<ListPartsOutput> {
     let request = ops::ListParts {
@@ -259,7 +259,7 @@ fn part(document: &mut Document, line: &PartLine) {
 
 pub async fn list_multipart_uploads(
     ctx: &OpContext,
-    call: &Call,
+    call: &S3Call,
     input: ListMultipartUploadsInput,
 ) -> Reply<ListMultipartUploadsOutput> {
     let naming = naming(input.encoding_type.as_ref())?;

@@ -6,10 +6,10 @@ use minikv_service::ops::OpContext;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
-use super::call::Call;
+use super::call::S3Call;
 use super::{
-    acl, attributes, bucket_encryption, buckets, cors, lifecycle, listings, lock, logging,
-    notification, objects, policy, replication, tagging, unconfigured, uploads,
+    access_log_config, acl, attributes, bucket_encryption, buckets, cors, lifecycle, listings,
+    lock, notification, objects, policy, replication, tagging, unconfigured, uploads,
 };
 
 pub struct Wire {
@@ -28,14 +28,14 @@ macro_rules! translated {
         impl S3 for Wire {
             $(
                 async fn $method(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {
-                    let call = Call::of(&request)?;
+                    let call = S3Call::of(&request)?;
                     $module::$method(&self.ctx, &call, request.input).await.map_err(|error| call.fail(error))
                 }
             )*
 
             // s3s's default would call `put_object` and bypass the route table.
             async fn post_object(&self, request: S3Request<PostObjectInput>) -> S3Result<S3Response<PostObjectOutput>> {
-                let call = Call::of(&request)?;
+                let call = S3Call::of(&request)?;
                 Err(call.fail(super::error::WireError::missing_operation("PostObject")))
             }
         }
@@ -74,7 +74,7 @@ translated! {
     get_bucket_inventory_configuration: GetBucketInventoryConfigurationInput -> GetBucketInventoryConfigurationOutput = unconfigured;
     get_bucket_lifecycle_configuration: GetBucketLifecycleConfigurationInput -> GetBucketLifecycleConfigurationOutput = lifecycle;
     get_bucket_location: GetBucketLocationInput -> GetBucketLocationOutput = buckets;
-    get_bucket_logging: GetBucketLoggingInput -> GetBucketLoggingOutput = logging;
+    get_bucket_logging: GetBucketLoggingInput -> GetBucketLoggingOutput = access_log_config;
     get_bucket_metrics_configuration: GetBucketMetricsConfigurationInput -> GetBucketMetricsConfigurationOutput = unconfigured;
     get_bucket_notification_configuration: GetBucketNotificationConfigurationInput -> GetBucketNotificationConfigurationOutput = notification;
     get_bucket_ownership_controls: GetBucketOwnershipControlsInput -> GetBucketOwnershipControlsOutput = acl;
@@ -110,7 +110,7 @@ translated! {
     put_bucket_cors: PutBucketCorsInput -> PutBucketCorsOutput = cors;
     put_bucket_encryption: PutBucketEncryptionInput -> PutBucketEncryptionOutput = bucket_encryption;
     put_bucket_lifecycle_configuration: PutBucketLifecycleConfigurationInput -> PutBucketLifecycleConfigurationOutput = lifecycle;
-    put_bucket_logging: PutBucketLoggingInput -> PutBucketLoggingOutput = logging;
+    put_bucket_logging: PutBucketLoggingInput -> PutBucketLoggingOutput = access_log_config;
     put_bucket_notification_configuration: PutBucketNotificationConfigurationInput -> PutBucketNotificationConfigurationOutput = notification;
     put_bucket_ownership_controls: PutBucketOwnershipControlsInput -> PutBucketOwnershipControlsOutput = acl;
     put_bucket_policy: PutBucketPolicyInput -> PutBucketPolicyOutput = policy;

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use minikv_base::env::clock;
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -27,7 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const QUEUE_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
-pub struct Admission(Arc<Inner>);
+pub struct RequestLimiter(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -38,19 +38,19 @@ struct Inner {
 
 /// The slot of an admitted request. It is released when all clones are dropped.
 #[derive(Clone, Debug)]
-pub struct Place(Arc<Taken>);
+pub struct AdmissionSlot(Arc<SlotState>);
 
 #[derive(Debug)]
-struct Taken {
+struct SlotState {
     places: Arc<Semaphore>,
     /// `None` while it is lent.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
-impl Admission {
-    pub fn new(limit: u32) -> Admission {
+impl RequestLimiter {
+    pub fn new(limit: u32) -> RequestLimiter {
         let limit = limit as usize;
-        Admission(Arc::new(Inner {
+        RequestLimiter(Arc::new(Inner {
             places: Arc::new(Semaphore::new(limit)),
             limit,
             waiting: AtomicUsize::new(0),
@@ -58,13 +58,13 @@ impl Admission {
     }
 
     /// `None` means SlowDown.
-    pub async fn enter(&self) -> Option<Place> {
+    pub async fn enter(&self) -> Option<AdmissionSlot> {
         let places = &self.0.places;
         let permit = match places.clone().try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => self.queue().await?,
         };
-        Some(Place(Arc::new(Taken {
+        Some(AdmissionSlot(Arc::new(SlotState {
             places: places.clone(),
             permit: Mutex::new(Some(permit)),
         })))
@@ -74,7 +74,10 @@ impl Admission {
         let _waiting = Waiting::begin(&self.0)?;
         let place = self.0.places.clone().acquire_owned();
         let queued = clock::timeout(QUEUE_TIMEOUT, place);
-        steps::waits(Step::Admission, None, queued).await.ok()?.ok()
+        steps::waits(WaitStep::Admission, None, queued)
+            .await
+            .ok()?
+            .ok()
     }
 
     pub fn in_flight(&self) -> usize {
@@ -98,7 +101,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Place {
+impl AdmissionSlot {
     /// Called when the request waits for its client.
     pub fn lend(&self) {
         *self.0.permit.lock() = None;
@@ -124,7 +127,7 @@ mod tests {
     #[test]
     fn overload_is_rejected_after_100_ms_and_a_burst_is_served() {
         sim::run(1, async {
-            let admission = Admission::new(2);
+            let admission = RequestLimiter::new(2);
             let first = admission.enter().await.unwrap();
             let _second = admission.enter().await.unwrap();
 
@@ -153,7 +156,7 @@ mod tests {
     #[test]
     fn flood_does_not_queue() {
         sim::run(1, async {
-            let admission = Admission::new(2);
+            let admission = RequestLimiter::new(2);
             let _places = (
                 admission.enter().await.unwrap(),
                 admission.enter().await.unwrap(),
@@ -175,7 +178,7 @@ mod tests {
     #[test]
     fn waiting_for_slow_clients_holds_no_slot() {
         sim::run(1, async {
-            let admission = Admission::new(2);
+            let admission = RequestLimiter::new(2);
             let mut slow = Vec::new();
             for _ in 0..1000 {
                 let place = admission.enter().await.unwrap();
@@ -184,10 +187,10 @@ mod tests {
             }
             assert_eq!(admission.in_flight(), 0);
             // Data arrives for all of them, and they continue with or without a slot.
-            slow.iter().for_each(Place::resume);
+            slow.iter().for_each(AdmissionSlot::resume);
             assert_eq!(admission.in_flight(), 2);
             assert!(admission.enter().await.is_none());
-            slow.iter().for_each(Place::lend);
+            slow.iter().for_each(AdmissionSlot::lend);
             assert!(admission.enter().await.is_some());
             drop(slow);
             assert_eq!(admission.in_flight(), 0);

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use minikv_model::config::{Config, Fsync, ListenAddr, Role};
+use minikv_model::config::{Config, Fsync, ListenAddr, ServerRole};
 
 /// The output format of the ready message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,8 +40,8 @@ pub struct Banner<'a> {
 impl Banner<'_> {
     pub fn text(&self) -> String {
         match self.config.role {
-            Role::Node => self.text_of_node(),
-            Role::Gateway => self.text_of_gateway(),
+            ServerRole::Node => self.text_of_node(),
+            ServerRole::Gateway => self.text_of_gateway(),
         }
     }
 
@@ -161,7 +161,7 @@ minikv {} ready in {} ms
             "s3": self.s3,
             "http": self.http,
             "ca_cert": self.ca_cert,
-            "data_dir": (self.config.role == Role::Node).then_some(&self.config.data_dir),
+            "data_dir": (self.config.role == ServerRole::Node).then_some(&self.config.data_dir),
             "access_key": self.access_key,
             "pid": std::process::id(),
         });

@@ -5,7 +5,7 @@
 //! * `ClientBody` fails with `TimedOut` if the client stays below the minimum rate for a whole
 //!   window of waiting. Time during which the handler is not reading does not count;
 //! * a request lends its admission slot while it waits for data from its client;
-//! * `Held` drops its guard (an admission slot, the marker of a running request) once the body is
+//! * `GuardedBody` drops its guard (an admission slot, the marker of a running request) once the body is
 //!   sent or abandoned.
 
 use std::io;
@@ -19,9 +19,9 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use minikv_base::env::clock::{self, Instant, Sleep};
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 
-use super::admission::Place;
+use super::admission::AdmissionSlot;
 use super::timeouts::Activity;
 
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -43,7 +43,7 @@ pub struct ClientBody<B: Body = Incoming> {
     /// Time spent waiting in this window before `waiting_since`.
     waited: Duration,
     timer: Option<Pin<Box<Sleep>>>,
-    place: Option<Place>,
+    place: Option<AdmissionSlot>,
     lent: bool,
     received: Arc<AtomicU64>,
     activity: Arc<Activity>,
@@ -74,7 +74,7 @@ impl<B: Body> ClientBody<B> {
     }
 
     /// Sets the request's slot, which is lent while the client is slow.
-    pub fn set_place(&mut self, place: Place) {
+    pub fn set_place(&mut self, place: AdmissionSlot) {
         self.place = Some(place);
     }
 
@@ -101,7 +101,7 @@ impl<B: Body> ClientBody<B> {
         self.window_bytes += bytes;
         self.received.fetch_add(bytes, Ordering::Relaxed);
         if let Some(since) = self.waiting_since.take() {
-            steps::waited(Step::Receive, since);
+            steps::waited(WaitStep::Receive, since);
             self.waited += since.elapsed();
         }
         if self.window_bytes >= self.min_bytes {
@@ -186,21 +186,21 @@ impl<B: Body> Drop for ClientBody<B> {
 }
 
 /// A body with a guard that is dropped with it.
-pub struct Held<B, G> {
+pub struct GuardedBody<B, G> {
     inner: B,
     _guard: G,
 }
 
-impl<B, G> Held<B, G> {
-    pub fn new(inner: B, guard: G) -> Held<B, G> {
-        Held {
+impl<B, G> GuardedBody<B, G> {
+    pub fn new(inner: B, guard: G) -> GuardedBody<B, G> {
+        GuardedBody {
             inner,
             _guard: guard,
         }
     }
 }
 
-impl<B: Body + Unpin, G: Unpin> Body for Held<B, G> {
+impl<B: Body + Unpin, G: Unpin> Body for GuardedBody<B, G> {
     type Data = B::Data;
     type Error = B::Error;
 
@@ -231,7 +231,7 @@ mod tests {
     use minikv_model::config::Limits;
 
     use super::*;
-    use crate::admission::Admission;
+    use crate::admission::RequestLimiter;
 
     /// Sends pieces of (pause in seconds, bytes), then hangs without ending the body.
     fn client(
@@ -254,7 +254,7 @@ mod tests {
         wanted: usize,
     ) -> (usize, Option<u64>) {
         let min_rate = Limits::default().slowest_upload_bytes_per_second;
-        let admission = Admission::new(1);
+        let admission = RequestLimiter::new(1);
         let mut body = ClientBody::new(client, min_rate, Activity::new());
         body.set_place(admission.enter().await.unwrap());
         let (mut came, mut last) = (0, clock::now());

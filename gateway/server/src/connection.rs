@@ -28,13 +28,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use minikv_model::config::Limits;
-use minikv_s3::log_line::Secured;
+use minikv_s3::access_log_format::TlsParameters;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
-use super::body::{BodyError, ClientBody, Held};
-use super::connection_refusal::{AnswersOnly, to_bad_head};
+use super::body::{BodyError, ClientBody, GuardedBody};
+use super::connection_rejection::{ResponsesOnly, to_bad_head};
 use super::http2;
-use super::listener::Crowd;
+use super::listener::ConnectionSlots;
 use super::shutdown::{Phase, Stop};
 use super::socket::Socket;
 use super::timeouts::{Activity, Timeout};
@@ -59,7 +59,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
     const HTTP2: bool = false;
 
     /// The handler for a connection with these TLS parameters.
-    fn over(self, _: Secured) -> Self {
+    fn over(self, _: TlsParameters) -> Self {
         self
     }
 
@@ -71,22 +71,22 @@ pub trait Handler: Clone + Send + Sync + 'static {
 }
 
 /// A future that continues in its own task if the connection closes before it completes.
-pub(super) struct ToTheEnd<F: Future<Output: Send> + Send + 'static> {
+pub(super) struct RunToCompletion<F: Future<Output: Send> + Send + 'static> {
     /// `None` once the future has completed.
     work: Option<Pin<Box<F>>>,
     has_begun: bool,
 }
 
-impl<F: Future<Output: Send> + Send + 'static> ToTheEnd<F> {
-    pub fn new(work: F) -> ToTheEnd<F> {
-        ToTheEnd {
+impl<F: Future<Output: Send> + Send + 'static> RunToCompletion<F> {
+    pub fn new(work: F) -> RunToCompletion<F> {
+        RunToCompletion {
             work: Some(Box::pin(work)),
             has_begun: false,
         }
     }
 }
 
-impl<F: Future<Output: Send> + Send + 'static> Future for ToTheEnd<F> {
+impl<F: Future<Output: Send> + Send + 'static> Future for RunToCompletion<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
@@ -103,7 +103,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for ToTheEnd<F> {
     }
 }
 
-impl<F: Future<Output: Send> + Send + 'static> Drop for ToTheEnd<F> {
+impl<F: Future<Output: Send> + Send + 'static> Drop for RunToCompletion<F> {
     fn drop(&mut self) {
         if let Some(work) = self.work.take()
             && self.has_begun
@@ -137,7 +137,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     handler: H,
     limits: &Limits,
     mut stop: Stop,
-    crowd: Crowd,
+    crowd: ConnectionSlots,
 ) {
     let mut for_http2 = H::HTTP2.then(|| (handler.clone(), stop.clone()));
     let activity = Activity::new();
@@ -157,7 +157,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
             let request = request.map(|body| ClientBody::new(body, min_rate, activity.clone()));
             let mut response = match *request.method() {
                 Method::GET | Method::HEAD => handler.answer(request, peer).await,
-                _ => ToTheEnd::new(async move { handler.answer(request, peer).await }).await,
+                _ => RunToCompletion::new(async move { handler.answer(request, peer).await }).await,
             };
             // A client that waited for `100 Continue` may send the body next, or another request (RFC 9110, 10.1.1).
             // The two cannot be distinguished, so the connection is closed.
@@ -165,7 +165,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
             }
-            Ok::<_, Infallible>(response.map(|body| Held::new(body, in_request)))
+            Ok::<_, Infallible>(response.map(|body| GuardedBody::new(body, in_request)))
         }
     });
     let socket = Socket::new(
@@ -173,7 +173,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
         activity.clone(),
         Duration::from_secs(limits.stalled_download_seconds),
     );
-    let socket = AnswersOnly::new(socket, activity.clone(), Bytes::new());
+    let socket = ResponsesOnly::new(socket, activity.clone(), Bytes::new());
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(None)
@@ -201,7 +201,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
                     takes_many_headers = true;
                     let begun = connection.into_parts();
                     let socket = begun.io.into_inner().into_inner();
-                    let socket = AnswersOnly::new(socket, activity.clone(), begun.read_buf);
+                    let socket = ResponsesOnly::new(socket, activity.clone(), begun.read_buf);
                     connection = http
                         .max_headers(MAX_HEADERS)
                         .serve_connection(TokioIo::new(socket), begun.service);

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use minikv_model::config::Secret;
 use serde::{Deserialize, Serialize};
 
-use super::whole_file;
+use super::atomic_file;
 
 const HEAD: &str = "\
 # The root credentials of this minikv, and where it listened when it was last started.
@@ -40,7 +40,7 @@ pub struct CredentialsFile {
 /// The serialized form. It is a separate type because `Secret` never serializes its text.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Written<'a> {
+struct SerializedCredentials<'a> {
     access_key: &'a str,
     secret_key: &'a str,
     s3_endpoint: &'a str,
@@ -70,7 +70,7 @@ pub fn write(data_dir: &Path, file: &CredentialsFile) -> io::Result<()> {
     if matches!(read(data_dir), Ok(Some(there)) if there == *file) {
         return Ok(());
     }
-    let written = Written {
+    let written = SerializedCredentials {
         access_key: &file.access_key,
         secret_key: file.secret_key.expose(),
         s3_endpoint: &file.s3_endpoint,
@@ -84,7 +84,7 @@ pub fn write(data_dir: &Path, file: &CredentialsFile) -> io::Result<()> {
         toml::to_string(&written).map_err(io::Error::other)?
     );
     let path = path(data_dir);
-    match whole_file::write(&path, text.as_bytes(), 0o600) {
+    match atomic_file::write(&path, text.as_bytes(), 0o600) {
         Err(cause) if is_full(&cause) => {
             // The server must still start, or nothing could be deleted.
             if let Err(cause) = overwrite(&path, text.as_bytes()) {

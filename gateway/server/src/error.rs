@@ -10,10 +10,10 @@ use minikv_net::NetError;
 use minikv_node::StartError;
 use minikv_storage::log::LogError;
 
+use super::cluster::keyring_sync::SharedRingError;
 use super::cluster::membership::MemberError;
-use super::cluster::ring::SharedRingError;
-use super::holder;
 use super::keyring::KeyringError;
+use super::lock_holder;
 use super::tls::renew::SourceError;
 use super::users::UsersError;
 
@@ -85,7 +85,7 @@ impl ServeError {
         match error {
             StartError::InUse { dir } => ServeError::InUse {
                 dir,
-                holder: holder::of(data_dir),
+                holder: lock_holder::of(data_dir),
             },
             StartError::Io { ref cause, .. } if cause.kind() == ErrorKind::PermissionDenied => {
                 ServeError::NotWritable {

@@ -8,11 +8,11 @@ use std::net::IpAddr;
 
 use http::{HeaderMap, Request};
 use minikv_model::auth::caller::{ClientAddress, Transport};
-use minikv_model::config::Network;
-use minikv_s3::log_line::Secured;
+use minikv_model::config::IpNetwork;
+use minikv_s3::access_log_format::TlsParameters;
 
 /// `peer`: the address that opened the connection.
-pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[Network]) -> IpAddr {
+pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNetwork]) -> IpAddr {
     let is_proxy = |address: IpAddr| proxies.iter().any(|network| network.contains(address));
     let peer = peer.to_canonical();
     if !is_proxy(peer) {
@@ -38,8 +38,8 @@ pub fn client(peer: IpAddr, headers: &HeaderMap, proxies: &[Network]) -> IpAddr 
 pub fn annotate<B>(
     request: &mut Request<B>,
     peer: IpAddr,
-    proxies: &[Network],
-    secured: Option<Secured>,
+    proxies: &[IpNetwork],
+    secured: Option<TlsParameters>,
 ) -> IpAddr {
     let client = client(peer, request.headers(), proxies);
     request.extensions_mut().insert(ClientAddress(client));
@@ -53,8 +53,8 @@ pub fn annotate<B>(
 pub fn transport(
     peer: IpAddr,
     headers: &HeaderMap,
-    proxies: &[Network],
-    secured: Option<Secured>,
+    proxies: &[IpNetwork],
+    secured: Option<TlsParameters>,
 ) -> Option<Transport> {
     let peer = peer.to_canonical();
     let is_proxy = proxies.iter().any(|network| network.contains(peer));
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn tls_version_of_a_proxy_is_not_reported_as_the_clients() {
         let proxies = ["10.0.0.0/8".parse().unwrap()];
-        let secured = Secured {
+        let secured = TlsParameters {
             version: "TLSv1.3",
             cipher: "TLS_AES_128_GCM_SHA256",
         };

@@ -35,9 +35,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
-use super::body::{ClientBody, Held};
-use super::connection::{CHECK_INTERVAL, Handler, ToTheEnd};
-use super::listener::Crowd;
+use super::body::{ClientBody, GuardedBody};
+use super::connection::{CHECK_INTERVAL, Handler, RunToCompletion};
+use super::listener::ConnectionSlots;
 use super::shutdown::{Phase, Stop};
 use super::socket::Socket;
 use super::timeouts::Activity;
@@ -66,9 +66,9 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     handler: H,
     limits: &Limits,
     mut stop: Stop,
-    crowd: Crowd,
+    crowd: ConnectionSlots,
 ) {
-    let (activity, answers) = (Activity::new(), Arc::new(Answers::default()));
+    let (activity, answers) = (Activity::new(), Arc::new(PendingResponses::default()));
     let min_rate = limits.slowest_upload_bytes_per_second;
     let (noted, sent) = (activity.clone(), answers.clone());
     let service = service_fn(move |request: Request<Incoming>| {
@@ -79,8 +79,8 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
             handler.answer(request, peer).await
         };
         async move {
-            let response = ToTheEnd::new(work).await;
-            let in_pieces = |body| Held::new(InPieces::new(body, answers), in_request);
+            let response = RunToCompletion::new(work).await;
+            let in_pieces = |body| GuardedBody::new(InPieces::new(body, answers), in_request);
             Ok::<_, Infallible>(response.map(in_pieces))
         }
     });
@@ -144,12 +144,12 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
 
 /// For each response that is waiting for the client to read, the time at which it started waiting.
 #[derive(Default)]
-struct Answers {
+struct PendingResponses {
     next: AtomicU64,
     waiting: Mutex<BTreeMap<u64, Instant>>,
 }
 
-impl Answers {
+impl PendingResponses {
     fn oldest(&self) -> Option<Instant> {
         self.waiting.lock().values().min().copied()
     }
@@ -161,11 +161,11 @@ struct InPieces<B> {
     /// The remainder of the last frame.
     left: Bytes,
     number: u64,
-    answers: Arc<Answers>,
+    answers: Arc<PendingResponses>,
 }
 
 impl<B> InPieces<B> {
-    fn new(inner: B, answers: Arc<Answers>) -> InPieces<B> {
+    fn new(inner: B, answers: Arc<PendingResponses>) -> InPieces<B> {
         let number = answers.next.fetch_add(1, Ordering::Relaxed);
         let left = Bytes::new();
         let body = InPieces {

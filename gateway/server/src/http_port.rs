@@ -11,7 +11,7 @@ use http::{HeaderValue, Request, Response, StatusCode, Version};
 use minikv_admin::grpc;
 use minikv_admin::http::access::Peer;
 use minikv_admin::http::refusal;
-use minikv_s3::log_line::Secured;
+use minikv_s3::access_log_format::TlsParameters;
 use minikv_service::ops::OpContext;
 use tower::ServiceExt;
 
@@ -26,7 +26,7 @@ pub struct HttpPort {
     services: grpc::Services,
     kv: KvPort,
     /// The connection's TLS parameters.
-    secured: Option<Secured>,
+    secured: Option<TlsParameters>,
 }
 
 impl HttpPort {
@@ -89,7 +89,7 @@ impl Handler for HttpPort {
 
     const HTTP2: bool = true;
 
-    fn over(self, secured: Secured) -> HttpPort {
+    fn over(self, secured: TlsParameters) -> HttpPort {
         HttpPort {
             secured: Some(secured),
             ..self

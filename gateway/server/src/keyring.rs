@@ -21,7 +21,7 @@ use minikv_model::object::text::Syntax;
 use minikv_service::ops::{OpContext, random_key};
 use rustix::fs::FlockOperation;
 
-use super::{credentials, whole_file};
+use super::{atomic_file, credentials};
 
 /// Name of the key in a new ring.
 pub const FIRST_KEY: &str = "minikv";
@@ -151,7 +151,7 @@ pub fn change(
     for part in [HEAD, "\n", &keys] {
         text.push_str(part);
     }
-    whole_file::write(path, text.as_bytes(), 0o600).map_err(io)?;
+    atomic_file::write(path, text.as_bytes(), 0o600).map_err(io)?;
     Ok(ring)
 }
 

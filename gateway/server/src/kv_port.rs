@@ -9,20 +9,20 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{Request, Response, StatusCode, Uri, Version};
 use minikv_admin::grpc;
-use minikv_admin::http::kv::told::Told;
-use minikv_admin::http::kv::{Refusal, alias, default_bucket};
+use minikv_admin::http::kv::call_record::KvCallRecord;
+use minikv_admin::http::kv::{KvErrorResponse, anonymous_port, default_bucket};
 use minikv_admin::http::metrics::Metrics;
 use minikv_base::steps;
-use minikv_model::config::Network;
+use minikv_model::config::IpNetwork;
 use minikv_s3::ApiName;
-use minikv_s3::audited::{Asked, Auditor, Changed, Who};
+use minikv_s3::access_log_format::TlsParameters;
+use minikv_s3::audited::{AuditedCaller, Auditor, ChangedKey, RequestSummary};
 use minikv_s3::error::ErrorCode;
-use minikv_s3::log_line::Secured;
-use minikv_service::ops::Endless;
+use minikv_service::ops::UnboundedResponse;
 use minikv_service::trace::Requests;
 
-use super::admission::Admission;
-use super::body::{ClientBody, Held};
+use super::admission::RequestLimiter;
+use super::body::{ClientBody, GuardedBody};
 use super::connection::Handler;
 use super::forwarded;
 use super::http_port::HttpPort;
@@ -31,11 +31,11 @@ use super::measure::{Measure, Measured};
 /// The state shared with the S3 port.
 #[derive(Clone)]
 pub struct KvPort {
-    pub admission: Admission,
+    pub admission: RequestLimiter,
     pub metrics: Arc<Metrics>,
     pub requests: Arc<Requests>,
     /// Proxies whose X-Forwarded-For is trusted.
-    pub proxies: Arc<[Network]>,
+    pub proxies: Arc<[IpNetwork]>,
     pub auditor: Arc<Auditor>,
 }
 
@@ -54,7 +54,7 @@ impl KvPort {
         &self,
         mut request: Request<ClientBody>,
         peer: SocketAddr,
-        secured: Option<Secured>,
+        secured: Option<TlsParameters>,
         route: impl FnOnce(Request<Body>) -> F,
     ) -> Response<Body>
     where
@@ -71,7 +71,7 @@ impl KvPort {
     async fn handle<F>(
         &self,
         mut request: Request<ClientBody>,
-        secured: Option<Secured>,
+        secured: Option<TlsParameters>,
         route: impl FnOnce(Request<Body>) -> F,
         mut measure: Measure,
     ) -> Response<Body>
@@ -84,17 +84,17 @@ impl KvPort {
             let status = StatusCode::SERVICE_UNAVAILABLE;
             measure.refused(status);
             let why = "the server is overloaded and did not process the request; retry later with increasing delays";
-            let refusal = Refusal::new(status, "SlowDown", why).retry_after(1);
+            let refusal = KvErrorResponse::new(status, "SlowDown", why).retry_after(1);
             return match is_grpc {
                 true => grpc::refused(refusal, false),
                 false => refusal.response(),
             };
         };
         request.body_mut().set_place(place.clone());
-        let asked = Asked::of(&request, secured);
+        let asked = RequestSummary::of(&request, secured);
         let uri = request.uri().clone();
         let mut response = route(request.map(Body::new)).await;
-        let audited = match response.extensions_mut().remove::<Told>() {
+        let audited = match response.extensions_mut().remove::<KvCallRecord>() {
             None => {
                 measure.learn_elsewhere(&response);
                 None
@@ -110,11 +110,11 @@ impl KvPort {
             }
         };
         let mut measure = measure.answered(audited);
-        if response.extensions().get::<Endless>().is_some() {
+        if response.extensions().get::<UnboundedResponse>().is_some() {
             place.lend();
             measure.ends_here();
         }
-        response.map(|body| Body::new(Held::new(Measured::new(body, measure), place)))
+        response.map(|body| Body::new(GuardedBody::new(Measured::new(body, measure), place)))
     }
 }
 
@@ -126,7 +126,7 @@ impl Handler for AliasPort {
     type Body = Body;
 
     async fn answer(&self, request: Request<ClientBody>, peer: SocketAddr) -> Response<Body> {
-        match alias::in_default_bucket(self.0.operations(), request, peer).await {
+        match anonymous_port::in_default_bucket(self.0.operations(), request, peer).await {
             Ok(call) => self.0.answer(call, peer).await,
             Err(refusal) => refusal.response(),
         }
@@ -134,7 +134,7 @@ impl Handler for AliasPort {
 }
 
 /// Translates `told` into the response extensions that the S3 port uses.
-fn tell(told: Told, uri: Uri, response: &mut Response<Body>) {
+fn tell(told: KvCallRecord, uri: Uri, response: &mut Response<Body>) {
     let extensions = response.extensions_mut();
     extensions.insert(ApiName(told.api));
     if let Some(code) = told.error {
@@ -144,13 +144,13 @@ fn tell(told: Told, uri: Uri, response: &mut Response<Body>) {
         return;
     };
     let named = told.name.map(|name| (name.bucket, name.key));
-    let changed = told.each.into_iter().map(|one| Changed {
+    let changed = told.each.into_iter().map(|one| ChangedKey {
         api: one.api,
         bucket: one.name.bucket,
         key: one.name.key,
         error: one.error,
     });
-    let who = Who::elsewhere(&caller, uri, named.unwrap_or_default(), changed.collect());
+    let who = AuditedCaller::elsewhere(&caller, uri, named.unwrap_or_default(), changed.collect());
     extensions.insert(who);
 }
 

@@ -14,35 +14,35 @@
 )]
 
 pub mod admission;
+pub mod atomic_file;
 pub mod banner;
 pub mod body;
 pub mod cluster;
 pub mod connection;
-mod connection_refusal;
+mod connection_rejection;
 pub mod credentials;
 pub mod descriptors;
 pub mod error;
 mod forwarded;
-pub mod holder;
 mod http2;
 pub mod http_port;
 pub mod keyring;
 mod kv_port;
 pub mod listener;
+pub mod lock_holder;
 pub mod logging;
 pub mod measure;
 pub mod node_options;
+pub mod offline;
 pub mod reload;
 pub mod s3_port;
 pub mod service_manager;
 pub mod shutdown;
 pub mod socket;
-pub mod stopped;
 pub mod timeouts;
 pub mod tls;
 mod usage_history;
 pub mod users;
-pub mod whole_file;
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -50,10 +50,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admission::Admission;
+use admission::RequestLimiter;
 use banner::{Banner, Ready};
 use cluster::initial::Port;
-use cluster::{ClusterNode, membership, ring, waiting};
+use cluster::{ClusterNode, keyring_sync, membership, waiting};
 use credentials::CredentialsFile;
 pub use error::ServeError;
 use futures::FutureExt;
@@ -72,15 +72,17 @@ use minikv_base::env::Env;
 use minikv_cluster::kv::Credentials;
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::users::DEMO_TENANT;
-use minikv_model::config::{Config, ListenAddr, Loaded, Role, Secret, Telemetry, TlsMode, check};
+use minikv_model::config::{
+    Config, ListenAddr, LoadedConfig, Secret, ServerRole, Telemetry, TlsMode, check,
+};
 use minikv_model::object::origin::Address;
 use minikv_node::Node;
 use minikv_s3::audited;
 use minikv_s3::host::Hosts;
 use minikv_service::ops::{access_logs, replication};
-use minikv_service::store::Store;
+use minikv_service::store::GatewayStore;
 use minikv_service::tenancy::audit::Audit;
-use minikv_service::tenancy::audit::retention::Keep;
+use minikv_service::tenancy::audit::retention::AuditRetention;
 use minikv_service::tenancy::identity::last_used::LastUsed;
 use minikv_service::trace::Requests;
 use node_options::node_options;
@@ -90,7 +92,7 @@ use shutdown::{Signals, stopper};
 use tls::Tls;
 use tls::authority::{self, Authority};
 use tls::pair::Pair;
-use tls::renew::{Source, SourceError, Watched};
+use tls::renew::{CertificateSource, SourceError, WatchedCertificate};
 use tokio::net::TcpListener;
 use users::Users;
 
@@ -110,7 +112,11 @@ const TRACES_TIMEOUT: Duration = Duration::from_secs(1);
 const LAST_USED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until SIGTERM, Ctrl-C or a failure. `read_again` is for SIGHUP.
-pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<(), ServeError> {
+pub async fn run(
+    loaded: LoadedConfig,
+    ready: Ready,
+    read_again: ReadAgain,
+) -> Result<(), ServeError> {
     let started = Instant::now();
     let config = &loaded.config;
     logging::start(&config.log, config.log_format, &loaded.origin("log"))?;
@@ -132,10 +138,12 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
     keyring::check(config.keyring.as_deref())?;
     // Read before anything is started, so that a wrong path is reported immediately.
     let files = match (&config.tls_cert, &config.tls_key) {
-        (Some(cert), Some(key)) => Some(Watched::begin(Source::Files(Pair {
-            cert: cert.clone(),
-            key: key.clone(),
-        }))?),
+        (Some(cert), Some(key)) => {
+            Some(WatchedCertificate::begin(CertificateSource::Files(Pair {
+                cert: cert.clone(),
+                key: key.clone(),
+            }))?)
+        }
         _ => None,
     };
     let descriptors = descriptors::raise_limit();
@@ -172,8 +180,8 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
     let cluster = match member.map_err(|error| ServeError::of_member(error, &config.data_dir))? {
         Some(member) => {
             let peers = match config.role {
-                Role::Node => Some(listen("rpc-addr", member.listen, config).await?),
-                Role::Gateway => None,
+                ServerRole::Node => Some(listen("rpc-addr", member.listen, config).await?),
+                ServerRole::Gateway => None,
             };
             Some(ClusterNode::start(member, peers)?)
         }
@@ -184,10 +192,10 @@ pub async fn run(loaded: Loaded, ready: Ready, read_again: ReadAgain) -> Result<
         cluster.open(&node, config);
     }
     match config.role {
-        Role::Node => {
+        ServerRole::Node => {
             tracing::info!(data_dir = %config.data_dir.display(), descriptors, "the store is recovered");
         }
-        Role::Gateway => tracing::info!(descriptors, "this gateway has joined its cluster"),
+        ServerRole::Gateway => tracing::info!(descriptors, "this gateway has joined its cluster"),
     }
     let served = match certificate(config, files) {
         Ok(secure) => {
@@ -230,13 +238,13 @@ struct Process {
 
 #[derive(Default)]
 struct Secure {
-    watched: Option<Watched>,
+    watched: Option<WatchedCertificate>,
     /// The CA of `--tls auto`, which clients must trust.
     ca_cert: Option<PathBuf>,
 }
 
 /// Opens the local CA under the data directory lock, so that two servers cannot each create one.
-fn certificate(config: &Config, files: Option<Watched>) -> Result<Secure, SourceError> {
+fn certificate(config: &Config, files: Option<WatchedCertificate>) -> Result<Secure, SourceError> {
     if config.tls != TlsMode::Auto {
         return Ok(Secure {
             watched: files,
@@ -245,14 +253,17 @@ fn certificate(config: &Config, files: Option<Watched>) -> Result<Secure, Source
     }
     let authority = Authority::open(&config.data_dir, tls::renew::now())?;
     let ca_cert = Some(authority.ca_cert().to_owned());
-    let watched = Watched::begin(Source::Auto(Box::new(authority), authority::names(config)))?;
+    let watched = WatchedCertificate::begin(CertificateSource::Auto(
+        Box::new(authority),
+        authority::names(config),
+    ))?;
     Ok(Secure {
         watched: Some(watched),
         ca_cert,
     })
 }
 
-fn start_tls(watched: &Watched, config: &Config) -> Result<Tls, ServeError> {
+fn start_tls(watched: &WatchedCertificate, config: &Config) -> Result<Tls, ServeError> {
     Tls::new(watched.current(), &config.limits).map_err(|cause| ServeError::Io {
         what: "cannot start TLS".into(),
         cause: std::io::Error::other(cause),
@@ -300,21 +311,21 @@ async fn serve(
     let [s3_endpoint, http_endpoint] = listening.map(|addr| endpoint(addr, tls.is_some()));
     let is_ring_shared = cluster.is_some() && !keyring::is_named(config.keyring.as_deref());
     // A gateway has no data directory.
-    let data_dir = (config.role == Role::Node).then_some(&*config.data_dir);
+    let data_dir = (config.role == ServerRole::Node).then_some(&*config.data_dir);
     let ring = match (is_ring_shared, data_dir) {
-        (true, Some(data_dir)) => ring::share(&node.kv(), data_dir).await?,
-        (true, None) => ring::read(&node.kv()).await?,
+        (true, Some(data_dir)) => keyring_sync::share(&node.kv(), data_dir).await?,
+        (true, None) => keyring_sync::read(&node.kv()).await?,
         (false, _) => keyring::open(&config.data_dir, config.keyring.as_deref())?,
     };
 
     let metrics = Arc::new(Metrics::default());
-    let admission = Admission::new(config.limits.requests_in_flight);
+    let admission = RequestLimiter::new(config.limits.requests_in_flight);
     let audit = config.audit.then(|| {
-        let keep = Keep {
+        let keep = AuditRetention {
             days: config.audit_days,
             bytes: config.audit_bytes,
         };
-        Audit::start(Store::local(node.kv()), node.id(), data_dir, keep)
+        Audit::start(GatewayStore::local(node.kv()), node.id(), data_dir, keep)
     });
     let hosts = Hosts::new(&config.domains, tls.is_some());
     let named = Arc::new(move |host: &str, path: &str| audited::named(&hosts, host, path));
@@ -349,12 +360,20 @@ async fn serve(
         read_again: process.read_again,
         config: config.clone(),
         users,
-        certificate: watched.as_ref().map(Watched::at_once).unwrap_or_default(),
+        certificate: watched
+            .as_ref()
+            .map(WatchedCertificate::at_once)
+            .unwrap_or_default(),
     };
     tokio::spawn(reload.run());
     if is_ring_shared {
         let data_dir = data_dir.map(Path::to_owned);
-        tokio::spawn(ring::follow(node.kv(), data_dir, operations.clone(), ring));
+        tokio::spawn(keyring_sync::follow(
+            node.kv(),
+            data_dir,
+            operations.clone(),
+            ring,
+        ));
     } else {
         let ring = keyring::path(&config.data_dir, config.keyring.as_deref());
         tokio::spawn(keyring::watch(ring, operations.clone()));
@@ -362,9 +381,9 @@ async fn serve(
     let tokens = Tokens::of(&root.access_key, &root.secret_key);
     let gate = Gate::new(operations.keys().clone(), tokens)
         .with_identities(operations.identities().clone(), tls.is_some());
-    let usage = usage_history::Keeper::new(operations.clone(), metrics.clone(), data_dir);
+    let usage = usage_history::UsageSampler::new(operations.clone(), metrics.clone(), data_dir);
     tokio::spawn(usage.clone().run());
-    let last_used = LastUsed::start(Store::local(node.kv()), operations.keys().clone());
+    let last_used = LastUsed::start(GatewayStore::local(node.kv()), operations.keys().clone());
     let state = HttpState {
         probes: probes.clone(),
         metrics,
@@ -527,8 +546,8 @@ async fn listen(
             addr: addr.0,
             cause,
             holder: match config.role {
-                Role::Node => holder::of(&config.data_dir),
-                Role::Gateway => None,
+                ServerRole::Node => lock_holder::of(&config.data_dir),
+                ServerRole::Gateway => None,
             },
         })
 }
@@ -550,7 +569,7 @@ fn absolute(path: &Path) -> PathBuf {
 }
 
 async fn start_node(
-    loaded: &Loaded,
+    loaded: &LoadedConfig,
     cluster: Option<&ClusterNode>,
 ) -> Result<Arc<Node>, ServeError> {
     let mut options = node_options(loaded);

@@ -21,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::connection::{self, Handler};
-use super::connection_refusal::slow_down;
+use super::connection_rejection::slow_down;
 use super::http2;
 use super::shutdown::{Phase, Stop};
 use super::tls::{self, Tls};
@@ -48,7 +48,7 @@ pub async fn serve<H: Handler>(
 ) {
     let places = Arc::new(Semaphore::new(limits.connections as usize));
     let refusals = Arc::new(Semaphore::new(MAX_REFUSED));
-    let crowd = Crowd {
+    let crowd = ConnectionSlots {
         places: places.clone(),
         few: (limits.connections as usize).div_ceil(4),
     };
@@ -106,12 +106,12 @@ pub async fn serve<H: Handler>(
 
 /// Tracks how many connection slots are free.
 #[derive(Clone)]
-pub struct Crowd {
+pub struct ConnectionSlots {
     places: Arc<Semaphore>,
     few: usize,
 }
 
-impl Crowd {
+impl ConnectionSlots {
     /// Whether slots are so scarce that idle connections should be closed.
     pub fn is_dense(&self) -> bool {
         self.places.available_permits() < self.few
@@ -132,7 +132,7 @@ async fn speak<H: Handler>(
     limits: &Limits,
     tls: Option<Tls>,
     mut stop: Stop,
-    crowd: Crowd,
+    crowd: ConnectionSlots,
 ) {
     let Some(tls) = tls else {
         return connection::run(stream, peer, handler, limits, stop, crowd).await;

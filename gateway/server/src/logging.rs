@@ -7,7 +7,7 @@
 
 use std::io::IsTerminal;
 
-use minikv_model::config::{ConfigError, LogFormat, Origin};
+use minikv_model::config::{ConfigError, LogFormat, SettingOrigin};
 use tracing_subscriber::EnvFilter;
 
 /// Libraries that log too much at `info` or `error`: openraft logs every step of an election, and
@@ -70,7 +70,7 @@ fn with_crate_targets(filter: &str) -> String {
     all
 }
 
-pub fn start(filter: &str, format: LogFormat, origin: &Origin) -> Result<(), ConfigError> {
+pub fn start(filter: &str, format: LogFormat, origin: &SettingOrigin) -> Result<(), ConfigError> {
     let filter =
         EnvFilter::try_new(format!("{QUIET},{}", with_crate_targets(filter))).map_err(|cause| {
             ConfigError::BadValue {

@@ -11,10 +11,10 @@ use http_body::{Body, Frame, SizeHint};
 use minikv_admin::http::metrics::Metrics;
 use minikv_base::steps::{self, Recording};
 use minikv_s3::ApiName;
-use minikv_s3::audited::{Ended, Who};
+use minikv_s3::audited::{AuditedCaller, FinishedRequest};
 use minikv_s3::error::ErrorCode;
 use minikv_service::tenancy::audit::record::Traffic;
-use minikv_service::trace::{Handled, Requests};
+use minikv_service::trace::{RequestRecord, Requests};
 
 use super::body::ClientBody;
 
@@ -24,12 +24,12 @@ pub struct Measure {
     /// The steps that the request waits on.
     recording: Arc<Recording>,
     /// Always `Some` until this is dropped.
-    handled: Option<Box<Handled>>,
+    handled: Option<Box<RequestRecord>>,
     has_ended: bool,
     received: Arc<AtomicU64>,
     sent: u64,
     /// Set if the request goes into the audit trail or an access log.
-    audited: Option<Box<Ended>>,
+    audited: Option<Box<FinishedRequest>>,
 }
 
 impl Measure {
@@ -74,7 +74,7 @@ impl Measure {
         if handled.status >= 400 {
             handled.error = extensions.get::<ErrorCode>().map(|code| code.0);
         }
-        if let Some(who) = extensions.get::<Who>() {
+        if let Some(who) = extensions.get::<AuditedCaller>() {
             who.tell(handled);
         }
     }
@@ -87,7 +87,7 @@ impl Measure {
         }
     }
 
-    pub fn answered(mut self, audited: Option<Box<Ended>>) -> Measure {
+    pub fn answered(mut self, audited: Option<Box<FinishedRequest>>) -> Measure {
         self.audited = audited;
         if let Some(handled) = &mut self.handled {
             handled.answered_after = self.recording.began().elapsed();

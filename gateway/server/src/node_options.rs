@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_cluster::kv::Credentials;
-use minikv_model::config::{Engine, Fsync, Loaded, Origin};
+use minikv_model::config::{Engine, Fsync, LoadedConfig, SettingOrigin};
 use minikv_node::{EngineKind, FsyncPolicy, NodeOptions};
-use minikv_service::store::lifecycle::Calendar;
+use minikv_service::store::lifecycle::LifecycleEvaluator;
 
-pub fn node_options(loaded: &Loaded) -> NodeOptions {
+pub fn node_options(loaded: &LoadedConfig) -> NodeOptions {
     let config = &loaded.config;
     let mut options = NodeOptions::new(&config.data_dir);
     options.engine = match config.engine {
@@ -30,7 +30,7 @@ pub fn node_options(loaded: &Loaded) -> NodeOptions {
         _ => None,
     };
     // If unset, use the cluster's replica count.
-    let is_given = loaded.origin("replicas") != Origin::Default;
+    let is_given = loaded.origin("replicas") != SettingOrigin::Default;
     options.replicas = is_given.then_some(config.replicas as usize);
     let store = &config.store;
     if store.segment_mib > 0 {
@@ -53,7 +53,7 @@ pub fn node_options(loaded: &Loaded) -> NodeOptions {
             "days of lifecycle rules are shortened; for tests only"
         );
     }
-    options.lifecycle = Some(Arc::new(Calendar::new(day)));
+    options.lifecycle = Some(Arc::new(LifecycleEvaluator::new(day)));
     #[cfg(debug_assertions)]
     if std::env::var_os(NEXT_VERSION).is_some() {
         options.newest_version.0 += 1;

@@ -10,7 +10,7 @@ use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
 use minikv_model::config::settings::settings;
-use minikv_model::config::{Config, ConfigError, Loaded};
+use minikv_model::config::{Config, ConfigError, LoadedConfig};
 use rustix::process::{Signal as Number, getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use super::users::Users;
 
 /// Reads the settings from the same sources as at startup.
-pub type ReadAgain = Box<dyn Fn() -> Result<Loaded, ConfigError> + Send + Sync>;
+pub type ReadAgain = Box<dyn Fn() -> Result<LoadedConfig, ConfigError> + Send + Sync>;
 
 /// The stream of SIGHUP signals. Once it exists, they no longer terminate the process.
 pub struct Hangups {
@@ -77,7 +77,7 @@ impl Reload {
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        let Loaded { config, .. } = loaded;
+        let LoadedConfig { config, .. } = loaded;
         let changed = changed(&self.config, &config);
         if !changed.is_empty() {
             let changed = changed.join(", ");

@@ -26,24 +26,24 @@ use minikv_cluster::kv::{Credentials, Kv};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::auth::principal::Principal;
-use minikv_model::config::{Config, MinioPolicyDialect, Network};
+use minikv_model::config::{Config, IpNetwork, MinioPolicyDialect};
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::origin::Address;
-use minikv_s3::audited::{Asked, Auditor};
+use minikv_s3::access_log_format::TlsParameters;
+use minikv_s3::audited::{Auditor, RequestSummary};
 use minikv_s3::error::{name_region, refusal};
 use minikv_s3::host::Hosts;
-use minikv_s3::log_line::Secured;
 use minikv_s3::minio_admin::{AdminPort, Recorded};
 use minikv_s3::reply_body::ReplyBody;
 use minikv_s3::service::{S3Options, S3Service};
-use minikv_service::ops::{self, CreateBucketCall, Endless, OpContext, OpError};
-use minikv_service::store::Store;
+use minikv_service::ops::{self, CreateBucketCall, OpContext, OpError, UnboundedResponse};
+use minikv_service::store::GatewayStore;
 use minikv_service::tenancy::audit::Audit;
 use minikv_service::tenancy::rates::RateLimits;
 use minikv_service::trace::Requests;
 
-use super::admission::{Admission, Place};
-use super::body::{ClientBody, Held};
+use super::admission::{AdmissionSlot, RequestLimiter};
+use super::body::{ClientBody, GuardedBody};
 use super::connection::Handler;
 use super::forwarded;
 use super::http_port::HttpPort;
@@ -54,7 +54,7 @@ use super::measure::{Measure, Measured};
 pub struct S3Port {
     ops: OpContext,
     service: S3Service,
-    admission: Admission,
+    admission: RequestLimiter,
     metrics: Arc<Metrics>,
     requests: Arc<Requests>,
     probes: Probes,
@@ -64,10 +64,10 @@ pub struct S3Port {
     minio_admin: bool,
     minio_dialect: Option<Dialect>,
     /// Proxies whose X-Forwarded-For is trusted.
-    proxies: Arc<[Network]>,
+    proxies: Arc<[IpNetwork]>,
     auditor: Arc<Auditor>,
     /// The connection's TLS parameters.
-    secured: Option<Secured>,
+    secured: Option<TlsParameters>,
 }
 
 impl S3Port {
@@ -76,7 +76,7 @@ impl S3Port {
         kv: Kv,
         root: &Credentials,
         ring: KeyRing,
-        admission: Admission,
+        admission: RequestLimiter,
         metrics: Arc<Metrics>,
         probes: Probes,
     ) -> S3Port {
@@ -84,7 +84,7 @@ impl S3Port {
             of_key: config.limits.key_requests_per_second,
             of_tenant: config.limits.tenant_requests_per_second,
         };
-        let ops = OpContext::new(Store::local(kv), root, ring)
+        let ops = OpContext::new(GatewayStore::local(kv), root, ring)
             .in_region(config.region.as_deref())
             .with_default_ownership(config.default_object_ownership)
             .with_rates(rates);
@@ -272,9 +272,9 @@ fn is_metrics(path: &str) -> bool {
 }
 
 impl Handler for S3Port {
-    type Body = Held<Either<Measured<ReplyBody>, Full<Bytes>>, Option<Place>>;
+    type Body = GuardedBody<Either<Measured<ReplyBody>, Full<Bytes>>, Option<AdmissionSlot>>;
 
-    fn over(self, secured: Secured) -> S3Port {
+    fn over(self, secured: TlsParameters) -> S3Port {
         S3Port {
             secured: Some(secured),
             ..self
@@ -294,7 +294,7 @@ impl Handler for S3Port {
             } else {
                 self.probe(&request)
             };
-            return answer.map(|body| Held::new(Either::Right(body), None));
+            return answer.map(|body| GuardedBody::new(Either::Right(body), None));
         }
         let client = forwarded::annotate(&mut request, peer.ip(), &self.proxies, self.secured);
         let (metrics, requests) = (self.metrics.clone(), self.requests.clone());
@@ -321,7 +321,7 @@ impl S3Port {
             if is_admin && let Some(port) = self.admin_port(request.headers(), peer, client) {
                 request.extensions_mut().insert(port);
             }
-            let asked = Asked::of(&request, self.secured);
+            let asked = RequestSummary::of(&request, self.secured);
             let mut response = self.service.handle(request).await;
             measure.learn(&response);
             if response.extensions().get::<Recorded>().is_none() {
@@ -340,10 +340,10 @@ impl S3Port {
             refused
         };
         let mut measure = measure.answered(audited);
-        if response.extensions().get::<Endless>().is_some() {
-            place.iter().for_each(Place::lend);
+        if response.extensions().get::<UnboundedResponse>().is_some() {
+            place.iter().for_each(AdmissionSlot::lend);
             measure.ends_here();
         }
-        response.map(|body| Held::new(Either::Left(Measured::new(body, measure)), place))
+        response.map(|body| GuardedBody::new(Either::Left(Measured::new(body, measure)), place))
     }
 }

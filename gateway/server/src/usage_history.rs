@@ -24,13 +24,13 @@ use minikv_service::ops::{self, OpContext, OpError};
 use minikv_service::tenancy::history::{History, STEP, Sample};
 use parking_lot::Mutex;
 
-use super::whole_file;
+use super::atomic_file;
 
 const FILE: &str = "usage-history.json";
 /// Samples between two writes of the file.
 const SAMPLES_PER_WRITE: u64 = 6;
 
-pub struct Keeper {
+pub struct UsageSampler {
     history: Arc<Mutex<History>>,
     operations: OpContext,
     metrics: Arc<Metrics>,
@@ -59,15 +59,15 @@ fn read(path: &Path) -> History {
     })
 }
 
-impl Keeper {
+impl UsageSampler {
     pub fn new(
         operations: OpContext,
         metrics: Arc<Metrics>,
         data_dir: Option<&Path>,
-    ) -> Arc<Keeper> {
+    ) -> Arc<UsageSampler> {
         let path = data_dir.map(|dir| dir.join(FILE));
         let history = path.as_deref().map(read).unwrap_or_default();
-        Arc::new(Keeper {
+        Arc::new(UsageSampler {
             history: Arc::new(Mutex::new(history)),
             counted: Mutex::new((0, operations.now_ms() / 1_000)),
             operations,
@@ -82,7 +82,7 @@ impl Keeper {
     }
 
     /// Takes samples until the process ends.
-    pub async fn run(self: Arc<Keeper>) {
+    pub async fn run(self: Arc<UsageSampler>) {
         let job = self
             .operations
             .outbound()
@@ -121,7 +121,7 @@ impl Keeper {
         let history = self.history.lock().clone();
         let written = task::blocking(move || {
             let text = serde_json::to_vec(&history).map_err(std::io::Error::other)?;
-            whole_file::write(&path, &text, 0o600)
+            atomic_file::write(&path, &text, 0o600)
         });
         if let Err(cause) = written.await {
             self.is_new.store(true, Ordering::Relaxed);

@@ -12,10 +12,12 @@ use tokio_rustls::TlsConnector;
 
 use crate::outbound::Outbound;
 use crate::outbound::address::TargetUrl;
-use crate::outbound::client::{Client, Connector};
+use crate::outbound::client::{Connector, OutboundClient};
 use crate::outbound::proxy::Proxies;
 use crate::outbound::retry::RetryPolicy;
-use crate::outbound::store::{Answer, Ask, Credentials, Store, StoreError};
+use crate::outbound::store::{
+    RemoteStore, StoreCredentials, StoreError, StoreRequest, StoreResponse,
+};
 use crate::tenancy::identity::change::ChangeError;
 
 #[deprecated(note = "use `Credentials`")]
@@ -25,15 +27,15 @@ pub struct Keys {
     pub region: String,
 }
 
-impl Store {
+impl RemoteStore {
     #[deprecated(note = "use `Store::with`")]
-    pub fn new(client: Client, _authority: &str, keys: Keys) -> Store {
-        let credentials = Credentials {
+    pub fn new(client: OutboundClient, _authority: &str, keys: Keys) -> RemoteStore {
+        let credentials = StoreCredentials {
             access_key: keys.access_key,
             secret_key: keys.secret_key,
             session_token: None,
         };
-        Store::with(
+        RemoteStore::with(
             client,
             Some(credentials),
             keys.region,
@@ -42,14 +44,14 @@ impl Store {
     }
 
     #[deprecated(note = "use `Store::call`")]
-    pub async fn ask(&self, request: Ask, _now: u64) -> Result<Answer, StoreError> {
+    pub async fn ask(&self, request: StoreRequest, _now: u64) -> Result<StoreResponse, StoreError> {
         self.call(request).await
     }
 }
 
-impl Client {
+impl OutboundClient {
     #[deprecated(note = "use `Client::with` and `Connector::trusting`")]
-    pub fn trusting(url: TargetUrl, roots: RootCertStore) -> Result<Client, rustls::Error> {
+    pub fn trusting(url: TargetUrl, roots: RootCertStore) -> Result<OutboundClient, rustls::Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
@@ -61,7 +63,7 @@ impl Client {
             proxies: Proxies::default(),
             is_guarded: true,
         };
-        Ok(Client::with(url, connector))
+        Ok(OutboundClient::with(url, connector))
     }
 }
 
@@ -72,7 +74,7 @@ impl Outbound {
     }
 
     #[deprecated(note = "use `Outbound::site_for`, which checks the tenant")]
-    pub async fn site(&self, name: &str) -> Result<(Store, Bytes), ChangeError> {
+    pub async fn site(&self, name: &str) -> Result<(RemoteStore, Bytes), ChangeError> {
         let (site, row) = self.read_site(name).await?;
         Ok((self.store_of(name, &site)?, row))
     }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use minikv_tests::rng::Rng;
 
 use super::message::Message;
-use super::plans::Way;
-use super::signed::{Part, Place, Signed, Spot};
+use super::plans::SigningMethod;
+use super::signed::{Part, Signed, SignedElement, Spot};
 
 /// Characters that may be inserted anywhere. Some have a special meaning in a URL.
 const ANY: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.~/+%=&";
@@ -34,7 +34,7 @@ const SELECTING: [&str; 7] = [
 ];
 
 /// Makes one change that the signature covers, and returns its location.
-pub fn change(signed: &Signed, rng: &mut Rng) -> (Place, Message) {
+pub fn change(signed: &Signed, rng: &mut Rng) -> (SignedElement, Message) {
     let before = meaning(&signed.message);
     loop {
         let mut message = signed.message.clone();
@@ -68,7 +68,8 @@ fn edit(spot: &Spot, message: &mut Message, rng: &mut Rng) -> bool {
         new = spot.others[draw(spot.others.len())].clone().into_bytes();
     } else {
         // A signature with a non-hex character would be rejected for its format alone.
-        let is_hex = spot.place == Place::Signature && old.iter().all(|byte| HEX.contains(byte));
+        let is_hex =
+            spot.place == SignedElement::Signature && old.iter().all(|byte| HEX.contains(byte));
         let letters = if is_hex { HEX } else { ANY };
         let letter = letters[draw(letters.len())];
         let at = draw(old.len().max(1));
@@ -102,9 +103,9 @@ fn edit(spot: &Spot, message: &mut Message, rng: &mut Rng) -> bool {
 }
 
 /// Adds, duplicates or removes a header or a parameter, or truncates the body.
-fn restructure(signed: &Signed, message: &mut Message, rng: &mut Rng) -> Option<Place> {
+fn restructure(signed: &Signed, message: &mut Message, rng: &mut Rng) -> Option<SignedElement> {
     let mut draw = |end: usize| rng.below(end as u64) as usize;
-    let is_form = matches!(signed.way, Way::Form | Way::FormV2);
+    let is_form = matches!(signed.way, SigningMethod::Form | SigningMethod::FormV2);
     let headers = signed.spots.iter().filter_map(|spot| match spot.part {
         Part::Header(at) => Some(at),
         _ => None,
@@ -114,16 +115,16 @@ fn restructure(signed: &Signed, message: &mut Message, rng: &mut Rng) -> Option<
         0 if !is_form => {
             let (name, value) = ADDED[draw(ADDED.len())];
             message.headers.push((name.to_owned(), value.to_owned()));
-            Some(Place::Header)
+            Some(SignedElement::Header)
         }
         1 if !headers.is_empty() => {
             message.headers.remove(headers[draw(headers.len())]);
-            Some(Place::Header)
+            Some(SignedElement::Header)
         }
         2 if !headers.is_empty() => {
             let doubled = message.headers[headers[draw(headers.len())]].clone();
             message.headers.push(doubled);
-            Some(Place::Header)
+            Some(SignedElement::Header)
         }
         3 if !is_form => {
             let mark = if message.target.contains('?') {
@@ -133,21 +134,30 @@ fn restructure(signed: &Signed, message: &mut Message, rng: &mut Rng) -> Option<
             };
             let added = SELECTING[draw(SELECTING.len())];
             message.target = format!("{}{mark}{added}", message.target);
-            Some(Place::Query)
+            Some(SignedElement::Query)
         }
-        4 if matches!(signed.way, Way::Header { .. } | Way::Url | Way::Admin) => {
+        4 if matches!(
+            signed.way,
+            SigningMethod::Header { .. } | SigningMethod::Url | SigningMethod::Admin
+        ) =>
+        {
             let (path, query) = message.target.split_once('?')?;
             let mut parts: Vec<&str> = query.split('&').collect();
             parts.remove(draw(parts.len()));
             message.target = format!("{path}?{}", parts.join("&"));
-            Some(Place::Query)
+            Some(SignedElement::Query)
         }
-        5 if signed.spots.iter().any(|spot| spot.place == Place::Body) && !is_form => {
+        5 if signed
+            .spots
+            .iter()
+            .any(|spot| spot.place == SignedElement::Body)
+            && !is_form =>
+        {
             let end = message.body.len() - 1 - draw(message.body.len());
             message.body.truncate(end);
             // The line ending after the last chunk has no meaning.
             let cut = signed.message.body.len() - end;
-            (cut > 4).then_some(Place::Body)
+            (cut > 4).then_some(SignedElement::Body)
         }
         _ => None,
     }

@@ -2,17 +2,17 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use minikv::auth::signature_v2::Signature;
-use minikv::auth::signature_v4::{Scope, SigningKey};
+use minikv::auth::signature_v2::V2Signature;
+use minikv::auth::signature_v4::{SigningKey, SigningScope};
 use minikv::object::dates;
 
-use super::signed::{ACCESS_KEY, Part, Place, SECRET_KEY, Signed, Spot};
+use super::signed::{ACCESS_KEY, Part, SECRET_KEY, Signed, SignedElement, Spot};
 
 impl Signed {
     /// A form whose policy pins each of its fields.
     pub fn fill_form(&mut self, now: u64) {
         let date = dates::amz_date(now);
-        let scope = Scope {
+        let scope = SigningScope {
             date: date[..8].to_owned(),
             region: "us-east-1".to_owned(),
             service: "s3".to_owned(),
@@ -34,7 +34,7 @@ impl Signed {
         ];
         self.write_form(&fields, &of_signature);
         let others = vec![dates::amz_date(now - 1)];
-        self.spot(Place::Date, Part::Body, &date, others);
+        self.spot(SignedElement::Date, Part::Body, &date, others);
         self.claim_spots(Part::Body, now, "s3", signature.as_str());
     }
 
@@ -45,7 +45,7 @@ impl Signed {
             ("x-amz-meta-colour", "blue"),
         ];
         let policy = policy_of(&fields);
-        let signature = Signature::of(SECRET_KEY, policy.as_bytes())
+        let signature = V2Signature::of(SECRET_KEY, policy.as_bytes())
             .as_str()
             .to_owned();
         let of_signature = [
@@ -72,14 +72,19 @@ impl Signed {
         self.header("content-type", "multipart/form-data; boundary=X");
         for (name, value) in fields.iter().take(3) {
             let text = format!("name=\"{name}\"\r\n\r\n{value}\r\n");
-            self.spot(Place::Header, Part::Body, &text, Vec::new());
+            self.spot(SignedElement::Header, Part::Body, &text, Vec::new());
             let Some(Spot { range, .. }) = self.spots.last_mut() else {
                 continue;
             };
             *range = range.end - 2 - value.len()..range.end - 2;
         }
         let policy = of_signature.iter().find(|(name, _)| *name == "policy");
-        self.spot(Place::Body, Part::Body, policy.unwrap().1, Vec::new());
+        self.spot(
+            SignedElement::Body,
+            Part::Body,
+            policy.unwrap().1,
+            Vec::new(),
+        );
     }
 }
 

@@ -20,9 +20,9 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use change::{SAME, change};
 use message::{Answer, Connection, Message};
 use minikv_tests::rng::Rng;
-use plans::{KINDS, Way};
+use plans::{KINDS, SigningMethod};
 use process::{Server, ok};
-use signed::{ACCESS_KEY, OTHER_KEY, Place, SECRET_KEY, Signed, request};
+use signed::{ACCESS_KEY, OTHER_KEY, SECRET_KEY, Signed, SignedElement, request};
 
 /// Error codes for a wrong or unparsable signature, or for a body other than the signed one.
 /// Responses to HEAD have no code.
@@ -48,7 +48,7 @@ const CHANGES: u64 = 40;
 const THREADS: u64 = 4;
 
 /// The number of changes at each location.
-type Counts = BTreeMap<Place, u64>;
+type Counts = BTreeMap<SignedElement, u64>;
 
 fn start(dir: &Path) -> Server {
     let users =
@@ -88,9 +88,9 @@ impl Client {
         request(kind, [self.s3.address(), self.http.address()], now())
     }
 
-    fn send(&mut self, way: Way, message: &Message) -> Answer {
+    fn send(&mut self, way: SigningMethod, message: &Message) -> Answer {
         match way {
-            Way::Admin => self.http.send(message),
+            SigningMethod::Admin => self.http.send(message),
             _ => self.s3.send(message),
         }
     }

@@ -6,7 +6,7 @@ pub const POLICY: &str = r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allo
 
 /// How a request is signed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Way {
+pub enum SigningMethod {
     /// Version 4 in a header; the body is signed or not.
     Header {
         body: bool,
@@ -30,7 +30,7 @@ pub enum Way {
 /// Name, way, method, target, headers and body.
 pub struct Plan(
     pub &'static str,
-    pub Way,
+    pub SigningMethod,
     pub &'static str,
     pub &'static str,
     pub &'static [(&'static str, &'static str)],
@@ -48,8 +48,8 @@ const DELETE: &str =
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>a</Key><Value>1</Value></Tag></TagSet></Tagging>";
 const BODY: &str = "The quick brown fox jumps over the lazy dog, forty times a day.";
 
-const SIGNED: Way = Way::Header { body: true };
-const UNSIGNED: Way = Way::Header { body: false };
+const SIGNED: SigningMethod = SigningMethod::Header { body: true };
+const UNSIGNED: SigningMethod = SigningMethod::Header { body: false };
 
 pub const PLANS: [Plan; 27] = [
     Plan(
@@ -118,10 +118,17 @@ pub const PLANS: [Plan; 27] = [
         &[],
         TAGS,
     ),
-    Plan("presigned GetObject", Way::Url, "GET", OF_VERSION, &[], ""),
+    Plan(
+        "presigned GetObject",
+        SigningMethod::Url,
+        "GET",
+        OF_VERSION,
+        &[],
+        "",
+    ),
     Plan(
         "presigned PutObject",
-        Way::Url,
+        SigningMethod::Url,
         "PUT",
         "/bucket/put",
         META,
@@ -129,7 +136,7 @@ pub const PLANS: [Plan; 27] = [
     ),
     Plan(
         "presigned DeleteObject",
-        Way::Url,
+        SigningMethod::Url,
         "DELETE",
         "/bucket/gone",
         &[],
@@ -137,7 +144,7 @@ pub const PLANS: [Plan; 27] = [
     ),
     Plan(
         "signed chunks",
-        Way::Chunks,
+        SigningMethod::Chunks,
         "PUT",
         "/bucket/chunks",
         META,
@@ -145,16 +152,23 @@ pub const PLANS: [Plan; 27] = [
     ),
     Plan(
         "signed chunks and trailer",
-        Way::ChunksAndTrailer,
+        SigningMethod::ChunksAndTrailer,
         "PUT",
         "/bucket/chunks",
         META,
         BODY,
     ),
-    Plan("trailer", Way::Trailer, "PUT", "/bucket/chunks", META, BODY),
+    Plan(
+        "trailer",
+        SigningMethod::Trailer,
+        "PUT",
+        "/bucket/chunks",
+        META,
+        BODY,
+    ),
     Plan(
         "GetObject, version 2",
-        Way::HeaderV2,
+        SigningMethod::HeaderV2,
         "GET",
         OF_VERSION,
         &[],
@@ -162,7 +176,7 @@ pub const PLANS: [Plan; 27] = [
     ),
     Plan(
         "PutObject, version 2",
-        Way::HeaderV2,
+        SigningMethod::HeaderV2,
         "PUT",
         "/bucket/put",
         META,
@@ -170,7 +184,7 @@ pub const PLANS: [Plan; 27] = [
     ),
     Plan(
         "DeleteObjects, version 2",
-        Way::HeaderV2,
+        SigningMethod::HeaderV2,
         "POST",
         "/bucket/?delete",
         &[],
@@ -178,7 +192,7 @@ pub const PLANS: [Plan; 27] = [
     ),
     Plan(
         "presigned GetObject, version 2",
-        Way::UrlV2,
+        SigningMethod::UrlV2,
         "GET",
         OF_VERSION,
         &[],
@@ -186,26 +200,40 @@ pub const PLANS: [Plan; 27] = [
     ),
     Plan(
         "presigned PutObject, version 2",
-        Way::UrlV2,
+        SigningMethod::UrlV2,
         "PUT",
         "/bucket/put",
         META,
         BODY,
     ),
-    Plan("form", Way::Form, "POST", "/bucket", &[], BODY),
-    Plan("form, version 2", Way::FormV2, "POST", "/bucket", &[], BODY),
+    Plan("form", SigningMethod::Form, "POST", "/bucket", &[], BODY),
+    Plan(
+        "form, version 2",
+        SigningMethod::FormV2,
+        "POST",
+        "/bucket",
+        &[],
+        BODY,
+    ),
     Plan(
         "list of users",
-        Way::Admin,
+        SigningMethod::Admin,
         "GET",
         "/admin/v1/users?tenant=default",
         &[],
         "",
     ),
-    Plan("usage", Way::Admin, "GET", "/admin/v1/usage", &[], ""),
+    Plan(
+        "usage",
+        SigningMethod::Admin,
+        "GET",
+        "/admin/v1/usage",
+        &[],
+        "",
+    ),
     Plan(
         "quota",
-        Way::Admin,
+        SigningMethod::Admin,
         "PUT",
         "/admin/v1/quotas/buckets/bucket?bytes=1000000000&objects=1000",
         &[],
@@ -213,7 +241,7 @@ pub const PLANS: [Plan; 27] = [
     ),
     Plan(
         "policy",
-        Way::Admin,
+        SigningMethod::Admin,
         "PUT",
         "/admin/v1/policies/of-a-test",
         &[],

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use md5::{Digest, Md5};
 use minikv::auth::canonical::encode;
-use minikv::auth::signature_v2::{self, Signature};
+use minikv::auth::signature_v2::{self, V2Signature};
 use minikv::auth::signature_v4::{
     ChunkSigner, STREAMING_SIGNED, STREAMING_SIGNED_TRAILER, STREAMING_UNSIGNED_TRAILER, Signer,
     UNSIGNED_PAYLOAD,
@@ -17,7 +17,7 @@ use minikv::object::{dates, etag};
 use sha2::Sha256;
 
 use super::message::Message;
-use super::plans::{KINDS, PLANS, Plan, Way};
+use super::plans::{KINDS, PLANS, Plan, SigningMethod};
 
 pub const ACCESS_KEY: &str = "ROOTSACCESSKEY";
 pub const SECRET_KEY: &str = "secret/of+the=root";
@@ -26,7 +26,7 @@ pub const OTHER_KEY: &str = "OTHERACCESSKEY";
 
 /// The element of a request that a change affects.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Place {
+pub enum SignedElement {
     Method,
     Path,
     Query,
@@ -50,7 +50,7 @@ pub enum Part {
 /// A text that the signature covers.
 #[derive(Clone, Debug)]
 pub struct Spot {
-    pub place: Place,
+    pub place: SignedElement,
     pub part: Part,
     pub range: Range<usize>,
     /// Complete replacement texts. If empty, single characters are changed.
@@ -59,7 +59,7 @@ pub struct Spot {
 
 pub struct Signed {
     pub name: &'static str,
-    pub way: Way,
+    pub way: SigningMethod,
     pub message: Message,
     pub spots: Vec<Spot>,
 }
@@ -67,7 +67,7 @@ pub struct Signed {
 /// A request that is valid now. `hosts`: the addresses of the S3 port and the HTTP port.
 pub fn request(kind: usize, hosts: [&str; 2], now: u64) -> Signed {
     let Plan(name, way, method, target, headers, body) = &PLANS[kind % KINDS];
-    let host = hosts[usize::from(*way == Way::Admin)];
+    let host = hosts[usize::from(*way == SigningMethod::Admin)];
     let mut all = vec![("host".to_owned(), host.to_owned())];
     for (name, value) in *headers {
         all.retain(|(there, _)| there != name);
@@ -86,13 +86,15 @@ pub fn request(kind: usize, hosts: [&str; 2], now: u64) -> Signed {
         spots: Vec::new(),
     };
     match way {
-        Way::Header { .. } | Way::Url | Way::Chunks | Way::ChunksAndTrailer | Way::Trailer => {
-            signed.sign("s3", now)
-        }
-        Way::Admin => signed.sign("minikv", now),
-        Way::HeaderV2 | Way::UrlV2 => signed.sign_v2(now),
-        Way::Form => signed.fill_form(now),
-        Way::FormV2 => signed.fill_form_v2(),
+        SigningMethod::Header { .. }
+        | SigningMethod::Url
+        | SigningMethod::Chunks
+        | SigningMethod::ChunksAndTrailer
+        | SigningMethod::Trailer => signed.sign("s3", now),
+        SigningMethod::Admin => signed.sign("minikv", now),
+        SigningMethod::HeaderV2 | SigningMethod::UrlV2 => signed.sign_v2(now),
+        SigningMethod::Form => signed.fill_form(now),
+        SigningMethod::FormV2 => signed.fill_form_v2(),
     }
     signed
 }
@@ -111,7 +113,13 @@ impl Signed {
     }
 
     /// `text` must occur exactly once in this part.
-    pub(super) fn spot(&mut self, place: Place, part: Part, text: &str, others: Vec<String>) {
+    pub(super) fn spot(
+        &mut self,
+        place: SignedElement,
+        part: Part,
+        text: &str,
+        others: Vec<String>,
+    ) {
         let bytes = match part {
             Part::Method => self.message.method.as_bytes(),
             Part::Target => self.message.target.as_bytes(),
@@ -135,15 +143,20 @@ impl Signed {
         let methods = ["GET", "HEAD", "PUT", "POST", "DELETE"].map(str::to_owned);
         let method = self.message.method.clone();
         let others = methods.into_iter().filter(|other| *other != method);
-        self.spot(Place::Method, Part::Method, &method, others.collect());
+        self.spot(
+            SignedElement::Method,
+            Part::Method,
+            &method,
+            others.collect(),
+        );
         let path = self.message.target.split('?').next().unwrap()[1..].to_owned();
-        self.spot(Place::Path, Part::Target, &path, Vec::new());
+        self.spot(SignedElement::Path, Part::Target, &path, Vec::new());
         for at in 0..self.message.headers.len() {
             let (name, value) = self.message.headers[at].clone();
             if signed(&name) {
                 let place = match name.as_str() {
-                    "x-amz-date" | "date" => Place::Date,
-                    _ => Place::Header,
+                    "x-amz-date" | "date" => SignedElement::Date,
+                    _ => SignedElement::Header,
                 };
                 self.spot(place, Part::Header(at), &value, Vec::new());
             }
@@ -169,16 +182,16 @@ impl Signed {
             scope(now, "us-east-1", "sts"),
         ];
         let own = scope(now, "us-east-1", service);
-        self.spot(Place::Scope, part, &own, others);
-        self.spot(Place::Scope, part, &own, Vec::new());
+        self.spot(SignedElement::Scope, part, &own, others);
+        self.spot(SignedElement::Scope, part, &own, Vec::new());
         self.key_and_signature(part, signature);
     }
 
     pub(super) fn key_and_signature(&mut self, part: Part, signature: &str) {
         let others = vec![OTHER_KEY.to_owned()];
-        self.spot(Place::Key, part, ACCESS_KEY, others);
-        self.spot(Place::Key, part, ACCESS_KEY, Vec::new());
-        self.spot(Place::Signature, part, signature, Vec::new());
+        self.spot(SignedElement::Key, part, ACCESS_KEY, others);
+        self.spot(SignedElement::Key, part, ACCESS_KEY, Vec::new());
+        self.spot(SignedElement::Signature, part, signature, Vec::new());
     }
 
     fn sign(&mut self, service: &str, now: u64) {
@@ -190,17 +203,17 @@ impl Signed {
         };
         let method: Method = self.message.method.parse().unwrap();
         let uri: Uri = self.message.target.parse().unwrap();
-        if self.way == Way::Url {
+        if self.way == SigningMethod::Url {
             let mut headers = self.header_map();
             headers.remove("content-type");
             self.message.target = signer.presign(&method, &uri, &headers, 600, now).unwrap();
             self.common_spots(|name| name == "host" || name.starts_with("x-amz-"));
             let target = self.message.target.clone();
             let (_, query) = target.split_once('?').unwrap();
-            self.spot(Place::Query, Part::Target, query, Vec::new());
+            self.spot(SignedElement::Query, Part::Target, query, Vec::new());
             let date = dates::amz_date(now);
             let others = vec![dates::amz_date(now - 1), dates::amz_date(now - 300)];
-            self.spot(Place::Date, Part::Target, &date, others);
+            self.spot(SignedElement::Date, Part::Target, &date, others);
             let (_, signature) = query.split_once("X-Amz-Signature=").unwrap();
             self.claim_spots(Part::Target, now, service, &signature[..64]);
             return;
@@ -210,17 +223,17 @@ impl Signed {
         let md5 = BASE64.encode(Md5::digest(&plain));
         let trailer = format!("x-amz-checksum-crc32:{}", crc32(&plain));
         let word = match self.way {
-            Way::Header { body: false } => UNSIGNED_PAYLOAD.to_owned(),
-            Way::Chunks => STREAMING_SIGNED.to_owned(),
-            Way::ChunksAndTrailer => STREAMING_SIGNED_TRAILER.to_owned(),
-            Way::Trailer => STREAMING_UNSIGNED_TRAILER.to_owned(),
+            SigningMethod::Header { body: false } => UNSIGNED_PAYLOAD.to_owned(),
+            SigningMethod::Chunks => STREAMING_SIGNED.to_owned(),
+            SigningMethod::ChunksAndTrailer => STREAMING_SIGNED_TRAILER.to_owned(),
+            SigningMethod::Trailer => STREAMING_UNSIGNED_TRAILER.to_owned(),
             _ => etag::hex(&Sha256::digest(&plain)),
         };
         let chunked = word.starts_with("STREAMING");
         if chunked {
             self.header("content-encoding", "aws-chunked");
             self.header("x-amz-decoded-content-length", plain.len().to_string());
-            if self.way != Way::Chunks {
+            if self.way != SigningMethod::Chunks {
                 self.header("x-amz-trailer", "x-amz-checksum-crc32");
             }
         } else if !is_put && !plain.is_empty() {
@@ -235,9 +248,9 @@ impl Signed {
         }
         let authorization = self.message.headers.len() - 1;
         self.message.body = match self.way {
-            Way::Chunks => framed(&plain, chunks, None),
-            Way::ChunksAndTrailer => framed(&plain, chunks, Some(&trailer)),
-            Way::Trailer => [
+            SigningMethod::Chunks => framed(&plain, chunks, None),
+            SigningMethod::ChunksAndTrailer => framed(&plain, chunks, Some(&trailer)),
+            SigningMethod::Trailer => [
                 format!("{:x}\r\n", plain.len()).as_bytes(),
                 &plain,
                 format!("\r\n0\r\n{trailer}\r\n\r\n").as_bytes(),
@@ -250,13 +263,13 @@ impl Signed {
         let date = authorization - 2;
         let shifted = [now - 1, now + 1, now - 300].map(dates::amz_date).to_vec();
         self.spot(
-            Place::Date,
+            SignedElement::Date,
             Part::Header(date),
             &dates::amz_date(now),
             shifted,
         );
         if let Some((_, query)) = self.message.target.clone().split_once('?') {
-            self.spot(Place::Query, Part::Target, query, Vec::new());
+            self.spot(SignedElement::Query, Part::Target, query, Vec::new());
         }
         let said = self.message.headers[authorization].1.clone();
         let (_, signature) = said.split_once("Signature=").unwrap();
@@ -264,7 +277,7 @@ impl Signed {
         let (_, names) = said.split_once("SignedHeaders=").unwrap();
         let names = names.split(',').next().unwrap();
         self.spot(
-            Place::Header,
+            SignedElement::Header,
             Part::Header(authorization),
             names,
             Vec::new(),
@@ -275,29 +288,29 @@ impl Signed {
     fn body_spots(&mut self) {
         let body = String::from_utf8(self.message.body.clone()).unwrap();
         match self.way {
-            Way::Chunks | Way::ChunksAndTrailer => {
+            SigningMethod::Chunks | SigningMethod::ChunksAndTrailer => {
                 for line in body.split("\r\n").filter(|line| !line.is_empty()) {
                     if let Some((size, signature)) = line.split_once(";chunk-signature=") {
                         let length = u64::from_str_radix(size, 16).unwrap();
                         let own = format!("{size};");
                         let others = [length + 1, length * 16 + 1, length / 2 + 9];
                         let others = others.map(|other| format!("{other:x};")).to_vec();
-                        self.spot(Place::Body, Part::Body, &own, others);
-                        self.spot(Place::Signature, Part::Body, signature, Vec::new());
+                        self.spot(SignedElement::Body, Part::Body, &own, others);
+                        self.spot(SignedElement::Signature, Part::Body, signature, Vec::new());
                     } else if let Some((name, value)) = line.split_once(':') {
                         // Only the trailer's values, because its names are case-insensitive.
                         let place = match name {
-                            "x-amz-trailer-signature" => Place::Signature,
-                            _ => Place::Body,
+                            "x-amz-trailer-signature" => SignedElement::Signature,
+                            _ => SignedElement::Body,
                         };
                         self.spot(place, Part::Body, value, Vec::new());
                     } else {
-                        self.spot(Place::Body, Part::Body, line, Vec::new());
+                        self.spot(SignedElement::Body, Part::Body, line, Vec::new());
                     }
                 }
             }
-            Way::Header { body: true } | Way::Admin if !body.is_empty() => {
-                self.spot(Place::Body, Part::Body, &body, Vec::new());
+            SigningMethod::Header { body: true } | SigningMethod::Admin if !body.is_empty() => {
+                self.spot(SignedElement::Body, Part::Body, &body, Vec::new());
             }
             _ => {}
         }
@@ -310,12 +323,12 @@ impl Signed {
         let resource = &signature_v2::resources(path, query, None).unwrap()[0];
         let sign = |headers: &HeaderMap, date: &str| {
             let text = signature_v2::text(&method, headers, date, resource);
-            Signature::of(SECRET_KEY, &text).as_str().to_owned()
+            V2Signature::of(SECRET_KEY, &text).as_str().to_owned()
         };
         let of_signature = |name: &str| {
             name == "content-type" || name == "content-md5" || name.starts_with("x-amz-")
         };
-        if self.way == Way::UrlV2 {
+        if self.way == SigningMethod::UrlV2 {
             let expires = (now + 600).to_string();
             let signature = encode(&sign(&self.header_map(), &expires), false);
             let mark = if query.is_empty() { '?' } else { '&' };
@@ -324,7 +337,7 @@ impl Signed {
             );
             self.common_spots(of_signature);
             let later = vec![(now + 601).to_string(), (now + 86_400).to_string()];
-            self.spot(Place::Date, Part::Target, &expires, later);
+            self.spot(SignedElement::Date, Part::Target, &expires, later);
             self.key_and_signature(Part::Target, &signature);
         } else {
             let date = dates::http_date(now);
@@ -338,16 +351,16 @@ impl Signed {
             let last = self.message.headers.len() - 1;
             self.common_spots(of_signature);
             let shifted = [now - 1, now + 1, now - 300].map(dates::http_date).to_vec();
-            self.spot(Place::Date, Part::Header(last - 1), &date, shifted);
+            self.spot(SignedElement::Date, Part::Header(last - 1), &date, shifted);
             self.key_and_signature(Part::Header(last), &signature);
             if !self.message.body.is_empty() {
                 let body = String::from_utf8(self.message.body.clone()).unwrap();
-                self.spot(Place::Body, Part::Body, &body, Vec::new());
+                self.spot(SignedElement::Body, Part::Body, &body, Vec::new());
             }
         }
         // In the query, Version 2 covers only the parameters that select something.
         for part in query.split('&').filter(|part| !part.is_empty()) {
-            self.spot(Place::Query, Part::Target, part, Vec::new());
+            self.spot(SignedElement::Query, Part::Target, part, Vec::new());
         }
     }
 }

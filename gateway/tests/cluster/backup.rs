@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 
 use super::world::{Cluster, fill, setup, verify};
 
@@ -10,7 +10,7 @@ use super::world::{Cluster, fill, setup, verify};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_backup_restores_to_a_new_cluster() {
     let vault = tempfile::tempdir().unwrap();
-    let known = Known::default();
+    let known = LoadHistory::default();
     let mut old = Cluster::start().await;
     known.create_bucket(&old.any().s3()).await.unwrap();
     old.kill(0);

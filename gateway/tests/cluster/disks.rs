@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 use minikv_tests::server::Setup;
 
 use super::world::{Cluster, fill, invitation, set, setup, verify};
@@ -36,7 +36,7 @@ async fn refusal(setup: &Setup) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_disk_is_replaced_by_an_empty_one() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;
     let lost = cluster.setups[2].data_dir.clone();
@@ -87,7 +87,7 @@ fn damage_rows(data_dir: &Path) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_rows_are_repaired_from_the_other_nodes() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;
     cluster.equal().await;
@@ -120,7 +120,7 @@ async fn damaged_rows_are_repaired_from_the_other_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_restored_from_an_old_copy_is_rejected() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;
     cluster.kill(2);
@@ -144,7 +144,7 @@ async fn disk_restored_from_an_old_copy_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn swapped_disks_keep_their_node_identities() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;
     cluster.kill(1);

@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use minikv_tests::load::{self, BUCKET, Known};
+use minikv_tests::load::{self, BUCKET, LoadHistory};
 
 use super::world::{Cluster, fill, verify};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_can_be_exported_and_then_rejoin_its_cluster() {
-    let known = Known::default();
+    let known = LoadHistory::default();
     let mut cluster = Cluster::start().await;
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;

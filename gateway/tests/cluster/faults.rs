@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 use minikv_tests::s3::S3;
 
 use super::world::{Cluster, verify};
@@ -41,7 +41,7 @@ async fn longest_gap(s3: &S3, until: &dyn Fn() -> bool) -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_may_die_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.server(0).s3()).await.unwrap();
     let made = cluster.server(0).s3().create_bucket("probes").await;
     assert!(made.ok().is_some(), "{}", made.tell());

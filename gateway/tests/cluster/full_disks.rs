@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
-use minikv_tests::load::Known;
-use minikv_tests::s3::Answer;
+use minikv_tests::load::LoadHistory;
+use minikv_tests::s3::S3Attempt;
 
 use super::apart::apart;
 use super::load::{GOES_ON, Load};
@@ -40,7 +40,7 @@ fn fill_up(small: &Path) -> PathBuf {
 async fn until(
     wanted: StatusCode,
     before: &[StatusCode],
-    request: impl AsyncFn() -> Answer,
+    request: impl AsyncFn() -> S3Attempt,
 ) -> Duration {
     let began = Instant::now();
     loop {
@@ -87,7 +87,7 @@ async fn two_full_disks_reject_uploads_but_allow_reads_and_deletes() {
     let Some(small) = apart() else { return };
     let (ok, full) = (StatusCode::OK, StatusCode::INSUFFICIENT_STORAGE);
     let cluster = start(&small, &[1, 2]).await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     let put = async |node, key: &str, size| {
         let s3 = cluster.server(node).s3();

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 use minikv_tests::server::{Server, Setup};
 
 use super::world::{Cluster, fill, invitation, set, setup, verify};
@@ -51,7 +51,7 @@ fn gateways(server: &Server) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateway_serves_and_restarts_while_any_node_is_offline() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;
     let setup = gateway(&cluster.setups[0], &gateway_invitation(cluster.any()));
@@ -105,7 +105,7 @@ async fn gateway_token_cannot_add_a_node_and_can_be_revoked() {
 
     let setup = gateway(&first, &invitation_for_gateways);
     let serving = setup.start().await.unwrap();
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&serving.s3()).await.unwrap();
     fill(&serving, &known, 0).await;
     verify(&known, &node).await;

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
-use minikv_tests::load::{BUCKET, Known};
-use minikv_tests::s3::{Answer, S3};
+use minikv_tests::load::{BUCKET, LoadHistory};
+use minikv_tests::s3::{S3, S3Attempt};
 use parking_lot::Mutex;
 
 use super::world::{Cluster, verify};
@@ -34,14 +34,14 @@ struct Number {
 
 #[derive(Default)]
 pub struct Load {
-    known: Known,
+    known: LoadHistory,
     numbers: [[Mutex<Number>; NUMBERS]; 3],
     ended: Mutex<Option<Instant>>,
 }
 
 /// What the client of one node saw.
 #[derive(Debug)]
-pub struct Seen {
+pub struct ClientStats {
     pub served: u32,
     /// Responses with status 503.
     pub refused: u32,
@@ -53,7 +53,7 @@ pub struct Seen {
     pub back: Duration,
 }
 
-fn is_served(node: usize, answer: &Answer) -> bool {
+fn is_served(node: usize, answer: &S3Attempt) -> bool {
     match answer.status() {
         Some(status) if status.is_success() => true,
         Some(StatusCode::SERVICE_UNAVAILABLE) => false,
@@ -80,7 +80,7 @@ impl Load {
         cluster: &Cluster,
         nodes: &[usize],
         fault: impl Future<Output = T>,
-    ) -> (Vec<Seen>, T) {
+    ) -> (Vec<ClientStats>, T) {
         *self.ended.lock() = None;
         let clients = nodes.iter().map(|node| self.client(cluster, *node));
         let fault = async {
@@ -92,9 +92,9 @@ impl Load {
         tokio::join!(futures::future::join_all(clients), fault)
     }
 
-    async fn client(&self, cluster: &Cluster, node: usize) -> Seen {
+    async fn client(&self, cluster: &Cluster, node: usize) -> ClientStats {
         let s3 = cluster.server(node).s3();
-        let mut seen = Seen {
+        let mut seen = ClientStats {
             served: 0,
             refused: 0,
             gap: Duration::ZERO,

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 use minikv_tests::server::free_port;
 
 use super::world::{Cluster, fill, invitation, set, setup, verify};
@@ -15,7 +15,7 @@ async fn single_store_becomes_a_cluster_with_one_restart() {
     let dir = tempfile::tempdir().unwrap();
     let mut alone = setup(dir.path().join("node-0"));
     let cluster_settings = std::mem::take(&mut alone.settings);
-    let known = Known::default();
+    let known = LoadHistory::default();
     let server = alone.start().await.unwrap();
     known.create_bucket(&server.s3()).await.unwrap();
     for key in 0..40 {
@@ -172,7 +172,7 @@ async fn only_an_empty_disk_with_a_genuine_token_joins() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_node_can_be_removed_without_data_loss() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     for key in 0..20 {
         let size = [100, 90_000, 1_500_000][key % 3];
@@ -209,7 +209,7 @@ async fn drained_node_can_be_removed_without_data_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_copies_become_five_and_then_two_nodes_may_die() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     fill(cluster.any(), &known, 0).await;
     let asked = cluster.any().command(&["cluster", "replicas", "5"]);
@@ -252,7 +252,7 @@ async fn machines_started_together_form_one_cluster() {
     let [first, second] = two;
     let (first, second) = (first.await.unwrap(), second.await.unwrap());
     wait_for_copies(&third).await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&first.s3()).await.unwrap();
     for key in 0..10 {
         let key = format!("k{key}");

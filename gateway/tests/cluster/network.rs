@@ -32,20 +32,20 @@ const MTU: usize = 1500;
 
 /// A one-way link between two hosts. The reverse direction is a separate link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Way {
+pub struct NetworkLink {
     /// Packet loss in percent. 100 means that the link is cut.
     pub loss: u64,
     pub delay: Duration,
 }
 
-pub const CUT: Way = Way {
+pub const CUT: NetworkLink = NetworkLink {
     loss: 100,
     delay: Duration::ZERO,
 };
 
 pub struct Network {
     dir: PathBuf,
-    ways: Mutex<[[Way; HOSTS]; HOSTS]>,
+    ways: Mutex<[[NetworkLink; HOSTS]; HOSTS]>,
     devices: Vec<File>,
 }
 
@@ -183,12 +183,12 @@ impl Network {
         setup
     }
 
-    pub fn set(&self, from: usize, to: usize, way: Way) {
+    pub fn set(&self, from: usize, to: usize, way: NetworkLink) {
         self.ways.lock()[from][to] = way;
     }
 
     /// Sets the links between this node and the other nodes. Clients can still reach it.
-    pub fn set_around(&self, node: usize, way: Way) {
+    pub fn set_around(&self, node: usize, way: NetworkLink) {
         for other in (0..CLIENTS).filter(|other| *other != node) {
             self.set(node, other, way);
             self.set(other, node, way);

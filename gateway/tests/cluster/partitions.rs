@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::apart::apart;
 use super::is_full;
 use super::load::{GOES_ON, Load};
-use super::network::{CUT, Network, Way};
+use super::network::{CUT, Network, NetworkLink};
 use super::world::Cluster;
 
 /// The behavior that clients see on the node that was the leader when the fault started.
@@ -79,9 +79,9 @@ const OTHERS: [Fault; 4] = [
         seconds: 12,
         leader: Leader::ServesOn,
         at: |network, _, _| {
-            let lossy = Way {
+            let lossy = NetworkLink {
                 loss: 20,
-                ..Way::default()
+                ..NetworkLink::default()
             };
             (0..3).for_each(|node| network.set_around(node, lossy));
         },
@@ -91,9 +91,9 @@ const OTHERS: [Fault; 4] = [
         seconds: 12,
         leader: Leader::ServesOn,
         at: |network, _, _| {
-            let slow = Way {
+            let slow = NetworkLink {
                 delay: Duration::from_millis(50),
-                ..Way::default()
+                ..NetworkLink::default()
             };
             (0..3).for_each(|node| network.set_around(node, slow));
         },

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 use minikv_tests::server::free_port;
 
 use super::world::{Cluster, invitation, set, setup, verify};
@@ -14,7 +14,7 @@ use super::world::{Cluster, invitation, set, setup, verify};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn last_node_continues_after_the_others_are_lost() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     for key in 0..12 {
         let size = [100, 90_000, 1_500_000][key % 3];
@@ -72,7 +72,7 @@ async fn last_node_continues_after_the_others_are_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_waiting_for_a_majority_accepts_recover() {
     let mut cluster = Cluster::start().await;
-    let known = Known::default();
+    let known = LoadHistory::default();
     known.create_bucket(&cluster.any().s3()).await.unwrap();
     let put = known.put(&cluster.any().s3(), "k", 100).await;
     assert!(put.unwrap().ok().is_some());

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use minikv_tests::load::Known;
+use minikv_tests::load::LoadHistory;
 use minikv_tests::server::{self, Server, Setup, free_port};
 
 pub struct Cluster {
@@ -168,7 +168,7 @@ impl Drop for Cluster {
 }
 
 /// Retries writes that get a 503, as clients do, because the leader may have just been killed.
-pub async fn fill(server: &Server, known: &Known, from: u32) {
+pub async fn fill(server: &Server, known: &LoadHistory, from: u32) {
     let deadline = Instant::now() + Duration::from_secs(30);
     for key in from..from + 12 {
         let size = [100, 90_000, 1_500_000][key as usize % 3];
@@ -187,7 +187,7 @@ pub async fn fill(server: &Server, known: &Known, from: u32) {
 
 /// Reads everything through this node. Retries after a 503, as clients do, because an election may
 /// be in progress.
-pub async fn verify(known: &Known, server: &Server) {
+pub async fn verify(known: &LoadHistory, server: &Server) {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         match known.verify(&server.s3()).await {

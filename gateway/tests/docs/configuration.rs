@@ -1,7 +1,7 @@
 //! `docs/configuration.md`: every setting, by topic.
 
 use minikv::config::settings::{Setting, settings};
-use minikv::config::sources::Given;
+use minikv::config::sources::ConfigArguments;
 use minikv::config::{Environment, load};
 
 const HEAD: &str = "\
@@ -214,9 +214,9 @@ fn assert_starts(example: &str) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("minikv.toml");
     std::fs::write(&file, example).unwrap();
-    let given = Given {
+    let given = ConfigArguments {
         config: Some(file),
-        ..Given::default()
+        ..ConfigArguments::default()
     };
     load(&given, &Environment::default()).unwrap_or_else(|cause| panic!("{cause}:\n{example}"));
 }

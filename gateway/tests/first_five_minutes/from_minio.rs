@@ -9,7 +9,7 @@ use minikv::auth::body_key::Derivation;
 use minikv::auth::principal::Principal;
 use minikv::auth::signature_v4::Signer;
 use minikv::object::etag::hex;
-use minikv::s3::minio_admin::sealed::seal;
+use minikv::s3::minio_admin::encrypted_body::seal;
 use sha2::{Digest, Sha256};
 
 use crate::process::{Server, fails, http, minikv, ok, run};

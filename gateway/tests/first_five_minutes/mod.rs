@@ -1,6 +1,6 @@
 //! What a new user does in the first five minutes, and what can go wrong.
 
-mod answers;
+mod command_output;
 mod container;
 mod from_minio;
 use crate::process;

@@ -6,7 +6,7 @@ use crate::process::signed;
 mod access;
 mod client;
 mod keys;
-mod open;
+mod unauthenticated;
 mod watch;
 
 use base64::Engine;

@@ -2,10 +2,10 @@
 
 mod attributes;
 mod changes;
-mod everything;
-mod many;
+mod errors;
+mod fidelity;
+mod memory_use;
 mod network;
-mod refusals;
 pub mod relay;
-mod strange_stores;
+mod unusual_sources;
 mod world;

@@ -4,9 +4,9 @@ use std::process::{Command, Output};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use minikv::cli::client::body::Content;
-use minikv::cli::client::{Call, Client};
-use minikv::cli::target::{Prefer, Target, TargetArgs};
+use minikv::cli::client::body::CallBody;
+use minikv::cli::client::{CliClient, ClientCall};
+use minikv::cli::connection::{ConnectionArgs, Prefer, ServerConnection};
 use minikv::config::Environment;
 use minikv::outbound::xml::Element;
 use serde_json::Value;
@@ -16,7 +16,7 @@ use crate::process::{Server, minikv, text};
 pub struct Store {
     pub dir: tempfile::TempDir,
     pub server: Server,
-    client: Client,
+    client: CliClient,
 }
 
 impl Store {
@@ -24,15 +24,16 @@ impl Store {
         let dir = tempfile::tempdir().unwrap();
         let server = Server::start(dir.path(), args);
         let data_dir = dir.path().join("minikv-data");
-        let args = TargetArgs {
+        let args = ConnectionArgs {
             data_dir: Some(data_dir),
-            ..TargetArgs::default()
+            ..ConnectionArgs::default()
         };
-        let target = Target::find(&args, &Environment::default(), Prefer::Environment).unwrap();
+        let target =
+            ServerConnection::find(&args, &Environment::default(), Prefer::Environment).unwrap();
         Store {
             dir,
             server,
-            client: Client::new(target).unwrap(),
+            client: CliClient::new(target).unwrap(),
         }
     }
 
@@ -156,10 +157,10 @@ pub fn answers(done: &Output) -> Vec<Value> {
         .collect()
 }
 
-fn call(method: Method, path: &str, headers: &[(&'static str, &str)], body: Bytes) -> Call {
+fn call(method: Method, path: &str, headers: &[(&'static str, &str)], body: Bytes) -> ClientCall {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
-    let mut call = Call::new(method).bucket(bucket);
+    let mut call = ClientCall::new(method).bucket(bucket);
     if !key.is_empty() {
         call = call.key(key);
     }
@@ -170,7 +171,7 @@ fn call(method: Method, path: &str, headers: &[(&'static str, &str)], body: Byte
     for (name, value) in headers {
         call = call.header(name, *value);
     }
-    call.content(Content::Bytes(body), None)
+    call.content(CallBody::Bytes(body), None)
 }
 
 impl Store {

@@ -3,7 +3,7 @@
 
 use http::{HeaderMap, HeaderValue, Method, Request};
 use minikv::auth::canonical::CanonicalRequest;
-use minikv::auth::signature_v4::{Scope, SigningKey};
+use minikv::auth::signature_v4::{SigningKey, SigningScope};
 use minikv::object::dates;
 use minikv::object::etag::hex;
 use minikv_core::env::clock;
@@ -27,7 +27,7 @@ pub async fn send_to_sts(
     body_sent: Option<&str>,
 ) -> Reply {
     let date = dates::amz_date(clock::wall_ms() / 1_000);
-    let scope = Scope {
+    let scope = SigningScope {
         date: date[..8].to_owned(),
         region: "eu-central-1".to_owned(),
         service: "sts".to_owned(),

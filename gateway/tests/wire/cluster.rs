@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv::config::sources::Given;
+use minikv::config::sources::ConfigArguments;
 use minikv::config::{Environment, load};
 use minikv::serve::cluster::initial::Port;
 use minikv::serve::cluster::{ClusterNode, membership};
@@ -31,7 +31,7 @@ impl GatewayCluster {
 
         let invitation = nodes.gateway_invitation();
         let variables = [("MINIKV_ROLE", "gateway"), ("MINIKV_JOIN", &invitation)];
-        let loaded = load(&Given::default(), &Environment::of(&variables)).unwrap();
+        let loaded = load(&ConfigArguments::default(), &Environment::of(&variables)).unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = Port {
             listener: &listener,

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use minikv::auth::member::{Attached, Member};
-use minikv::auth::policy::keys::{KEYS, Source};
-use minikv::auth::policy::{Kind, Policy};
+use minikv::auth::member::{AttachedPolicy, DirectoryUser};
+use minikv::auth::policy::keys::{ConditionKeySource, KEYS};
+use minikv::auth::policy::{Policy, PolicyKind};
 use minikv::auth::principal::{DEFAULT_TENANT, Principal};
 use minikv::object::dates;
 use minikv_core::env::clock;
@@ -200,10 +200,10 @@ fn deny(world: &World, action: &str, condition: Value) {
 
 fn attach(world: &World, statements: &Value) {
     let text = json!({"Version": "2012-10-17", "Statement": statements});
-    let policy = Policy::parse(text.to_string().as_bytes(), Kind::User).unwrap();
-    let member = Member {
+    let policy = Policy::parse(text.to_string().as_bytes(), PolicyKind::User).unwrap();
+    let member = DirectoryUser {
         user: "alice".into(),
-        policies: vec![Attached {
+        policies: vec![AttachedPolicy {
             name: "test".into(),
             policy: Arc::new(policy),
         }],
@@ -402,7 +402,7 @@ async fn every_key_has_its_value_on_every_operation() {
     let cases = cases(version, &until);
     for (key, _) in KEYS
         .iter()
-        .filter(|(_, source)| *source == Source::FromRequest)
+        .filter(|(_, source)| *source == ConditionKeySource::FromRequest)
     {
         let is_tested = cases.iter().any(|case| case.key.starts_with(key));
         assert!(

@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use minikv::auth::signature_v2::Signature;
-use minikv::auth::signature_v4::{Scope, SigningKey};
+use minikv::auth::signature_v2::V2Signature;
+use minikv::auth::signature_v4::{SigningKey, SigningScope};
 use minikv::object::dates;
 use minikv::s3::service::S3Options;
 use minikv_core::env::clock;
@@ -26,7 +26,7 @@ impl Form {
 
     fn signed_until(end: &str, conditions: &str, fields: &[(&str, &str)]) -> Form {
         let amz_date = dates::amz_date(clock::wall_ms() / 1_000);
-        let scope = Scope {
+        let scope = SigningScope {
             date: amz_date[..8].to_owned(),
             region: "auto".to_owned(),
             service: "s3".to_owned(),
@@ -62,7 +62,7 @@ impl Form {
             "{{\"expiration\":\"{DAY}\",\"conditions\":[{conditions}{{\"bucket\":\"bucket\"}}]}}"
         );
         let policy = BASE64.encode(policy);
-        let signature = Signature::of(SECRET_KEY, policy.as_bytes());
+        let signature = V2Signature::of(SECRET_KEY, policy.as_bytes());
         let of_signature = [
             ("AWSAccessKeyId", ACCESS_KEY),
             ("policy", &policy),

@@ -1,7 +1,7 @@
 //! Multipart uploads.
 
 use bytes::Bytes;
-use minikv::object::checksum::{Algorithm, Kind, of_parts};
+use minikv::object::checksum::{Algorithm, ChecksumKind, of_parts};
 use minikv::object::etag::multipart_etag;
 
 use crate::wire::world::{Payload, World, checksum, md5_hex, noise};
@@ -453,17 +453,17 @@ async fn part_checksums_combine_into_the_object_checksum() {
     let bodies = [noise(MIN), noise(7)];
     let whole = bodies.concat();
     for (algorithm, kind) in [
-        (Algorithm::Crc32, Kind::Composite),
-        (Algorithm::Crc32, Kind::FullObject),
-        (Algorithm::Crc32c, Kind::FullObject),
-        (Algorithm::Crc64Nvme, Kind::FullObject),
-        (Algorithm::Sha1, Kind::Composite),
-        (Algorithm::Sha256, Kind::Composite),
-        (Algorithm::Sha512, Kind::Composite),
-        (Algorithm::Md5, Kind::Composite),
-        (Algorithm::XxHash64, Kind::Composite),
-        (Algorithm::XxHash3, Kind::Composite),
-        (Algorithm::XxHash128, Kind::Composite),
+        (Algorithm::Crc32, ChecksumKind::Composite),
+        (Algorithm::Crc32, ChecksumKind::FullObject),
+        (Algorithm::Crc32c, ChecksumKind::FullObject),
+        (Algorithm::Crc64Nvme, ChecksumKind::FullObject),
+        (Algorithm::Sha1, ChecksumKind::Composite),
+        (Algorithm::Sha256, ChecksumKind::Composite),
+        (Algorithm::Sha512, ChecksumKind::Composite),
+        (Algorithm::Md5, ChecksumKind::Composite),
+        (Algorithm::XxHash64, ChecksumKind::Composite),
+        (Algorithm::XxHash3, ChecksumKind::Composite),
+        (Algorithm::XxHash128, ChecksumKind::Composite),
     ] {
         let opened = world
             .post("/bucket/key?uploads")
@@ -506,7 +506,7 @@ async fn part_checksums_combine_into_the_object_checksum() {
             .map(|(sum, len)| (sum.as_slice(), *len))
             .collect();
         let expected = of_parts(algorithm, kind, &sums).unwrap().text();
-        if kind == Kind::FullObject {
+        if kind == ChecksumKind::FullObject {
             assert_eq!(expected, checksum(algorithm, &whole));
         }
         let complete = |claimed: &str| {

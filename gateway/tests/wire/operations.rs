@@ -6,7 +6,7 @@ use minikv::auth::principal::Principal;
 use crate::wire::world::*;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Answer {
+enum ExpectedResponse {
     /// It succeeds with this status.
     Done(u16),
     /// 404 with this code: the bucket or object has no such configuration.
@@ -18,7 +18,7 @@ enum Answer {
     /// Tested elsewhere. Here it only must not return 500.
     Other,
 }
-use Answer::{Done, Forbidden, Nothing, Other, Refused};
+use ExpectedResponse::{Done, Forbidden, Nothing, Other, Refused};
 
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>";
 const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
@@ -45,7 +45,7 @@ const X: &str = "<X/>";
 /// Name, request (`{upload}` is an open upload of `up`), body and expected response. The order
 /// matters.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, &str, Answer); 112] = [
+const OPERATIONS: [(&str, &str, &str, ExpectedResponse); 112] = [
     ("CreateBucket", "PUT /made", "", Done(200)),
     ("DeleteBucket", "DELETE /made", "", Done(204)),
     ("HeadBucket", "HEAD /bucket", "", Done(200)),

@@ -3,7 +3,7 @@
 use minikv::auth::principal::Principal;
 use minikv::auth::session::{self, Session};
 use minikv::tenancy::identity::access_keys::NewKey;
-use minikv::tenancy::identity::change::{Life, UserRef};
+use minikv::tenancy::identity::change::{StatusChange, UserRef};
 use minikv::tenancy::identity::rights::Rights;
 use minikv::tenancy::identity::users::NewUser;
 use minikv_core::env::clock;
@@ -185,14 +185,17 @@ async fn session_is_revoked_with_its_parent_key() {
         all_tenants: true,
     };
     let identities = world.ops.identities();
-    for (life, command) in [(Life::Disable, "disable"), (Life::Enable, "enable")] {
+    for (life, command) in [
+        (StatusChange::Disable, "disable"),
+        (StatusChange::Enable, "enable"),
+    ] {
         match &world.cluster {
             Some(cluster) => _ = cluster.command(&["access-key", command, member.0]),
             None => identities.change_key(by, member.0, life).await.unwrap(),
         }
         let reply = get().await;
         match life {
-            Life::Enable => assert_eq!(reply.text(), "x"),
+            StatusChange::Enable => assert_eq!(reply.text(), "x"),
             _ => reply.refused(403, "InvalidAccessKeyId"),
         }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 use minikv::auth::canonical;
-use minikv::auth::signature_v2::{self, Signature};
+use minikv::auth::signature_v2::{self, V2Signature};
 use minikv::object::dates;
 use minikv::s3::service::S3Options;
 use minikv_core::env::clock;
@@ -48,11 +48,11 @@ impl Draft {
         self
     }
 
-    fn signature(&self, date: &str) -> Signature {
+    fn signature(&self, date: &str) -> V2Signature {
         let (path, query) = self.uri.split_once('?').unwrap_or((&self.uri, ""));
         let resource = &signature_v2::resources(path, query, None).unwrap()[0];
         let text = signature_v2::text(&self.method, &self.headers, date, resource);
-        Signature::of(SECRET_KEY, &text)
+        V2Signature::of(SECRET_KEY, &text)
     }
 
     /// Signs the `Authorization` header.

@@ -10,8 +10,8 @@ use minikv::object::encryption::ring::KeyRing;
 use minikv::ops::OpContext;
 use minikv::s3::service::{S3Options, S3Service};
 use minikv::serve::keyring::new_key;
-use minikv::store::lifecycle::Calendar;
-use minikv::store::{Credentials, Store};
+use minikv::store::lifecycle::LifecycleEvaluator;
+use minikv::store::{Credentials, GatewayStore};
 use minikv_core::env::Env;
 use minikv_core::ids::TenantId;
 use minikv_core::kv::lifecycle::LifecycleCounts;
@@ -83,7 +83,7 @@ impl World {
         let options = NodeOptions {
             root: Some(root.clone()),
             limits,
-            lifecycle: Some(Arc::new(Calendar::new(day))),
+            lifecycle: Some(Arc::new(LifecycleEvaluator::new(day))),
             ..NodeOptions::new(dir.path())
         };
         let (cluster, node) = if five_nodes::is_enabled() {
@@ -94,7 +94,7 @@ impl World {
         };
         let mut ring = KeyRing::new("main", new_key()).unwrap();
         ring.add("payroll", new_key()).unwrap();
-        let ctx = OpContext::new(Store::local(node.kv()), &root, ring).in_region(region);
+        let ctx = OpContext::new(GatewayStore::local(node.kv()), &root, ring).in_region(region);
         let keys = ctx.keys().clone();
         let service = S3Service::new(ctx.clone(), &s3_options);
         World {
@@ -109,7 +109,7 @@ impl World {
 
     /// Replaces this test's key ring with the one that the nodes use to encrypt secret keys.
     pub async fn use_key_ring_of_cluster(&self) {
-        let ring = minikv::serve::cluster::ring::read(&self.node.kv()).await;
+        let ring = minikv::serve::cluster::keyring_sync::read(&self.node.kv()).await;
         self.ops.replace_ring(ring.unwrap());
     }
 

@@ -562,7 +562,7 @@ pub struct Usage {
     #[prost(uint64, tag = "7")]
     pub reserved_versions: u64,
 }
-/// What a limited bucket or tenant may still take in this group. See core/state/src/allowance.rs.
+/// What a limited bucket or tenant may still take in this group. See core/state/src/quota_share.rs.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Account {
     /// The deal that this group takes part in. Raised whenever the room is dealt out anew.

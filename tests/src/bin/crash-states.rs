@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use minikv_tests::crash::{Selection, Tally, Walk};
 use minikv_tests::phases::PreparedStore;
-use minikv_tests::steps::{Shape, Step};
+use minikv_tests::steps::{CrashStep, Shape};
 use parking_lot::Mutex;
 
 const EXAMPLES: &str = "Examples:
@@ -86,7 +86,7 @@ fn main() -> ExitCode {
 
 enum Work {
     FirstStart,
-    Steps(Shape, Vec<Step>),
+    Steps(Shape, Vec<CrashStep>),
 }
 
 impl Work {
@@ -100,15 +100,15 @@ impl Work {
 
 fn work(arguments: &Arguments) -> Vec<Work> {
     if arguments.steps.is_some() {
-        let three = Step::sequences_of_three();
+        let three = CrashStep::sequences_of_three();
         let order = spread(three.len(), arguments.seed);
         return order
             .map(|at| Work::Steps(Shape::THREE_STEPS, three[at].clone()))
             .collect();
     }
-    let of_one = Step::sequences().into_iter();
+    let of_one = CrashStep::sequences().into_iter();
     let of_one = of_one.map(|steps| Work::Steps(Shape::ONE_GROUP, steps));
-    let of_two = Step::sequences_of_two_groups().into_iter();
+    let of_two = CrashStep::sequences_of_two_groups().into_iter();
     let of_two = of_two.map(|steps| Work::Steps(Shape::TWO_GROUPS, steps));
     let all = std::iter::once(Work::FirstStart)
         .chain(of_one)
@@ -239,7 +239,7 @@ mod tests {
     /// region.
     #[test]
     fn order_visits_every_sequence_once_and_evenly() {
-        let count = Step::sequences_of_three().len();
+        let count = CrashStep::sequences_of_three().len();
         let order: Vec<usize> = spread(count, 7).collect();
         let mut sorted = order.clone();
         sorted.sort_unstable();

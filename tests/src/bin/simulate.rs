@@ -14,7 +14,7 @@ use minikv_tests::cluster::client_kinds::ClientKinds;
 use minikv_tests::cluster::faults::Faults;
 use minikv_tests::cluster::logs::Logs;
 use minikv_tests::cluster::rare_states::Coverage;
-use minikv_tests::cluster::{Plan, simulate, swarm};
+use minikv_tests::cluster::{SimulationPlan, simulate, swarm};
 use minikv_tests::planted;
 use parking_lot::Mutex;
 
@@ -94,20 +94,20 @@ struct Arguments {
 
 impl Arguments {
     /// The plan of the first seed.
-    fn plan(&self) -> Plan {
-        let full = Plan {
+    fn plan(&self) -> SimulationPlan {
+        let full = SimulationPlan {
             // Both were checked when they were parsed.
             faults: self.faults.parse().unwrap_or(Faults::none()),
             clients: self.clients.parse().unwrap_or(ClientKinds::all()),
             storm: Duration::from_secs(self.storm),
             steps: self.twice,
-            ..Plan::default()
+            ..SimulationPlan::default()
         };
         let (plan, nodes) = match self.mix {
             Mix::Swarm => (swarm::draw(self.from, &full), swarm::nodes(self.from)),
             Mix::Fixed => (full.clone(), full.nodes),
         };
-        Plan {
+        SimulationPlan {
             nodes: self.nodes.unwrap_or(nodes),
             ..plan
         }
@@ -137,7 +137,7 @@ impl Arguments {
             && self.nodes.is_none()
             && self.faults.parse() == Ok(Faults::all())
             && self.clients.parse() == Ok(ClientKinds::all())
-            && Duration::from_secs(self.storm) >= Plan::default().storm
+            && Duration::from_secs(self.storm) >= SimulationPlan::default().storm
     }
 
     /// 0: no seed runs twice.
@@ -226,7 +226,7 @@ fn hash(lines: &[String]) -> u64 {
 }
 
 /// The output of a seed's process.
-struct Ran {
+struct SeedOutput {
     figures: Vec<String>,
     /// Names of rare states.
     reached: Vec<String>,
@@ -234,7 +234,7 @@ struct Ran {
     failure: String,
 }
 
-fn run(arguments: &Arguments, seed: u64, compared: bool) -> Result<Ran, String> {
+fn run(arguments: &Arguments, seed: u64, compared: bool) -> Result<SeedOutput, String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let mut command = Command::new(program);
     command
@@ -268,7 +268,7 @@ fn run(arguments: &Arguments, seed: u64, compared: bool) -> Result<Ran, String> 
     let reached = said
         .lines()
         .filter_map(|line| line.strip_prefix("REACHED "));
-    Ok(Ran {
+    Ok(SeedOutput {
         figures,
         reached: reached.map(str::to_owned).collect(),
         failure,

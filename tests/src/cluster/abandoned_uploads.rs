@@ -15,7 +15,7 @@ use minikv_core::env::clock;
 use minikv_core::kv::{Bucket, Conditions, Kv, KvError, NewContent, NewVersion, Refusal};
 use minikv_core::kv::{Staged, VersionSelector};
 
-use super::clients::{BUCKET, Clients, Ended};
+use super::clients::{BUCKET, Clients, RequestResult};
 use super::history::Value;
 use super::objects::{CUT_OFF, content, fill, is_large, read_all};
 use crate::rng::Rng;
@@ -33,7 +33,7 @@ pub struct AbandonedUploads {
 
 /// The point at which a client abandons its upload.
 #[derive(Clone, Copy, Debug)]
-enum Leaves {
+enum AbandonPoint {
     /// In the middle of the body.
     MidBody,
     /// In the middle of the body, explicitly abandoning the stage.
@@ -56,11 +56,11 @@ impl AbandonedUploads {
             clock::sleep(Duration::from_millis(100 + rng.below(500))).await;
             let node = 1 + rng.below(count);
             let leaves = match rng.below(10) {
-                0..5 => Leaves::MidBody,
-                5..7 => Leaves::Abandoning,
-                7..8 => Leaves::Unclaimed,
-                8..9 => Leaves::ForMillis(rng.below(AWAY_MS)),
-                _ => Leaves::ForMillis(AWAY_MS + rng.below(AWAY_MS)),
+                0..5 => AbandonPoint::MidBody,
+                5..7 => AbandonPoint::Abandoning,
+                7..8 => AbandonPoint::Unclaimed,
+                8..9 => AbandonPoint::ForMillis(rng.below(AWAY_MS)),
+                _ => AbandonPoint::ForMillis(AWAY_MS + rng.below(AWAY_MS)),
             };
             let mut value = self.clients.value();
             while !is_large(value) {
@@ -72,8 +72,10 @@ impl AbandonedUploads {
                         upload(&kv, &bucket, value, leaves).await
                     });
             let judged = match ended.await {
-                Ended::Answered(answer) => judge(answer, self.clients.nodes.is_damaged(node)),
-                Ended::NoAnswer(why) => Ok(why.to_owned()),
+                RequestResult::Answered(answer) => {
+                    judge(answer, self.clients.nodes.is_damaged(node))
+                }
+                RequestResult::NoAnswer(why) => Ok(why.to_owned()),
             };
             let said = judged.unwrap_or_else(|what| {
                 let what = format!("client {number}: {what}");
@@ -88,16 +90,16 @@ impl AbandonedUploads {
 }
 
 /// The client's finding when the store responded without an error.
-enum Found {
+enum UploadFinding {
     Fine(&'static str),
     Wrong(&'static str),
 }
 
 /// Returns a line for the trace, or an error if a guarantee was violated.
-fn judge(answer: Result<Found, KvError>, is_node_damaged: bool) -> Result<String, String> {
+fn judge(answer: Result<UploadFinding, KvError>, is_node_damaged: bool) -> Result<String, String> {
     match answer {
-        Ok(Found::Fine(said)) => Ok(said.to_owned()),
-        Ok(Found::Wrong(what)) => Err(format!("a late upload {what}")),
+        Ok(UploadFinding::Fine(said)) => Ok(said.to_owned()),
+        Ok(UploadFinding::Wrong(what)) => Err(format!("a late upload {what}")),
         Err(KvError::Refused(why)) => Err(format!("an upload was rejected: {why}")),
         // A damaged replica returns an explicit error for corrupt rows until they are repaired.
         Err(KvError::Damaged(why)) if !is_node_damaged || why.starts_with(CUT_OFF) => {
@@ -107,31 +109,36 @@ fn judge(answer: Result<Found, KvError>, is_node_damaged: bool) -> Result<String
     }
 }
 
-async fn upload(kv: &Kv, bucket: &Bucket, value: Value, leaves: Leaves) -> Result<Found, KvError> {
+async fn upload(
+    kv: &Kv,
+    bucket: &Bucket,
+    value: Value,
+    leaves: AbandonPoint,
+) -> Result<UploadFinding, KvError> {
     let key = Bytes::from(format!("left-{value}"));
     let bytes = content(value);
     let declared = Some(bytes.len() as u64);
     let any = Conditions::default();
     let mut stage = kv.open_stage(bucket, key.clone(), declared, &any).await?;
     match leaves {
-        Leaves::MidBody | Leaves::Abandoning => {
+        AbandonPoint::MidBody | AbandonPoint::Abandoning => {
             let half = bytes.slice(..bytes.len() * 3 / 4);
             for piece in half.chunks(20_000) {
                 stage.write(Bytes::copy_from_slice(piece)).await?;
             }
             match leaves {
-                Leaves::Abandoning => stage.abandon().await,
+                AbandonPoint::Abandoning => stage.abandon().await,
                 _ => drop(stage),
             }
-            Ok(Found::Fine("it never happened"))
+            Ok(UploadFinding::Fine("it never happened"))
         }
-        Leaves::Unclaimed => {
+        AbandonPoint::Unclaimed => {
             fill(stage, bytes).await?;
-            Ok(Found::Fine("it never happened"))
+            Ok(UploadFinding::Fine("it never happened"))
         }
-        Leaves::ForMillis(millis) => {
+        AbandonPoint::ForMillis(millis) => {
             let NewContent::Staged(staged) = fill(stage, bytes.clone()).await? else {
-                return Ok(Found::Fine("it was small"));
+                return Ok(UploadFinding::Fine("it was small"));
             };
             clock::sleep(Duration::from_millis(millis)).await;
             claim(kv, bucket, key, bytes, staged).await
@@ -145,7 +152,7 @@ async fn claim(
     key: Bytes,
     bytes: Bytes,
     staged: Staged,
-) -> Result<Found, KvError> {
+) -> Result<UploadFinding, KvError> {
     let new = NewVersion {
         etag: "late".to_owned(),
         size: bytes.len() as u64,
@@ -156,18 +163,18 @@ async fn claim(
     match claimed.await {
         Ok(_) => {}
         Err(KvError::Refused(Refusal::StageGone)) => {
-            return Ok(Found::Fine("its stage was given up"));
+            return Ok(UploadFinding::Fine("its stage was given up"));
         }
         Err(error) => return Err(error),
     }
     // No other client writes the key.
     let version = kv.head(bucket, &key, &VersionSelector::Current).await?;
     let Some(version) = version else {
-        return Ok(Found::Wrong("is not there"));
+        return Ok(UploadFinding::Wrong("is not there"));
     };
     match read_all(kv, &version, false).await? {
-        Some(read) if read == bytes => Ok(Found::Fine("it is there")),
-        _ => Ok(Found::Wrong("has other bytes")),
+        Some(read) if read == bytes => Ok(UploadFinding::Fine("it is there")),
+        _ => Ok(UploadFinding::Wrong("has other bytes")),
     }
 }
 
@@ -181,7 +188,7 @@ mod tests {
         let refusal = || Err(KvError::Damaged("block at 0".to_owned()));
         assert!(judge(refusal(), true).is_ok());
         assert!(judge(refusal(), false).is_err());
-        assert!(judge(Ok(Found::Wrong("has other bytes")), true).is_err());
+        assert!(judge(Ok(UploadFinding::Wrong("has other bytes")), true).is_err());
         assert!(judge(Err(KvError::Damaged(format!("{CUT_OFF}5 bytes"))), true).is_err());
     }
 }

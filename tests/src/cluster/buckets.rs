@@ -4,7 +4,7 @@
 //! Always true: a bucket's settings record which bucket of that name it is (the *incarnation*) and
 //! its last change, so a client knows which bucket and settings it saw.
 //!
-//! Elsewhere: the invariants (`invariants::bucket_life`).
+//! Elsewhere: the invariants (`invariants::bucket_incarnations`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,13 +18,13 @@ use minikv_core::kv::{
 };
 use parking_lot::Mutex;
 
-use super::clients::{Clients, Ended, REQUEST_TIMEOUT};
+use super::clients::{Clients, REQUEST_TIMEOUT, RequestResult};
 use super::history::{NEVER, Value};
 use super::objects::{content, leave_upload, put_if, put_in_parts, read_all};
 use super::trace::{now, seconds};
 use crate::client::TENANT;
-use crate::invariants::bucket_life;
-use crate::invariants::order::Found;
+use crate::invariants::bucket_incarnations;
+use crate::invariants::order::OrderSearchResult;
 use crate::rng::Rng;
 
 /// Few names, so that clients contend.
@@ -39,7 +39,7 @@ pub type Incarnation = Value;
 
 /// A request for one bucket name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Asked {
+pub enum BucketRequest {
     Create,
     Drop,
     Change,
@@ -51,7 +51,7 @@ pub enum Asked {
 
 /// A response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum BucketResponse {
     /// No response, or "outcome unknown".
     Nothing,
     Done,
@@ -65,10 +65,10 @@ pub enum Told {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct BucketCall {
     pub client: u64,
     pub name: u64,
-    pub asked: Asked,
+    pub asked: BucketRequest,
     /// Identifies the value that the call writes.
     pub mark: Value,
     /// The bucket that the client had looked up.
@@ -76,10 +76,10 @@ pub struct Call {
     pub called: u64,
     /// `NEVER`: the outcome is unknown.
     pub returned: u64,
-    pub told: Told,
+    pub told: BucketResponse,
 }
 
-impl std::fmt::Display for Call {
+impl std::fmt::Display for BucketCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let until = match self.returned {
             NEVER => "?".to_owned(),
@@ -97,7 +97,7 @@ impl std::fmt::Display for Call {
 #[derive(Clone)]
 pub struct Buckets {
     clients: Clients,
-    calls: Arc<Mutex<Vec<Option<Call>>>>,
+    calls: Arc<Mutex<Vec<Option<BucketCall>>>>,
 }
 
 fn name_of(name: u64) -> String {
@@ -134,13 +134,13 @@ impl Buckets {
             clock::sleep(Duration::from_millis(20 + rng.below(250))).await;
             let (name, key) = (rng.below(NAMES), rng.below(KEYS));
             let asked = match rng.below(100) {
-                0..16 => Asked::Create,
-                16..34 => Asked::Drop,
-                34..40 => Asked::Change,
-                40..46 => Asked::Find,
-                46..64 => Asked::Put(key),
-                64..86 => Asked::Delete(key),
-                _ => Asked::Read(key),
+                0..16 => BucketRequest::Create,
+                16..34 => BucketRequest::Drop,
+                34..40 => BucketRequest::Change,
+                40..46 => BucketRequest::Find,
+                46..64 => BucketRequest::Put(key),
+                64..86 => BucketRequest::Delete(key),
+                _ => BucketRequest::Read(key),
             };
             let fine = self.call(number, node, name, asked).await;
             if !fine || rng.percent(15) {
@@ -150,9 +150,9 @@ impl Buckets {
     }
 
     /// Sends a call and records the outcome. Returns whether it got a response.
-    async fn call(&self, client: u64, node: u64, name: u64, asked: Asked) -> bool {
+    async fn call(&self, client: u64, node: u64, name: u64, asked: BucketRequest) -> bool {
         let mark = self.clients.value();
-        let call = Call {
+        let call = BucketCall {
             client,
             name,
             asked,
@@ -160,7 +160,7 @@ impl Buckets {
             incarnation: None,
             called: now(),
             returned: NEVER,
-            told: Told::Nothing,
+            told: BucketResponse::Nothing,
         };
         let at = {
             let mut calls = self.calls.lock();
@@ -168,29 +168,29 @@ impl Buckets {
             calls.len() - 1
         };
         let (incarnation, ended) = self.ask(node, name, asked, mark).await;
-        let mut call = Call {
+        let mut call = BucketCall {
             incarnation,
             ..call
         };
         let refused = |why: &Refusal| match (asked, why) {
-            (Asked::Create | Asked::Find, _) => None,
-            (_, Refusal::NoSuchBucket) => Some(Told::NoBucket),
+            (BucketRequest::Create | BucketRequest::Find, _) => None,
+            (_, Refusal::NoSuchBucket) => Some(BucketResponse::NoBucket),
             // No other client ends this upload, so it was removed with its bucket.
-            (Asked::Put(_), Refusal::NoSuchUpload) => Some(Told::NoBucket),
-            (Asked::Drop, Refusal::BucketNotEmpty) => Some(Told::NotEmpty),
+            (BucketRequest::Put(_), Refusal::NoSuchUpload) => Some(BucketResponse::NoBucket),
+            (BucketRequest::Drop, Refusal::BucketNotEmpty) => Some(BucketResponse::NotEmpty),
             _ => None,
         };
         let mut happened = true;
         let said = match ended {
-            Ended::Answered(Ok(told)) => {
+            RequestResult::Answered(Ok(told)) => {
                 call.told = told;
                 String::new()
             }
-            Ended::Answered(Err(KvError::Refused(Refusal::StageGone))) => {
+            RequestResult::Answered(Err(KvError::Refused(Refusal::StageGone))) => {
                 happened = false;
                 "its stage is gone".to_owned()
             }
-            Ended::Answered(Err(KvError::Refused(why))) => {
+            RequestResult::Answered(Err(KvError::Refused(why))) => {
                 match refused(&why) {
                     Some(told) => call.told = told,
                     None => {
@@ -200,22 +200,22 @@ impl Buckets {
                 }
                 String::new()
             }
-            Ended::Answered(Err(KvError::Unavailable(why) | KvError::NoRoom(why))) => {
+            RequestResult::Answered(Err(KvError::Unavailable(why) | KvError::NoRoom(why))) => {
                 happened = false;
                 why
             }
             // A damaged replica returns an explicit error for corrupt rows until they are repaired.
-            Ended::Answered(Err(KvError::Damaged(why)))
-                if matches!(asked, Asked::Read(_) | Asked::Find)
+            RequestResult::Answered(Err(KvError::Damaged(why)))
+                if matches!(asked, BucketRequest::Read(_) | BucketRequest::Find)
                     && !self.clients.nodes.is_damaged(node) =>
             {
                 self.wrong(format!("{call}: damaged: {why}"));
                 why
             }
-            Ended::Answered(Err(error)) => error.to_string(),
-            Ended::NoAnswer(why) => why.to_owned(),
+            RequestResult::Answered(Err(error)) => error.to_string(),
+            RequestResult::NoAnswer(why) => why.to_owned(),
         };
-        let fine = call.told != Told::Nothing;
+        let fine = call.told != BucketResponse::Nothing;
         if fine {
             call.returned = now();
         }
@@ -237,13 +237,13 @@ impl Buckets {
         &self,
         node: u64,
         name: u64,
-        asked: Asked,
+        asked: BucketRequest,
         mark: Value,
-    ) -> (Option<Incarnation>, Ended<Told>) {
+    ) -> (Option<Incarnation>, RequestResult<BucketResponse>) {
         let incarnation = Arc::new(Mutex::new(None));
         let (looked_up, clients) = (incarnation.clone(), self.clients.clone());
         let ended = match asked {
-            Asked::Create => {
+            BucketRequest::Create => {
                 let made = clients.ask_node(node, REQUEST_TIMEOUT, |kv| async move {
                     let create = CreateBucket {
                         name: name_of(name),
@@ -254,22 +254,24 @@ impl Buckets {
                         settings: Bytes::from(format!("{mark}.0")),
                     };
                     match kv.create_bucket(create).await {
-                        Ok(_) => Ok(Told::Done),
+                        Ok(_) => Ok(BucketResponse::Done),
                         Err(CreateBucketError::Exists(bucket)) => {
-                            Ok(Told::Exists(facts(&bucket).0))
+                            Ok(BucketResponse::Exists(facts(&bucket).0))
                         }
                         Err(CreateBucketError::Kv(error)) => Err(error),
                     }
                 });
                 made.await
             }
-            Asked::Drop => {
+            BucketRequest::Drop => {
                 let dropped = clients.ask_node(node, REQUEST_TIMEOUT, |kv| async move {
-                    kv.delete_bucket(&name_of(name)).await.map(|()| Told::Done)
+                    kv.delete_bucket(&name_of(name))
+                        .await
+                        .map(|()| BucketResponse::Done)
                 });
                 dropped.await
             }
-            Asked::Change => {
+            BucketRequest::Change => {
                 let changed = clients.ask_node(node, REQUEST_TIMEOUT, |kv| async move {
                     let change = move |bucket: &mut Bucket| {
                         let incarnation = facts(bucket).0;
@@ -277,21 +279,21 @@ impl Buckets {
                     };
                     let changed = kv.change_bucket(&name_of(name), change).await?;
                     *looked_up.lock() = Some(facts(&changed).0);
-                    Ok(Told::Done)
+                    Ok(BucketResponse::Done)
                 });
                 changed.await
             }
-            Asked::Find => {
+            BucketRequest::Find => {
                 let found = clients.ask_node(node, REQUEST_TIMEOUT, |kv| async move {
                     let found = kv.bucket(&name_of(name)).await?;
-                    Ok(found.map_or(Told::NoBucket, |bucket| {
+                    Ok(found.map_or(BucketResponse::NoBucket, |bucket| {
                         let (incarnation, change) = facts(&bucket);
-                        Told::Facts(incarnation, change)
+                        BucketResponse::Facts(incarnation, change)
                     }))
                 });
                 found.await
             }
-            Asked::Put(key) => {
+            BucketRequest::Put(key) => {
                 let bucket = name_of(name);
                 let put = clients.ask_of(node, &bucket, REQUEST_TIMEOUT, |kv, bucket| async move {
                     *looked_up.lock() = Some(facts(&bucket).0);
@@ -307,22 +309,22 @@ impl Buckets {
                             put_if(&kv, &bucket, key, bytes, &etag, any).await?;
                         }
                     }
-                    Ok(Told::Done)
+                    Ok(BucketResponse::Done)
                 });
                 put.await
             }
-            Asked::Delete(key) => {
+            BucketRequest::Delete(key) => {
                 let bucket = name_of(name);
                 let deleted =
                     clients.ask_of(node, &bucket, REQUEST_TIMEOUT, |kv, bucket| async move {
                         *looked_up.lock() = Some(facts(&bucket).0);
                         let (any, current) = (Conditions::default(), VersionSelector::Current);
                         kv.delete(&bucket, key_of(key), current, any).await?;
-                        Ok(Told::Done)
+                        Ok(BucketResponse::Done)
                     });
                 deleted.await
             }
-            Asked::Read(key) => {
+            BucketRequest::Read(key) => {
                 let bucket = name_of(name);
                 let wrong = self.clients.wrong.clone();
                 let read =
@@ -330,7 +332,7 @@ impl Buckets {
                         *looked_up.lock() = Some(facts(&bucket).0);
                         let current = VersionSelector::Current;
                         let Some(version) = kv.head(&bucket, &key_of(key), &current).await? else {
-                            return Ok(Told::Found(None));
+                            return Ok(BucketResponse::Found(None));
                         };
                         let value = version.new.etag.parse().unwrap_or(0);
                         let bytes = read_all(&kv, &version, false).await?;
@@ -339,7 +341,7 @@ impl Buckets {
                                 format!("bucket {name}, key {key}: wrong bytes under {value}");
                             wrong.lock().push(what);
                         }
-                        Ok(Told::Found(Some(value)))
+                        Ok(BucketResponse::Found(Some(value)))
                     });
                 read.await
             }
@@ -351,7 +353,9 @@ impl Buckets {
     /// Reads everything through one node, after the clients have stopped.
     pub async fn audit(&self, node: u64) -> Result<(), String> {
         for name in 0..NAMES {
-            let looks = (0..KEYS).map(Asked::Read).chain([Asked::Find]);
+            let looks = (0..KEYS)
+                .map(BucketRequest::Read)
+                .chain([BucketRequest::Find]);
             for asked in looks {
                 if !self.call(100 + node, node, name, asked).await {
                     return Err(format!("audit: node {node} does not respond to {asked:?}"));
@@ -372,13 +376,13 @@ impl Buckets {
         for name in 0..NAMES {
             let calls = self.calls.lock();
             let of_name = calls.iter().flatten().filter(|call| call.name == name);
-            let mut of_name: Vec<Call> = of_name.copied().collect();
+            let mut of_name: Vec<BucketCall> = of_name.copied().collect();
             drop(calls);
             of_name.sort_by_key(|call| call.called);
-            match bucket_life::check(&of_name) {
-                Found::Order => {}
-                Found::Undecided => undecided += 1,
-                Found::NoOrder => {
+            match bucket_incarnations::check(&of_name) {
+                OrderSearchResult::Order => {}
+                OrderSearchResult::Undecided => undecided += 1,
+                OrderSearchResult::NoOrder => {
                     let lines: Vec<String> =
                         of_name.iter().map(|call| format!("    {call}")).collect();
                     broken.push(format!(

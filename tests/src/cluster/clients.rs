@@ -12,11 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_core::env::clock;
 use minikv_core::kv::{
-    Bucket, Change, Check, Conditions, Kv, KvError, Must, NewVersion, Refusal, TransactWrite,
-    VersionSelector,
+    Bucket, Check, Conditions, KeyCondition, Kv, KvError, NewVersion, Refusal, TransactChange,
+    TransactWrite, VersionSelector,
 };
 
-use super::history::{History, Only, Told, Value, What};
+use super::history::{History, ObjectCallRequest, ObjectCallResponse, Value, WriteCondition};
 use super::nodes::Nodes;
 use super::objects::{CUT_OFF, content, not_started, put_if, put_in_parts, read_all, send};
 use super::trace::Trace;
@@ -41,7 +41,7 @@ pub struct Clients {
     next_value: Arc<std::sync::atomic::AtomicU64>,
 }
 
-pub(super) enum Ended<T> {
+pub(super) enum RequestResult<T> {
     Answered(Result<T, KvError>),
     /// The node crashed, or the request timed out.
     NoAnswer(&'static str),
@@ -77,7 +77,8 @@ impl Clients {
         match rng.below(100) {
             0..26 => {
                 let value = self.value();
-                self.put(client, node, key, value, Only::Always).await
+                self.put(client, node, key, value, WriteCondition::Always)
+                    .await
             }
             26..30 => {
                 let value = self.value();
@@ -85,12 +86,13 @@ impl Clients {
             }
             30..40 => {
                 let value = self.value();
-                self.put(client, node, key, value, Only::IfAbsent).await
+                self.put(client, node, key, value, WriteCondition::IfAbsent)
+                    .await
             }
             40..50 => match self.read(client, node, key).await {
                 Some(Some(there)) => {
                     let value = self.value();
-                    self.put(client, node, key, value, Only::IfMatches(there))
+                    self.put(client, node, key, value, WriteCondition::IfMatches(there))
                         .await
                 }
                 other => other.is_some(),
@@ -135,18 +137,18 @@ impl Clients {
         };
         let value = self.value();
         let only = match (checked, there) {
-            (false, _) => Only::Always,
-            (true, None) => Only::IfAbsent,
-            (true, Some(there)) => Only::IfMatches(there),
+            (false, _) => WriteCondition::Always,
+            (true, None) => WriteCondition::IfAbsent,
+            (true, Some(there)) => WriteCondition::IfMatches(there),
         };
-        let what = What::Put(value, only);
+        let what = ObjectCallRequest::Put(value, only);
         let opens = [0, 1].map(|of_pair| self.history.begin(client, pair + of_pair, what));
         let ended = self.ask(node, |kv, bucket| async move {
             let names = [0, 1].map(|of_pair| Self::name(pair + of_pair));
             let must = match only {
-                Only::Always => None,
-                Only::IfAbsent => Some(Must::BeAbsent),
-                Only::IfMatches(value) => Some(Must::HaveEtag(value.to_string())),
+                WriteCondition::Always => None,
+                WriteCondition::IfAbsent => Some(KeyCondition::BeAbsent),
+                WriteCondition::IfMatches(value) => Some(KeyCondition::HaveEtag(value.to_string())),
             };
             let checks = must.into_iter().flat_map(|must| {
                 names.clone().map(|key| Check {
@@ -167,36 +169,38 @@ impl Clients {
                 writes.push(TransactWrite {
                     bucket: bucket.clone(),
                     key,
-                    change: Change::Put(new, sent),
+                    change: TransactChange::Put(new, sent),
                 });
             }
             kv.transact(checks.collect(), writes).await.map(drop)
         });
         let (said, fine) = match ended.await {
-            Ended::Answered(Ok(())) => {
+            RequestResult::Answered(Ok(())) => {
                 opens
                     .into_iter()
-                    .for_each(|open| self.history.end(open, Told::Done));
+                    .for_each(|open| self.history.end(open, ObjectCallResponse::Done));
                 ("done".to_owned(), true)
             }
-            Ended::Answered(Err(KvError::Refused(Refusal::CheckFailed(number)))) if checked => {
+            RequestResult::Answered(Err(KvError::Refused(Refusal::CheckFailed(number))))
+                if checked =>
+            {
                 // Nothing is known about the other key.
                 for (at, open) in (0..).zip(opens) {
                     match at == number {
-                        true => self.history.end(open, Told::Refused),
+                        true => self.history.end(open, ObjectCallResponse::Refused),
                         false => self.history.never_happened(open),
                     }
                 }
                 (format!("check {number} failed"), true)
             }
             // The gateway was paused for so long that a stage was abandoned.
-            Ended::Answered(Err(KvError::Refused(Refusal::StageGone))) => {
+            RequestResult::Answered(Err(KvError::Refused(Refusal::StageGone))) => {
                 opens
                     .into_iter()
                     .for_each(|open| self.history.never_happened(open));
                 ("not done: a stage is gone".to_owned(), false)
             }
-            Ended::Answered(Err(
+            RequestResult::Answered(Err(
                 KvError::Unavailable(why) | KvError::SlowDown(why) | KvError::NoRoom(why),
             )) => {
                 opens
@@ -204,7 +208,7 @@ impl Clients {
                     .for_each(|open| self.history.never_happened(open));
                 (format!("not done: {why}"), false)
             }
-            Ended::Answered(Err(KvError::Refused(why))) => {
+            RequestResult::Answered(Err(KvError::Refused(why))) => {
                 opens
                     .into_iter()
                     .for_each(|open| self.history.never_happened(open));
@@ -212,16 +216,16 @@ impl Clients {
                 self.wrong.lock().push(what.clone());
                 (what, false)
             }
-            Ended::Answered(Err(KvError::Unknown(why) | KvError::Damaged(why))) => {
+            RequestResult::Answered(Err(KvError::Unknown(why) | KvError::Damaged(why))) => {
                 opens
                     .into_iter()
-                    .for_each(|open| self.history.end(open, Told::Nothing));
+                    .for_each(|open| self.history.end(open, ObjectCallResponse::Nothing));
                 (format!("unknown: {why}"), false)
             }
-            Ended::NoAnswer(why) => {
+            RequestResult::NoAnswer(why) => {
                 opens
                     .into_iter()
-                    .for_each(|open| self.history.end(open, Told::Nothing));
+                    .for_each(|open| self.history.end(open, ObjectCallResponse::Nothing));
                 (format!("unknown: {why}"), false)
             }
         };
@@ -242,7 +246,7 @@ impl Clients {
         &self,
         node: u64,
         request: impl FnOnce(Kv, Bucket) -> F,
-    ) -> Ended<T> {
+    ) -> RequestResult<T> {
         self.ask_of(node, BUCKET, REQUEST_TIMEOUT, request).await
     }
 
@@ -253,7 +257,7 @@ impl Clients {
         bucket: &str,
         timeout: Duration,
         request: impl FnOnce(Kv, Bucket) -> F,
-    ) -> Ended<T> {
+    ) -> RequestResult<T> {
         let request = |kv: Kv| async move {
             let bucket = kv.bucket(bucket).await.map_err(not_started)?;
             let bucket = bucket.ok_or(KvError::Refused(Refusal::NoSuchBucket))?;
@@ -268,28 +272,35 @@ impl Clients {
         node: u64,
         timeout: Duration,
         request: impl FnOnce(Kv) -> F,
-    ) -> Ended<T> {
+    ) -> RequestResult<T> {
         let Some((kv, scope)) = self.nodes.access(node) else {
-            return Ended::Answered(Err(KvError::Unavailable("not running".to_owned())));
+            return RequestResult::Answered(Err(KvError::Unavailable("not running".to_owned())));
         };
         let work = scope.enter(request(kv));
         match clock::timeout(timeout, work).await {
-            Ok(Ok(answer)) => Ended::Answered(answer),
-            Ok(Err(_)) => Ended::NoAnswer("the node died"),
-            Err(_) => Ended::NoAnswer("no response"),
+            Ok(Ok(answer)) => RequestResult::Answered(answer),
+            Ok(Err(_)) => RequestResult::NoAnswer("the node died"),
+            Err(_) => RequestResult::NoAnswer("no response"),
         }
     }
 
-    async fn put(&self, client: u64, node: u64, key: u64, value: Value, only: Only) -> bool {
-        let what = What::Put(value, only);
+    async fn put(
+        &self,
+        client: u64,
+        node: u64,
+        key: u64,
+        value: Value,
+        only: WriteCondition,
+    ) -> bool {
+        let what = ObjectCallRequest::Put(value, only);
         let open = self.history.begin(client, key, what);
         let conditions = match only {
-            Only::Always => Conditions::default(),
-            Only::IfAbsent => Conditions {
+            WriteCondition::Always => Conditions::default(),
+            WriteCondition::IfAbsent => Conditions {
                 if_none_match: Some(vec!["*".to_owned()]),
                 ..Conditions::default()
             },
-            Only::IfMatches(value) => Conditions {
+            WriteCondition::IfMatches(value) => Conditions {
                 if_match: Some(vec![value.to_string()]),
                 ..Conditions::default()
             },
@@ -301,12 +312,12 @@ impl Clients {
             put.await.map(drop)
         });
         let ended = ended.await;
-        let refusable = only != Only::Always;
+        let refusable = only != WriteCondition::Always;
         self.written(client, node, key, what, open, ended, refusable)
     }
 
     async fn put_in_parts(&self, client: u64, node: u64, key: u64, value: Value) -> bool {
-        let what = What::Put(value, Only::Always);
+        let what = ObjectCallRequest::Put(value, WriteCondition::Always);
         let open = self.history.begin(client, key, what);
         let ended = self.ask(node, |kv, bucket| async move {
             let etag = value.to_string();
@@ -317,7 +328,7 @@ impl Clients {
     }
 
     async fn delete(&self, client: u64, node: u64, key: u64) -> bool {
-        let open = self.history.begin(client, key, What::Delete);
+        let open = self.history.begin(client, key, ObjectCallRequest::Delete);
         let ended = self.ask(node, |kv, bucket| async move {
             let current = VersionSelector::Current;
             kv.delete(&bucket, Self::name(key), current, Conditions::default())
@@ -325,7 +336,15 @@ impl Clients {
                 .map(drop)
         });
         let ended = ended.await;
-        self.written(client, node, key, What::Delete, open, ended, false)
+        self.written(
+            client,
+            node,
+            key,
+            ObjectCallRequest::Delete,
+            open,
+            ended,
+            false,
+        )
     }
 
     #[allow(clippy::too_many_arguments, reason = "a call and its outcome")]
@@ -334,46 +353,46 @@ impl Clients {
         client: u64,
         node: u64,
         key: u64,
-        what: What,
-        open: super::history::Open,
-        ended: Ended<()>,
+        what: ObjectCallRequest,
+        open: super::history::OpenCall,
+        ended: RequestResult<()>,
         refusable: bool,
     ) -> bool {
         let (said, fine) = match ended {
-            Ended::Answered(Ok(())) => {
-                self.history.end(open, Told::Done);
+            RequestResult::Answered(Ok(())) => {
+                self.history.end(open, ObjectCallResponse::Done);
                 ("done".to_owned(), true)
             }
-            Ended::Answered(Err(KvError::Refused(
+            RequestResult::Answered(Err(KvError::Refused(
                 Refusal::PreconditionFailed | Refusal::NoSuchKey,
             ))) if refusable => {
-                self.history.end(open, Told::Refused);
+                self.history.end(open, ObjectCallResponse::Refused);
                 ("rejected".to_owned(), true)
             }
             // The gateway was paused for so long that the stage was abandoned.
-            Ended::Answered(Err(KvError::Refused(Refusal::StageGone))) => {
+            RequestResult::Answered(Err(KvError::Refused(Refusal::StageGone))) => {
                 self.history.never_happened(open);
                 ("not done: its stage is gone".to_owned(), false)
             }
-            Ended::Answered(Err(KvError::Refused(why))) => {
+            RequestResult::Answered(Err(KvError::Refused(why))) => {
                 self.history.never_happened(open);
                 let what =
                     format!("client {client} at node {node}, key {key}: {what:?} rejected: {why}");
                 self.wrong.lock().push(what.clone());
                 (what, false)
             }
-            Ended::Answered(Err(
+            RequestResult::Answered(Err(
                 KvError::Unavailable(why) | KvError::SlowDown(why) | KvError::NoRoom(why),
             )) => {
                 self.history.never_happened(open);
                 (format!("not done: {why}"), false)
             }
-            Ended::Answered(Err(KvError::Unknown(why) | KvError::Damaged(why))) => {
-                self.history.end(open, Told::Nothing);
+            RequestResult::Answered(Err(KvError::Unknown(why) | KvError::Damaged(why))) => {
+                self.history.end(open, ObjectCallResponse::Nothing);
                 (format!("unknown: {why}"), false)
             }
-            Ended::NoAnswer(why) => {
-                self.history.end(open, Told::Nothing);
+            RequestResult::NoAnswer(why) => {
+                self.history.end(open, ObjectCallResponse::Nothing);
                 (format!("unknown: {why}"), false)
             }
         };
@@ -399,7 +418,7 @@ impl Clients {
         key: u64,
         slowly: bool,
     ) -> Option<Option<Value>> {
-        let open = self.history.begin(client, key, What::Read);
+        let open = self.history.begin(client, key, ObjectCallRequest::Read);
         let ended = self.ask(node, |kv, bucket| async move {
             let current = VersionSelector::Current;
             let Some(version) = kv.head(&bucket, &Self::name(key), &current).await? else {
@@ -410,8 +429,8 @@ impl Clients {
             Ok(Some((version.new.etag, bytes)))
         });
         let found = match ended.await {
-            Ended::Answered(Ok(found)) => found,
-            Ended::Answered(Err(KvError::Refused(why))) => {
+            RequestResult::Answered(Ok(found)) => found,
+            RequestResult::Answered(Err(KvError::Refused(why))) => {
                 let what = format!(
                     "client {client} at node {node}, key {key}: a read was rejected: {why}"
                 );
@@ -419,7 +438,7 @@ impl Clients {
                 return None;
             }
             // A damaged replica returns an explicit error for corrupt rows until they are repaired.
-            Ended::Answered(Err(KvError::Damaged(why))) if self.nodes.is_damaged(node) => {
+            RequestResult::Answered(Err(KvError::Damaged(why))) if self.nodes.is_damaged(node) => {
                 self.trace.say(format!(
                     "client {client} at node {node}: key {key} Read: damaged: {why}"
                 ));
@@ -427,7 +446,7 @@ impl Clients {
             }
             // On a nearly full disk, freed data is released quickly, so a read that starts late is
             // cut off.
-            Ended::Answered(Err(KvError::Damaged(why)))
+            RequestResult::Answered(Err(KvError::Damaged(why)))
                 if why.starts_with(CUT_OFF) && self.nodes.any_full() =>
             {
                 self.trace.say(format!(
@@ -435,18 +454,18 @@ impl Clients {
                 ));
                 return None;
             }
-            Ended::Answered(Err(KvError::Damaged(why))) => {
+            RequestResult::Answered(Err(KvError::Damaged(why))) => {
                 let what = format!("client {client} at node {node}, key {key}: damaged: {why}");
                 self.wrong.lock().push(what);
                 return None;
             }
-            Ended::Answered(Err(error)) => {
+            RequestResult::Answered(Err(error)) => {
                 self.trace.say(format!(
                     "client {client} at node {node}: key {key} Read: {error}"
                 ));
                 return None;
             }
-            Ended::NoAnswer(why) => {
+            RequestResult::NoAnswer(why) => {
                 self.trace.say(format!(
                     "client {client} at node {node}: key {key} Read: {why}"
                 ));
@@ -462,7 +481,7 @@ impl Clients {
             }
             value
         });
-        self.history.end(open, Told::Found(found));
+        self.history.end(open, ObjectCallResponse::Found(found));
         self.trace.say(format!(
             "client {client} at node {node}: key {key} Read: {found:?}"
         ));

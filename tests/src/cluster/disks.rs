@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use minikv_core::env::sim::SimDisk;
 
 use crate::lost_files::{LOSSES, Loss, used_segments};
-use crate::on_disk::{Kind, Record, Spot, settled, spots};
+use crate::on_disk::{Record, Spot, SpotKind, settled, spots};
 use crate::rng::Rng;
 
 /// Where bits flip.
@@ -44,8 +44,8 @@ pub const ROTS: [Rot; 5] = [
     Rot::Log,
 ];
 
-fn is_of(rot: Rot, kind: Kind, twin: bool) -> bool {
-    use Kind::{RecordHead, RecordHeader, RecordPayload};
+fn is_of(rot: Rot, kind: SpotKind, twin: bool) -> bool {
+    use SpotKind::{RecordHead, RecordHeader, RecordPayload};
     match kind {
         RecordHeader(Record::Frame | Record::MovedFrame)
         | RecordPayload(Record::Frame | Record::MovedFrame) => rot == Rot::Frames,
@@ -53,14 +53,16 @@ fn is_of(rot: Rot, kind: Kind, twin: bool) -> bool {
         | RecordHeader(Record::MovedPayload) => rot == Rot::Payloads,
         RecordHeader(Record::Entry | Record::Vote | Record::Truncate | Record::Purge)
         | RecordHead(Record::Entry | Record::Vote) => rot == Rot::Log,
-        Kind::Run | Kind::Manifest | Kind::Current | Kind::Identity | Kind::Boot => {
-            rot == Rot::OneCopy && !twin
-        }
-        Kind::RunTwin
-        | Kind::ManifestTwin
-        | Kind::CurrentTwin
-        | Kind::IdentityTwin
-        | Kind::BootTwin => rot == Rot::OneCopy && twin,
+        SpotKind::Run
+        | SpotKind::Manifest
+        | SpotKind::Current
+        | SpotKind::Identity
+        | SpotKind::Boot => rot == Rot::OneCopy && !twin,
+        SpotKind::RunTwin
+        | SpotKind::ManifestTwin
+        | SpotKind::CurrentTwin
+        | SpotKind::IdentityTwin
+        | SpotKind::BootTwin => rot == Rot::OneCopy && twin,
         _ => false,
     }
 }
@@ -92,7 +94,9 @@ pub fn rot(disk: &SimDisk, rot: Rot, twin: bool, rng: &mut Rng) -> Option<String
 
 fn rot_both(disk: &SimDisk, all: &[Spot], rng: &mut Rng) -> Option<String> {
     let is_run = |spot: &&Spot| {
-        spot.kind == Kind::Run && spot.len > 0 && spot.path.to_string_lossy().contains("/groups/")
+        spot.kind == SpotKind::Run
+            && spot.len > 0
+            && spot.path.to_string_lossy().contains("/groups/")
     };
     let runs: Vec<&Spot> = all.iter().filter(is_run).collect();
     let run = runs.get(rng.below(runs.len() as u64) as usize)?;
@@ -135,7 +139,7 @@ pub fn file_to_lose(disk: &SimDisk, twin: bool, rng: &mut Rng) -> Option<(PathBu
 /// The distance between two frames of the same length: a read that is misdirected by it returns an intact record.
 pub fn misdirection(disk: &SimDisk, rng: &mut Rng) -> Option<i64> {
     let all = spots(disk);
-    let is_frame = |spot: &&Spot| spot.kind == Kind::RecordPayload(Record::Frame);
+    let is_frame = |spot: &&Spot| spot.kind == SpotKind::RecordPayload(Record::Frame);
     let frames: Vec<&Spot> = all.iter().filter(is_frame).collect();
     let one = frames.get(rng.below(frames.len() as u64) as usize)?;
     let like = |spot: &&&Spot| (&spot.path, spot.len) == (&one.path, one.len) && spot.at != one.at;

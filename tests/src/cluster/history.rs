@@ -13,7 +13,7 @@ pub type Value = u64;
 
 /// A condition of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Only {
+pub enum WriteCondition {
     Always,
     /// `If-None-Match: *`
     IfAbsent,
@@ -22,8 +22,8 @@ pub enum Only {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum What {
-    Put(Value, Only),
+pub enum ObjectCallRequest {
+    Put(Value, WriteCondition),
     Delete,
     /// A GET, or the key's entry in a listing.
     Read,
@@ -31,7 +31,7 @@ pub enum What {
 
 /// The response to a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum ObjectCallResponse {
     /// No response, or "outcome unknown". The call may take effect at any later time, or never.
     Nothing,
     Done,
@@ -42,19 +42,19 @@ pub enum Told {
 
 /// One call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct ObjectCall {
     pub client: u64,
     pub key: u64,
-    pub what: What,
+    pub what: ObjectCallRequest,
     pub called: u64,
     /// `NEVER`: the outcome is unknown.
     pub returned: u64,
-    pub told: Told,
+    pub told: ObjectCallResponse,
 }
 
 pub const NEVER: u64 = u64::MAX;
 
-impl std::fmt::Display for Call {
+impl std::fmt::Display for ObjectCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let until = match self.returned {
             NEVER => "?".to_owned(),
@@ -72,30 +72,37 @@ impl std::fmt::Display for Call {
 /// All calls of a simulation.
 #[derive(Clone, Default)]
 pub struct History {
-    calls: Arc<Mutex<Vec<Option<Call>>>>,
+    calls: Arc<Mutex<Vec<Option<ObjectCall>>>>,
 }
 
 /// An open call.
 #[derive(Clone, Copy)]
-pub struct Open(usize);
+pub struct OpenCall(usize);
 
 impl History {
-    pub fn begin(&self, client: u64, key: u64, what: What) -> Open {
+    pub fn begin(&self, client: u64, key: u64, what: ObjectCallRequest) -> OpenCall {
         let mut calls = self.calls.lock();
-        calls.push(Some(Call {
+        calls.push(Some(ObjectCall {
             client,
             key,
             what,
             called: now(),
             returned: NEVER,
-            told: Told::Nothing,
+            told: ObjectCallResponse::Nothing,
         }));
-        Open(calls.len() - 1)
+        OpenCall(calls.len() - 1)
     }
 
     /// Records a call that began at `called` and has just returned.
-    pub fn told(&self, client: u64, key: u64, what: What, called: u64, told: Told) {
-        self.calls.lock().push(Some(Call {
+    pub fn told(
+        &self,
+        client: u64,
+        key: u64,
+        what: ObjectCallRequest,
+        called: u64,
+        told: ObjectCallResponse,
+    ) {
+        self.calls.lock().push(Some(ObjectCall {
             client,
             key,
             what,
@@ -105,28 +112,30 @@ impl History {
         }));
     }
 
-    pub fn end(&self, open: Open, told: Told) {
+    pub fn end(&self, open: OpenCall, told: ObjectCallResponse) {
         if let Some(call) = &mut self.calls.lock()[open.0] {
             call.told = told;
-            if told != Told::Nothing {
+            if told != ObjectCallResponse::Nothing {
                 call.returned = now();
             }
         }
     }
 
     /// Removes a call that definitely had no effect.
-    pub fn never_happened(&self, open: Open) {
+    pub fn never_happened(&self, open: OpenCall) {
         self.calls.lock()[open.0] = None;
     }
 
     /// The calls on one key, sorted by time. Reads without a response are omitted.
-    pub fn of_key(&self, key: u64) -> Vec<Call> {
+    pub fn of_key(&self, key: u64) -> Vec<ObjectCall> {
         let calls = self.calls.lock();
-        let mut of_key: Vec<Call> = calls
+        let mut of_key: Vec<ObjectCall> = calls
             .iter()
             .flatten()
             .filter(|call| call.key == key)
-            .filter(|call| (call.what, call.told) != (What::Read, Told::Nothing))
+            .filter(|call| {
+                (call.what, call.told) != (ObjectCallRequest::Read, ObjectCallResponse::Nothing)
+            })
             .copied()
             .collect();
         of_key.sort_by_key(|call| call.called);
@@ -137,7 +146,9 @@ impl History {
     pub fn count(&self) -> (usize, usize) {
         let calls = self.calls.lock();
         let all = calls.iter().flatten();
-        let open = all.clone().filter(|call| call.told == Told::Nothing);
+        let open = all
+            .clone()
+            .filter(|call| call.told == ObjectCallResponse::Nothing);
         (all.clone().count(), open.count())
     }
 }

@@ -22,12 +22,12 @@ use futures::future::join_all;
 use minikv_core::env::clock;
 use minikv_core::ids::{BucketId, VShard};
 use minikv_core::kv::{
-    AccountId, Bucket, Conditions, CreateBucket, CreateBucketError, Kv, KvError, Limit, Refusal,
-    Room, VersionSelector, Versioning,
+    AccountId, Bucket, Conditions, CreateBucket, CreateBucketError, Kv, KvError, Limit,
+    QuotaAmount, Refusal, VersionSelector, Versioning,
 };
 use parking_lot::Mutex;
 
-use super::clients::{Clients, Ended, REQUEST_TIMEOUT};
+use super::clients::{Clients, REQUEST_TIMEOUT, RequestResult};
 use super::history::{NEVER, Value};
 use super::nodes::DATA_GROUPS;
 use super::objects::put_bytes;
@@ -49,21 +49,21 @@ const BURST_MS: u64 = 30;
 
 /// The owner of a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Whose {
+pub enum LimitOwner {
     Bucket,
     Tenant,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Asked {
+pub enum LimitRequest {
     /// A new object of this size, under its value.
     Put(Value, u64),
     Delete(Value),
-    SetLimit(Whose, Limit),
+    SetLimit(LimitOwner, Limit),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum LimitResponse {
     /// No response, or one that leaves the outcome unknown.
     Nothing,
     /// It definitely did not happen, for a reason other than the limit.
@@ -74,15 +74,15 @@ pub enum Told {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
-    pub asked: Asked,
+pub struct LimitCall {
+    pub asked: LimitRequest,
     pub called: u64,
     /// `NEVER`: the outcome is unknown.
     pub returned: u64,
-    pub told: Told,
+    pub told: LimitResponse,
 }
 
-impl std::fmt::Display for Call {
+impl std::fmt::Display for LimitCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let until = match self.returned {
             NEVER => "?".to_owned(),
@@ -97,15 +97,15 @@ impl std::fmt::Display for Call {
 pub struct Limits {
     clients: Clients,
     /// The calls for each bucket, by its number.
-    calls: Arc<Mutex<Vec<Vec<Call>>>>,
+    calls: Arc<Mutex<Vec<Vec<LimitCall>>>>,
 }
 
 /// A client's view of its bucket.
-struct Known {
+struct LimitedBucket {
     bucket: usize,
     id: BucketId,
     /// The owner whose limit usually changes.
-    whose: Whose,
+    whose: LimitOwner,
     /// Objects that may be stored, with their sizes.
     stored: Vec<(Value, u64)>,
     /// Some call got no response.
@@ -113,9 +113,9 @@ struct Known {
 }
 
 /// Calls that are made sequentially.
-type Line = Vec<Asked>;
+type RequestSequence = Vec<LimitRequest>;
 
-impl Known {
+impl LimitedBucket {
     /// The data group that stores the object with this value.
     fn group_of(&self, value: Value) -> u64 {
         u64::from(VShard::of(self.id, &key_of(value)).0) % GROUPS
@@ -170,7 +170,7 @@ impl Limits {
         while !stop.load(Ordering::Relaxed) {
             clock::sleep(Duration::from_millis(rng.below(PAUSE_MS))).await;
             let node = 1 + rng.below(self.clients.nodes.count());
-            let is_over = |known: &Known| known.is_unsure && rng.percent(80);
+            let is_over = |known: &LimitedBucket| known.is_unsure && rng.percent(80);
             if known.as_ref().is_none_or(is_over) {
                 known = self.new_bucket(node, &mut rng).await;
             }
@@ -181,7 +181,7 @@ impl Limits {
     }
 
     /// Creates a bucket with a limit.
-    async fn new_bucket(&self, node: u64, rng: &mut Rng) -> Option<Known> {
+    async fn new_bucket(&self, node: u64, rng: &mut Rng) -> Option<LimitedBucket> {
         let bucket = {
             let mut calls = self.calls.lock();
             calls.push(Vec::new());
@@ -204,26 +204,26 @@ impl Limits {
                     Err(CreateBucketError::Kv(error)) => Err(error),
                 }
             });
-        let Ended::Answered(Ok(id)) = made.await else {
+        let RequestResult::Answered(Ok(id)) = made.await else {
             return None;
         };
-        let known = Known {
+        let known = LimitedBucket {
             bucket,
             id,
             whose: match rng.percent(70) {
-                true => Whose::Bucket,
-                false => Whose::Tenant,
+                true => LimitOwner::Bucket,
+                false => LimitOwner::Tenant,
             },
             stored: Vec::new(),
             is_unsure: false,
         };
         let limit = self.new_limit(&known, known.whose, FIRST_OBJECTS as i64, rng);
         let told = self.call(node, bucket, limit).await;
-        (told == Told::Done).then_some(known)
+        (told == LimitResponse::Done).then_some(known)
     }
 
     /// Sends concurrent calls through all nodes.
-    async fn burst(&self, known: &mut Known, rng: &mut Rng) {
+    async fn burst(&self, known: &mut LimitedBucket, rng: &mut Rng) {
         let lines = if known.stored.is_empty() {
             vec![(0..FIRST_OBJECTS).map(|_| self.object(UNIT)).collect()]
         } else if rng.percent(60) {
@@ -240,7 +240,7 @@ impl Limits {
                 let mut told = Vec::new();
                 for asked in line {
                     told.push((asked, self.call(node, bucket, asked).await));
-                    if !matches!(told[..], [.., (_, Told::Done)]) {
+                    if !matches!(told[..], [.., (_, LimitResponse::Done)]) {
                         break;
                     }
                 }
@@ -249,14 +249,14 @@ impl Limits {
         });
         let lines: Vec<_> = lines.collect();
         for (asked, told) in join_all(lines).await.concat() {
-            known.is_unsure |= told == Told::Nothing;
+            known.is_unsure |= told == LimitResponse::Nothing;
             match (asked, told) {
                 // Its stage may reserve quota for a while.
-                (Asked::Put(_, LARGE..), Told::NotDone) => known.is_unsure = true,
-                (Asked::Put(value, size), Told::Done | Told::Nothing) => {
+                (LimitRequest::Put(_, LARGE..), LimitResponse::NotDone) => known.is_unsure = true,
+                (LimitRequest::Put(value, size), LimitResponse::Done | LimitResponse::Nothing) => {
                     known.stored.push((value, size));
                 }
-                (Asked::Delete(value), Told::Done) => {
+                (LimitRequest::Delete(value), LimitResponse::Done) => {
                     known.stored.retain(|(stored, _)| *stored != value);
                 }
                 _ => {}
@@ -267,7 +267,7 @@ impl Limits {
     /// Objects move from one group to another while writes wait for quota in the first. The limit
     /// is set so that exactly these objects fit at all times, so counting an object twice causes a
     /// write to be rejected.
-    async fn moves(&self, known: &Known, rng: &mut Rng) -> Vec<Line> {
+    async fn moves(&self, known: &LimitedBucket, rng: &mut Rng) -> Vec<RequestSequence> {
         let (more, from) = (1 + rng.below(2), rng.below(GROUPS));
         let node = 1 + rng.below(self.clients.nodes.count());
         let limit = self.new_limit(known, known.whose, more as i64, rng);
@@ -275,23 +275,24 @@ impl Limits {
         let object_in = |is_meant: &dyn Fn(u64) -> bool, size| loop {
             let value = self.clients.value();
             if is_meant(known.group_of(value)) {
-                return Asked::Put(value, size);
+                return LimitRequest::Put(value, size);
             }
         };
         let (first, other) = (|group: u64| group == from, |group: u64| group != from);
         let writes = (0..more).map(|_| vec![object_in(&first, UNIT)]);
         let moved = known.some(1 + rng.below(2), first, rng).into_iter();
-        let moved = moved.map(|(value, size)| vec![Asked::Delete(value), object_in(&other, size)]);
+        let moved =
+            moved.map(|(value, size)| vec![LimitRequest::Delete(value), object_in(&other, size)]);
         writes.chain(moved).collect()
     }
 
     /// Writes and deletes compete, while a limit may change, perhaps to less than what is stored.
-    fn races(&self, known: &Known, rng: &mut Rng) -> Vec<Line> {
+    fn races(&self, known: &LimitedBucket, rng: &mut Rng) -> Vec<RequestSequence> {
         let mut lines = Vec::new();
         if rng.percent(60) {
             let whose = match rng.percent(80) {
                 true => known.whose,
-                false => Whose::Tenant,
+                false => LimitOwner::Tenant,
             };
             let more = rng.below(7) as i64 - 3;
             lines.push(vec![self.new_limit(known, whose, more, rng)]);
@@ -305,18 +306,24 @@ impl Limits {
             lines.push(vec![self.object(units * UNIT)]);
         }
         let deleted = known.some(rng.below(4), |_| true, rng).into_iter();
-        lines.extend(deleted.map(|(value, _)| vec![Asked::Delete(value)]));
+        lines.extend(deleted.map(|(value, _)| vec![LimitRequest::Delete(value)]));
         lines
     }
 
-    fn object(&self, size: u64) -> Asked {
-        Asked::Put(self.clients.value(), size)
+    fn object(&self, size: u64) -> LimitRequest {
+        LimitRequest::Put(self.clients.value(), size)
     }
 
     /// A limit of `more` units or objects above the current usage. The same limit is never used
     /// twice, because a no-op change would not supersede an earlier change that is still in
     /// progress.
-    fn new_limit(&self, known: &Known, whose: Whose, more: i64, rng: &mut Rng) -> Asked {
+    fn new_limit(
+        &self,
+        known: &LimitedBucket,
+        whose: LimitOwner,
+        more: i64,
+        rng: &mut Rng,
+    ) -> LimitRequest {
         let differs = self.calls.lock()[known.bucket].len() as u64 % UNIT;
         let units: u64 = known.stored.iter().map(|(_, size)| size / UNIT).sum();
         let limit = match rng.percent(50) {
@@ -329,32 +336,32 @@ impl Limits {
                 objects: Some((known.stored.len() as u64).saturating_add_signed(more)),
             },
         };
-        Asked::SetLimit(whose, limit.with_objects())
+        LimitRequest::SetLimit(whose, limit.with_objects())
     }
 
-    async fn call(&self, node: u64, bucket: usize, asked: Asked) -> Told {
+    async fn call(&self, node: u64, bucket: usize, asked: LimitRequest) -> LimitResponse {
         let at = {
             let calls = &mut self.calls.lock()[bucket];
-            calls.push(Call {
+            calls.push(LimitCall {
                 asked,
                 called: now(),
                 returned: NEVER,
-                told: Told::Nothing,
+                told: LimitResponse::Nothing,
             });
             calls.len() - 1
         };
         let (told, said) = match self.ask(node, bucket, asked).await {
-            Ended::Answered(Ok(())) => (Told::Done, String::new()),
-            Ended::Answered(Err(error)) => {
+            RequestResult::Answered(Ok(())) => (LimitResponse::Done, String::new()),
+            RequestResult::Answered(Err(error)) => {
                 let said = error.to_string();
                 (self.meaning_of(asked, error), said)
             }
-            Ended::NoAnswer(why) => (Told::Nothing, why.to_owned()),
+            RequestResult::NoAnswer(why) => (LimitResponse::Nothing, why.to_owned()),
         };
         let mut calls = self.calls.lock();
         let call = &mut calls[bucket][at];
         call.told = told;
-        if told != Told::Nothing {
+        if told != LimitResponse::Nothing {
             call.returned = now();
         }
         let line = format!("{call} in bucket {bucket} at node {node} {said}");
@@ -363,44 +370,46 @@ impl Limits {
         told
     }
 
-    fn meaning_of(&self, asked: Asked, error: KvError) -> Told {
+    fn meaning_of(&self, asked: LimitRequest, error: KvError) -> LimitResponse {
         match (asked, error) {
-            (Asked::Put(..), KvError::Refused(Refusal::QuotaExceeded)) => Told::Full,
+            (LimitRequest::Put(..), KvError::Refused(Refusal::QuotaExceeded)) => {
+                LimitResponse::Full
+            }
             // The gateway was paused for so long that the stage was abandoned.
-            (Asked::Put(..), KvError::Refused(Refusal::StageGone)) => Told::NotDone,
+            (LimitRequest::Put(..), KvError::Refused(Refusal::StageGone)) => LimitResponse::NotDone,
             (_, KvError::Refused(why)) => {
                 let what = format!("limits: {asked:?} rejected: {why}");
                 self.clients.wrong.lock().push(what);
-                Told::Nothing
+                LimitResponse::Nothing
             }
             // An earlier attempt of the same call may have changed it.
-            (Asked::SetLimit(..), _) => Told::Nothing,
+            (LimitRequest::SetLimit(..), _) => LimitResponse::Nothing,
             (_, KvError::Unavailable(_) | KvError::SlowDown(_) | KvError::NoRoom(_)) => {
-                Told::NotDone
+                LimitResponse::NotDone
             }
-            (_, KvError::Unknown(_) | KvError::Damaged(_)) => Told::Nothing,
+            (_, KvError::Unknown(_) | KvError::Damaged(_)) => LimitResponse::Nothing,
         }
     }
 
-    async fn ask(&self, node: u64, bucket: usize, asked: Asked) -> Ended<()> {
+    async fn ask(&self, node: u64, bucket: usize, asked: LimitRequest) -> RequestResult<()> {
         let request = |kv: Kv, bucket: Bucket| async move {
             match asked {
-                Asked::Put(value, size) => {
+                LimitRequest::Put(value, size) => {
                     let key = key_of(value);
-                    kv.check_room(&bucket, &key, Room::of_object(Some(size)))
+                    kv.check_room(&bucket, &key, QuotaAmount::of_object(Some(size)))
                         .await?;
                     let bytes = Bytes::from(vec![b'x'; size as usize]);
                     put_bytes(&kv, &bucket, key, bytes, &value.to_string()).await
                 }
-                Asked::Delete(value) => {
+                LimitRequest::Delete(value) => {
                     let (current, any) = (VersionSelector::Current, Conditions::default());
                     let deleted = kv.delete(&bucket, key_of(value), current, any);
                     deleted.await.map(drop)
                 }
-                Asked::SetLimit(whose, limit) => {
+                LimitRequest::SetLimit(whose, limit) => {
                     let account = match whose {
-                        Whose::Bucket => AccountId::Bucket(bucket.id),
-                        Whose::Tenant => AccountId::Tenant(bucket.tenant),
+                        LimitOwner::Bucket => AccountId::Bucket(bucket.id),
+                        LimitOwner::Tenant => AccountId::Tenant(bucket.tenant),
                     };
                     kv.set_limit(account, limit).await.map(drop)
                 }
@@ -419,7 +428,7 @@ impl Limits {
     /// Reports writes that exceeded a limit, or were rejected although they fit.
     pub fn broken(&self) -> Vec<String> {
         let calls = self.calls.lock();
-        let broken = |(bucket, calls): (usize, &Vec<Call>)| {
+        let broken = |(bucket, calls): (usize, &Vec<LimitCall>)| {
             let broken = limits::check(calls).into_iter();
             broken.map(move |what| format!("{}: {what}", name_of(bucket)))
         };

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use minikv_core::kv::{ListItem, ListPage, ListRequest};
 
-use super::clients::{Clients, Ended};
+use super::clients::{Clients, RequestResult};
 use super::downloads;
-use super::history::{Told, Value, What};
+use super::history::{ObjectCallRequest, ObjectCallResponse, Value};
 use super::objects::content;
 use super::trace::now;
 use crate::rng::Rng;
@@ -55,9 +55,9 @@ impl Clients {
                 |kv, bucket| async move { kv.list(&bucket, request).await },
             );
             let page = match ended.await {
-                Ended::Answered(Ok(page)) => page,
-                Ended::Answered(Err(error)) => break error.to_string(),
-                Ended::NoAnswer(why) => break why.to_owned(),
+                RequestResult::Answered(Ok(page)) => page,
+                RequestResult::Answered(Err(error)) => break error.to_string(),
+                RequestResult::NoAnswer(why) => break why.to_owned(),
             };
             lines += page.items.len();
             self.page(client, node, called, &mut listing, &page);
@@ -129,8 +129,9 @@ impl Clients {
                     .any(|prefix| name.starts_with(prefix));
             if is_told {
                 let value = found.iter().find(|(of, _)| **of == name);
-                let told = Told::Found(value.map(|(_, value)| *value));
-                self.history.told(client, key, What::Read, called, told);
+                let told = ObjectCallResponse::Found(value.map(|(_, value)| *value));
+                self.history
+                    .told(client, key, ObjectCallRequest::Read, called, told);
             }
         }
     }

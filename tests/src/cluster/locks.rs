@@ -17,7 +17,7 @@ use minikv_core::kv::{
 };
 use parking_lot::Mutex;
 
-use super::clients::{Clients, Ended, REQUEST_TIMEOUT};
+use super::clients::{Clients, REQUEST_TIMEOUT, RequestResult};
 use super::history::NEVER;
 use super::trace::{now, seconds};
 use crate::invariants::locks;
@@ -33,7 +33,7 @@ pub const TTL: Duration = Duration::from_secs(4);
 const GONE_WITHIN: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Asked {
+pub enum LockRequest {
     Take,
     Renew(Revision),
     GiveBack,
@@ -41,7 +41,7 @@ pub enum Asked {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum LockResponse {
     /// No response, or one that leaves the outcome unknown.
     Nothing,
     /// The lock currently has this revision.
@@ -55,16 +55,16 @@ pub enum Told {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct LockCall {
     pub lock: u64,
-    pub asked: Asked,
+    pub asked: LockRequest,
     pub called: u64,
     /// `NEVER`: the outcome is unknown.
     pub returned: u64,
-    pub told: Told,
+    pub told: LockResponse,
 }
 
-impl std::fmt::Display for Call {
+impl std::fmt::Display for LockCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let until = match self.returned {
             NEVER => "?".to_owned(),
@@ -82,7 +82,7 @@ impl std::fmt::Display for Call {
 #[derive(Clone)]
 pub struct Locks {
     clients: Clients,
-    calls: Arc<Mutex<Vec<Call>>>,
+    calls: Arc<Mutex<Vec<LockCall>>>,
 }
 
 fn name(lock: u64) -> Bytes {
@@ -116,20 +116,20 @@ impl Locks {
             clock::sleep(Duration::from_millis(rng.below(500))).await;
             let lock = rng.below(LOCKS);
             if rng.percent(30) {
-                self.call(self.any_node(&mut rng), lock, Asked::Look, "")
+                self.call(self.any_node(&mut rng), lock, LockRequest::Look, "")
                     .await;
                 continue;
             }
             let owner = self.clients.value().to_string();
             let taken = self
-                .call(self.any_node(&mut rng), lock, Asked::Take, &owner)
+                .call(self.any_node(&mut rng), lock, LockRequest::Take, &owner)
                 .await;
-            let Told::There(revision) = taken else {
+            let LockResponse::There(revision) = taken else {
                 continue;
             };
             self.hold(lock, revision, &mut rng, &stop).await;
             if rng.percent(50) {
-                self.call(self.any_node(&mut rng), lock, Asked::GiveBack, &owner)
+                self.call(self.any_node(&mut rng), lock, LockRequest::GiveBack, &owner)
                     .await;
             }
         }
@@ -142,8 +142,10 @@ impl Locks {
             let pause = TTL.mul_f64(0.05 + 0.01 * rng.below(100) as f64);
             clock::sleep(pause).await;
             let node = self.any_node(rng);
-            let told = self.call(node, lock, Asked::Renew(revision), "").await;
-            if told == Told::Lost || stop.load(Ordering::Relaxed) {
+            let told = self
+                .call(node, lock, LockRequest::Renew(revision), "")
+                .await;
+            if told == LockResponse::Lost || stop.load(Ordering::Relaxed) {
                 return;
             }
         }
@@ -154,15 +156,15 @@ impl Locks {
     }
 
     /// `owner` identifies the client that acquires or releases the lock.
-    async fn call(&self, node: u64, lock: u64, asked: Asked, owner: &str) -> Told {
+    async fn call(&self, node: u64, lock: u64, asked: LockRequest, owner: &str) -> LockResponse {
         let at = {
             let mut calls = self.calls.lock();
-            calls.push(Call {
+            calls.push(LockCall {
                 lock,
                 asked,
                 called: now(),
                 returned: NEVER,
-                told: Told::Nothing,
+                told: LockResponse::Nothing,
             });
             calls.len() - 1
         };
@@ -170,22 +172,22 @@ impl Locks {
         let request = move |kv: Kv, bucket: Bucket| ask(kv, bucket, name(lock), asked, owner);
         let ended = self.clients.ask_of(node, BUCKET, REQUEST_TIMEOUT, request);
         let (told, said) = match ended.await {
-            Ended::Answered(Ok(told)) => (told, String::new()),
-            Ended::Answered(Err(KvError::Refused(
+            RequestResult::Answered(Ok(told)) => (told, String::new()),
+            RequestResult::Answered(Err(KvError::Refused(
                 Refusal::PreconditionFailed | Refusal::NoSuchKey,
-            ))) => (Told::Lost, String::new()),
-            Ended::Answered(Err(KvError::Refused(why))) => {
+            ))) => (LockResponse::Lost, String::new()),
+            RequestResult::Answered(Err(KvError::Refused(why))) => {
                 let what = format!("locks: {asked:?} rejected: {why}");
                 self.clients.wrong.lock().push(what.clone());
-                (Told::Nothing, what)
+                (LockResponse::Nothing, what)
             }
-            Ended::Answered(Err(error)) => (Told::Nothing, error.to_string()),
-            Ended::NoAnswer(why) => (Told::Nothing, why.to_owned()),
+            RequestResult::Answered(Err(error)) => (LockResponse::Nothing, error.to_string()),
+            RequestResult::NoAnswer(why) => (LockResponse::Nothing, why.to_owned()),
         };
         let mut calls = self.calls.lock();
         let call = &mut calls[at];
         call.told = told;
-        if told != Told::Nothing {
+        if told != LockResponse::Nothing {
             call.returned = now();
         }
         let line = format!("{call} at node {node} {said}");
@@ -199,7 +201,7 @@ impl Locks {
         let deadline = now() + GONE_WITHIN.as_nanos() as u64;
         let node = self.clients.nodes.intact().first().copied().unwrap_or(1);
         for lock in 0..LOCKS {
-            while self.call(node, lock, Asked::Look, "").await != Told::Free {
+            while self.call(node, lock, LockRequest::Look, "").await != LockResponse::Free {
                 if now() > deadline {
                     return Err(format!(
                         "lock {lock} did not expire although it is not renewed"
@@ -227,12 +229,12 @@ async fn ask(
     kv: Kv,
     bucket: Bucket,
     key: Bytes,
-    asked: Asked,
+    asked: LockRequest,
     owner: String,
-) -> Result<Told, KvError> {
+) -> Result<LockResponse, KvError> {
     let current = VersionSelector::Current;
     match asked {
-        Asked::Take => {
+        LockRequest::Take => {
             let new = NewVersion {
                 etag: owner,
                 ttl: Some(TTL),
@@ -244,24 +246,26 @@ async fn ask(
             };
             let content = NewContent::Inline(Bytes::new());
             let written = kv.put(&bucket, key, new, content, free).await?;
-            Ok(Told::There(written.revision()))
+            Ok(LockResponse::There(written.revision()))
         }
-        Asked::Renew(revision) => {
+        LockRequest::Renew(revision) => {
             let when = Conditions::default();
             let renewed = kv.renew(&bucket, key, Some(revision), when, Some(TTL));
-            Ok(Told::There(renewed.await?.revision()))
+            Ok(LockResponse::There(renewed.await?.revision()))
         }
-        Asked::GiveBack => {
+        LockRequest::GiveBack => {
             let its_own = Conditions {
                 if_match: Some(vec![owner]),
                 ..Conditions::default()
             };
             kv.delete(&bucket, key, current, its_own).await?;
-            Ok(Told::GivenBack)
+            Ok(LockResponse::GivenBack)
         }
-        Asked::Look => {
+        LockRequest::Look => {
             let found = kv.head(&bucket, &key, &current).await?;
-            Ok(found.map_or(Told::Free, |found| Told::There(found.revision())))
+            Ok(found.map_or(LockResponse::Free, |found| {
+                LockResponse::There(found.revision())
+            }))
         }
     }
 }

@@ -22,9 +22,9 @@ pub struct Logs {
     written: Arc<Mutex<Vec<u8>>>,
 }
 
-struct WithWhoAndWhen;
+struct SimLogFormat;
 
-impl<S, N> FormatEvent<S, N> for WithWhoAndWhen
+impl<S, N> FormatEvent<S, N> for SimLogFormat
 where
     S: tracing::Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -68,7 +68,7 @@ impl Logs {
         let to = logs.clone();
         let layer = tracing_subscriber::fmt::layer()
             .with_ansi(false)
-            .event_format(WithWhoAndWhen)
+            .event_format(SimLogFormat)
             .with_writer(move || to.clone());
         let collecting = tracing_subscriber::registry().with(filter).with(layer);
         collecting.try_init().map_err(|error| error.to_string())?;

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::Choice;
+use minikv_core::env::sim::PowerCut;
 
 use super::faults::{Fault, Faults};
 use super::nodes::Nodes;
@@ -106,7 +106,7 @@ impl Maintenance {
             return;
         }
         let loses_power = power && (!kill || self.rng.percent(70));
-        let keeps = loses_power.then(|| Choice::Random(self.rng.next_u64()));
+        let keeps = loses_power.then(|| PowerCut::Random(self.rng.next_u64()));
         self.nodes.crash(node, keeps.as_ref());
         self.trace.reach(state);
         self.nodes.start(node);

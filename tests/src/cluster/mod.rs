@@ -84,14 +84,14 @@ use crate::client::TENANT;
 use crate::invariants::agreement::Agreement;
 use crate::invariants::boots::Boots;
 use crate::invariants::copies::Copies;
-use crate::invariants::linearizable::{self, Found};
+use crate::invariants::linearizable::{self, OrderSearchResult};
 use crate::invariants::memberships::Memberships;
 use crate::invariants::pairs;
 use crate::invariants::{chunks, elections};
 use crate::rng::Rng;
 
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct SimulationPlan {
     /// With an odd seed, all nodes are founders and vote in every group. With an even seed, the
     /// first three are founders and the others join, so each group is stored on three nodes.
     pub nodes: u64,
@@ -106,7 +106,7 @@ pub struct Plan {
     pub steps: bool,
 }
 
-impl Plan {
+impl SimulationPlan {
     fn founders(&self, seed: u64) -> u64 {
         match seed.is_multiple_of(2) {
             true => self.nodes.min(3),
@@ -115,9 +115,9 @@ impl Plan {
     }
 }
 
-impl Default for Plan {
-    fn default() -> Plan {
-        Plan {
+impl Default for SimulationPlan {
+    fn default() -> SimulationPlan {
+        SimulationPlan {
             nodes: 3,
             faults: Faults::all(),
             storm: Duration::from_secs(20),
@@ -130,7 +130,7 @@ impl Default for Plan {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct SimulationOutcome {
     /// Violated guarantees. Empty on success.
     pub broken: Vec<String>,
     /// What happened, line by line.
@@ -166,7 +166,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Simulates one seed.
-pub fn simulate(seed: u64, plan: &Plan) -> Outcome {
+pub fn simulate(seed: u64, plan: &SimulationPlan) -> SimulationOutcome {
     let mut sim = Sim::new(seed);
     // With an even seed, the scheduler picks runnable tasks in random order.
     if seed.is_multiple_of(2) {
@@ -184,7 +184,7 @@ pub fn simulate(seed: u64, plan: &Plan) -> Outcome {
     outcome
 }
 
-async fn simulation(seed: u64, plan: Plan) -> Outcome {
+async fn simulation(seed: u64, plan: SimulationPlan) -> SimulationOutcome {
     let began = now();
     let trace = Trace::default();
     let net = SimNet::new(seed);
@@ -237,7 +237,7 @@ async fn simulation(seed: u64, plan: Plan) -> Outcome {
         count,
         raft_events,
         request_steps,
-        outcome: Outcome::default(),
+        outcome: SimulationOutcome::default(),
         faults_ended: faults_ended.clone(),
     };
     let installs = Arc::new(Mutex::new(BTreeMap::new()));
@@ -263,9 +263,9 @@ async fn simulation(seed: u64, plan: Plan) -> Outcome {
     for key in clients.all_keys() {
         let calls = clients.history.of_key(key);
         match linearizable::check(&calls) {
-            Found::Order => {}
-            Found::Undecided => outcome.undecided += 1,
-            Found::NoOrder => {
+            OrderSearchResult::Order => {}
+            OrderSearchResult::Undecided => outcome.undecided += 1,
+            OrderSearchResult::NoOrder => {
                 let lines: Vec<String> = calls.iter().map(|call| format!("    {call}")).collect();
                 outcome.broken.push(format!(
                     "key {key}: no order of its calls explains the responses\n{}",
@@ -372,7 +372,7 @@ async fn watch_missing_chunks(nodes: Nodes, gaps: Arc<Mutex<Vec<String>>>) {
 
 struct Simulation {
     seed: u64,
-    plan: Plan,
+    plan: SimulationPlan,
     trace: Trace,
     net: SimNet,
     nodes: Nodes,
@@ -387,7 +387,7 @@ struct Simulation {
     count: u64,
     raft_events: RaftEvents,
     request_steps: RequestSteps,
-    outcome: Outcome,
+    outcome: SimulationOutcome,
     faults_ended: Arc<AtomicBool>,
 }
 

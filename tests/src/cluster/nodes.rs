@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Choice, Fault, Latency, OpKind, Scope, SimDisk, SimNet};
+use minikv_core::env::sim::{Fault, Latency, OpKind, PowerCut, Scope, SimDisk, SimNet};
 use minikv_core::env::{Env, task};
 use minikv_core::kv::Kv;
 use minikv_core::node::{
@@ -289,7 +289,7 @@ impl Nodes {
 
     /// Crashes a node. `keeps` selects the unsynced writes that survive a power cut. `None` is a
     /// kill, which loses none.
-    pub fn crash(&self, node: u64, keeps: Option<&Choice>) {
+    pub fn crash(&self, node: u64, keeps: Option<&PowerCut>) {
         let dead = self.with(node, |member| {
             member.alive = false;
             member.scope.kill();
@@ -573,10 +573,10 @@ impl Nodes {
 }
 
 /// A kill, or a power cut that keeps none or some of the unsynced writes.
-pub fn crash_choice(rng: &mut Rng) -> Option<Choice> {
+pub fn crash_choice(rng: &mut Rng) -> Option<PowerCut> {
     match rng.below(3) {
         0 => None,
-        1 => Some(Choice::None),
-        _ => Some(Choice::Random(rng.next_u64())),
+        1 => Some(PowerCut::None),
+        _ => Some(PowerCut::Random(rng.next_u64())),
     }
 }

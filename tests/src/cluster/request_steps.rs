@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 /// A command of a transaction or an upload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum ProtocolStep {
     Pending,
     Prepare,
     Commit,
@@ -45,7 +45,7 @@ pub enum Step {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Progress {
+pub enum StepProgress {
     /// The command is on its way to a leader or to a member.
     Sent,
     /// A member has stored it.
@@ -54,7 +54,7 @@ pub enum Progress {
     Answered,
 }
 
-pub type StepEvent = (Step, Progress);
+pub type StepEvent = (ProtocolStep, StepProgress);
 
 /// The message with which a step reached this point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,9 +70,9 @@ pub struct Reached {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hold {
     /// The next proposal of this step to a leader on another node.
-    Next(Step),
+    Next(ProtocolStep),
     /// The responses to the next proposal of this step to a leader on another node.
-    AnswersToNext(Step),
+    AnswersToNext(ProtocolStep),
     /// All responses to this node.
     Replies(u64),
     /// Frames sent to this node, and its own requests for frames.
@@ -100,18 +100,18 @@ struct Waiting {
 }
 
 /// A request whose response advances a step.
-enum Asked {
-    Steps(u32, Vec<(Step, Option<u64>)>),
-    Proposed(u32, Step, Option<u64>),
+enum PendingStepRequest {
+    Steps(u32, Vec<(ProtocolStep, Option<u64>)>),
+    Proposed(u32, ProtocolStep, Option<u64>),
     Frame(u32),
 }
 
 #[derive(Default)]
-struct Seen {
+struct StepTracker {
     /// The node of a session, by group and index of the entry that opened it.
     sessions: BTreeMap<(u32, u64), u64>,
     /// Keyed by requester, its run, and number.
-    asked: BTreeMap<(u64, u64, u64), Asked>,
+    asked: BTreeMap<(u64, u64, u64), PendingStepRequest>,
     waiting: Vec<Waiting>,
     held: BTreeMap<u64, Held>,
     holds: u64,
@@ -122,12 +122,12 @@ const MAX_QUESTIONS: usize = 20_000;
 
 #[derive(Clone, Default)]
 pub struct RequestSteps {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<StepTracker>>,
 }
 
 /// What an entry does.
-struct Known {
-    step: Step,
+struct EntryStep {
+    step: ProtocolStep,
     driver: Option<u64>,
     command: Option<(u64, u64)>,
 }
@@ -199,7 +199,7 @@ impl RequestSteps {
     }
 }
 
-impl Seen {
+impl StepTracker {
     /// Returns the hold that captures this request, if any.
     fn ask(
         &mut self,
@@ -218,7 +218,7 @@ impl Seen {
                     let index = entry.id.map_or(0, |id| id.index);
                     if let Some(known) = self.entry(group, index, &entry.data) {
                         self.step_reached(
-                            (known.step, Progress::Sent),
+                            (known.step, StepProgress::Sent),
                             flight,
                             group,
                             known.driver,
@@ -227,25 +227,31 @@ impl Seen {
                     }
                 }
                 if !steps.is_empty() {
-                    self.asked.insert(asker, Asked::Steps(group, steps));
+                    self.asked
+                        .insert(asker, PendingStepRequest::Steps(group, steps));
                 }
                 None
             }
             ask::What::Propose(propose) => {
                 let known = self.entry(group, 0, &propose.entry)?;
-                self.step_reached((known.step, Progress::Sent), flight, group, known.driver);
-                let asked = Asked::Proposed(group, known.step, known.driver);
+                self.step_reached(
+                    (known.step, StepProgress::Sent),
+                    flight,
+                    group,
+                    known.driver,
+                );
+                let asked = PendingStepRequest::Proposed(group, known.step, known.driver);
                 self.asked.insert(asker, asked);
                 self.keeps_proposal(asker, group, &known)
             }
             ask::What::StoreFrame(_) => {
                 self.step_reached(
-                    (Step::Frame, Progress::Sent),
+                    (ProtocolStep::Frame, StepProgress::Sent),
                     flight,
                     group,
                     Some(flight.from),
                 );
-                self.asked.insert(asker, Asked::Frame(group));
+                self.asked.insert(asker, PendingStepRequest::Frame(group));
                 self.keeps(Hold::Frames(flight.to))
             }
             ask::What::FetchFrame(_) => self.keeps(Hold::Frames(flight.from)),
@@ -262,21 +268,21 @@ impl Seen {
     ) -> Option<u64> {
         let asked = self.asked.remove(&asker);
         match (asked, reply.what?) {
-            (Some(Asked::Steps(group, steps)), reply::What::Appended(said))
+            (Some(PendingStepRequest::Steps(group, steps)), reply::What::Appended(said))
                 if said.outcome() == appended::Outcome::All =>
             {
                 for (step, driver) in steps {
-                    self.step_reached((step, Progress::Stored), flight, group, driver);
+                    self.step_reached((step, StepProgress::Stored), flight, group, driver);
                 }
             }
-            (Some(Asked::Proposed(group, step, driver)), reply::What::Proposed(_)) => {
-                self.step_reached((step, Progress::Answered), flight, group, driver);
+            (Some(PendingStepRequest::Proposed(group, step, driver)), reply::What::Proposed(_)) => {
+                self.step_reached((step, StepProgress::Answered), flight, group, driver);
             }
-            (Some(Asked::Frame(group)), reply::What::FrameStored(said))
+            (Some(PendingStepRequest::Frame(group)), reply::What::FrameStored(said))
                 if said.outcome() == frame_stored::Outcome::Stored =>
             {
                 self.step_reached(
-                    (Step::Frame, Progress::Stored),
+                    (ProtocolStep::Frame, StepProgress::Stored),
                     flight,
                     group,
                     Some(flight.to),
@@ -296,7 +302,12 @@ impl Seen {
         held.find(|(_, held)| held.hold == hold).map(|(id, _)| *id)
     }
 
-    fn keeps_proposal(&mut self, asker: (u64, u64, u64), group: u32, known: &Known) -> Option<u64> {
+    fn keeps_proposal(
+        &mut self,
+        asker: (u64, u64, u64),
+        group: u32,
+        known: &EntryStep,
+    ) -> Option<u64> {
         let (session, sequence) = known.command?;
         let command = (group, session, sequence);
         for (id, held) in &mut self.held {
@@ -339,11 +350,11 @@ impl Seen {
     }
 
     /// Classifies an entry. `index` is 0 if it is not in the log yet.
-    fn entry(&mut self, group: u32, index: u64, data: &Bytes) -> Option<Known> {
+    fn entry(&mut self, group: u32, index: u64, data: &Bytes) -> Option<EntryStep> {
         let entry = entry::Entry::decode_length_delimited(data.clone()).ok()?;
         let mut command = entry.command.map(|of| (of.session, of.sequence));
-        let gateway = |seen: &Seen| seen.sessions.get(&(group, command?.0)).copied();
-        let coordinator = |seen: &Seen, name: Option<row::TxnName>| {
+        let gateway = |seen: &StepTracker| seen.sessions.get(&(group, command?.0)).copied();
+        let coordinator = |seen: &StepTracker, name: Option<row::TxnName>| {
             let name = name?;
             let session = (name.coordinator, name.session);
             seen.sessions.get(&session).copied()
@@ -363,19 +374,25 @@ impl Seen {
                 }
                 return None;
             }
-            Body::Pending(pending) => (Step::Pending, coordinator(self, of_ref(pending.txn))),
-            Body::Prepare(prepare) => (Step::Prepare, coordinator(self, of_ref(prepare.txn))),
-            Body::Commit(commit) => (Step::Commit, coordinator(self, commit.txn)),
-            Body::Finish(finish) => (Step::Finish, coordinator(self, finish.txn)),
-            Body::DropTxn(drop) => (Step::Drop, coordinator(self, drop.txn)),
-            Body::OpenStage(_) => (Step::OpenStage, gateway(self)),
-            Body::Put(put) if staged(&put.content) => (Step::Claim, gateway(self)),
-            Body::ClaimPart(part) if staged(&part.content) => (Step::Claim, gateway(self)),
-            Body::Abandon(_) => (Step::Abandon, gateway(self)),
+            Body::Pending(pending) => (
+                ProtocolStep::Pending,
+                coordinator(self, of_ref(pending.txn)),
+            ),
+            Body::Prepare(prepare) => (
+                ProtocolStep::Prepare,
+                coordinator(self, of_ref(prepare.txn)),
+            ),
+            Body::Commit(commit) => (ProtocolStep::Commit, coordinator(self, commit.txn)),
+            Body::Finish(finish) => (ProtocolStep::Finish, coordinator(self, finish.txn)),
+            Body::DropTxn(drop) => (ProtocolStep::Drop, coordinator(self, drop.txn)),
+            Body::OpenStage(_) => (ProtocolStep::OpenStage, gateway(self)),
+            Body::Put(put) if staged(&put.content) => (ProtocolStep::Claim, gateway(self)),
+            Body::ClaimPart(part) if staged(&part.content) => (ProtocolStep::Claim, gateway(self)),
+            Body::Abandon(_) => (ProtocolStep::Abandon, gateway(self)),
             Body::SetFacts(set) => {
                 // Every node that sends this change sends the same values.
                 command = set.facts.map(|facts| (facts.bucket, facts.epoch));
-                (Step::Facts, None)
+                (ProtocolStep::Facts, None)
             }
             Body::SetLimited(set) => {
                 use entry::account_name::Owner;
@@ -384,11 +401,11 @@ impl Seen {
                 command = owner.map(|owner| match owner {
                     Owner::Tenant(id) | Owner::Bucket(id) => (id, set.epoch),
                 });
-                (Step::CloseQuota, None)
+                (ProtocolStep::CloseQuota, None)
             }
             _ => return None,
         };
-        Some(Known {
+        Some(EntryStep {
             step,
             driver,
             command,

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use minikv_core::env::sim::{
-    Choice, Fault as DiskFault, Latency, NetworkConditions, OpKind, SimNet,
+    Fault as DiskFault, Latency, NetworkConditions, OpKind, PowerCut, SimNet,
 };
 use minikv_core::env::{clock, task};
 
@@ -16,7 +16,7 @@ use super::faults::{ALL, Fault, Faults, TRIGGERED};
 use super::nodes::{Nodes, crash_choice, usual_latency};
 use super::raft_events::{RaftEvent, RaftEvents};
 use super::rare_states::RareState;
-use super::request_steps::{Hold, Progress, RequestSteps, Step};
+use super::request_steps::{Hold, ProtocolStep, RequestSteps, StepProgress};
 use super::trace::{Trace, now};
 use super::triggered_faults::{Quiet, TriggeredFault};
 use crate::lost_files::lose;
@@ -434,8 +434,8 @@ impl Storm {
             sent.from, sent.to
         ));
         let keeps = match self.rng.percent(70) {
-            true => Choice::None,
-            false => Choice::Random(self.rng.next_u64()),
+            true => PowerCut::None,
+            false => PowerCut::Random(self.rng.next_u64()),
         };
         self.nodes.crash(sent.from, Some(&keeps));
         match event {
@@ -512,7 +512,7 @@ impl Storm {
             let soon = Duration::from_millis(200);
             let claimed = self
                 .request_steps
-                .next((Step::Claim, Progress::Stored), soon)
+                .next((ProtocolStep::Claim, StepProgress::Stored), soon)
                 .await;
             if claimed.is_some_and(|claimed| claimed.driver == Some(node)) {
                 break;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use minikv_core::node::Limits;
 
-use super::Plan;
+use super::SimulationPlan;
 use super::client_kinds::{self, ClientKind, ClientKinds};
 use super::faults::{self, Fault, Faults};
 use crate::rng::Rng;
@@ -31,8 +31,8 @@ pub fn nodes(seed: u64) -> u64 {
 }
 
 /// The plan of one seed. It has as many nodes as `full`.
-pub fn draw(seed: u64, full: &Plan) -> Plan {
-    Plan {
+pub fn draw(seed: u64, full: &SimulationPlan) -> SimulationPlan {
+    SimulationPlan {
         faults: draw_faults(seed, &full.faults),
         clients: draw_clients(seed, &full.clients),
         limits: draw_limits(seed, &full.limits),
@@ -94,7 +94,7 @@ fn draw_limits(seed: u64, fixed: &Limits) -> Limits {
 }
 
 /// Describes a seed's plan for its trace.
-pub fn describe(plan: &Plan) -> String {
+pub fn describe(plan: &SimulationPlan) -> String {
     format!(
         "{} nodes; faults {}; {:?}; forced maintenance every {:?}; {:?}",
         plan.nodes, plan.faults, plan.clients, plan.maintenance_every, plan.limits
@@ -109,7 +109,9 @@ mod tests {
 
     #[test]
     fn every_fault_is_drawn_by_some_seeds_and_left_out_by_others() {
-        let plans: Vec<Plan> = (1..=100).map(|seed| draw(seed, &Plan::default())).collect();
+        let plans: Vec<SimulationPlan> = (1..=100)
+            .map(|seed| draw(seed, &SimulationPlan::default()))
+            .collect();
         for (name, fault) in faults::ALL {
             let with = plans.iter().filter(|plan| plan.faults.has(fault)).count();
             let is_optional = fault != Fault::Membership;

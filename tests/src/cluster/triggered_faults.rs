@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Choice, Latency, SimNet};
+use minikv_core::env::sim::{Latency, PowerCut, SimNet};
 
 use super::faults::Fault;
 use super::nodes::{Nodes, crash_choice, usual_latency};
 use super::rare_states::RareState;
-use super::request_steps::{Hold, HoldId, Progress, RequestSteps, Step, StepEvent};
+use super::request_steps::{Hold, HoldId, ProtocolStep, RequestSteps, StepEvent, StepProgress};
 use super::trace::Trace;
 use crate::rng::Rng;
 
@@ -26,27 +26,27 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 const DEALS: usize = 4;
 
 pub(super) const TRANSACTION_STEPS: [StepEvent; 11] = [
-    (Step::Pending, Progress::Sent),
-    (Step::Prepare, Progress::Sent),
-    (Step::Prepare, Progress::Stored),
-    (Step::Pending, Progress::Stored),
-    (Step::Commit, Progress::Sent),
-    (Step::Commit, Progress::Stored),
-    (Step::Commit, Progress::Answered),
-    (Step::Finish, Progress::Sent),
-    (Step::Finish, Progress::Stored),
-    (Step::Drop, Progress::Sent),
-    (Step::Drop, Progress::Stored),
+    (ProtocolStep::Pending, StepProgress::Sent),
+    (ProtocolStep::Prepare, StepProgress::Sent),
+    (ProtocolStep::Prepare, StepProgress::Stored),
+    (ProtocolStep::Pending, StepProgress::Stored),
+    (ProtocolStep::Commit, StepProgress::Sent),
+    (ProtocolStep::Commit, StepProgress::Stored),
+    (ProtocolStep::Commit, StepProgress::Answered),
+    (ProtocolStep::Finish, StepProgress::Sent),
+    (ProtocolStep::Finish, StepProgress::Stored),
+    (ProtocolStep::Drop, StepProgress::Sent),
+    (ProtocolStep::Drop, StepProgress::Stored),
 ];
 
 pub(super) const UPLOAD_STEPS: [StepEvent; 7] = [
-    (Step::OpenStage, Progress::Sent),
-    (Step::OpenStage, Progress::Stored),
-    (Step::Frame, Progress::Sent),
-    (Step::Frame, Progress::Stored),
-    (Step::Claim, Progress::Sent),
-    (Step::Claim, Progress::Stored),
-    (Step::Claim, Progress::Answered),
+    (ProtocolStep::OpenStage, StepProgress::Sent),
+    (ProtocolStep::OpenStage, StepProgress::Stored),
+    (ProtocolStep::Frame, StepProgress::Sent),
+    (ProtocolStep::Frame, StepProgress::Stored),
+    (ProtocolStep::Claim, StepProgress::Sent),
+    (ProtocolStep::Claim, StepProgress::Stored),
+    (ProtocolStep::Claim, StepProgress::Answered),
 ];
 
 /// Whether triggered faults have to wait.
@@ -92,12 +92,12 @@ impl TriggeredFault {
             Fault::LateReplies => self.late_replies().await,
             Fault::FactsLate => {
                 let how_long = self.millis(200, 4_000);
-                self.delay_step(Step::Facts, how_long).await;
+                self.delay_step(ProtocolStep::Facts, how_long).await;
             }
             Fault::DealsLate => {
                 for _ in 0..DEALS {
                     let how_long = self.millis(10, 400);
-                    self.delay_step(Step::CloseQuota, how_long).await;
+                    self.delay_step(ProtocolStep::CloseQuota, how_long).await;
                 }
             }
             _ => {}
@@ -113,7 +113,7 @@ impl TriggeredFault {
     }
 
     /// Crashes a node, unless that is not allowed or it is not running. Returns whether it crashed.
-    fn crash(&mut self, node: u64, keeps: Option<&Choice>) -> bool {
+    fn crash(&mut self, node: u64, keeps: Option<&PowerCut>) -> bool {
         let crashes = !self.quiet.is_set() && self.nodes.is_alive(node);
         if crashes {
             self.nodes.crash(node, keeps);
@@ -170,14 +170,19 @@ impl TriggeredFault {
             }
             1 | 2 => {
                 let how_long = self.millis(200, 2_900);
-                self.delay_step(Step::Pending, how_long).await;
+                self.delay_step(ProtocolStep::Pending, how_long).await;
             }
             3 => {
                 let how_long = self.millis(2_000, 7_000);
-                self.delay_step(Step::Commit, how_long).await;
+                self.delay_step(ProtocolStep::Commit, how_long).await;
             }
             _ => {
-                let step = self.any(&[Step::Commit, Step::Commit, Step::Prepare, Step::Pending]);
+                let step = self.any(&[
+                    ProtocolStep::Commit,
+                    ProtocolStep::Commit,
+                    ProtocolStep::Prepare,
+                    ProtocolStep::Pending,
+                ]);
                 self.lose_answers(step).await;
             }
         }
@@ -192,11 +197,15 @@ impl TriggeredFault {
                 self.pause_driver(event, how_long).await;
             }
             1 => {
-                let step = self.any(&[Step::Claim, Step::Claim, Step::OpenStage]);
+                let step = self.any(&[
+                    ProtocolStep::Claim,
+                    ProtocolStep::Claim,
+                    ProtocolStep::OpenStage,
+                ]);
                 let how_long = self.millis(500, 5_500);
                 self.delay_step(step, how_long).await;
             }
-            _ => self.lose_answers(Step::Claim).await,
+            _ => self.lose_answers(ProtocolStep::Claim).await,
         }
     }
 
@@ -213,7 +222,7 @@ impl TriggeredFault {
     }
 
     /// Delays the next proposal of this step, and its retries, by `how_long`.
-    async fn delay_step(&mut self, step: Step, how_long: Duration) {
+    async fn delay_step(&mut self, step: ProtocolStep, how_long: Duration) {
         let Some(hold) = self.hold(Hold::Next(step)).await else {
             return;
         };
@@ -232,7 +241,7 @@ impl TriggeredFault {
     }
 
     /// Drops the responses to the next proposal of this step for as long as its sender retries.
-    async fn lose_answers(&mut self, step: Step) {
+    async fn lose_answers(&mut self, step: ProtocolStep) {
         let Some(hold) = self.hold(Hold::AnswersToNext(step)).await else {
             return;
         };
@@ -282,8 +291,13 @@ impl TriggeredFault {
     /// A member is killed with entries in its disk cache, restarts, acknowledges them, and loses
     /// power. The leader that relied on them is cut off, and no other member has them.
     async fn kill_then_power(&mut self) {
-        let steps = [Step::Commit, Step::Prepare, Step::Finish, Step::OpenStage];
-        let event = (self.any(&steps), Progress::Sent);
+        let steps = [
+            ProtocolStep::Commit,
+            ProtocolStep::Prepare,
+            ProtocolStep::Finish,
+            ProtocolStep::OpenStage,
+        ];
+        let event = (self.any(&steps), StepProgress::Sent);
         let Some(reached) = self.request_steps.next(event, STEP_TIMEOUT).await else {
             return;
         };
@@ -313,7 +327,7 @@ impl TriggeredFault {
         // Its boot has to be confirmed before it acknowledges anything.
         let soon = self.millis(1, 700);
         clock::sleep(soon).await;
-        if !self.crash(member, Some(&Choice::None)) {
+        if !self.crash(member, Some(&PowerCut::None)) {
             return;
         }
         self.trace.say(format!(

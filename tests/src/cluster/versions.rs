@@ -23,12 +23,12 @@ use minikv_core::kv::{
 };
 use parking_lot::Mutex;
 
-use super::clients::{Clients, Ended, REQUEST_TIMEOUT};
+use super::clients::{Clients, REQUEST_TIMEOUT, RequestResult};
 use super::history::{NEVER, Value};
 use super::objects::{content, not_started, put_if, read_all};
 use super::trace::{now, seconds};
-use crate::invariants::order::Found;
-use crate::invariants::versioned::{self, Known};
+use crate::invariants::order::OrderSearchResult;
+use crate::invariants::versioned::{self, VersionedSpec};
 use crate::rng::Rng;
 
 pub const BUCKET: &str = "versions";
@@ -43,7 +43,7 @@ pub type Mark = Value;
 
 /// A request, from the viewpoint of one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Asked {
+pub enum VersionRequest {
     Put {
         /// The version of the same key that is copied. `None`: a PUT, or a copy of another key.
         from: Option<Mark>,
@@ -64,21 +64,21 @@ pub enum Asked {
 
 /// A version in a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Line {
-    pub shown: Shown,
+pub struct ObservedVersion {
+    pub shown: ObservedVersionKind,
     /// It is the null version.
     pub null: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Shown {
+pub enum ObservedVersionKind {
     Object(Mark),
     Marker(VersionId),
 }
 
 /// A response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum VersionResponse {
     /// No response, or "outcome unknown".
     Nothing,
     Put {
@@ -93,19 +93,19 @@ pub enum Told {
         /// Whether the version existed before.
         existed: bool,
     },
-    Newest(Option<Line>),
+    Newest(Option<ObservedVersion>),
     /// Whether the version exists.
     There(bool),
     /// All versions, newest first.
-    All(Vec<Line>),
+    All(Vec<ObservedVersion>),
     Changed,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Call {
+pub struct VersionCall {
     pub client: u64,
     pub key: u64,
-    pub asked: Asked,
+    pub asked: VersionRequest,
     /// Identifies the value that the call writes.
     pub mark: Mark,
     /// The last change of the settings that the client had seen; 0: none.
@@ -113,10 +113,10 @@ pub struct Call {
     pub called: u64,
     /// `NEVER`: the outcome is unknown.
     pub returned: u64,
-    pub told: Told,
+    pub told: VersionResponse,
 }
 
-impl std::fmt::Display for Call {
+impl std::fmt::Display for VersionCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let until = match self.returned {
             NEVER => "?".to_owned(),
@@ -134,7 +134,7 @@ impl std::fmt::Display for Call {
 
 #[derive(Default)]
 struct Shared {
-    calls: Vec<Option<Call>>,
+    calls: Vec<Option<VersionCall>>,
     ids: BTreeMap<VersionId, Mark>,
     /// Versions that appeared in responses, by key.
     seen: BTreeMap<u64, Vec<(VersionId, Mark)>>,
@@ -149,8 +149,8 @@ pub struct Versions {
     shared: Arc<Mutex<Shared>>,
 }
 
-enum Outcome {
-    Told(Told),
+enum VersionCallOutcome {
+    Told(VersionResponse),
     /// The call definitely had no effect.
     NotDone(String),
     Unknown(String),
@@ -213,9 +213,9 @@ impl Versions {
         }
     }
 
-    fn begin(&self, client: u64, key: u64, asked: Asked, mark: Mark) -> usize {
+    fn begin(&self, client: u64, key: u64, asked: VersionRequest, mark: Mark) -> usize {
         let mut shared = self.shared.lock();
-        shared.calls.push(Some(Call {
+        shared.calls.push(Some(VersionCall {
             client,
             key,
             asked,
@@ -223,30 +223,30 @@ impl Versions {
             planned: 0,
             called: now(),
             returned: NEVER,
-            told: Told::Nothing,
+            told: VersionResponse::Nothing,
         }));
         shared.calls.len() - 1
     }
 
     /// Records the outcome of a call. Returns whether it got a response.
-    fn end(&self, call: usize, planned: Mark, outcome: Outcome) -> bool {
+    fn end(&self, call: usize, planned: Mark, outcome: VersionCallOutcome) -> bool {
         let mut shared = self.shared.lock();
         let Some(open) = &mut shared.calls[call] else {
             return false;
         };
         open.planned = planned;
         let (line, fine) = match outcome {
-            Outcome::Told(told) => {
+            VersionCallOutcome::Told(told) => {
                 open.told = told;
                 open.returned = now();
                 (open.to_string(), true)
             }
-            Outcome::NotDone(why) => {
+            VersionCallOutcome::NotDone(why) => {
                 let line = format!("{open}: not done: {why}");
                 shared.calls[call] = None;
                 (line, false)
             }
-            Outcome::Unknown(why) => (format!("{open}: unknown: {why}"), false),
+            VersionCallOutcome::Unknown(why) => (format!("{open}: unknown: {why}"), false),
         };
         drop(shared);
         self.clients.trace.say(line);
@@ -262,7 +262,7 @@ impl Versions {
         &self,
         node: u64,
         request: impl FnOnce(Kv, Bucket) -> F,
-    ) -> (Mark, Ended<T>) {
+    ) -> (Mark, RequestResult<T>) {
         let planned = Arc::new(Mutex::new(0));
         let (shared, seen) = (self.shared.clone(), planned.clone());
         let ended = self
@@ -281,25 +281,25 @@ impl Versions {
     fn outcome<T>(
         &self,
         what: &str,
-        ended: Ended<T>,
+        ended: RequestResult<T>,
         refusable: &[Refusal],
-        told: impl FnOnce(T) -> Told,
-    ) -> Outcome {
+        told: impl FnOnce(T) -> VersionResponse,
+    ) -> VersionCallOutcome {
         match ended {
-            Ended::Answered(Ok(answer)) => Outcome::Told(told(answer)),
-            Ended::Answered(Err(KvError::Refused(why))) => {
+            RequestResult::Answered(Ok(answer)) => VersionCallOutcome::Told(told(answer)),
+            RequestResult::Answered(Err(KvError::Refused(why))) => {
                 if !refusable.contains(&why) {
                     self.wrong(format!("versions: {what} rejected: {why}"));
                 }
-                Outcome::NotDone(why.to_string())
+                VersionCallOutcome::NotDone(why.to_string())
             }
-            Ended::Answered(Err(
+            RequestResult::Answered(Err(
                 KvError::Unavailable(why) | KvError::SlowDown(why) | KvError::NoRoom(why),
-            )) => Outcome::NotDone(why),
-            Ended::Answered(Err(KvError::Unknown(why) | KvError::Damaged(why))) => {
-                Outcome::Unknown(why)
+            )) => VersionCallOutcome::NotDone(why),
+            RequestResult::Answered(Err(KvError::Unknown(why) | KvError::Damaged(why))) => {
+                VersionCallOutcome::Unknown(why)
             }
-            Ended::NoAnswer(why) => Outcome::Unknown(why.to_owned()),
+            RequestResult::NoAnswer(why) => VersionCallOutcome::Unknown(why.to_owned()),
         }
     }
 
@@ -320,16 +320,16 @@ impl Versions {
         }
     }
 
-    fn line(&self, key: u64, version: &Version) -> Line {
+    fn line(&self, key: u64, version: &Version) -> ObservedVersion {
         let shown = match version.is_delete_marker {
-            true => Shown::Marker(version.id),
+            true => ObservedVersionKind::Marker(version.id),
             false => {
                 let mark = version.new.etag.parse().unwrap_or(0);
                 self.learn(key, version.id, mark);
-                Shown::Object(mark)
+                ObservedVersionKind::Object(mark)
             }
         };
-        Line {
+        ObservedVersion {
             shown,
             null: version.is_null,
         }
@@ -347,7 +347,7 @@ impl Versions {
     }
 
     async fn put_bytes(&self, client: u64, node: u64, key: u64, mark: Mark, bytes: Bytes) -> bool {
-        let call = self.begin(client, key, Asked::Put { from: None }, mark);
+        let call = self.begin(client, key, VersionRequest::Put { from: None }, mark);
         let asked = self.ask(node, |kv, bucket| async move {
             let conditions = Conditions::default();
             put_if(
@@ -363,7 +363,7 @@ impl Versions {
         let (planned, ended) = asked.await;
         let outcome = self.outcome("a PUT", ended, &[Refusal::StageGone], |written| {
             self.learn(key, written.id, mark);
-            Told::Put {
+            VersionResponse::Put {
                 null: written.is_null,
             }
         });
@@ -372,7 +372,7 @@ impl Versions {
 
     async fn delete(&self, client: u64, node: u64, key: u64) -> bool {
         let mark = self.clients.value();
-        let call = self.begin(client, key, Asked::Delete, mark);
+        let call = self.begin(client, key, VersionRequest::Delete, mark);
         let asked = self.ask(node, |kv, bucket| async move {
             let current = VersionSelector::Current;
             kv.delete(&bucket, name(key), current, Conditions::default())
@@ -383,7 +383,7 @@ impl Versions {
             if let Some(id) = deleted.marker {
                 self.learn(key, id, mark);
             }
-            Told::Deleted {
+            VersionResponse::Deleted {
                 marker: deleted.marker.map(|_| deleted.marker_is_null),
             }
         });
@@ -392,7 +392,7 @@ impl Versions {
 
     async fn remove(&self, client: u64, node: u64, key: u64, known: (VersionId, Mark)) -> bool {
         let (id, mark) = known;
-        let call = self.begin(client, key, Asked::Remove(mark), 0);
+        let call = self.begin(client, key, VersionRequest::Remove(mark), 0);
         let asked = self.ask(node, |kv, bucket| async move {
             let which = VersionSelector::Id(id);
             kv.delete(&bucket, name(key), which, Conditions::default())
@@ -400,7 +400,7 @@ impl Versions {
         });
         let (planned, ended) = asked.await;
         let outcome = self.outcome("a DELETE of a version", ended, &[], |deleted| {
-            Told::Removed {
+            VersionResponse::Removed {
                 existed: deleted.existed,
             }
         });
@@ -408,7 +408,7 @@ impl Versions {
     }
 
     async fn look(&self, client: u64, node: u64, key: u64) -> bool {
-        let call = self.begin(client, key, Asked::Look, 0);
+        let call = self.begin(client, key, VersionRequest::Look, 0);
         let asked = self.ask(node, |kv, bucket| async move {
             let current = VersionSelector::Current;
             let version = kv.head(&bucket, &name(key), &current).await?;
@@ -421,19 +421,20 @@ impl Versions {
         let (planned, ended) = asked.await;
         let outcome = self.outcome("a GET", ended, &[], |(version, bytes)| {
             let line = version.map(|version| self.line(key, &version));
-            if let (Some(Shown::Object(mark)), Some(bytes)) = (line.map(|line| line.shown), bytes)
+            if let (Some(ObservedVersionKind::Object(mark)), Some(bytes)) =
+                (line.map(|line| line.shown), bytes)
                 && bytes != self.bytes(mark)
             {
                 self.wrong(format!("versions, key {key}: wrong bytes under {mark}"));
             }
-            Told::Newest(line)
+            VersionResponse::Newest(line)
         });
         self.end(call, planned, outcome)
     }
 
     async fn look_at(&self, client: u64, node: u64, key: u64, known: (VersionId, Mark)) -> bool {
         let (id, mark) = known;
-        let call = self.begin(client, key, Asked::LookAt(mark), 0);
+        let call = self.begin(client, key, VersionRequest::LookAt(mark), 0);
         let asked = self.ask(node, |kv, bucket| async move {
             let which = VersionSelector::Id(id);
             let version = kv.head(&bucket, &name(key), &which).await?;
@@ -448,14 +449,15 @@ impl Versions {
             let there = version.is_some();
             if let Some(version) = version {
                 let line = self.line(key, &version);
-                let is_other = matches!(line.shown, Shown::Object(other) if other != mark);
+                let is_other =
+                    matches!(line.shown, ObservedVersionKind::Object(other) if other != mark);
                 if is_other || bytes.is_some_and(|bytes| bytes != self.bytes(mark)) {
                     self.wrong(format!(
                         "versions, key {key}: {line:?} under the id of {mark}"
                     ));
                 }
             }
-            Told::There(there)
+            VersionResponse::There(there)
         });
         self.end(call, planned, outcome)
     }
@@ -482,7 +484,7 @@ impl Versions {
                 .put_bytes(client, node, to, mark, content(original))
                 .await;
         }
-        let asked = Asked::Put { from: Some(from) };
+        let asked = VersionRequest::Put { from: Some(from) };
         let call = self.begin(client, key, asked, mark);
         let asked = self.ask(node, |kv, bucket| async move {
             let which = VersionSelector::Id(id);
@@ -503,7 +505,7 @@ impl Versions {
         let gone = [Refusal::NoSuchVersion, Refusal::NoSuchKey];
         let outcome = self.outcome("a copy", ended, &gone, |written| {
             self.learn(key, written.id, mark);
-            Told::Put {
+            VersionResponse::Put {
                 null: written.is_null,
             }
         });
@@ -513,7 +515,7 @@ impl Versions {
     /// A listing of versions shows each key as it was at some moment.
     async fn list(&self, client: u64, node: u64) -> bool {
         let calls: Vec<usize> = (0..KEYS)
-            .map(|key| self.begin(client, key, Asked::List, 0))
+            .map(|key| self.begin(client, key, VersionRequest::List, 0))
             .collect();
         let asked = self.ask(node, |kv, bucket| async move {
             let request = ListRequest {
@@ -531,14 +533,14 @@ impl Versions {
         });
         let (planned, ended) = asked.await;
         let versions = match ended {
-            Ended::Answered(Ok((versions, false))) => versions,
+            RequestResult::Answered(Ok((versions, false))) => versions,
             other => {
                 let why = match other {
-                    Ended::Answered(Err(error)) => error.to_string(),
+                    RequestResult::Answered(Err(error)) => error.to_string(),
                     _ => "missing or incomplete response".to_owned(),
                 };
                 for call in calls {
-                    self.end(call, planned, Outcome::NotDone(why.clone()));
+                    self.end(call, planned, VersionCallOutcome::NotDone(why.clone()));
                 }
                 return false;
             }
@@ -553,8 +555,8 @@ impl Versions {
                 self.wrong(format!("versions, key {key}: the newest is {newest:?}"));
             }
             let lines = of_key.iter().map(|version| self.line(key, version));
-            let told = Told::All(lines.collect());
-            self.end(call, planned, Outcome::Told(told));
+            let told = VersionResponse::All(lines.collect());
+            self.end(call, planned, VersionCallOutcome::Told(told));
         }
         true
     }
@@ -562,7 +564,7 @@ impl Versions {
     async fn switch(&self, client: u64, node: u64, to: Versioning) -> bool {
         let mark = self.clients.value();
         let calls: Vec<usize> = (0..KEYS)
-            .map(|key| self.begin(client, key, Asked::Switch(to), mark))
+            .map(|key| self.begin(client, key, VersionRequest::Switch(to), mark))
             .collect();
         let asked = self
             .clients
@@ -577,19 +579,21 @@ impl Versions {
         let mut fine = true;
         for call in calls {
             let outcome = match &ended {
-                Ended::Answered(Ok(bucket)) => {
+                RequestResult::Answered(Ok(bucket)) => {
                     self.shared.lock().epochs.insert(mark, bucket.epoch);
-                    Outcome::Told(Told::Changed)
+                    VersionCallOutcome::Told(VersionResponse::Changed)
                 }
-                Ended::Answered(Err(KvError::Refused(why))) => {
+                RequestResult::Answered(Err(KvError::Refused(why))) => {
                     self.wrong(format!("versions: a bucket change was rejected: {why}"));
-                    Outcome::NotDone(why.to_string())
+                    VersionCallOutcome::NotDone(why.to_string())
                 }
-                Ended::Answered(Err(
+                RequestResult::Answered(Err(
                     KvError::Unavailable(why) | KvError::SlowDown(why) | KvError::NoRoom(why),
-                )) => Outcome::NotDone(why.clone()),
-                Ended::Answered(Err(error)) => Outcome::Unknown(error.to_string()),
-                Ended::NoAnswer(why) => Outcome::Unknown((*why).to_owned()),
+                )) => VersionCallOutcome::NotDone(why.clone()),
+                RequestResult::Answered(Err(error)) => {
+                    VersionCallOutcome::Unknown(error.to_string())
+                }
+                RequestResult::NoAnswer(why) => VersionCallOutcome::Unknown((*why).to_owned()),
             };
             fine &= self.end(call, 0, outcome);
         }
@@ -614,19 +618,20 @@ impl Versions {
     /// did not finish in time.
     pub fn broken(&self) -> (Vec<String>, usize) {
         let shared = self.shared.lock();
-        let known = Known {
+        let known = VersionedSpec {
             ids: shared.ids.clone(),
             epochs: shared.epochs.clone(),
         };
         let (mut broken, mut undecided) = (Vec::new(), 0);
         for key in 0..KEYS {
             let of_key = shared.calls.iter().flatten();
-            let mut calls: Vec<Call> = of_key.filter(|call| call.key == key).cloned().collect();
+            let mut calls: Vec<VersionCall> =
+                of_key.filter(|call| call.key == key).cloned().collect();
             calls.sort_by_key(|call| call.called);
             match versioned::check(&known, &calls) {
-                Found::Order => {}
-                Found::Undecided => undecided += 1,
-                Found::NoOrder => {
+                OrderSearchResult::Order => {}
+                OrderSearchResult::Undecided => undecided += 1,
+                OrderSearchResult::NoOrder => {
                     let lines: Vec<String> =
                         calls.iter().map(|call| format!("    {call}")).collect();
                     broken.push(format!(

@@ -18,9 +18,9 @@ use minikv_core::env::clock;
 use minikv_core::kv::{ChangeFilter, ChangesError, ChangesPage, FeedToken, Kv, KvError};
 use parking_lot::Mutex;
 
-use super::clients::{Clients, Ended, REQUEST_TIMEOUT};
+use super::clients::{Clients, REQUEST_TIMEOUT, RequestResult};
 use super::trace::now;
-use crate::invariants::feed::{self, Keys, Known, Told};
+use crate::invariants::feed::{self, ReceivedChanges, ReplayedVersion, VersionsByKey};
 use crate::observe;
 use crate::rng::Rng;
 
@@ -37,7 +37,7 @@ struct Watcher {
     token: Bytes,
     /// An earlier token.
     older: Bytes,
-    told: Told,
+    told: ReceivedChanges,
 }
 
 #[derive(Clone)]
@@ -79,7 +79,7 @@ impl Watchers {
         let watcher = || Watcher {
             token: token.clone(),
             older: token.clone(),
-            told: Told::new(),
+            told: ReceivedChanges::new(),
         };
         *self.watchers.lock() = std::iter::repeat_with(watcher).take(COUNT).collect();
         Ok(())
@@ -139,14 +139,14 @@ impl Watchers {
                 self::page(&kv, &after, limit).await
             });
         let page = match asked.await {
-            Ended::Answered(Ok(Some(page))) => page,
-            Ended::Answered(Ok(None)) => {
+            RequestResult::Answered(Ok(Some(page))) => page,
+            RequestResult::Answered(Ok(None)) => {
                 self.wrong(format!(
                     "watcher {number} at node {node}: its token is too old"
                 ));
                 return None;
             }
-            Ended::Answered(Err(_)) | Ended::NoAnswer(_) => return None,
+            RequestResult::Answered(Err(_)) | RequestResult::NoAnswer(_) => return None,
         };
         let (of_page, is_whole) = (page.changes.len(), done >= page.changes.len());
         let mut passed = token;
@@ -198,7 +198,7 @@ impl Watchers {
             let read = self.clients.ask_node(*node, TIMEOUT, |kv| async move {
                 stored(&kv).await.map_err(KvError::Unavailable)
             });
-            let Ended::Answered(Ok(stored)) = read.await else {
+            let RequestResult::Answered(Ok(stored)) = read.await else {
                 return Err(format!("node {node} failed to list all versions"));
             };
             let told = &self.watchers.lock()[number].told;
@@ -223,12 +223,12 @@ async fn page(kv: &Kv, after: &FeedToken, limit: usize) -> Result<Option<Changes
 }
 
 /// All versions of all buckets.
-async fn stored(kv: &Kv) -> Result<Keys, String> {
-    let mut keys = Keys::new();
+async fn stored(kv: &Kv) -> Result<VersionsByKey, String> {
+    let mut keys = VersionsByKey::new();
     for bucket in kv.all_buckets().await.map_err(|error| error.to_string())? {
         let versions = observe::list(kv, &bucket, true).await;
         for version in versions.map_err(|error| error.to_string())? {
-            let known = Known {
+            let known = ReplayedVersion {
                 id: version.id,
                 is_null: version.is_null,
                 is_marker: version.is_delete_marker,

@@ -17,7 +17,7 @@ use super::memberships::Memberships;
 type EntryName = (u32, u64, u64);
 
 #[derive(Default)]
-struct Seen {
+struct RaftObservations {
     /// The leader of a group in a term.
     leaders: BTreeMap<(u32, u64), u64>,
     /// A hash of the entry, and the term of the one before it.
@@ -37,7 +37,7 @@ struct Seen {
 
 #[derive(Clone)]
 pub struct Agreement {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<RaftObservations>>,
     memberships: Memberships,
 }
 
@@ -114,7 +114,7 @@ impl Agreement {
     }
 }
 
-impl Seen {
+impl RaftObservations {
     fn append(&mut self, from: u64, group: u32, append: peer::Append) {
         let Some(vote) = append.vote else { return };
         let leader = *self.leaders.entry((group, vote.term)).or_insert(from);

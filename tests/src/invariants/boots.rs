@@ -23,12 +23,12 @@ struct Run {
 
 #[derive(Clone)]
 pub struct Boots {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<BootObservations>>,
     memberships: Memberships,
 }
 
 #[derive(Default)]
-struct Seen {
+struct BootObservations {
     /// By node and boot number.
     runs: BTreeMap<(u64, u64), Run>,
     broken: Vec<String>,
@@ -82,7 +82,7 @@ impl Boots {
     }
 }
 
-impl Seen {
+impl BootObservations {
     /// A restored disk reuses a boot number. The nonce shows that it is a different run.
     fn runs(&mut self, this: (u64, u64), nonce: Bytes) {
         let run = self.runs.entry(this).or_default();

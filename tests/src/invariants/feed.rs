@@ -10,21 +10,21 @@ use minikv_core::ids::{BucketId, GroupId};
 use minikv_core::kv::{ChangeKind, FeedPosition, KeyChange, Revision, VersionId};
 
 /// Changes, keyed by their position in the feed.
-pub type Told = BTreeMap<(GroupId, FeedPosition), KeyChange>;
+pub type ReceivedChanges = BTreeMap<(GroupId, FeedPosition), KeyChange>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Known {
+pub struct ReplayedVersion {
     pub id: VersionId,
     pub is_null: bool,
     pub is_marker: bool,
 }
 
 /// The versions of all keys, newest first. Keys without versions are omitted.
-pub type Keys = BTreeMap<(BucketId, Bytes), Vec<Known>>;
+pub type VersionsByKey = BTreeMap<(BucketId, Bytes), Vec<ReplayedVersion>>;
 
 /// `told` is every change since the store was empty. `stored` is what a listing shows now.
-pub fn check(told: &Told, stored: &Keys) -> Vec<String> {
-    let (mut keys, mut broken) = (Keys::new(), Vec::new());
+pub fn check(told: &ReceivedChanges, stored: &VersionsByKey) -> Vec<String> {
+    let (mut keys, mut broken) = (VersionsByKey::new(), Vec::new());
     for change in told.values() {
         let name = (change.bucket, change.key.clone());
         let versions = keys.entry(name).or_default();
@@ -51,15 +51,15 @@ pub fn check(told: &Told, stored: &Keys) -> Vec<String> {
     broken
 }
 
-fn newest(versions: &[Known]) -> Option<Revision> {
+fn newest(versions: &[ReplayedVersion]) -> Option<Revision> {
     versions.first().map(|version| Revision::of(version.id))
 }
 
-fn apply(versions: &mut Vec<Known>, change: &KeyChange) {
+fn apply(versions: &mut Vec<ReplayedVersion>, change: &KeyChange) {
     match change.kind {
         ChangeKind::Put | ChangeKind::DeleteMarker => {
             versions.retain(|known| !(known.is_null && change.is_null));
-            let written = Known {
+            let written = ReplayedVersion {
                 id: change.version,
                 is_null: change.is_null,
                 is_marker: change.kind == ChangeKind::DeleteMarker,
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     /// A key is written three times.
-    fn history() -> (Told, Keys) {
+    fn history() -> (ReceivedChanges, VersionsByKey) {
         let (bucket, key) = (BucketId(1), Bytes::from_static(b"k"));
         let change = |number: u64| {
             let revision = Revision(number << 12);
@@ -110,13 +110,13 @@ mod tests {
             };
             ((GroupId(1), position), change)
         };
-        let told: Told = (1..=3).map(change).collect();
-        let last = Known {
+        let told: ReceivedChanges = (1..=3).map(change).collect();
+        let last = ReplayedVersion {
             id: Revision(3 << 12).version_of(bucket, &key),
             is_null: true,
             is_marker: false,
         };
-        (told, Keys::from([((bucket, key), vec![last])]))
+        (told, VersionsByKey::from([((bucket, key), vec![last])]))
     }
 
     #[test]
@@ -128,6 +128,6 @@ mod tests {
             without.remove(place);
             assert_eq!(check(&without, &stored).len(), 1, "{place:?}");
         }
-        assert_eq!(check(&told, &Keys::new()).len(), 1);
+        assert_eq!(check(&told, &VersionsByKey::new()).len(), 1);
     }
 }

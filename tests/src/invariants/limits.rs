@@ -7,17 +7,17 @@
 //!
 //! Elsewhere: the clients (`cluster::limits`).
 
-use minikv_core::kv::{Limit, Room};
+use minikv_core::kv::{Limit, QuotaAmount};
 
 use crate::cluster::history::NEVER;
-use crate::cluster::limits::{Asked, Call, LARGE, Told, Whose};
+use crate::cluster::limits::{LARGE, LimitCall, LimitOwner, LimitRequest, LimitResponse};
 
-const ACCOUNTS: [Whose; 2] = [Whose::Bucket, Whose::Tenant];
+const ACCOUNTS: [LimitOwner; 2] = [LimitOwner::Bucket, LimitOwner::Tenant];
 
 /// The facts about an object that follow from its calls.
 #[derive(Clone, Copy)]
 struct Object {
-    put: Call,
+    put: LimitCall,
     size: u64,
     /// The half-open interval in which it definitely exists.
     there: (u64, u64),
@@ -33,45 +33,45 @@ struct Limited {
     until: u64,
 }
 
-pub fn check(calls: &[Call]) -> Vec<String> {
+pub fn check(calls: &[LimitCall]) -> Vec<String> {
     let objects = objects(calls);
     let limits = ACCOUNTS.map(|whose| limits(calls, whose));
     let mut broken = Vec::new();
     for object in &objects {
         let why = match object.put.told {
-            Told::Done => over(&objects, &limits, object.put.returned),
-            Told::Full => refused_for_nothing(&objects, &limits, object),
-            Told::Nothing | Told::NotDone => None,
+            LimitResponse::Done => over(&objects, &limits, object.put.returned),
+            LimitResponse::Full => refused_for_nothing(&objects, &limits, object),
+            LimitResponse::Nothing | LimitResponse::NotDone => None,
         };
         broken.extend(why.map(|why| format!("{why}\n    {}", object.put)));
     }
     broken
 }
 
-fn objects(calls: &[Call]) -> Vec<Object> {
+fn objects(calls: &[LimitCall]) -> Vec<Object> {
     let puts = calls.iter().filter_map(|call| match call.asked {
-        Asked::Put(value, size) => Some((value, size, *call)),
+        LimitRequest::Put(value, size) => Some((value, size, *call)),
         _ => None,
     });
-    let object = |(value, size, put): (u64, u64, Call)| {
+    let object = |(value, size, put): (u64, u64, LimitCall)| {
         let deletes = calls
             .iter()
-            .filter(|call| call.asked == Asked::Delete(value));
+            .filter(|call| call.asked == LimitRequest::Delete(value));
         let called = deletes.clone().map(|delete| delete.called).min();
-        let done = deletes.filter(|delete| delete.told == Told::Done);
+        let done = deletes.filter(|delete| delete.told == LimitResponse::Done);
         let deleted = done.map(|delete| delete.returned).min();
         let there = match put.told {
-            Told::Done => (put.returned, called.unwrap_or(NEVER)),
+            LimitResponse::Done => (put.returned, called.unwrap_or(NEVER)),
             _ => (NEVER, 0),
         };
         let gone = match put.told {
-            Told::Done => deleted.unwrap_or(NEVER),
-            Told::Full => put.returned,
+            LimitResponse::Done => deleted.unwrap_or(NEVER),
+            LimitResponse::Full => put.returned,
             // Its stage reserves quota until it is abandoned.
-            Told::NotDone if size >= LARGE => NEVER,
-            Told::NotDone => put.returned,
+            LimitResponse::NotDone if size >= LARGE => NEVER,
+            LimitResponse::NotDone => put.returned,
             // It may be written after it was deleted.
-            Told::Nothing => NEVER,
+            LimitResponse::Nothing => NEVER,
         };
         Object {
             put,
@@ -85,20 +85,20 @@ fn objects(calls: &[Call]) -> Vec<Object> {
 
 /// There is only one operator, so a limit is superseded at the latest when the next change
 /// completes.
-fn limits(calls: &[Call], whose: Whose) -> Vec<Limited> {
+fn limits(calls: &[LimitCall], whose: LimitOwner) -> Vec<Limited> {
     let mut found = vec![Limited {
         limit: Limit::NONE,
         from: 0,
         until: NEVER,
     }];
     for call in calls {
-        let Asked::SetLimit(of, limit) = call.asked else {
+        let LimitRequest::SetLimit(of, limit) = call.asked else {
             continue;
         };
         if of != whose {
             continue;
         }
-        if call.told == Told::Done {
+        if call.told == LimitResponse::Done {
             let before = found.iter_mut();
             before.for_each(|limited| limited.until = limited.until.min(call.returned));
         }
@@ -111,14 +111,14 @@ fn limits(calls: &[Call], whose: Whose) -> Vec<Limited> {
     found
 }
 
-fn sum<'a>(objects: impl Iterator<Item = &'a Object>) -> Room {
-    objects.fold(Room::default(), |sum, object| Room {
+fn sum<'a>(objects: impl Iterator<Item = &'a Object>) -> QuotaAmount {
+    objects.fold(QuotaAmount::default(), |sum, object| QuotaAmount {
         bytes: sum.bytes + object.size,
         objects: sum.objects + 1,
     })
 }
 
-fn fits(used: Room, limit: Limit) -> bool {
+fn fits(used: QuotaAmount, limit: Limit) -> bool {
     limit.bytes.is_none_or(|limit| used.bytes <= limit)
         && limit.objects.is_none_or(|limit| used.objects <= limit)
 }
@@ -156,7 +156,7 @@ fn refused_for_nothing(
     let begun = objects.iter().map(|object| object.perhaps.0);
     let limited = limits.iter().flatten().map(|limited| limited.from);
     let moments = begun.chain(limited).chain([put.called]);
-    let mut most = Room::default();
+    let mut most = QuotaAmount::default();
     for now in moments.filter(|now| (put.called..=put.returned).contains(now)) {
         let there = objects.iter().filter(|object| {
             let (from, until) = object.perhaps;
@@ -182,8 +182,8 @@ fn refused_for_nothing(
 mod tests {
     use super::*;
 
-    fn call(asked: Asked, called: u64, returned: u64, told: Told) -> Call {
-        Call {
+    fn call(asked: LimitRequest, called: u64, returned: u64, told: LimitResponse) -> LimitCall {
+        LimitCall {
             asked,
             called,
             returned,
@@ -191,17 +191,17 @@ mod tests {
         }
     }
 
-    fn limit(bytes: u64, called: u64, returned: u64) -> Call {
+    fn limit(bytes: u64, called: u64, returned: u64) -> LimitCall {
         let limit = Limit {
             bytes: Some(bytes),
             objects: None,
         };
         let told = match returned {
-            NEVER => Told::Nothing,
-            _ => Told::Done,
+            NEVER => LimitResponse::Nothing,
+            _ => LimitResponse::Done,
         };
         call(
-            Asked::SetLimit(Whose::Bucket, limit),
+            LimitRequest::SetLimit(LimitOwner::Bucket, limit),
             called,
             returned,
             told,
@@ -210,26 +210,34 @@ mod tests {
 
     /// A six-byte object is stored and later deleted, and another object is written between times
     /// 10 and 20.
-    fn history(second: u64, deleted: u64, told: Told) -> Vec<Call> {
+    fn history(second: u64, deleted: u64, told: LimitResponse) -> Vec<LimitCall> {
         vec![
             limit(10, 1, 2),
-            call(Asked::Put(1, 6), 3, 4, Told::Done),
-            call(Asked::Delete(1), deleted, deleted + 1, Told::Done),
-            call(Asked::Put(2, second), 10, 20, told),
+            call(LimitRequest::Put(1, 6), 3, 4, LimitResponse::Done),
+            call(
+                LimitRequest::Delete(1),
+                deleted,
+                deleted + 1,
+                LimitResponse::Done,
+            ),
+            call(LimitRequest::Put(2, second), 10, 20, told),
         ]
     }
 
-    fn is_sound(calls: &[Call]) -> bool {
+    fn is_sound(calls: &[LimitCall]) -> bool {
         check(calls).is_empty()
     }
 
     /// Any order of overlapping calls that explains the responses is accepted.
     #[test]
     fn one_byte_over_a_limit_is_detected() {
-        assert!(is_sound(&history(4, 30, Told::Done)));
-        assert!(!is_sound(&history(5, 30, Told::Done)));
-        assert!(is_sound(&history(5, 15, Told::Done)), "deleted meanwhile");
-        let mut raised = history(5, 30, Told::Done);
+        assert!(is_sound(&history(4, 30, LimitResponse::Done)));
+        assert!(!is_sound(&history(5, 30, LimitResponse::Done)));
+        assert!(
+            is_sound(&history(5, 15, LimitResponse::Done)),
+            "deleted meanwhile"
+        );
+        let mut raised = history(5, 30, LimitResponse::Done);
         raised.push(limit(11, 12, NEVER));
         assert!(is_sound(&raised), "perhaps the limit was higher");
     }
@@ -238,24 +246,27 @@ mod tests {
     fn concurrent_writes_cannot_both_take_the_last_capacity() {
         let mut both = vec![
             limit(10, 1, 2),
-            call(Asked::Put(1, 6), 3, 9, Told::Done),
-            call(Asked::Put(2, 6), 4, 8, Told::Done),
+            call(LimitRequest::Put(1, 6), 3, 9, LimitResponse::Done),
+            call(LimitRequest::Put(2, 6), 4, 8, LimitResponse::Done),
         ];
         assert!(!is_sound(&both));
-        both[2].told = Told::Full;
+        both[2].told = LimitResponse::Full;
         assert!(is_sound(&both));
     }
 
     #[test]
     fn rejection_requires_a_moment_without_capacity() {
-        assert!(is_sound(&history(5, 30, Told::Full)));
-        assert!(!is_sound(&history(4, 30, Told::Full)));
-        assert!(!is_sound(&history(10, 5, Told::Full)), "deleted before");
+        assert!(is_sound(&history(5, 30, LimitResponse::Full)));
+        assert!(!is_sound(&history(4, 30, LimitResponse::Full)));
+        assert!(
+            !is_sound(&history(10, 5, LimitResponse::Full)),
+            "deleted before"
+        );
         // The first object was deleted before the later one was written.
-        let mut moved = history(5, 12, Told::Full);
-        moved.push(call(Asked::Put(3, 5), 14, 16, Told::Done));
+        let mut moved = history(5, 12, LimitResponse::Full);
+        moved.push(call(LimitRequest::Put(3, 5), 14, 16, LimitResponse::Done));
         assert!(is_sound(&moved));
-        moved[1].asked = Asked::Put(1, 5);
+        moved[1].asked = LimitRequest::Put(1, 5);
         assert!(!is_sound(&moved));
         // A client writes the next object as soon as the last one is deleted.
         moved[4].called = moved[2].returned;

@@ -6,45 +6,53 @@
 //!
 //! Elsewhere: the search for such an order (`order`).
 
-pub use super::order::Found;
-use super::order::{self, Rule};
-use crate::cluster::history::{Call, Only, Told, Value, What};
+pub use super::order::OrderSearchResult;
+use super::order::{self, SequentialSpec};
+use crate::cluster::history::{
+    ObjectCall, ObjectCallRequest, ObjectCallResponse, Value, WriteCondition,
+};
 
 type State = Option<Value>;
 
 struct OneKey;
 
-impl Rule for OneKey {
+impl SequentialSpec for OneKey {
     type State = State;
-    type Call = Call;
+    type Call = ObjectCall;
 
-    fn called(call: &Call) -> u64 {
+    fn called(call: &ObjectCall) -> u64 {
         call.called
     }
 
-    fn returned(call: &Call) -> u64 {
+    fn returned(call: &ObjectCall) -> u64 {
         call.returned
     }
 
-    fn only_looks(call: &Call) -> bool {
-        call.what == What::Read || call.told == Told::Refused
+    fn only_looks(call: &ObjectCall) -> bool {
+        call.what == ObjectCallRequest::Read || call.told == ObjectCallResponse::Refused
     }
 
-    fn step(&self, state: &State, call: &Call) -> Option<State> {
+    fn step(&self, state: &State, call: &ObjectCall) -> Option<State> {
         let state = *state;
-        let unknown = call.told == Told::Nothing;
+        let unknown = call.told == ObjectCallResponse::Nothing;
         match (call.what, call.told) {
-            (What::Read, Told::Found(found)) => (found == state).then_some(state),
-            (What::Delete, Told::Done | Told::Nothing) => Some(None),
-            (What::Put(value, only), told) => {
+            (ObjectCallRequest::Read, ObjectCallResponse::Found(found)) => {
+                (found == state).then_some(state)
+            }
+            (ObjectCallRequest::Delete, ObjectCallResponse::Done | ObjectCallResponse::Nothing) => {
+                Some(None)
+            }
+            (ObjectCallRequest::Put(value, only), told) => {
                 let holds = match only {
-                    Only::Always => true,
-                    Only::IfAbsent => state.is_none(),
-                    Only::IfMatches(expected) => state == Some(expected),
+                    WriteCondition::Always => true,
+                    WriteCondition::IfAbsent => state.is_none(),
+                    WriteCondition::IfMatches(expected) => state == Some(expected),
                 };
                 match (told, holds) {
-                    (Told::Done | Told::Nothing, true) => Some(Some(value)),
-                    (Told::Refused, false) => Some(state),
+                    (ObjectCallResponse::Done | ObjectCallResponse::Nothing, true) => {
+                        Some(Some(value))
+                    }
+                    (ObjectCallResponse::Refused, false) => Some(state),
                     (_, false) if unknown => Some(state),
                     _ => None,
                 }
@@ -55,7 +63,7 @@ impl Rule for OneKey {
 }
 
 /// `calls` are those for one key that initially did not exist, sorted by start time.
-pub fn check(calls: &[Call]) -> Found {
+pub fn check(calls: &[ObjectCall]) -> OrderSearchResult {
     order::search(&OneKey, None, calls)
 }
 
@@ -64,8 +72,13 @@ mod tests {
     use super::*;
     use crate::cluster::history::NEVER;
 
-    fn call(what: What, told: Told, called: u64, returned: u64) -> Call {
-        Call {
+    fn call(
+        what: ObjectCallRequest,
+        told: ObjectCallResponse,
+        called: u64,
+        returned: u64,
+    ) -> ObjectCall {
+        ObjectCall {
             client: 1,
             key: 1,
             what,
@@ -75,42 +88,64 @@ mod tests {
         }
     }
 
-    fn put(value: Value, told: Told, called: u64, returned: u64) -> Call {
-        call(What::Put(value, Only::Always), told, called, returned)
+    fn put(value: Value, told: ObjectCallResponse, called: u64, returned: u64) -> ObjectCall {
+        call(
+            ObjectCallRequest::Put(value, WriteCondition::Always),
+            told,
+            called,
+            returned,
+        )
     }
 
-    fn read(found: State, called: u64, returned: u64) -> Call {
-        call(What::Read, Told::Found(found), called, returned)
+    fn read(found: State, called: u64, returned: u64) -> ObjectCall {
+        call(
+            ObjectCallRequest::Read,
+            ObjectCallResponse::Found(found),
+            called,
+            returned,
+        )
     }
 
     /// A read returns the last write acknowledged before it began, or a newer one.
     #[test]
     fn lost_write_and_stale_read_are_detected() {
-        let done = put(1, Told::Done, 10, 20);
-        assert_eq!(check(&[done, read(Some(1), 30, 40)]), Found::Order);
-        assert_eq!(check(&[done, read(None, 30, 40)]), Found::NoOrder);
-        assert_eq!(check(&[done, read(None, 15, 40)]), Found::Order);
-        let newer = put(2, Told::Done, 30, 40);
-        assert_eq!(check(&[done, newer, read(Some(1), 50, 60)]), Found::NoOrder);
+        let done = put(1, ObjectCallResponse::Done, 10, 20);
+        assert_eq!(
+            check(&[done, read(Some(1), 30, 40)]),
+            OrderSearchResult::Order
+        );
+        assert_eq!(
+            check(&[done, read(None, 30, 40)]),
+            OrderSearchResult::NoOrder
+        );
+        assert_eq!(check(&[done, read(None, 15, 40)]), OrderSearchResult::Order);
+        let newer = put(2, ObjectCallResponse::Done, 30, 40);
+        assert_eq!(
+            check(&[done, newer, read(Some(1), 50, 60)]),
+            OrderSearchResult::NoOrder
+        );
     }
 
     /// A write without a response may take effect late, but once seen it stays.
     #[test]
     fn write_with_unknown_outcome_happens_at_most_once() {
-        let unknown = put(1, Told::Nothing, 10, NEVER);
-        assert_eq!(check(&[unknown, read(None, 30, 40)]), Found::Order);
+        let unknown = put(1, ObjectCallResponse::Nothing, 10, NEVER);
+        assert_eq!(
+            check(&[unknown, read(None, 30, 40)]),
+            OrderSearchResult::Order
+        );
         assert_eq!(
             check(&[unknown, read(None, 30, 40), read(Some(1), 50, 60)]),
-            Found::Order
+            OrderSearchResult::Order
         );
         assert_eq!(
             check(&[unknown, read(Some(1), 30, 40), read(None, 50, 60)]),
-            Found::NoOrder
+            OrderSearchResult::NoOrder
         );
-        let gone = call(What::Delete, Told::Done, 70, 80);
+        let gone = call(ObjectCallRequest::Delete, ObjectCallResponse::Done, 70, 80);
         assert_eq!(
             check(&[unknown, read(Some(1), 30, 40), gone, read(Some(1), 90, 95)]),
-            Found::NoOrder,
+            OrderSearchResult::NoOrder,
             "delivered twice"
         );
     }
@@ -118,21 +153,47 @@ mod tests {
     /// Two writers race for an absent key: one wins.
     #[test]
     fn conditions_hold_at_one_moment() {
-        let first = |value, told| call(What::Put(value, Only::IfAbsent), told, 10, 20);
-        let both = [first(1, Told::Done), first(2, Told::Done)];
-        assert_eq!(check(&both), Found::NoOrder);
-        let one = [first(1, Told::Done), first(2, Told::Refused)];
-        assert_eq!(check(&one), Found::Order);
-        let alone = [first(1, Told::Refused)];
+        let first = |value, told| {
+            call(
+                ObjectCallRequest::Put(value, WriteCondition::IfAbsent),
+                told,
+                10,
+                20,
+            )
+        };
+        let both = [
+            first(1, ObjectCallResponse::Done),
+            first(2, ObjectCallResponse::Done),
+        ];
+        assert_eq!(check(&both), OrderSearchResult::NoOrder);
+        let one = [
+            first(1, ObjectCallResponse::Done),
+            first(2, ObjectCallResponse::Refused),
+        ];
+        assert_eq!(check(&one), OrderSearchResult::Order);
+        let alone = [first(1, ObjectCallResponse::Refused)];
         assert_eq!(
             check(&alone),
-            Found::NoOrder,
+            OrderSearchResult::NoOrder,
             "rejected although the key was absent"
         );
-        let matched = call(What::Put(3, Only::IfMatches(1)), Told::Done, 30, 40);
-        assert_eq!(check(&[one[0], one[1], matched]), Found::Order);
-        let mismatched = call(What::Put(3, Only::IfMatches(2)), Told::Done, 30, 40);
-        assert_eq!(check(&[one[0], one[1], mismatched]), Found::NoOrder);
+        let matched = call(
+            ObjectCallRequest::Put(3, WriteCondition::IfMatches(1)),
+            ObjectCallResponse::Done,
+            30,
+            40,
+        );
+        assert_eq!(check(&[one[0], one[1], matched]), OrderSearchResult::Order);
+        let mismatched = call(
+            ObjectCallRequest::Put(3, WriteCondition::IfMatches(2)),
+            ObjectCallResponse::Done,
+            30,
+            40,
+        );
+        assert_eq!(
+            check(&[one[0], one[1], mismatched]),
+            OrderSearchResult::NoOrder
+        );
     }
 
     /// The search terminates even with many writes of unknown outcome.
@@ -141,14 +202,19 @@ mod tests {
         let mut calls = Vec::new();
         for at in 0..200u64 {
             let from = 100 * at;
-            calls.push(put(2 * at, Told::Done, from, from + 150));
+            calls.push(put(2 * at, ObjectCallResponse::Done, from, from + 150));
             if at % 10 == 0 {
-                calls.push(put(2 * at + 1, Told::Nothing, from + 20, NEVER));
+                calls.push(put(
+                    2 * at + 1,
+                    ObjectCallResponse::Nothing,
+                    from + 20,
+                    NEVER,
+                ));
             }
             calls.push(read(Some(2 * at), from + 160, from + 170));
         }
-        calls.retain(|call| call.called % 200 != 60 || call.what != What::Read);
+        calls.retain(|call| call.called % 200 != 60 || call.what != ObjectCallRequest::Read);
         calls.sort_by_key(|call| call.called);
-        assert_ne!(check(&calls), Found::Undecided);
+        assert_ne!(check(&calls), OrderSearchResult::Undecided);
     }
 }

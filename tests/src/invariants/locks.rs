@@ -9,7 +9,7 @@
 //! relied on.
 
 use crate::cluster::history::NEVER;
-use crate::cluster::locks::{Asked, Call, TTL, Told};
+use crate::cluster::locks::{LockCall, LockRequest, LockResponse, TTL};
 
 /// The interval in which a lock is definitely held: from the response until its TTL ends.
 struct Held {
@@ -17,8 +17,10 @@ struct Held {
     until: u64,
 }
 
-fn held(call: &Call, calls: &[Call]) -> Option<Held> {
-    let (Asked::Take | Asked::Renew(_), Told::There(_)) = (call.asked, call.told) else {
+fn held(call: &LockCall, calls: &[LockCall]) -> Option<Held> {
+    let (LockRequest::Take | LockRequest::Renew(_), LockResponse::There(_)) =
+        (call.asked, call.told)
+    else {
         return None;
     };
     let ttl = TTL.as_nanos() as u64;
@@ -26,7 +28,9 @@ fn held(call: &Call, calls: &[Call]) -> Option<Held> {
     // A client only releases a lock that it acquired, so a release never affects another client's
     // lock.
     let given_back = calls.iter().filter(|other| {
-        other.lock == call.lock && other.asked == Asked::GiveBack && other.called >= call.returned
+        other.lock == call.lock
+            && other.asked == LockRequest::GiveBack
+            && other.called >= call.returned
     });
     let until = given_back.map(|other| other.called).fold(until, u64::min);
     Some(Held {
@@ -36,18 +40,18 @@ fn held(call: &Call, calls: &[Call]) -> Option<Held> {
 }
 
 /// Whether this call observed that the lock is gone.
-fn has_seen_it_gone(call: &Call, of: &Call) -> bool {
+fn has_seen_it_gone(call: &LockCall, of: &LockCall) -> bool {
     match call.told {
-        Told::Free => true,
-        Told::There(_) => call.told != of.told,
-        Told::Lost => {
-            matches!(call.asked, Asked::Renew(revision) if of.told == Told::There(revision))
+        LockResponse::Free => true,
+        LockResponse::There(_) => call.told != of.told,
+        LockResponse::Lost => {
+            matches!(call.asked, LockRequest::Renew(revision) if of.told == LockResponse::There(revision))
         }
-        Told::GivenBack | Told::Nothing => false,
+        LockResponse::GivenBack | LockResponse::Nothing => false,
     }
 }
 
-pub fn check(calls: &[Call]) -> Vec<String> {
+pub fn check(calls: &[LockCall]) -> Vec<String> {
     let mut broken = Vec::new();
     for call in calls.iter().filter(|call| call.returned != NEVER) {
         let Some(held) = held(call, calls) else {
@@ -61,11 +65,11 @@ pub fn check(calls: &[Call]) -> Vec<String> {
             broken.push(format!("a lock expired early:\n    {call}\n    {early}"));
         }
         let older = calls.iter().find(|other| {
-            let Told::There(revision) = other.told else {
+            let LockResponse::There(revision) = other.told else {
                 return false;
             };
             let is_later = other.lock == call.lock && other.called >= call.returned;
-            is_later && matches!(call.told, Told::There(before) if revision < before)
+            is_later && matches!(call.told, LockResponse::There(before) if revision < before)
         });
         if let Some(older) = older {
             broken.push(format!("a revision decreased:\n    {call}\n    {older}"));
@@ -81,10 +85,10 @@ mod tests {
     use super::*;
 
     const SECOND: u64 = 1_000_000_000;
-    const FIRST: Told = Told::There(Revision(1));
+    const FIRST: LockResponse = LockResponse::There(Revision(1));
 
-    fn call(asked: Asked, told: Told, called: u64) -> Call {
-        Call {
+    fn call(asked: LockRequest, told: LockResponse, called: u64) -> LockCall {
+        LockCall {
             lock: 1,
             asked,
             called,
@@ -95,32 +99,50 @@ mod tests {
 
     #[test]
     fn lock_that_expires_early_is_detected() {
-        let taken = call(Asked::Take, FIRST, 0);
-        let look = |told, at| call(Asked::Look, told, at);
-        assert!(check(&[taken, look(FIRST, SECOND), look(Told::Free, 5 * SECOND)]).is_empty());
-        assert_eq!(check(&[taken, look(Told::Free, 2 * SECOND)]).len(), 1);
-        let renewed = call(Asked::Renew(Revision(1)), FIRST, 3 * SECOND);
+        let taken = call(LockRequest::Take, FIRST, 0);
+        let look = |told, at| call(LockRequest::Look, told, at);
+        assert!(
+            check(&[
+                taken,
+                look(FIRST, SECOND),
+                look(LockResponse::Free, 5 * SECOND)
+            ])
+            .is_empty()
+        );
         assert_eq!(
-            check(&[taken, renewed, look(Told::Free, 5 * SECOND)]).len(),
+            check(&[taken, look(LockResponse::Free, 2 * SECOND)]).len(),
             1
         );
-        let other = call(Asked::Take, Told::There(Revision(2)), SECOND);
+        let renewed = call(LockRequest::Renew(Revision(1)), FIRST, 3 * SECOND);
+        assert_eq!(
+            check(&[taken, renewed, look(LockResponse::Free, 5 * SECOND)]).len(),
+            1
+        );
+        let other = call(LockRequest::Take, LockResponse::There(Revision(2)), SECOND);
         assert_eq!(check(&[taken, other]).len(), 1, "two hold it");
-        let lost = call(Asked::Renew(Revision(1)), Told::Lost, 2 * SECOND);
+        let lost = call(
+            LockRequest::Renew(Revision(1)),
+            LockResponse::Lost,
+            2 * SECOND,
+        );
         assert_eq!(check(&[taken, lost]).len(), 1);
-        let back = call(Asked::GiveBack, Told::GivenBack, SECOND);
-        assert!(check(&[taken, back, look(Told::Free, 2 * SECOND)]).is_empty());
+        let back = call(LockRequest::GiveBack, LockResponse::GivenBack, SECOND);
+        assert!(check(&[taken, back, look(LockResponse::Free, 2 * SECOND)]).is_empty());
     }
 
     #[test]
     fn decreasing_fencing_token_is_detected() {
-        let second = call(Asked::Take, Told::There(Revision(2)), 0);
-        let first = call(Asked::Take, FIRST, 9 * SECOND);
+        let second = call(LockRequest::Take, LockResponse::There(Revision(2)), 0);
+        let first = call(LockRequest::Take, FIRST, 9 * SECOND);
         assert_eq!(check(&[second, first]).len(), 1);
         assert!(
             check(&[
                 first,
-                call(Asked::Take, Told::There(Revision(2)), 19 * SECOND)
+                call(
+                    LockRequest::Take,
+                    LockResponse::There(Revision(2)),
+                    19 * SECOND
+                )
             ])
             .is_empty()
         );

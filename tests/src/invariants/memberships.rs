@@ -30,7 +30,7 @@ struct VoterSet {
 }
 
 #[derive(Default)]
-struct Seen {
+struct MembershipObservations {
     founders: BTreeSet<u64>,
     /// By group, index, term.
     memberships: BTreeMap<(u32, u64, u64), Voters>,
@@ -40,14 +40,14 @@ struct Seen {
 
 #[derive(Clone)]
 pub struct Memberships {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<MembershipObservations>>,
 }
 
 impl Memberships {
     pub fn new(founders: impl IntoIterator<Item = u64>) -> Memberships {
-        let seen = Seen {
+        let seen = MembershipObservations {
             founders: founders.into_iter().collect(),
-            ..Seen::default()
+            ..MembershipObservations::default()
         };
         Memberships {
             seen: Arc::new(Mutex::new(seen)),

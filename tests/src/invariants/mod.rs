@@ -9,7 +9,7 @@
 
 pub mod agreement;
 pub mod boots;
-pub mod bucket_life;
+pub mod bucket_incarnations;
 pub mod chunks;
 pub mod copies;
 pub mod elections;

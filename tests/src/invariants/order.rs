@@ -15,7 +15,7 @@ use crate::cluster::history::NEVER;
 const BUDGET: u64 = 5_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Found {
+pub enum OrderSearchResult {
     Order,
     NoOrder,
     /// The search gave up.
@@ -23,7 +23,7 @@ pub enum Found {
 }
 
 /// The sequential behavior of an object, such as a key or a bucket.
-pub trait Rule {
+pub trait SequentialSpec {
     type State: Clone + Eq + Hash;
     /// A call with its response.
     type Call;
@@ -37,7 +37,7 @@ pub trait Rule {
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 }
 
-struct Search<'a, R: Rule> {
+struct Search<'a, R: SequentialSpec> {
     rule: &'a R,
     calls: &'a [R::Call],
     /// Failed attempts: the calls that had happened, and the state after them.
@@ -46,7 +46,11 @@ struct Search<'a, R: Rule> {
 }
 
 /// `first` is the initial state. `calls` are sorted by start time.
-pub fn search<R: Rule>(rule: &R, first: R::State, calls: &[R::Call]) -> Found {
+pub fn search<R: SequentialSpec>(
+    rule: &R,
+    first: R::State,
+    calls: &[R::Call],
+) -> OrderSearchResult {
     let mut search = Search {
         rule,
         calls,
@@ -56,7 +60,7 @@ pub fn search<R: Rule>(rule: &R, first: R::State, calls: &[R::Call]) -> Found {
     search.run(first)
 }
 
-impl<R: Rule> Search<'_, R> {
+impl<R: SequentialSpec> Search<'_, R> {
     fn has(done: &[u64], call: usize) -> bool {
         done[call / 64] & (1 << (call % 64)) != 0
     }
@@ -94,12 +98,12 @@ impl<R: Rule> Search<'_, R> {
         next
     }
 
-    fn run(&mut self, first: R::State) -> Found {
+    fn run(&mut self, first: R::State) -> OrderSearchResult {
         let nothing = vec![0; self.calls.len().div_ceil(64).max(1)];
         let mut stack: Vec<(Vec<u64>, R::State, usize)> = vec![(nothing, first, 0)];
         while let Some((mut done, state, mut from)) = stack.pop() {
             if self.left == 0 {
-                return Found::Undecided;
+                return OrderSearchResult::Undecided;
             }
             self.left -= 1;
             let next = loop {
@@ -117,7 +121,7 @@ impl<R: Rule> Search<'_, R> {
                 }
             };
             if next.is_empty() {
-                return Found::Order;
+                return OrderSearchResult::Order;
             }
             if !self.tried.insert((done.clone(), state.clone())) {
                 continue;
@@ -134,6 +138,6 @@ impl<R: Rule> Search<'_, R> {
                 }
             }
         }
-        Found::NoOrder
+        OrderSearchResult::NoOrder
     }
 }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::linearizable::{self, Found};
+use super::linearizable::{self, OrderSearchResult};
 use crate::cluster::clients::{PAIR_COUNT, PAIRS};
-use crate::cluster::history::{Call, History, Told, Value, What};
+use crate::cluster::history::{History, ObjectCall, ObjectCallRequest, ObjectCallResponse, Value};
 
 /// `found` is what a node returns after the clients have stopped.
 pub fn check(node: u64, found: &BTreeMap<u64, Option<Value>>) -> Vec<String> {
@@ -28,9 +28,9 @@ pub fn check_history(history: &History) -> (Vec<String>, usize) {
     for first in (0..PAIR_COUNT).map(|pair| PAIRS + 2 * pair) {
         let calls = as_one(history.of_key(first), history.of_key(first + 1));
         match linearizable::check(&calls) {
-            Found::Order => {}
-            Found::Undecided => undecided += 1,
-            Found::NoOrder => {
+            OrderSearchResult::Order => {}
+            OrderSearchResult::Undecided => undecided += 1,
+            OrderSearchResult::NoOrder => {
                 let lines: Vec<String> = calls.iter().map(|call| format!("    {call}")).collect();
                 let (second, lines) = (first + 1, lines.join("\n"));
                 broken.push(format!(
@@ -44,8 +44,10 @@ pub fn check_history(history: &History) -> (Vec<String>, usize) {
 
 /// Merges the calls of both keys as if they were one key. A write is in both histories and counts
 /// once. A rejection is only in the history of the key whose check failed.
-fn as_one(first: Vec<Call>, second: Vec<Call>) -> Vec<Call> {
-    let only_here = |call: &Call| call.what == What::Read || call.told == Told::Refused;
+fn as_one(first: Vec<ObjectCall>, second: Vec<ObjectCall>) -> Vec<ObjectCall> {
+    let only_here = |call: &ObjectCall| {
+        call.what == ObjectCallRequest::Read || call.told == ObjectCallResponse::Refused
+    };
     let mut calls = first;
     calls.extend(second.into_iter().filter(only_here));
     calls.sort_by_key(|call| call.called);
@@ -55,10 +57,16 @@ fn as_one(first: Vec<Call>, second: Vec<Call>) -> Vec<Call> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::history::Only;
+    use crate::cluster::history::WriteCondition;
 
-    fn call(key: u64, what: What, told: Told, called: u64, returned: u64) -> Call {
-        Call {
+    fn call(
+        key: u64,
+        what: ObjectCallRequest,
+        told: ObjectCallResponse,
+        called: u64,
+        returned: u64,
+    ) -> ObjectCall {
+        ObjectCall {
             client: 1,
             key,
             what,
@@ -74,28 +82,41 @@ mod tests {
     fn partial_transaction_is_detected_even_if_it_completes_later() {
         let write = |value, called, returned| {
             [0, 1].map(|key| {
-                let put = What::Put(value, Only::Always);
-                call(key, put, Told::Done, called, returned)
+                let put = ObjectCallRequest::Put(value, WriteCondition::Always);
+                call(key, put, ObjectCallResponse::Done, called, returned)
             })
         };
         let read = |key, value, at| {
-            let found = Told::Found(Some(value));
-            call(key, What::Read, found, at, at + 1)
+            let found = ObjectCallResponse::Found(Some(value));
+            call(key, ObjectCallRequest::Read, found, at, at + 1)
         };
         let (before, during) = (write(1, 0, 10), write(2, 20, 90));
         let check = |first_read, then_read| {
             let of = |key: usize| {
                 let mut calls = vec![before[key], during[key]];
                 let reads = [first_read, then_read];
-                calls.extend(reads.iter().filter(|read: &&Call| read.key == key as u64));
+                calls.extend(
+                    reads
+                        .iter()
+                        .filter(|read: &&ObjectCall| read.key == key as u64),
+                );
                 calls.sort_by_key(|call| call.called);
-                assert_eq!(linearizable::check(&calls), Found::Order);
+                assert_eq!(linearizable::check(&calls), OrderSearchResult::Order);
                 calls
             };
             linearizable::check(&as_one(of(0), of(1)))
         };
-        assert_eq!(check(read(0, 2, 30), read(1, 1, 40)), Found::NoOrder);
-        assert_eq!(check(read(0, 1, 30), read(1, 2, 40)), Found::Order);
-        assert_eq!(check(read(0, 2, 30), read(1, 2, 40)), Found::Order);
+        assert_eq!(
+            check(read(0, 2, 30), read(1, 1, 40)),
+            OrderSearchResult::NoOrder
+        );
+        assert_eq!(
+            check(read(0, 1, 30), read(1, 2, 40)),
+            OrderSearchResult::Order
+        );
+        assert_eq!(
+            check(read(0, 2, 30), read(1, 2, 40)),
+            OrderSearchResult::Order
+        );
     }
 }

@@ -16,12 +16,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_core::kv::{VersionId, Versioning};
 
-use super::order::{self, Found, Rule};
+use super::order::{self, OrderSearchResult, SequentialSpec};
 use crate::cluster::history::NEVER;
-use crate::cluster::versions::{Asked, Call, Line, Mark, Shown, Told};
+use crate::cluster::versions::{
+    Mark, ObservedVersion, ObservedVersionKind, VersionCall, VersionRequest, VersionResponse,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct One {
+struct SpecVersion {
     mark: Mark,
     is_marker: bool,
     null: bool,
@@ -36,7 +38,7 @@ struct Key {
     /// Changes of the bucket that have happened.
     changes: BTreeSet<Mark>,
     /// Newest first.
-    versions: Vec<One>,
+    versions: Vec<SpecVersion>,
 }
 
 const ENABLED: u8 = 1;
@@ -50,12 +52,12 @@ fn number(versioning: Versioning) -> u8 {
 }
 
 impl Key {
-    fn install(&mut self, mark: Mark, is_marker: bool) -> One {
+    fn install(&mut self, mark: Mark, is_marker: bool) -> SpecVersion {
         let null = self.versioning != ENABLED;
         if null {
             self.versions.retain(|one| !one.null);
         }
-        let new = One {
+        let new = SpecVersion {
             mark,
             is_marker,
             null,
@@ -70,18 +72,18 @@ impl Key {
 }
 
 /// Facts learned from responses, beyond the calls of one key.
-pub struct Known {
+pub struct VersionedSpec {
     /// The mark written under each ID.
     pub ids: BTreeMap<VersionId, Mark>,
     /// The epoch that resulted from each change of the bucket.
     pub epochs: BTreeMap<Mark, u64>,
 }
 
-impl Known {
-    fn is(&self, line: &Line, one: &One) -> bool {
+impl VersionedSpec {
+    fn is(&self, line: &ObservedVersion, one: &SpecVersion) -> bool {
         let is_it = match line.shown {
-            Shown::Object(mark) => !one.is_marker && one.mark == mark,
-            Shown::Marker(id) => {
+            ObservedVersionKind::Object(mark) => !one.is_marker && one.mark == mark,
+            ObservedVersionKind::Marker(id) => {
                 one.is_marker
                     && match self.ids.get(&id) {
                         Some(mark) => *mark == one.mark,
@@ -94,43 +96,46 @@ impl Known {
     }
 }
 
-impl Rule for Known {
-    type State = KeyState;
-    type Call = Call;
+impl SequentialSpec for VersionedSpec {
+    type State = VersionedKeyState;
+    type Call = VersionCall;
 
-    fn called(call: &Call) -> u64 {
+    fn called(call: &VersionCall) -> u64 {
         call.called
     }
 
-    fn returned(call: &Call) -> u64 {
+    fn returned(call: &VersionCall) -> u64 {
         call.returned
     }
 
-    fn only_looks(call: &Call) -> bool {
+    fn only_looks(call: &VersionCall) -> bool {
         matches!(
             call.told,
-            Told::Newest(_) | Told::There(_) | Told::All(_) | Told::Removed { existed: false }
+            VersionResponse::Newest(_)
+                | VersionResponse::There(_)
+                | VersionResponse::All(_)
+                | VersionResponse::Removed { existed: false }
         )
     }
 
-    fn step(&self, state: &KeyState, call: &Call) -> Option<KeyState> {
+    fn step(&self, state: &VersionedKeyState, call: &VersionCall) -> Option<VersionedKeyState> {
         let mut key = state.0.clone();
         let has_seen = call.planned == 0 || key.changes.contains(&call.planned);
-        if call.told != Told::Nothing && !has_seen {
+        if call.told != VersionResponse::Nothing && !has_seen {
             return None;
         }
         let fits = match (call.asked, &call.told) {
-            (Asked::Put { from }, told) => {
+            (VersionRequest::Put { from }, told) => {
                 let there = from.is_none_or(|from| key.has(from));
                 let new = key.install(call.mark, false);
                 match told {
-                    Told::Put { null } => there && *null == new.null,
+                    VersionResponse::Put { null } => there && *null == new.null,
                     // The source was gone, so the copy was rejected.
                     _ if !there => return Some(state.clone()),
-                    _ => *told == Told::Nothing,
+                    _ => *told == VersionResponse::Nothing,
                 }
             }
-            (Asked::Delete, told) => {
+            (VersionRequest::Delete, told) => {
                 let marker = match key.versioning {
                     0 => {
                         key.versions.clear();
@@ -139,28 +144,35 @@ impl Rule for Known {
                     _ => Some(key.install(call.mark, true).null),
                 };
                 match told {
-                    Told::Deleted { marker: made } => marker == *made,
-                    told => *told == Told::Nothing,
+                    VersionResponse::Deleted { marker: made } => marker == *made,
+                    told => *told == VersionResponse::Nothing,
                 }
             }
-            (Asked::Remove(mark), told) => {
+            (VersionRequest::Remove(mark), told) => {
                 let existed = key.has(mark);
                 key.versions.retain(|one| one.mark != mark);
                 match told {
-                    Told::Removed { existed: was } => *was == existed,
-                    told => *told == Told::Nothing,
+                    VersionResponse::Removed { existed: was } => *was == existed,
+                    told => *told == VersionResponse::Nothing,
                 }
             }
-            (Asked::Look, Told::Newest(newest)) => match (newest, key.versions.first()) {
-                (Some(line), Some(one)) => self.is(line, one),
-                (newest, one) => newest.is_none() && one.is_none(),
-            },
-            (Asked::LookAt(mark), Told::There(there)) => *there == key.has(mark),
-            (Asked::List, Told::All(lines)) => {
+            (VersionRequest::Look, VersionResponse::Newest(newest)) => {
+                match (newest, key.versions.first()) {
+                    (Some(line), Some(one)) => self.is(line, one),
+                    (newest, one) => newest.is_none() && one.is_none(),
+                }
+            }
+            (VersionRequest::LookAt(mark), VersionResponse::There(there)) => {
+                *there == key.has(mark)
+            }
+            (VersionRequest::List, VersionResponse::All(lines)) => {
                 let same = |(line, one)| self.is(line, one);
                 lines.len() == key.versions.len() && lines.iter().zip(&key.versions).all(same)
             }
-            (Asked::Switch(versioning), Told::Changed | Told::Nothing) => {
+            (
+                VersionRequest::Switch(versioning),
+                VersionResponse::Changed | VersionResponse::Nothing,
+            ) => {
                 let epoch = self.epochs.get(&call.mark).copied();
                 let in_order = epoch.is_none_or(|epoch| epoch > key.epoch);
                 key.versioning = number(versioning);
@@ -170,35 +182,38 @@ impl Rule for Known {
             }
             _ => false,
         };
-        fits.then_some(KeyState(key))
+        fits.then_some(VersionedKeyState(key))
     }
 }
 
 /// The state of a key during the search.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct KeyState(Key);
+pub struct VersionedKeyState(Key);
 
 /// `calls` are those for one key of an initially unversioned bucket, sorted by start time.
-pub fn check(known: &Known, calls: &[Call]) -> Found {
+pub fn check(known: &VersionedSpec, calls: &[VersionCall]) -> OrderSearchResult {
     // Reads without a response carry no information.
-    let says_something = |call: &&Call| {
-        let looks = matches!(call.asked, Asked::Look | Asked::LookAt(_) | Asked::List);
+    let says_something = |call: &&VersionCall| {
+        let looks = matches!(
+            call.asked,
+            VersionRequest::Look | VersionRequest::LookAt(_) | VersionRequest::List
+        );
         !(looks && call.returned == NEVER)
     };
-    let calls: Vec<Call> = calls.iter().filter(says_something).cloned().collect();
-    order::search(known, KeyState::default(), &calls)
+    let calls: Vec<VersionCall> = calls.iter().filter(says_something).cloned().collect();
+    order::search(known, VersionedKeyState::default(), &calls)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn call(asked: Asked, mark: Mark, told: Told, called: u64) -> Call {
+    fn call(asked: VersionRequest, mark: Mark, told: VersionResponse, called: u64) -> VersionCall {
         let returned = match told {
-            Told::Nothing => NEVER,
+            VersionResponse::Nothing => NEVER,
             _ => called + 5,
         };
-        Call {
+        VersionCall {
             client: 1,
             key: 1,
             asked,
@@ -210,34 +225,39 @@ mod tests {
         }
     }
 
-    fn put(mark: Mark, null: bool, called: u64) -> Call {
-        call(Asked::Put { from: None }, mark, Told::Put { null }, called)
-    }
-
-    fn all(marks: &[(Mark, bool)], called: u64) -> Call {
-        let line = |(mark, null): &(Mark, bool)| Line {
-            shown: Shown::Object(*mark),
-            null: *null,
-        };
+    fn put(mark: Mark, null: bool, called: u64) -> VersionCall {
         call(
-            Asked::List,
-            0,
-            Told::All(marks.iter().map(line).collect()),
+            VersionRequest::Put { from: None },
+            mark,
+            VersionResponse::Put { null },
             called,
         )
     }
 
-    fn found(calls: &[Call]) -> Found {
-        let known = Known {
+    fn all(marks: &[(Mark, bool)], called: u64) -> VersionCall {
+        let line = |(mark, null): &(Mark, bool)| ObservedVersion {
+            shown: ObservedVersionKind::Object(*mark),
+            null: *null,
+        };
+        call(
+            VersionRequest::List,
+            0,
+            VersionResponse::All(marks.iter().map(line).collect()),
+            called,
+        )
+    }
+
+    fn found(calls: &[VersionCall]) -> OrderSearchResult {
+        let known = VersionedSpec {
             ids: BTreeMap::new(),
             epochs: BTreeMap::from([(90, 2), (91, 3)]),
         };
         check(&known, calls)
     }
 
-    fn enabled(mark: Mark, called: u64) -> Call {
-        let asked = Asked::Switch(Versioning::Enabled);
-        call(asked, mark, Told::Changed, called)
+    fn enabled(mark: Mark, called: u64) -> VersionCall {
+        let asked = VersionRequest::Switch(Versioning::Enabled);
+        call(asked, mark, VersionResponse::Changed, called)
     }
 
     /// Versions written after versioning was enabled are kept, and the earlier object is the null
@@ -245,43 +265,52 @@ mod tests {
     #[test]
     fn version_lost_without_a_delete_is_detected() {
         let calls = [put(1, true, 10), enabled(90, 20), put(2, false, 30)];
-        let with = |last: Call| [&calls[..], &[last]].concat();
+        let with = |last: VersionCall| [&calls[..], &[last]].concat();
         let both = all(&[(2, false), (1, true)], 40);
-        assert_eq!(found(&with(both)), Found::Order);
-        assert_eq!(found(&with(all(&[(2, false)], 40))), Found::NoOrder);
+        assert_eq!(found(&with(both)), OrderSearchResult::Order);
+        assert_eq!(
+            found(&with(all(&[(2, false)], 40))),
+            OrderSearchResult::NoOrder
+        );
         let swapped = all(&[(1, true), (2, false)], 40);
-        assert_eq!(found(&with(swapped)), Found::NoOrder);
+        assert_eq!(found(&with(swapped)), OrderSearchResult::NoOrder);
     }
 
     /// A write by a client that has seen versioning enabled is kept as a version.
     #[test]
     fn write_applied_with_stale_bucket_state_is_detected() {
-        let asked = Asked::Switch(Versioning::Enabled);
-        let unknown = call(asked, 90, Told::Nothing, 10);
-        let seen = |null| Call {
+        let asked = VersionRequest::Switch(Versioning::Enabled);
+        let unknown = call(asked, 90, VersionResponse::Nothing, 10);
+        let seen = |null| VersionCall {
             planned: 90,
             ..put(1, null, 20)
         };
-        assert_eq!(found(&[unknown.clone(), seen(false)]), Found::Order);
-        assert_eq!(found(&[unknown, seen(true)]), Found::NoOrder);
+        assert_eq!(
+            found(&[unknown.clone(), seen(false)]),
+            OrderSearchResult::Order
+        );
+        assert_eq!(found(&[unknown, seen(true)]), OrderSearchResult::NoOrder);
     }
 
     /// Suspended: the null version is replaced, the others stay.
     #[test]
     fn writes_while_versioning_is_suspended_replace_the_null_version_only() {
-        let asked = Asked::Switch(Versioning::Suspended);
+        let asked = VersionRequest::Switch(Versioning::Suspended);
         let calls = [
             enabled(90, 10),
             put(1, false, 20),
-            call(asked, 91, Told::Changed, 30),
+            call(asked, 91, VersionResponse::Changed, 30),
             put(2, true, 40),
             put(3, true, 50),
         ];
-        let with = |last: Call| [&calls[..], &[last]].concat();
+        let with = |last: VersionCall| [&calls[..], &[last]].concat();
         let right = all(&[(3, true), (1, false)], 60);
-        assert_eq!(found(&with(right)), Found::Order);
+        assert_eq!(found(&with(right)), OrderSearchResult::Order);
         let kept = all(&[(3, true), (2, true), (1, false)], 60);
-        assert_eq!(found(&with(kept)), Found::NoOrder);
-        assert_eq!(found(&with(all(&[(3, true)], 60))), Found::NoOrder);
+        assert_eq!(found(&with(kept)), OrderSearchResult::NoOrder);
+        assert_eq!(
+            found(&with(all(&[(3, true)], 60))),
+            OrderSearchResult::NoOrder
+        );
     }
 }

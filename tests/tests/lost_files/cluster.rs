@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Choice, Fault, OpKind, Sim, SimDisk};
+use minikv_core::env::sim::{Fault, OpKind, PowerCut, Sim, SimDisk};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 use minikv_tests::lost_files::{Loss, all_losses, lose, used_segments};
@@ -185,7 +185,7 @@ fn leader_detects_and_repairs_a_follower_whose_log_went_backward() {
         (world.nodes.disk(2)).fail_rate(OpKind::Sync, 1_000_000, Fault::Lost);
         world.put(1, "key", SMALL).await;
         clock::sleep(Duration::from_millis(200)).await;
-        world.nodes.crash(2, Some(&Choice::None));
+        world.nodes.crash(2, Some(&PowerCut::None));
         world.nodes.start(2);
         clock::sleep(Duration::from_secs(10)).await;
         assert_node_2_is_repaired(&world).await;

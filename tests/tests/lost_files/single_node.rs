@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use minikv_core::env::clock;
 use minikv_core::env::disk::Disk;
-use minikv_core::env::sim::{Choice, SimDisk};
+use minikv_core::env::sim::{PowerCut, SimDisk};
 use minikv_core::node::{Node, RecoverError, Recovery, Upkeep, UpkeepReport, recover_all};
-use minikv_tests::client::Ledger;
+use minikv_tests::client::SharedOracle;
 use minikv_tests::content::Piece;
 use minikv_tests::damaged::run_on_damaged;
 use minikv_tests::lost_files::{Loss, all_losses, lose, used_segments};
@@ -25,7 +25,7 @@ fn in_simulation(work: impl Future<Output = ()>) {
     phases::simulate(1, work).unwrap();
 }
 
-async fn start(disk: &SimDisk, ledger: &Ledger) -> World {
+async fn start(disk: &SimDisk, ledger: &SharedOracle) -> World {
     let started = World::start(disk, &small_options(), ledger.clone()).await;
     started.unwrap()
 }
@@ -55,7 +55,7 @@ fn store(is_stopped_cleanly: bool) -> PreparedStore {
     PreparedStore::of(&disk, &ledger)
 }
 
-fn with_loss(store: &PreparedStore, path: &Path, loss: Loss) -> (SimDisk, Ledger) {
+fn with_loss(store: &PreparedStore, path: &Path, loss: Loss) -> (SimDisk, SharedOracle) {
     let (disk, ledger) = store.copy();
     in_simulation(async { lose(&disk, path, loss).await.unwrap() });
     (disk, ledger)
@@ -80,13 +80,13 @@ fn assert_usable(disk: &SimDisk, case: &str) {
     let mut disk = disk.after_kill();
     for number in 100..102 {
         in_simulation(async {
-            let started = World::start(&disk, &small_options(), Ledger::default()).await;
+            let started = World::start(&disk, &small_options(), SharedOracle::default()).await;
             let world = started.unwrap_or_else(|error| panic!("{case}: {error}"));
             assert_eq!(world.node.ready(), Ok(()), "{case}");
             world.client.create_bucket("b", false).await.unwrap();
             put_large(&world, number).await;
         });
-        disk = disk.after_power_cut(&Choice::None);
+        disk = disk.after_power_cut(&PowerCut::None);
     }
 }
 
@@ -185,7 +185,7 @@ fn accepting_a_lost_segment_may_crash_anywhere() {
         let Some(state) = recorded.state_before(op) else {
             continue;
         };
-        let disk = state.after_power_cut(&Choice::None);
+        let disk = state.after_power_cut(&PowerCut::None);
         for group in recover(&disk, true).unwrap() {
             assert!(group.incarnation >= 2, "operation {op}: {group:?}");
         }
@@ -272,7 +272,7 @@ fn files_removed_while_the_node_runs_are_reported_and_restored() {
             clock::sleep(Duration::from_secs(30)).await;
             put_large(&world, 50).await;
         });
-        let disk = disk.after_power_cut(&Choice::None);
+        let disk = disk.after_power_cut(&PowerCut::None);
         phases::recover(&disk, &ledger, Shape::ONE_GROUP)
             .unwrap_or_else(|what| panic!("{case}: {what}"));
     }

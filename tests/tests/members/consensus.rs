@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use minikv_core::env::clock;
-use minikv_core::env::sim::{Choice, Delivery, Fault, OpKind, Sim};
+use minikv_core::env::sim::{Delivery, Fault, OpKind, PowerCut, Sim};
 use minikv_core::node::ReplicaStatus;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::raft_events::{RaftEvent, RaftEvents};
@@ -121,7 +121,7 @@ fn restarted_leader_does_not_continue_its_term() {
         let world = ThreeNodes::start(1).await;
         let (leader, _) = world.roles(GROUP);
         let before = replica(&world, leader).term;
-        world.nodes.crash(leader, Some(&Choice::None));
+        world.nodes.crash(leader, Some(&PowerCut::None));
         world.nodes.start(leader);
         until_ready(&world, leader).await;
         world.put(leader, &world.key_in(GROUP, "key"), SMALL).await;

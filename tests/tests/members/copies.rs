@@ -8,7 +8,7 @@ use minikv_core::kv::{Conditions, VersionSelector};
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::request_steps::{Hold, RequestSteps};
 use minikv_tests::cluster::three_nodes::{LARGE, ThreeNodes};
-use minikv_tests::on_disk::{Kind, Record, spots};
+use minikv_tests::on_disk::{Record, SpotKind, spots};
 
 const SETTLED: Duration = Duration::from_secs(60);
 
@@ -98,7 +98,7 @@ fn misdirected_read_does_not_return_another_chunk() {
         let world = with_large_object().await;
         let disk = world.nodes.disk(2);
         let mut frames = spots(&disk);
-        frames.retain(|spot| spot.kind == Kind::RecordPayload(Record::Frame));
+        frames.retain(|spot| spot.kind == SpotKind::RecordPayload(Record::Frame));
         assert_eq!(frames[0].len, frames[1].len);
         let distance = frames[1].at as i64 - frames[0].at as i64;
         disk.fail_rate(OpKind::Read, 1_000_000, Fault::Misdirect(distance));

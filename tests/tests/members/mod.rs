@@ -5,7 +5,6 @@
 
 mod changes;
 mod clocks;
-mod coming_back;
 mod consensus;
 mod copies;
 mod full_disks;
@@ -13,6 +12,7 @@ mod gateways;
 mod leaving;
 mod moving;
 mod reads;
+mod rejoining;
 mod remote_groups;
 mod retries;
 mod status;

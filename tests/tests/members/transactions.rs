@@ -6,7 +6,7 @@ use bytes::Bytes;
 use minikv_core::env::sim::Sim;
 use minikv_core::ids::VShard;
 use minikv_core::kv::{
-    Change, Conditions, KvError, NewContent, NewVersion, TransactWrite, VersionSelector,
+    Conditions, KvError, NewContent, NewVersion, TransactChange, TransactWrite, VersionSelector,
 };
 use minikv_core::node::Node;
 use minikv_tests::cluster::objects::content;
@@ -52,7 +52,7 @@ fn staged_values_are_committed_although_the_members_have_changed() {
                     Ok::<_, KvError>(TransactWrite {
                         bucket,
                         key,
-                        change: Change::Put(new, content),
+                        change: TransactChange::Put(new, content),
                     })
                 });
                 writes.push(write.await.unwrap().unwrap());

@@ -20,15 +20,15 @@ const UNKNOWN_FIELD: [u8; 3] = [0x80, 0x7d, 1];
 
 /// A message as the network carries it.
 #[derive(Clone)]
-struct Carried {
+struct WireMessage {
     from: u64,
     to: u64,
     bytes: Bytes,
 }
 
-impl Carried {
-    fn of(sent: SentMessage<'_>) -> Carried {
-        Carried {
+impl WireMessage {
+    fn of(sent: SentMessage<'_>) -> WireMessage {
+        WireMessage {
             from: sent.from,
             to: sent.to,
             bytes: sent.message.clone(),
@@ -53,7 +53,7 @@ impl Carried {
         matches!(entry.body, Some(Body::Put(_))).then_some((propose, entry, payload))
     }
 
-    fn answers(&self, question: &Carried) -> Option<reply::What> {
+    fn answers(&self, question: &WireMessage) -> Option<reply::What> {
         let message = self.read();
         let is_answer = (self.from, self.to) == (question.to, question.from)
             && message.number == question.read().number;
@@ -83,7 +83,7 @@ async fn refused_write_comes_twice(seed: u64, restart: bool) {
     let last = Arc::new(Mutex::new(None));
     let heard = last.clone();
     world.net.tap(move |sent| {
-        let carried = Carried::of(sent);
+        let carried = WireMessage::of(sent);
         if (sent.from, sent.to) == (2, 1) && carried.put().is_some() {
             *heard.lock() = Some(carried);
         }
@@ -99,7 +99,7 @@ async fn refused_write_comes_twice(seed: u64, restart: bool) {
         refused += 5;
         clock::sleep(Duration::from_millis(100)).await;
     }
-    let double: Carried = last.lock().take().unwrap();
+    let double: WireMessage = last.lock().take().unwrap();
     clock::sleep(Duration::from_secs(10)).await;
     if restart {
         world.nodes.crash(1, None);
@@ -141,11 +141,11 @@ fn rejected_write_is_not_applied_after_a_restart() {
 fn unknown_request_from_a_newer_build_fails_immediately() {
     Sim::new(13).run(async {
         let world = World::start(13, 3).await;
-        let question = Arc::new(Mutex::new(None::<Carried>));
+        let question = Arc::new(Mutex::new(None::<WireMessage>));
         let answer = Arc::new(Mutex::new(None));
         let (asked, answered) = (question.clone(), answer.clone());
         world.net.tap(move |sent| {
-            let carried = Carried::of(sent);
+            let carried = WireMessage::of(sent);
             let mut asked = asked.lock();
             if let Some(asked) = &*asked {
                 if let Some(what) = carried.answers(asked) {
@@ -191,11 +191,11 @@ async fn put_changed(
 ) -> (proposed::Outcome, Result<(), KvError>) {
     let leaders = [1, 2].map(|group| world.nodes.leader(group).unwrap());
     let follower = (1..=3).find(|node| !leaders.contains(node)).unwrap();
-    let question = Mutex::new(None::<Carried>);
+    let question = Mutex::new(None::<WireMessage>);
     let answer = Arc::new(Mutex::new(None));
     let (answered, net) = (answer.clone(), world.net.clone());
     world.net.tap(move |sent| {
-        let carried = Carried::of(sent);
+        let carried = WireMessage::of(sent);
         let mut asked = question.lock();
         if let Some(asked) = &*asked {
             if let Some(what) = carried.answers(asked) {

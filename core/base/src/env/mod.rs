@@ -38,7 +38,7 @@ impl Env {
     pub fn alone(disk: Arc<dyn disk::Disk>) -> Env {
         Env {
             disk,
-            net: Arc::new(net::Alone),
+            net: Arc::new(net::NoNetwork),
         }
     }
 }

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 
 /// A traffic class. Messages queue only behind messages of the same class.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Lane {
+pub enum TrafficClass {
     /// Votes, heartbeats, boots.
     Urgent,
     /// Log entries and RPCs.
@@ -28,8 +28,9 @@ pub enum Lane {
     Bulk,
 }
 
-impl Lane {
-    pub const ALL: [Lane; 3] = [Lane::Urgent, Lane::Log, Lane::Bulk];
+impl TrafficClass {
+    pub const ALL: [TrafficClass; 3] =
+        [TrafficClass::Urgent, TrafficClass::Log, TrafficClass::Bulk];
 }
 
 /// A peer's address and identity, as known to this node.
@@ -45,10 +46,10 @@ pub struct KnownPeer {
 /// A node's connection to its peers, by their numbers in the cluster. The network knows the addresses.
 pub trait Net: Send + Sync + 'static {
     /// An error means that the message was not sent. `Ok` does not mean that it arrives.
-    fn send(&self, to: u64, lane: Lane, message: Bytes) -> Result<(), NotSent>;
+    fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent>;
 
     /// Resolves when this traffic class's queue may have capacity again.
-    fn room(&self, _to: u64, _lane: Lane) -> BoxFuture<'static, ()> {
+    fn room(&self, _to: u64, _lane: TrafficClass) -> BoxFuture<'static, ()> {
         Box::pin(futures::future::ready(()))
     }
 
@@ -73,10 +74,10 @@ pub enum NotSent {
 
 /// The network of a node that has no peers.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Alone;
+pub struct NoNetwork;
 
-impl Net for Alone {
-    fn send(&self, _: u64, _: Lane, _: Bytes) -> Result<(), NotSent> {
+impl Net for NoNetwork {
+    fn send(&self, _: u64, _: TrafficClass, _: Bytes) -> Result<(), NotSent> {
         Err(NotSent::NotConnected)
     }
 

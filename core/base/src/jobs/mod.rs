@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 pub use self::error::JobError;
 use self::health::{Health, Notice};
-pub use self::runner::{Progress, Schedule};
+pub use self::runner::{JobProgress, Schedule};
 use crate::env::clock;
 use crate::env::task::JoinHandle;
 

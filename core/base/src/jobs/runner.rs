@@ -21,7 +21,7 @@ const URGENT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of a successful step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Progress {
+pub enum JobProgress {
     /// More work is ready.
     Busy,
     Idle,
@@ -64,7 +64,7 @@ impl Schedule {
     }
 }
 
-type Step = Box<dyn FnMut() -> BoxFuture<'static, Result<Progress, JobError>> + Send>;
+type Step = Box<dyn FnMut() -> BoxFuture<'static, Result<JobProgress, JobError>> + Send>;
 
 impl Jobs {
     /// Runs `step` on `schedule` until the node stops.
@@ -74,7 +74,7 @@ impl Jobs {
         schedule: Schedule,
         mut step: impl FnMut() -> F + Send + 'static,
     ) where
-        F: Future<Output = Result<Progress, JobError>> + Send + 'static,
+        F: Future<Output = Result<JobProgress, JobError>> + Send + 'static,
     {
         let step: Step = Box::new(move || Box::pin(step()));
         let task = task::spawn(run(self.register(name), schedule, step));
@@ -101,8 +101,8 @@ async fn run(job: Job, schedule: Schedule, mut step: Step) {
         };
         retry_delay = FIRST_RETRY_DELAY;
         match progress {
-            Progress::Busy => task::yield_now().await,
-            Progress::Idle => schedule.wait(schedule.interval).await,
+            JobProgress::Busy => task::yield_now().await,
+            JobProgress::Idle => schedule.wait(schedule.interval).await,
         }
     }
 }

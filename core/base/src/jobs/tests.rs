@@ -22,7 +22,7 @@ fn failures(jobs: &Jobs) -> Vec<JobFailure> {
 fn spawn_scripted(
     jobs: &Jobs,
     schedule: Schedule,
-    result: fn(usize) -> Result<Progress, JobError>,
+    result: fn(usize) -> Result<JobProgress, JobError>,
 ) -> Arc<Mutex<Vec<u64>>> {
     let (times, began) = (Arc::new(Mutex::new(Vec::new())), clock::now());
     let recorded = times.clone();
@@ -39,9 +39,9 @@ fn steps_follow_the_interval_and_backoff_until_the_runner_stops() {
     run(1, async {
         let jobs = Jobs::default();
         let times = spawn_scripted(&jobs, Schedule::every(10 * SECOND), |step| match step {
-            1 => Ok(Progress::Busy),
+            1 => Ok(JobProgress::Busy),
             3..=7 | 9 => Err(no_leader()),
-            _ => Ok(Progress::Idle),
+            _ => Ok(JobProgress::Idle),
         });
         clock::sleep(60 * SECOND).await;
         jobs.stop();

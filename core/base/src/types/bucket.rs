@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::lock::LockMode;
-use super::quota::Room;
+use super::quota::QuotaAmount;
 use crate::ids::{BucketId, TenantId};
 
 /// The state of a bucket, replicated to every group.
@@ -96,8 +96,8 @@ pub struct Usage {
 
 impl Usage {
     /// The usage that counts toward a quota.
-    pub fn counted(&self) -> Room {
-        Room {
+    pub fn counted(&self) -> QuotaAmount {
+        QuotaAmount {
             bytes: self.bytes + self.reserved,
             objects: self.versions + self.markers + self.uploads + self.reserved_versions,
         }

@@ -15,25 +15,25 @@ pub enum AccountId {
 
 /// Bytes and objects, as limits count them (`Usage::counted`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Room {
+pub struct QuotaAmount {
     pub bytes: u64,
     pub objects: u64,
 }
 
-impl Room {
+impl QuotaAmount {
     /// The capacity that a new object needs. `size` is the number of bytes to store, if known.
-    pub fn of_object(size: Option<u64>) -> Room {
-        Room {
+    pub fn of_object(size: Option<u64>) -> QuotaAmount {
+        QuotaAmount {
             bytes: size.unwrap_or(0),
             objects: 1,
         }
     }
 
     /// The capacity that a part needs. Its upload has counted as an object since it was created.
-    pub fn of_part(size: Option<u64>) -> Room {
-        Room {
+    pub fn of_part(size: Option<u64>) -> QuotaAmount {
+        QuotaAmount {
             objects: 0,
-            ..Room::of_object(size)
+            ..QuotaAmount::of_object(size)
         }
     }
 }

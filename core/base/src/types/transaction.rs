@@ -11,12 +11,12 @@ use crate::ids::VersionId;
 pub struct Check {
     pub bucket: Bucket,
     pub key: Bytes,
-    pub must: Must,
+    pub must: KeyCondition,
 }
 
 /// A condition on the current version of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Must {
+pub enum KeyCondition {
     /// It is an object, not a delete marker.
     BePresent,
     BeAbsent,
@@ -28,14 +28,14 @@ pub struct TransactWrite {
     pub bucket: Bucket,
     /// At most one write for each key.
     pub key: Bytes,
-    pub change: Change,
+    pub change: TransactChange,
 }
 
 #[allow(
     clippy::large_enum_variant,
     reason = "most changes are puts, and few are in memory at a time"
 )]
-pub enum Change {
+pub enum TransactChange {
     Put(NewVersion, NewContent),
     /// Deletes the current version, or creates a delete marker if the bucket has versioning.
     Delete,

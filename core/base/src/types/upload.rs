@@ -32,7 +32,7 @@ pub struct Part {
 
 /// The parts of an upload at one value of its counter.
 #[derive(Clone, Debug, Default)]
-pub struct Parts {
+pub struct UploadParts {
     /// Incremented by every UploadPart. CompleteMultipartUpload carries the value at which it was
     /// planned.
     pub counter: u64,

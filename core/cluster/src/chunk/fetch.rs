@@ -19,7 +19,7 @@ use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row;
 use minikv_state::entry::crc64;
 use minikv_state::read;
-use minikv_storage::log::Item;
+use minikv_storage::log::LogItem;
 
 use super::receive::{name_of, named};
 use crate::group::Group;
@@ -149,10 +149,10 @@ pub async fn payload(
 }
 
 /// Fetches a frame or a whole payload of any length from another replica.
-pub async fn item(group: &Group, item: Item) -> Result<Bytes, NotFetched> {
+pub async fn item(group: &Group, item: LogItem) -> Result<Bytes, NotFetched> {
     match item {
-        Item::Payload(id) => payload(group, id, None).await,
-        Item::Frame { chunk, frame } => {
+        LogItem::Payload(id) => payload(group, id, None).await,
+        LogItem::Frame { chunk, frame } => {
             let name = Some(name_of(&chunk, frame));
             let what = ask::What::FetchFrame(peer::FetchFrame { name });
             from_any(group, chunk.stage.index, what, None).await
@@ -168,7 +168,7 @@ pub async fn frame_for_peer(
     let Ok((chunk, frame)) = named(asked.name.as_ref()) else {
         return Ok(peer::Fetched::default());
     };
-    let item = Item::Frame { chunk, frame };
+    let item = LogItem::Frame { chunk, frame };
     minikv_base::planted!("repaired-bytes-not-verified" => if let Some(bytes) = unverified(group, item).await {
         return answer(group, item, Ok(bytes));
     });
@@ -186,7 +186,7 @@ pub async fn payload_for_peer(
     let Ok(payload) = payload_of_row(&piece) else {
         return Ok(peer::Fetched::default());
     };
-    let (store, item) = (&group.replica.store, Item::Payload(payload));
+    let (store, item) = (&group.replica.store, LogItem::Payload(payload));
     if asked.whole {
         return answer(group, item, store.read_item(item).await);
     }
@@ -198,7 +198,7 @@ pub async fn payload_for_peer(
 /// state is currently unknown.
 fn answer(
     group: &Group,
-    item: Item,
+    item: LogItem,
     read: Result<Bytes, ReadItemError>,
 ) -> Result<peer::Fetched, KvError> {
     match read {
@@ -222,7 +222,7 @@ fn answer(
 
 /// For planted bugs: reads an item without verifying it.
 #[cfg(feature = "planted")]
-async fn unverified(group: &Group, item: Item) -> Option<Bytes> {
+async fn unverified(group: &Group, item: LogItem) -> Option<Bytes> {
     let store = &group.replica.store;
     let place = store.places.get(&item).ok()??;
     store.log.read_unverified(place).await.ok()

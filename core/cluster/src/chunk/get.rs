@@ -14,10 +14,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use minikv_base::ids::{ChunkId, PayloadId, StageId};
-use minikv_base::steps::{self, Step as Waits};
+use minikv_base::steps::{self, WaitStep as Waits};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
-use minikv_storage::log::Item;
+use minikv_storage::log::LogItem;
 
 use super::fetch::{self, NotFetched};
 use crate::group::Group;
@@ -172,7 +172,7 @@ pub async fn inline(
                 group
                     .replica
                     .repair_queue
-                    .push_damaged_item(Item::Payload(payload));
+                    .push_damaged_item(LogItem::Payload(payload));
             }
             let fetched = fetch::inline(group, payload, offset, len, checksum);
             Box::pin(fetched)
@@ -196,7 +196,7 @@ pub async fn inline(
 /// Queues the repair of a payload that a row references but this disk lacks. Skipped if the row
 /// came from another node: the log may still deliver the payload, and its location would be
 /// recorded twice.
-fn note_missing(group: &Group, item: Item) {
+fn note_missing(group: &Group, item: LogItem) {
     if !group.is_older_than_answers() {
         group.replica.repair_queue.push_damaged_item(item);
     }
@@ -210,7 +210,7 @@ pub(crate) async fn inline_from_peer(
     len: u32,
     checksum: u64,
 ) -> Result<Bytes, ReadItemError> {
-    let item = Item::Payload(payload);
+    let item = LogItem::Payload(payload);
     note_missing(group, item);
     let fetched = fetch::inline(group, payload, offset, len, checksum).await;
     fetched.map_err(|why| not_here(group, ReadItemError::Absent(item), why))
@@ -218,7 +218,7 @@ pub(crate) async fn inline_from_peer(
 
 /// The error for a payload in the middle of an object that a row references but this disk lacks.
 pub(crate) async fn payload_on_peer(group: &Group, payload: PayloadId) -> ReadItemError {
-    let item = Item::Payload(payload);
+    let item = LogItem::Payload(payload);
     note_missing(group, item);
     match fetch::payload(group, payload, None).await {
         Ok(_) => ReadItemError::Other(KvError::Unavailable(format!(

@@ -22,7 +22,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use minikv_base::env::task;
 use minikv_base::ids::{StageId, VShard};
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::content::ChunkRun;
 use minikv_base::types::{KvError, Staged};
 use minikv_storage::log::Stream;
@@ -30,7 +30,7 @@ use minikv_storage::log::Stream;
 use super::replicate::Replicator;
 use crate::group::Group;
 use crate::store::frames::{ChunkLayout, FRAME, FrameBuilder, FrameIndex};
-use crate::store::{Store, log_failed};
+use crate::store::{LocalStore, log_failed};
 
 /// Maximum number of frames per body that have been sent but are not yet on a majority.
 const WINDOW: usize = 3;
@@ -52,23 +52,23 @@ pub fn chunk_size(usual: u32, others: usize) -> u32 {
 }
 
 /// Counts a body as being received until it is dropped.
-struct Arriving(Arc<Store>);
+struct ActiveUploadGuard(Arc<LocalStore>);
 
-impl Arriving {
-    fn begin(store: &Arc<Store>) -> Arriving {
+impl ActiveUploadGuard {
+    fn begin(store: &Arc<LocalStore>) -> ActiveUploadGuard {
         store.arriving.fetch_add(1, Ordering::Relaxed);
-        Arriving(store.clone())
+        ActiveUploadGuard(store.clone())
     }
 }
 
-impl Drop for Arriving {
+impl Drop for ActiveUploadGuard {
     fn drop(&mut self) {
         self.0.arriving.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// An open stage that is ready to be written.
-pub struct Opened {
+pub struct WritableStage {
     pub group: Arc<Group>,
     pub vshard: VShard,
     pub stage: StageId,
@@ -82,8 +82,8 @@ pub(crate) type Extend = Box<dyn Fn(u64) -> BoxFuture<'static, Result<(), KvErro
 
 /// Writes the frames of one body.
 pub(crate) struct Stager {
-    store: Arc<Store>,
-    opened: Opened,
+    store: Arc<LocalStore>,
+    opened: WritableStage,
     extend: Extend,
     cutter: FrameBuilder,
     /// `None` after `finish`.
@@ -92,14 +92,18 @@ pub(crate) struct Stager {
     under_way: FuturesUnordered<BoxFuture<'static, Result<(), KvError>>>,
     /// Neither finished nor abandoned.
     is_open: bool,
-    _arriving: Arriving,
+    _arriving: ActiveUploadGuard,
 }
 
 impl Stager {
-    pub async fn new(store: Arc<Store>, opened: Opened, extend: Extend) -> Result<Stager, KvError> {
+    pub async fn new(
+        store: Arc<LocalStore>,
+        opened: WritableStage,
+        extend: Extend,
+    ) -> Result<Stager, KvError> {
         let cut = ChunkLayout::of(opened.chunk_size)
             .ok_or_else(|| KvError::Unavailable("invalid chunk size".to_owned()))?;
-        let Opened {
+        let WritableStage {
             group,
             vshard,
             stage,
@@ -113,7 +117,7 @@ impl Stager {
         group.memory.begin_writing(*stage);
         Ok(Stager {
             replicator: Some(replicator),
-            _arriving: Arriving::begin(&store),
+            _arriving: ActiveUploadGuard::begin(&store),
             store,
             opened,
             extend,
@@ -172,7 +176,7 @@ impl Stager {
         }
         let group = Some(self.opened.group.id);
         let admitted = self.store.log.admit(Stream::Blob, frame.len());
-        let permit = steps::waits(Step::Room, group, admitted).await;
+        let permit = steps::waits(WaitStep::Room, group, admitted).await;
         let permit = permit.map_err(log_failed)?;
         if let Some(replicator) = &self.replicator {
             let sent = replicator.send(at, frame, permit).await;
@@ -183,7 +187,7 @@ impl Stager {
 
     async fn settle_one(&mut self) -> Result<(), KvError> {
         let group = Some(self.opened.group.id);
-        match steps::waits(Step::Stage, group, self.under_way.next()).await {
+        match steps::waits(WaitStep::Stage, group, self.under_way.next()).await {
             Some(settled) => settled,
             None => Ok(()),
         }
@@ -216,7 +220,7 @@ impl Stager {
         let copies = match self.replicator.take() {
             Some(replicator) if len > 0 => {
                 let group = Some(self.opened.group.id);
-                steps::waits(Step::Stage, group, replicator.finish(&run)).await?
+                steps::waits(WaitStep::Stage, group, replicator.finish(&run)).await?
             }
             _ => Vec::new(),
         };
@@ -235,7 +239,7 @@ impl Stager {
         while !self.under_way.is_empty() {
             let _ = self.settle_one().await;
         }
-        let Opened {
+        let WritableStage {
             group,
             vshard,
             stage,

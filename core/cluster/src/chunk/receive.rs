@@ -130,7 +130,7 @@ pub(super) fn name_of(chunk: &ChunkId, frame: u32) -> peer::FrameName {
 /// For planted bugs: writes a frame after it has been acknowledged.
 #[cfg(feature = "planted")]
 fn write_later(
-    store: std::sync::Arc<crate::store::Store>,
+    store: std::sync::Arc<crate::store::LocalStore>,
     frame: Frame,
     watched: crate::store::stage_watch::StageWatch,
     permit: Permit,

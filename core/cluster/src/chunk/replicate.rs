@@ -35,17 +35,17 @@ use minikv_base::ids::{ChunkId, NodeId, StageId, VShard};
 use minikv_base::types::KvError;
 use minikv_base::types::content::{ChunkRun, Copies};
 use minikv_proto::peer::{self, ask, frame_stored::Outcome, reply};
+use minikv_state::claim::{ChunkMembers, MAX_COPY_RUNS};
 use minikv_state::entry::crc64;
-use minikv_state::placement::{ChunkMembers, MAX_COPY_RUNS};
 use minikv_state::read;
 use minikv_storage::log::{Frame, Permit, Stream};
 
 use super::fetch;
 use super::receive::{self, name_of};
 use super::tally::join;
-use super::window::{Place, Window};
+use super::window::{Window, WindowSlot};
 use crate::group::Group;
-use crate::group::laggards::Patience;
+use crate::group::laggards::WaitPolicy;
 use crate::store;
 use crate::store::WriteFrameError;
 use crate::store::frames::{ChunkLayout, FrameIndex};
@@ -125,10 +125,10 @@ impl Replicator {
         let enough_of = |nodes: &BTreeSet<u64>| self.membership.is_quorum(nodes);
         let patience = |node, is_behind| {
             let timeout = match self.group.patience(node) {
-                Patience::UntilStored => COPY_TIMEOUT,
+                WaitPolicy::UntilStored => COPY_TIMEOUT,
                 _ if is_behind => return None,
-                Patience::Usual => LANE_TIMEOUT,
-                Patience::Little => self.little(),
+                WaitPolicy::Usual => LANE_TIMEOUT,
+                WaitPolicy::Little => self.little(),
             };
             Some(clock::sleep(timeout))
         };
@@ -137,7 +137,7 @@ impl Replicator {
         let waited = began.elapsed().as_nanos() as u64;
         self.waited.fetch_add(waited, Ordering::Relaxed);
         if places.len() < self.membership.receivers().len() {
-            let sent_to: BTreeSet<NodeId> = places.iter().map(Place::node).collect();
+            let sent_to: BTreeSet<NodeId> = places.iter().map(WindowSlot::node).collect();
             let members = self.membership.receivers().keys().copied().map(NodeId);
             let skipped = members.filter(|node| !sent_to.contains(node));
             skipped.for_each(|node| self.group.pressure.laggards.note_late(node));
@@ -174,7 +174,7 @@ impl Replicator {
     /// client disconnects.
     fn copy(
         &self,
-        place: Place,
+        place: WindowSlot,
         frame: Frame,
         permit: Option<Permit>,
     ) -> JoinHandle<(NodeId, Result<u64, WriteFrameError>)> {
@@ -194,9 +194,9 @@ impl Replicator {
     pub(super) async fn finish(self, run: &ChunkRun) -> Result<Vec<Copies>, KvError> {
         let laggards = &self.group.pressure.laggards;
         let timeout_of = |node| match self.group.patience(node) {
-            Patience::Usual => SLOWEST_TIMEOUT,
-            Patience::Little => self.little().min(SLOWEST_TIMEOUT),
-            Patience::UntilStored => COPY_TIMEOUT,
+            WaitPolicy::Usual => SLOWEST_TIMEOUT,
+            WaitPolicy::Little => self.little().min(SLOWEST_TIMEOUT),
+            WaitPolicy::UntilStored => COPY_TIMEOUT,
         };
         let timeout = self.window.unanswered().map(timeout_of).max();
         // A slower replica catches up later from the list of missing copies.
@@ -262,8 +262,8 @@ async fn store_on(group: &Group, node: NodeId, frame: &Frame) -> Result<u64, Wri
     let deadline = clock::now() + COPY_TIMEOUT;
     // A retry would make a slow disk write the frame twice.
     let timeout = match group.patience(node) {
-        Patience::Usual => ANSWER_TIMEOUT,
-        Patience::Little | Patience::UntilStored => COPY_TIMEOUT,
+        WaitPolicy::Usual => ANSWER_TIMEOUT,
+        WaitPolicy::Little | WaitPolicy::UntilStored => COPY_TIMEOUT,
     };
     loop {
         let asked = peers.ask(node, group.id, what.clone(), timeout).await;

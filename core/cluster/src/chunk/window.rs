@@ -26,7 +26,7 @@ use super::tally::Tally;
 use crate::store::frames::FrameIndex;
 
 /// The slots for frames in flight to one replica.
-struct Lane {
+struct ReplicaWindow {
     node: NodeId,
     room: Arc<Semaphore>,
     /// Its last copy failed or its slots were full for too long, so frames do not wait for it.
@@ -35,7 +35,7 @@ struct Lane {
 
 /// The send window of one body. See the module documentation.
 pub(super) struct Window {
-    lanes: Vec<Lane>,
+    lanes: Vec<ReplicaWindow>,
     /// Slots per replica.
     places: usize,
     tally: Mutex<Tally>,
@@ -43,7 +43,7 @@ pub(super) struct Window {
 }
 
 /// The slot that a frame occupies in one replica's window until the replica responds.
-pub(super) struct Place {
+pub(super) struct WindowSlot {
     window: Arc<Window>,
     lane: usize,
     at: FrameIndex,
@@ -53,7 +53,7 @@ pub(super) struct Place {
 impl Window {
     /// A window with `places` slots for each of these replicas.
     pub(super) fn new(members: impl IntoIterator<Item = u64>, places: usize) -> Arc<Window> {
-        let lane = |node| Lane {
+        let lane = |node| ReplicaWindow {
             node: NodeId(node),
             room: Arc::new(Semaphore::new(places)),
             is_behind: AtomicBool::default(),
@@ -75,7 +75,7 @@ impl Window {
         at: FrameIndex,
         enough: impl Fn(&BTreeSet<u64>) -> bool,
         patience: impl Fn(NodeId, bool) -> Option<P>,
-    ) -> Vec<Place> {
+    ) -> Vec<WindowSlot> {
         let (mut taken, mut full) = (Vec::new(), Vec::new());
         for (number, lane) in self.lanes.iter().enumerate() {
             let room = match lane.room.clone().try_acquire_owned() {
@@ -110,7 +110,7 @@ impl Window {
             }
         }
         self.tally.lock().sent(at, taken.len());
-        let place = |(lane, room)| Place {
+        let place = |(lane, room)| WindowSlot {
             window: self.clone(),
             lane,
             at,
@@ -144,7 +144,7 @@ impl Window {
     }
 }
 
-impl Place {
+impl WindowSlot {
     /// The replica that this slot belongs to.
     pub(super) fn node(&self) -> NodeId {
         self.window.lanes[self.lane].node

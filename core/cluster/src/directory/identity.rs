@@ -16,7 +16,7 @@ use minikv_base::env::clock;
 use minikv_base::ids::TenantId;
 use minikv_base::types::{Bucket, IdentityChange, KvError, Refusal, Tenant};
 use minikv_proto::{entry as wire, row};
-use minikv_state::answer::Done;
+use minikv_state::apply_result::Done;
 use minikv_state::cluster_version::{ClusterVersion, VersionRow};
 use minikv_state::entry::Body;
 use minikv_state::identity::{TABLE, VERSION};

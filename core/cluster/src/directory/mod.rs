@@ -10,9 +10,9 @@
 //!   group 0 keeps the list of unfinished pushes, and its leader finishes them.
 //! * Bucket state is pushed in full, and a group accepts only a higher epoch.
 
-mod account_look;
-mod deals;
 pub mod identity;
+mod quota_allocate;
+mod quota_usage;
 pub mod secrets;
 mod tables;
 
@@ -25,7 +25,7 @@ use minikv_base::types::{
 };
 use minikv_proto::entry as wire;
 use minikv_proto::row;
-use minikv_state::answer::{Answer, Done, TryAgain, versioning_to_row};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain, versioning_to_row};
 use minikv_state::entry::Body;
 use minikv_state::lock::default_retention;
 use minikv_state::{self as state, read};
@@ -181,13 +181,13 @@ impl Router {
             let directory = self.directory()?;
             for _ in 0..MAX_REPLANS {
                 match directory.propose(body.clone(), &[], kind).await? {
-                    Answer::Done(done) => return Ok(Outcome::Done(done)),
-                    Answer::Refused(refusal) => return Err(refusal.into()),
-                    Answer::TryAgain(TryAgain::Blocked(txn)) => {
+                    ApplyResult::Done(done) => return Ok(Outcome::Done(done)),
+                    ApplyResult::Refused(refusal) => return Err(refusal.into()),
+                    ApplyResult::TryAgain(TryAgain::Blocked(txn)) => {
                         resolver::resolve_after_wait(self, &directory, &txn).await?;
                     }
-                    Answer::TryAgain(TryAgain::StaleEpoch(_)) => return Ok(Outcome::Stale),
-                    Answer::TryAgain(again) => {
+                    ApplyResult::TryAgain(TryAgain::StaleEpoch(_)) => return Ok(Outcome::Stale),
+                    ApplyResult::TryAgain(again) => {
                         return Err(KvError::Unavailable(format!("group 0: {again}")));
                     }
                 }
@@ -216,12 +216,12 @@ impl Router {
         for _ in 0..MAX_REPLANS {
             let body = Body::SetFacts(wire::SetFacts { facts: Some(facts) });
             match group.propose_idempotent(body).await? {
-                Answer::Done(_) => return Ok(()),
-                Answer::Refused(refusal) => return Err(refusal.into()),
-                Answer::TryAgain(TryAgain::Blocked(txn)) => {
+                ApplyResult::Done(_) => return Ok(()),
+                ApplyResult::Refused(refusal) => return Err(refusal.into()),
+                ApplyResult::TryAgain(TryAgain::Blocked(txn)) => {
                     resolver::resolve_after_wait(self, group, &txn).await?
                 }
-                Answer::TryAgain(again) => {
+                ApplyResult::TryAgain(again) => {
                     return Err(KvError::Unavailable(format!("{}: {again}", group.id)));
                 }
             }
@@ -262,7 +262,7 @@ impl Router {
             group: u32::from(group.0),
         });
         match self.directory()?.propose_idempotent(body).await? {
-            Answer::Done(_) => Ok(()),
+            ApplyResult::Done(_) => Ok(()),
             other => Err(KvError::Unavailable(format!("group 0: {other}"))),
         }
     }

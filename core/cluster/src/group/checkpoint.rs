@@ -30,7 +30,7 @@ use super::registry::Registry;
 use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
 use crate::replica::CheckpointLimits;
-use crate::store::Store;
+use crate::store::LocalStore;
 
 /// An idle group is checkpointed when other groups have written this many times `log_bytes` since
 /// its last checkpoint. Otherwise its few entries would pin old segments.
@@ -53,14 +53,14 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Backpressure on the writes of all groups of a node: commands wait while too many rows await a
 /// checkpoint, and uploads sometimes wait for other nodes.
-pub struct Pressure {
+pub struct Backpressure {
     budget: Arc<OverlayBudget>,
     pub laggards: Laggards,
     pauses: AtomicUsize,
 }
 
 /// New commands on this node wait until this is dropped.
-pub struct Pause(Arc<Pressure>);
+pub struct Pause(Arc<Backpressure>);
 
 impl Drop for Pause {
     fn drop(&mut self) {
@@ -68,9 +68,9 @@ impl Drop for Pause {
     }
 }
 
-impl Pressure {
-    pub fn new(budget: Arc<OverlayBudget>) -> Pressure {
-        Pressure {
+impl Backpressure {
+    pub fn new(budget: Arc<OverlayBudget>) -> Backpressure {
+        Backpressure {
             budget,
             laggards: Laggards::default(),
             pauses: AtomicUsize::new(0),
@@ -94,7 +94,7 @@ impl Pressure {
 /// Takes checkpoints when they are due, for all groups of a node.
 pub struct Checkpoints {
     pub registry: Arc<Registry>,
-    pub store: Arc<Store>,
+    pub store: Arc<LocalStore>,
     pub budget: Arc<OverlayBudget>,
     pub limits: CheckpointLimits,
     /// Notified by a replica that has grown past the limits.

@@ -23,7 +23,7 @@ use minikv_storage::engine::{EngineError, View};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
-use super::clocks::Clocks;
+use super::clock_skew::Clocks;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ClusterState {

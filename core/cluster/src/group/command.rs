@@ -5,7 +5,7 @@ use minikv_base::types::content::Malformed;
 use minikv_base::types::{KvError, Refusal};
 use minikv_proto::entry as wire;
 use minikv_state::cluster_version::{ClusterVersion, needed_by};
-use minikv_state::entry::{Body, Entry, NotTaken, with_time};
+use minikv_state::entry::{Body, Entry, ForwardedEntryError, with_time};
 use prost::Message;
 
 use crate::raft::types::Command;
@@ -17,7 +17,10 @@ const ROOM_FOR_COMMAND: usize = 64;
 
 /// The command to propose for an entry that another node encoded, unchanged except for the time.
 /// Also returns the cluster version that it needs.
-pub(crate) fn of_peer(entry: &Bytes, now_ms: u64) -> Result<(Command, ClusterVersion), NotTaken> {
+pub(crate) fn of_peer(
+    entry: &Bytes,
+    now_ms: u64,
+) -> Result<(Command, ClusterVersion), ForwardedEntryError> {
     if entry.len() > MAX_ENTRY_BYTES {
         return Err(Malformed("length of an entry").into());
     }

@@ -10,7 +10,7 @@
 //! Always true:
 //! * a command that may have been proposed is resent only with its original session and sequence.
 //!   Commands without a session are idempotent;
-//! * an entry has the time of the leader that proposes it (`clocks`), not of the node that received
+//! * an entry has the time of the leader that proposes it (`clock_skew`), not of the node that received
 //!   the request. Everything else is unchanged;
 //! * a leader proposes nothing that it cannot decode, such as a command from a newer build. Every
 //!   replica would halt on it;
@@ -23,10 +23,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::{KvError, Refusal};
 use minikv_proto::peer::{self, ask, proposed, reply};
-use minikv_state::answer::Answer;
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_storage::log::{Permit, WriteKind};
 
@@ -47,7 +47,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The outcome of one attempt.
 enum Attempt {
-    Answered(Answer),
+    Answered(ApplyResult),
     /// It was definitely not proposed.
     NotProposed(String),
     /// It may have been proposed.
@@ -103,7 +103,7 @@ impl Group {
                         // The leader sets its own time.
                         let command = proposal.stamp(0, command);
                         let asked = self.ask_leader(peers, leader, command.bytes, kind);
-                        steps::waits(Step::Leader, Some(self.id), asked).await
+                        steps::waits(WaitStep::Leader, Some(self.id), asked).await
                     }
                 };
                 let why = match attempt {
@@ -160,7 +160,7 @@ impl Group {
             }
         };
         match outcome {
-            Some(Outcome::Answer(answer)) => match Answer::of_wire(answer) {
+            Some(Outcome::Answer(answer)) => match ApplyResult::of_wire(answer) {
                 Ok(answer) => Attempt::Answered(answer),
                 Err(error) => Attempt::Unknown(error.to_string()),
             },
@@ -238,10 +238,10 @@ fn is_refused(proposed: &peer::Proposed) -> bool {
 
 /// Proposes a command on this node, which is the leader.
 async fn propose(group: GroupId, raft: &RaftHandle, command: Command) -> Attempt {
-    let committing = steps::begin(Step::Commit, Some(group));
+    let committing = steps::begin(WaitStep::Commit, Some(group));
     match clock::timeout(LEADER_ANSWER_TIMEOUT, raft.write(command)).await {
         Ok(Ok(answer)) => {
-            committing.then(Step::Apply, answer.applied_from);
+            committing.then(WaitStep::Apply, answer.applied_from);
             match answer.answer {
                 Some(answer) => Attempt::Answered(answer),
                 None => Attempt::Unknown("the command returned no result".to_owned()),

@@ -30,7 +30,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long an upload waits for a replica that is behind the majority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Patience {
+pub(crate) enum WaitPolicy {
     Usual,
     /// It was late recently.
     Little,
@@ -45,7 +45,7 @@ struct Member {
 }
 
 #[derive(Default)]
-struct Known {
+struct LagState {
     members: BTreeMap<NodeId, Member>,
     looked_at: BTreeMap<GroupId, Instant>,
     /// The lowest number of missing copies that a replica has had since it first had any, and when
@@ -56,26 +56,26 @@ struct Known {
 /// The lag of other nodes as seen by this node's uploads. Tracked per node, because a node's groups
 /// share its disks.
 #[derive(Default)]
-pub struct Laggards(Mutex<Known>);
+pub struct Laggards(Mutex<LagState>);
 
 fn is_within(time: Duration, at: Option<Instant>) -> bool {
     at.is_some_and(|at| at.elapsed() < time)
 }
 
 impl Laggards {
-    pub(crate) fn patience(&self, group: GroupId, node: NodeId) -> Patience {
+    pub(crate) fn patience(&self, group: GroupId, node: NodeId) -> WaitPolicy {
         let known = self.0.lock();
         let Some(member) = known.members.get(&node) else {
-            return Patience::Usual;
+            return WaitPolicy::Usual;
         };
         let fewest = known.fewest_missing.get(&(group, node));
         let grows = fewest.is_some_and(|(_, at)| at.elapsed() >= MAY_GROW_FOR);
         if grows && is_within(ALIVE_FOR, member.answered_at) {
-            return Patience::UntilStored;
+            return WaitPolicy::UntilStored;
         }
         match is_within(LATE_FOR, member.late_at) {
-            true => Patience::Little,
-            false => Patience::Usual,
+            true => WaitPolicy::Little,
+            false => WaitPolicy::Usual,
         }
     }
 
@@ -146,23 +146,23 @@ mod tests {
             minutes(&laggards, 60, |minute| 10 + minute % 3).await;
             assert_eq!(
                 laggards.patience(GROUP, SLOW),
-                Patience::Usual,
+                WaitPolicy::Usual,
                 "it keeps up"
             );
             minutes(&laggards, 6, |minute| 20 + 10 * minute).await;
             assert_eq!(
                 laggards.patience(GROUP, SLOW),
-                Patience::Usual,
+                WaitPolicy::Usual,
                 "it may recover"
             );
             minutes(&laggards, 5, |minute| 100 + 10 * minute).await;
-            assert_eq!(laggards.patience(GROUP, SLOW), Patience::UntilStored);
+            assert_eq!(laggards.patience(GROUP, SLOW), WaitPolicy::UntilStored);
             minutes(&laggards, 1, |_| 50).await;
-            assert_eq!(laggards.patience(GROUP, SLOW), Patience::UntilStored);
+            assert_eq!(laggards.patience(GROUP, SLOW), WaitPolicy::UntilStored);
             minutes(&laggards, 1, |_| 10).await;
             assert_eq!(
                 laggards.patience(GROUP, SLOW),
-                Patience::Usual,
+                WaitPolicy::Usual,
                 "it caught up"
             );
         });
@@ -176,14 +176,14 @@ mod tests {
             for missing in 1..100 {
                 clock::sleep(Duration::from_secs(60)).await;
                 laggards.note_missing(GROUP, &[(SLOW.0, missing)].into());
-                assert_eq!(laggards.patience(GROUP, SLOW), Patience::Usual);
+                assert_eq!(laggards.patience(GROUP, SLOW), WaitPolicy::Usual);
             }
             laggards.note_late(SLOW);
-            assert_eq!(laggards.patience(GROUP, SLOW), Patience::Little);
+            assert_eq!(laggards.patience(GROUP, SLOW), WaitPolicy::Little);
             clock::sleep(LATE_FOR).await;
             assert_eq!(
                 laggards.patience(GROUP, SLOW),
-                Patience::Usual,
+                WaitPolicy::Usual,
                 "it may be back"
             );
         });

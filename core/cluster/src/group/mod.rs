@@ -18,7 +18,7 @@
 //! | `checkpoint`, `install`, `damaged_log` | checkpoints and purges, snapshots from a leader, starting with a damaged log |
 //! | `laggards` | replicas whose disks cannot keep up with uploads |
 //! | `leader_memory`, `keepalive` | which stages and chunks are in use, as the leader knows it |
-//! | `registry`, `cluster_cache`, `clocks` | the groups of this node, and its view of the cluster and of the other clocks |
+//! | `registry`, `cluster_cache`, `clock_skew` | the groups of this node, and its view of the cluster and of the other clocks |
 //!
 //! Belongs here: everything that any caller of a group needs, regardless of what its entries do.
 //!
@@ -27,7 +27,7 @@
 //! (`shard`), which groups a node hosts (`node::cluster::hosting`).
 
 pub mod checkpoint;
-mod clocks;
+mod clock_skew;
 pub mod cluster_cache;
 pub mod command;
 pub mod damaged_log;
@@ -57,9 +57,9 @@ use minikv_base::types::KvError;
 use minikv_storage::log::Log;
 use parking_lot::{Mutex, RwLock};
 
-use self::checkpoint::Pressure;
+use self::checkpoint::Backpressure;
 use self::install::Installer;
-use self::laggards::Patience;
+use self::laggards::WaitPolicy;
 use self::leader_memory::LeaderMemory;
 use self::other_nodes::OtherNodes;
 use self::read::Rounds;
@@ -98,7 +98,7 @@ pub struct Group {
     pub id: GroupId,
     pub replica: Arc<Replica>,
     pub log: Arc<Log>,
-    pub pressure: Arc<Pressure>,
+    pub pressure: Arc<Backpressure>,
     /// Shared by all `Group`s that this node has had for the group, because a request may have
     /// started before a replica was added or removed.
     pub memory: Arc<LeaderMemory>,
@@ -128,7 +128,7 @@ impl Group {
     pub fn new(
         replica: Arc<Replica>,
         log: Arc<Log>,
-        pressure: Arc<Pressure>,
+        pressure: Arc<Backpressure>,
         peers: Option<Arc<dyn Peers>>,
         memory: Arc<LeaderMemory>,
     ) -> Group {
@@ -259,7 +259,7 @@ impl Group {
     }
 
     /// How long an upload waits for a replica that is behind the majority.
-    pub(crate) fn patience(&self, member: NodeId) -> Patience {
+    pub(crate) fn patience(&self, member: NodeId) -> WaitPolicy {
         self.pressure.laggards.patience(self.id, member)
     }
 

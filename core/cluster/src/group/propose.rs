@@ -24,9 +24,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_base::env::clock;
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
-use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
 use minikv_storage::log::{Permit, Stream, WriteKind};
 
@@ -71,7 +71,7 @@ impl Group {
         body: Body,
         payload: &[u8],
         kind: WriteKind,
-    ) -> Result<Answer, KvError> {
+    ) -> Result<ApplyResult, KvError> {
         let is_sent_once = self.peers.is_none() && matches!(body, Body::Put(_) | Body::Delete(_));
         let mut proposal = Proposal::new(body, payload)?;
         let _permit = self.admit(kind, proposal.len()).await?;
@@ -112,7 +112,7 @@ impl Group {
         body: Body,
         payload: &[u8],
         kind: WriteKind,
-    ) -> Result<Answer, KvError> {
+    ) -> Result<ApplyResult, KvError> {
         let mut proposal = Proposal::new(body, payload)?;
         let _permit = self.admit(kind, proposal.len()).await?;
         let sent = self
@@ -123,8 +123,8 @@ impl Group {
     }
 
     /// The result, or `None` if the session has ended and the command was definitely not applied.
-    fn settled(&self, sent: Sent, session: &Arc<Session>) -> Result<Option<Answer>, KvError> {
-        if sent.answer != Answer::TryAgain(TryAgain::SessionGone) {
+    fn settled(&self, sent: Sent, session: &Arc<Session>) -> Result<Option<ApplyResult>, KvError> {
+        if sent.answer != ApplyResult::TryAgain(TryAgain::SessionGone) {
             return Ok(Some(sent.answer));
         }
         self.forget_session(session);
@@ -138,7 +138,7 @@ impl Group {
     }
 
     /// Commits an idempotent command, which needs no session.
-    pub fn propose_idempotent(&self, body: Body) -> BoxFuture<'_, Result<Answer, KvError>> {
+    pub fn propose_idempotent(&self, body: Body) -> BoxFuture<'_, Result<ApplyResult, KvError>> {
         Box::pin(async move {
             let mut proposal = Proposal::new(body, &[])?;
             let kind = WriteKind::Releasing;
@@ -161,7 +161,7 @@ impl Group {
                 Some(_) => self.log.admit_command(bytes).await,
             }
         };
-        let permit = steps::waits(Step::Room, Some(self.id), admitted).await;
+        let permit = steps::waits(WaitStep::Room, Some(self.id), admitted).await;
         permit.map_err(|error| KvError::Unavailable(error.to_string()))
     }
 
@@ -270,7 +270,7 @@ impl Group {
             };
             let command = proposal.stamp(clock::wall_ms(), sequence.map(Sequence::command));
             let mut write = std::pin::pin!(raft.write(command));
-            let committing = steps::begin(Step::Commit, Some(self.id));
+            let committing = steps::begin(WaitStep::Commit, Some(self.id));
             let written = loop {
                 match clock::timeout(DISK_CHECK_INTERVAL, &mut write).await {
                     Ok(written) => break written,
@@ -282,7 +282,7 @@ impl Group {
             };
             match written {
                 Ok(answer) => {
-                    committing.then(Step::Apply, answer.applied_from);
+                    committing.then(WaitStep::Apply, answer.applied_from);
                     let Some(answer) = answer.answer else {
                         return Err(KvError::Unknown(format!(
                             "{}: the command returned no result",
@@ -339,7 +339,7 @@ impl Group {
                     other => other,
                 })?;
             match opened.answer {
-                Answer::Done(Done::Session(id)) => {
+                ApplyResult::Done(Done::Session(id)) => {
                     let session = Arc::new(Session::new(id));
                     *self.session.write() = Some(session.clone());
                     Ok(session)
@@ -370,7 +370,7 @@ impl Group {
 
 /// A command that received a result.
 pub(crate) struct Sent {
-    pub answer: Answer,
+    pub answer: ApplyResult,
     /// It cannot have been proposed before the attempt that returned the result.
     pub only_once: bool,
 }

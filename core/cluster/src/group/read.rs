@@ -26,7 +26,7 @@ use futures::future::{BoxFuture, Shared};
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::sync::Mutex;
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
 use minikv_proto::peer::{self, ask, read_at, reply};
 use minikv_storage::engine::View;
@@ -71,11 +71,11 @@ type Round = Shared<IndexFuture>;
 /// Confirmation rounds, shared by reads.
 #[derive(Default)]
 pub(crate) struct Rounds {
-    inner: Mutex<Both>,
+    inner: Mutex<RoundState>,
 }
 
 #[derive(Default)]
-struct Both {
+struct RoundState {
     /// Already started, so new reads cannot join it.
     running: Option<Round>,
     /// It begins when the running one ends.
@@ -146,7 +146,7 @@ impl Group {
         }
         // Boxed, so that the future of a read that needs no round stays small.
         let confirmed = self.confirm_through_leader(raft, peers.clone());
-        Box::pin(steps::waits(Step::ReadIndex, Some(self.id), confirmed)).await
+        Box::pin(steps::waits(WaitStep::ReadIndex, Some(self.id), confirmed)).await
     }
 
     async fn confirm_through_leader(
@@ -156,7 +156,7 @@ impl Group {
     ) -> Result<(), KvError> {
         let deadline = clock::now() + READ_TIMEOUT;
         let index = loop {
-            let asker = Asker {
+            let asker = ReadIndexClient {
                 group: self.id,
                 node: self.replica.node,
                 raft: raft.clone(),
@@ -238,14 +238,14 @@ async fn own_index(raft: RaftHandle) -> Result<u64, ReadIndexError> {
 }
 
 /// Gets the index from the leader, on whichever node it is.
-struct Asker {
+struct ReadIndexClient {
     group: GroupId,
     node: NodeId,
     raft: RaftHandle,
     peers: Arc<dyn Peers>,
 }
 
-impl Asker {
+impl ReadIndexClient {
     async fn index(self, deadline: Instant) -> Result<u64, ReadIndexError> {
         loop {
             let asked = match self.raft.leader() {
@@ -280,7 +280,7 @@ impl Asker {
 
 /// For planted bugs.
 #[cfg(feature = "planted")]
-impl Both {
+impl RoundState {
     /// The running round, which may have taken its index before a new read arrived.
     fn unfinished(&self) -> Option<Round> {
         let running = self.running.as_ref()?;

@@ -114,7 +114,7 @@ impl Group {
             });
         }
         let view = self.read().await?;
-        let Answer { mut rows, is_full } = rows_of(&*view, &asked).map_err(unreadable)?;
+        let RowsResponse { mut rows, is_full } = rows_of(&*view, &asked).map_err(unreadable)?;
         rows.applied = self.replica.applied();
         if is_full {
             rows.moment = self.read_views.hold(Arc::from(view));
@@ -124,14 +124,14 @@ impl Group {
 }
 
 /// As many of the requested rows as fit into a message.
-pub struct Answer {
+pub struct RowsResponse {
     pub rows: peer::RowsAre,
     /// More rows remain.
     pub is_full: bool,
 }
 
-pub(crate) fn rows_of(view: &dyn View, asked: &peer::Rows) -> Result<Answer, EngineError> {
-    let mut answer = Answer {
+pub(crate) fn rows_of(view: &dyn View, asked: &peer::Rows) -> Result<RowsResponse, EngineError> {
+    let mut answer = RowsResponse {
         rows: peer::RowsAre::default(),
         is_full: false,
     };

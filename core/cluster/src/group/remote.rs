@@ -33,7 +33,7 @@ use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
 use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
 use minikv_proto::peer::{ask, reply};
 use minikv_storage::engine::damage::{DamagedFile, RepairedFile};
@@ -41,7 +41,7 @@ use minikv_storage::engine::export::Export;
 use minikv_storage::engine::incoming::ReceivedCheckpoint;
 use minikv_storage::engine::repair::ScrubPosition;
 use minikv_storage::engine::{
-    Batch, BeforeDurable, CheckpointInfo, Engine, EngineError, RowIter, View, unreadable,
+    BeforeDurable, CheckpointInfo, Engine, EngineBatch, EngineError, RowIter, View, unreadable,
 };
 
 use super::Group;
@@ -129,7 +129,7 @@ impl Group {
                 break;
             }
             let rows = self.fetch(others, &**peers, &mut fetched, missing);
-            steps::waits(Step::RemoteRows, Some(self.id), rows).await?;
+            steps::waits(WaitStep::RemoteRows, Some(self.id), rows).await?;
         }
         Err(self.unavailable("the read needs too many rows from another node"))
     }
@@ -253,7 +253,7 @@ impl Engine for NoLocalRows {
         Box::new(NoLocalRows)
     }
 
-    fn write(&self, _: Batch) -> Result<(), EngineError> {
+    fn write(&self, _: EngineBatch) -> Result<(), EngineError> {
         Err(not_here())
     }
 

@@ -1,7 +1,7 @@
 //! The change feed over all groups: pages that resume from a token, on any node.
 //!
 //! ```text
-//!   feed_now ──> token ──> changes ──> page, next token ──> changes ──> ... nothing more: wait (`changed`)
+//!   feed_now ──> token ──> changes ──> page, next token ──> changes ──> ... nothing more: wait (`change_notifier`)
 //!       list the keys meanwhile: any change that the listing misses comes after the token
 //! ```
 //! Always true:
@@ -12,14 +12,14 @@
 //! * an unreadable group delays the changes of other groups by at most a few seconds per page.
 //!
 //! Elsewhere: what the groups keep (`state::changes`), reading one of them (`read::changes`),
-//! notifying readers (`changed`).
+//! notifying readers (`change_notifier`).
 
 use futures::future::{join_all, try_join_all};
 use minikv_base::types::{
     ChangeFilter, ChangesError, ChangesPage, FeedPosition, FeedToken, KvError,
 };
 use minikv_proto::entry as wire;
-use minikv_state::answer::Answer;
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::cluster_version::{CHANGES, UNCOVERED};
 use minikv_state::entry::Body;
 use minikv_state::read::{self, FeedPage, FeedRead};
@@ -121,9 +121,9 @@ async fn keep_changes(group: &Group, record_uncovered: bool) -> Result<(), KvErr
         record_uncovered,
     });
     match group.propose_idempotent(body).await? {
-        Answer::Done(_) => Ok(()),
-        Answer::Refused(why) => Err(why.into()),
-        Answer::TryAgain(why) => Err(KvError::Unavailable(format!("{}: {why}", group.id))),
+        ApplyResult::Done(_) => Ok(()),
+        ApplyResult::Refused(why) => Err(why.into()),
+        ApplyResult::TryAgain(why) => Err(KvError::Unavailable(format!("{}: {why}", group.id))),
     }
 }
 

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use minikv_base::ids::VShard;
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::content::Content;
 use minikv_base::types::{
     ByteRange, ContentStream, KvError, Part, Refusal, Version, VersionSelector,
 };
 use minikv_state::read;
 use minikv_storage::engine::View;
-use minikv_storage::log::Item;
+use minikv_storage::log::LogItem;
 
 use super::Kv;
 use crate::chunk::get::{self, Extent};
@@ -60,7 +60,7 @@ impl Kv {
             } => {
                 let group = self.router().route(version.bucket, &version.key)?.group;
                 let read = get::inline(&group, *payload, *offset, *len, *crc64);
-                let mut read = steps::waits(Step::ReadContent, Some(group.id), read).await;
+                let mut read = steps::waits(WaitStep::ReadContent, Some(group.id), read).await;
                 if matches!(read, Err(ReadItemError::Absent(_)))
                     && group.peers.is_some()
                     && self.still_exists(version).await?
@@ -133,13 +133,13 @@ impl Kv {
     }
 
     /// The error for a version that exists but whose data is not on this node.
-    async fn missing_bytes(&self, version: &Version, item: Item) -> KvError {
+    async fn missing_bytes(&self, version: &Version, item: LogItem) -> KvError {
         let route = match self.router().route(version.bucket, &version.key) {
             Ok(route) => route,
             Err(error) => return error,
         };
         match item {
-            Item::Payload(payload) if route.group.peers.is_some() => {
+            LogItem::Payload(payload) if route.group.peers.is_some() => {
                 match get::payload_on_peer(&route.group, payload).await {
                     ReadItemError::Other(error) => error,
                     ReadItemError::Absent(item) => self.report_missing(version, &item),
@@ -161,7 +161,7 @@ impl Kv {
         })
     }
 
-    fn report_missing(&self, version: &Version, item: &Item) -> KvError {
+    fn report_missing(&self, version: &Version, item: &LogItem) -> KvError {
         let key = String::from_utf8_lossy(&version.key);
         let what = format!("{key}: {item} is missing on this disk");
         self.inner.store.damage.note_missing(*item, what.clone());

@@ -8,7 +8,7 @@ use minikv_base::ids::VShard;
 use minikv_base::types::{
     Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
 };
-use minikv_state::list_merge::{Merge, Next, covers_all};
+use minikv_state::list_merge::{Merge, MergeStep, covers_all};
 use minikv_state::read::{self, Decisions, Lookup};
 use minikv_state::{list_uploads, list_versions};
 use minikv_storage::engine::View;
@@ -61,8 +61,8 @@ impl Kv {
         let mut share = share_of(max, groups.len());
         loop {
             match merge.step() {
-                Next::Page(page) => return Ok(Some(page)),
-                Next::Ask(asks) => {
+                MergeStep::Page(page) => return Ok(Some(page)),
+                MergeStep::Ask(asks) => {
                     for (at, from) in asks {
                         let is_remote = groups[at].is_remote();
                         let most = match is_remote && !request.delimiter.is_empty() {

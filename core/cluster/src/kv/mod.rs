@@ -12,7 +12,7 @@
 //! changed, apply detects the stale epoch and the request is replanned here (`plan`), transparently
 //! to the gateway.
 
-mod changed;
+mod change_notifier;
 pub mod changes;
 mod get;
 mod listing;
@@ -27,7 +27,7 @@ mod uploads;
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use changed::Changed;
+pub use change_notifier::ChangeNotifier;
 use minikv_base::ids::{BucketId, TenantId};
 use minikv_base::jobs::Jobs;
 pub use minikv_base::types::*;
@@ -39,10 +39,10 @@ pub use minikv_storage::engine::EngineError;
 pub use stage::StageWriter;
 pub use transact::MAX_INLINE_TOGETHER;
 
-use self::changed::LookOut;
+use self::change_notifier::FeedWatcher;
 pub use crate::directory::identity::IdentityView;
 use crate::shard::router::Router;
-use crate::store::Store;
+use crate::store::LocalStore;
 use crate::txn::driver;
 
 /// A handle to the store through one node. Cheap to clone.
@@ -58,10 +58,10 @@ pub type Recheck = Arc<dyn Fn(&Bucket) -> bool + Send + Sync>;
 
 pub struct Inner {
     pub router: Arc<Router>,
-    pub store: Arc<Store>,
+    pub store: Arc<LocalStore>,
     pub chunk_bytes: u32,
     pub inline_bytes: usize,
-    pub look_out: LookOut,
+    pub look_out: FeedWatcher,
 }
 
 impl Kv {

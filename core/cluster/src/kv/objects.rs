@@ -7,7 +7,7 @@ use minikv_base::types::{
     VersionSelector, Written,
 };
 use minikv_proto::entry as wire;
-use minikv_state::answer::Done;
+use minikv_state::apply_result::Done;
 use minikv_state::cluster_version::{REPLACES_TAGS, REVISIONS};
 use minikv_state::entry::{self, Body};
 use minikv_state::lock;
@@ -15,7 +15,7 @@ use minikv_state::read::{self, Decisions, Lookup};
 use minikv_storage::log::WriteKind;
 
 use super::Kv;
-use super::plan::{Outcome, Plan};
+use super::plan::{CommandOutcome, CommandPlan};
 use crate::chunk::put::abandon;
 use crate::chunk::replicate;
 use crate::txn::resolver;
@@ -45,8 +45,8 @@ impl Kv {
         }
         let conditions = entry::conditions(&to_check);
         let version = entry::new_version(&new);
-        let mut claim = Claim::new(self, content)?;
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut claim = ContentClaim::new(self, content)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let outcome = claim.run(&mut plan, |target, content| {
             Body::Put(wire::Put {
                 target: Some(target),
@@ -120,7 +120,7 @@ impl Kv {
     ) -> Result<Deleted, KvError> {
         self.prepare_for(&conditions).await?;
         let conditions = entry::conditions(&conditions);
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let version = match &which {
             VersionSelector::Current => None,
             VersionSelector::Null => Some(wire::delete_version::Version::Null(true)),
@@ -189,7 +189,7 @@ impl Kv {
         tags: Bytes,
         replaces: Option<Bytes>,
     ) -> Result<Written, KvError> {
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let version = match &which {
             VersionSelector::Current => None,
             VersionSelector::Null => Some(wire::set_tags::Version::Null(true)),
@@ -230,7 +230,7 @@ impl Kv {
         change: LockChange,
         bypass_governance: bool,
     ) -> Result<Written, KvError> {
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let version = match &which {
             VersionSelector::Current => None,
             VersionSelector::Null => Some(wire::set_lock::Version::Null(true)),
@@ -270,7 +270,7 @@ impl Kv {
         new: NewVersion,
         conditions: Conditions,
     ) -> Result<Option<Written>, KvError> {
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let from = self.router().route(source.bucket, &source.key)?;
         if from.vshard != plan.route.vshard {
             return Ok(None);
@@ -299,10 +299,10 @@ impl Kv {
             let group = plan.route.group.clone();
             let answer = group.propose(body, &[], WriteKind::Ordinary).await?;
             match plan.outcome_of(answer).await? {
-                Some(Outcome::Done(Done::Written(written))) => return Ok(Some(written)),
-                Some(Outcome::SourceChanged) => return Err(Refusal::NoSuchVersion.into()),
-                Some(Outcome::Done(other)) => return Err(unexpected(&other)),
-                Some(Outcome::PartsChanged | Outcome::StalePlacement) | None => {}
+                Some(CommandOutcome::Done(Done::Written(written))) => return Ok(Some(written)),
+                Some(CommandOutcome::SourceChanged) => return Err(Refusal::NoSuchVersion.into()),
+                Some(CommandOutcome::Done(other)) => return Err(unexpected(&other)),
+                Some(CommandOutcome::PartsChanged | CommandOutcome::StalePlacement) | None => {}
             }
         }
     }
@@ -312,34 +312,34 @@ impl Kv {
 const MAX_CLAIMS: usize = 4;
 
 /// The content of a new version or part, as an entry carries it.
-pub(super) struct Claim {
+pub(super) struct ContentClaim {
     pub payload: Bytes,
     pub content: Option<wire::NewContent>,
     staged: Option<minikv_base::types::Staged>,
 }
 
-impl Claim {
-    pub(super) fn new(kv: &Kv, content: NewContent) -> Result<Claim, KvError> {
-        let claim = Claim::of(content);
+impl ContentClaim {
+    pub(super) fn new(kv: &Kv, content: NewContent) -> Result<ContentClaim, KvError> {
+        let claim = ContentClaim::of(content);
         claim.check_inline(kv)?;
         Ok(claim)
     }
 
     /// The caller must still call `check_inline`.
-    pub(super) fn of(content: NewContent) -> Claim {
+    pub(super) fn of(content: NewContent) -> ContentClaim {
         match content {
-            NewContent::Inline(payload) => Claim {
+            NewContent::Inline(payload) => ContentClaim {
                 content: entry::inline(&payload),
                 payload,
                 staged: None,
             },
             // The body was empty, so the stage is not needed.
-            NewContent::Staged(staged) if staged.run.len == 0 => Claim {
+            NewContent::Staged(staged) if staged.run.len == 0 => ContentClaim {
                 payload: Bytes::new(),
                 content: None,
                 staged: Some(staged),
             },
-            NewContent::Staged(staged) => Claim {
+            NewContent::Staged(staged) => ContentClaim {
                 payload: Bytes::new(),
                 content: entry::staged(&staged),
                 staged: Some(staged),
@@ -373,7 +373,7 @@ impl Claim {
     /// and claims again.
     pub(super) async fn run(
         &mut self,
-        plan: &mut Plan<'_>,
+        plan: &mut CommandPlan<'_>,
         make: impl Fn(wire::Target, Option<wire::NewContent>) -> Body,
     ) -> Result<Done, KvError> {
         for _ in 0..MAX_CLAIMS {
@@ -382,7 +382,8 @@ impl Claim {
                 make(target, content.clone())
             });
             let outcome = outcome.await?;
-            let (Outcome::StalePlacement, Some(staged)) = (&outcome, &mut self.staged) else {
+            let (CommandOutcome::StalePlacement, Some(staged)) = (&outcome, &mut self.staged)
+            else {
                 return outcome.done();
             };
             let group = &plan.route.group;
@@ -399,7 +400,7 @@ impl Claim {
 
     /// Abandons the stage if the command did not claim it. If the outcome is unknown, the sweeper
     /// handles it.
-    pub(super) fn clean_up<T>(self, plan: &Plan<'_>, outcome: &Result<T, KvError>) {
+    pub(super) fn clean_up<T>(self, plan: &CommandPlan<'_>, outcome: &Result<T, KvError>) {
         let Some(staged) = self.staged else {
             return;
         };

@@ -10,7 +10,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::random;
 use minikv_base::types::{Bucket, KvError, Refusal};
 use minikv_proto::entry as wire;
-use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
 use minikv_storage::log::WriteKind;
 
@@ -26,7 +26,7 @@ pub(super) const REPLAN_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_YIELD_MS: u64 = 60;
 
 /// How a command ended.
-pub(super) enum Outcome {
+pub(super) enum CommandOutcome {
     Done(Done),
     /// A part was uploaded after Complete was planned.
     PartsChanged,
@@ -36,20 +36,22 @@ pub(super) enum Outcome {
     StalePlacement,
 }
 
-impl Outcome {
+impl CommandOutcome {
     /// For commands without parts, sources and chunks.
     pub(super) fn done(self) -> Result<Done, KvError> {
         match self {
-            Outcome::Done(done) => Ok(done),
-            Outcome::PartsChanged | Outcome::SourceChanged | Outcome::StalePlacement => Err(
-                KvError::Unavailable("the state changed concurrently".to_owned()),
-            ),
+            CommandOutcome::Done(done) => Ok(done),
+            CommandOutcome::PartsChanged
+            | CommandOutcome::SourceChanged
+            | CommandOutcome::StalePlacement => Err(KvError::Unavailable(
+                "the state changed concurrently".to_owned(),
+            )),
         }
     }
 }
 
 /// A command on one key while it is being planned.
-pub(super) struct Plan<'a> {
+pub(super) struct CommandPlan<'a> {
     kv: &'a Kv,
     pub bucket: Bucket,
     pub key: &'a Bytes,
@@ -59,9 +61,13 @@ pub(super) struct Plan<'a> {
     lacked_room: u32,
 }
 
-impl<'a> Plan<'a> {
-    pub(super) fn new(kv: &'a Kv, bucket: &Bucket, key: &'a Bytes) -> Result<Plan<'a>, KvError> {
-        Ok(Plan {
+impl<'a> CommandPlan<'a> {
+    pub(super) fn new(
+        kv: &'a Kv,
+        bucket: &Bucket,
+        key: &'a Bytes,
+    ) -> Result<CommandPlan<'a>, KvError> {
+        Ok(CommandPlan {
             kv,
             bucket: bucket.clone(),
             key,
@@ -84,7 +90,7 @@ impl<'a> Plan<'a> {
         kind: WriteKind,
         payload: &[u8],
         make: impl Fn(wire::Target) -> Body,
-    ) -> Result<Outcome, KvError> {
+    ) -> Result<CommandOutcome, KvError> {
         loop {
             let body = make(self.target());
             let answer = self.route.group.propose(body, payload, kind).await?;
@@ -95,17 +101,23 @@ impl<'a> Plan<'a> {
     }
 
     /// `None`: the obstacle has been cleared, so the caller should replan.
-    pub(super) async fn outcome_of(&mut self, answer: Answer) -> Result<Option<Outcome>, KvError> {
+    pub(super) async fn outcome_of(
+        &mut self,
+        answer: ApplyResult,
+    ) -> Result<Option<CommandOutcome>, KvError> {
         match answer {
-            Answer::Done(done) => return Ok(Some(Outcome::Done(done))),
-            Answer::Refused(refusal) => return Err(refusal.into()),
+            ApplyResult::Done(done) => return Ok(Some(CommandOutcome::Done(done))),
+            ApplyResult::Refused(refusal) => return Err(refusal.into()),
             // Boxed, because it is rare and its future is larger than all the rest.
-            Answer::TryAgain(again) => Box::pin(self.handle_try_again(again)),
+            ApplyResult::TryAgain(again) => Box::pin(self.handle_try_again(again)),
         }
         .await
     }
 
-    async fn handle_try_again(&mut self, again: TryAgain) -> Result<Option<Outcome>, KvError> {
+    async fn handle_try_again(
+        &mut self,
+        again: TryAgain,
+    ) -> Result<Option<CommandOutcome>, KvError> {
         if clock::now() >= self.deadline {
             return Err(still_in_the_way(again));
         }
@@ -131,9 +143,9 @@ impl<'a> Plan<'a> {
                 self.route = router.route(self.bucket.id, self.key)?;
             }
             TryAgain::NotYet => clock::sleep(Duration::from_millis(5)).await,
-            TryAgain::PartsChanged => return Ok(Some(Outcome::PartsChanged)),
-            TryAgain::SourceChanged => return Ok(Some(Outcome::SourceChanged)),
-            TryAgain::StalePlacement => return Ok(Some(Outcome::StalePlacement)),
+            TryAgain::PartsChanged => return Ok(Some(CommandOutcome::PartsChanged)),
+            TryAgain::SourceChanged => return Ok(Some(CommandOutcome::SourceChanged)),
+            TryAgain::StalePlacement => return Ok(Some(CommandOutcome::StalePlacement)),
             TryAgain::NeedsAllowance(account, needs) => {
                 self.lacked_room += 1;
                 // Allow one shortfall for the bucket and one for its tenant. More than that means

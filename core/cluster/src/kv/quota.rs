@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use futures::future::try_join_all;
 use minikv_base::ids::TenantId;
 use minikv_base::types::{
-    AccountId, Bucket, BucketUsage, KvError, Limit, Room, TenantUsage, Usage, VersionSelector,
-    Versioning,
+    AccountId, Bucket, BucketUsage, KvError, Limit, QuotaAmount, TenantUsage, Usage,
+    VersionSelector, Versioning,
 };
 use minikv_proto::row;
 use minikv_state::read;
@@ -94,7 +94,7 @@ impl Kv {
         &self,
         bucket: &Bucket,
         key: &[u8],
-        needs: Room,
+        needs: QuotaAmount,
     ) -> Result<(), KvError> {
         let accounts = [
             AccountId::Bucket(bucket.id),
@@ -123,7 +123,7 @@ impl Kv {
         // On the heap, to keep the future of other writes small.
         Box::pin(async {
             let needs = self.more_than_there_is(bucket, key, needs).await?;
-            if needs == Room::default() {
+            if needs == QuotaAmount::default() {
                 return Ok(());
             }
             for (account, lacks) in accounts.iter().zip(lacking) {
@@ -142,14 +142,14 @@ impl Kv {
         &self,
         bucket: &Bucket,
         key: &[u8],
-        needs: Room,
-    ) -> Result<Room, KvError> {
+        needs: QuotaAmount,
+    ) -> Result<QuotaAmount, KvError> {
         let is_large = needs.bytes > self.inline_limit() as u64;
         if needs.objects == 0 || bucket.versioning != Versioning::Off || is_large {
             return Ok(needs);
         }
         let replaced = self.head(bucket, key, &VersionSelector::Current).await?;
-        Ok(replaced.map_or(needs, |replaced| Room {
+        Ok(replaced.map_or(needs, |replaced| QuotaAmount {
             bytes: needs.bytes.saturating_sub(replaced.new.size),
             objects: 0,
         }))

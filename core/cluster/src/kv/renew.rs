@@ -5,15 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_base::types::{Bucket, Conditions, KvError, NewVersion, Revision, Written};
 use minikv_proto::entry as wire;
-use minikv_state::answer::Done;
+use minikv_state::apply_result::Done;
 use minikv_state::cluster_version::TIMERS;
 use minikv_state::entry::{self, Body};
-use minikv_state::timer::ttl_to_wire;
+use minikv_state::ttl::ttl_to_wire;
 use minikv_storage::log::WriteKind;
 
 use super::Kv;
 use super::objects::unexpected;
-use super::plan::Plan;
+use super::plan::CommandPlan;
 
 impl Kv {
     /// Sets the key to be deleted after `ttl` unless it is renewed or written first. `None`: it
@@ -34,7 +34,7 @@ impl Kv {
     ) -> Result<Written, KvError> {
         self.router().require_version(TIMERS).await?;
         let conditions = entry::conditions(&conditions);
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         // Allowed on a full disk: a client must not lose a lock because another client filled the
         // disk.
         let outcome = plan.run(WriteKind::Releasing, &[], |target| {

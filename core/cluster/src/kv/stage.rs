@@ -5,14 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minikv_base::types::{Bucket, Conditions, KvError, NewContent, Refusal, Staged, UploadId};
 use minikv_proto::entry as wire;
-use minikv_state::answer::Done;
+use minikv_state::apply_result::Done;
 use minikv_state::entry::{self, Body};
 use minikv_storage::log::WriteKind;
 
 use super::Kv;
 use super::objects::unexpected;
-use super::plan::Plan;
-use crate::chunk::put::{Extend, Opened, Stager, abandon, chunk_size};
+use super::plan::CommandPlan;
+use crate::chunk::put::{Extend, Stager, WritableStage, abandon, chunk_size};
 
 /// The initial reservation for a body without a declared length. It is extended as the body grows.
 const FIRST_RESERVE: u64 = 4 << 20;
@@ -78,7 +78,7 @@ impl Kv {
         upload: Bytes,
     ) -> Result<StageWriter, KvError> {
         let reserve = declared.unwrap_or(FIRST_RESERVE);
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let opened = plan.run(WriteKind::Ordinary, &[], |target| {
             Body::OpenStage(wire::OpenStage {
                 target: Some(target),
@@ -92,7 +92,7 @@ impl Kv {
             Done::Stage(stage) => stage,
             other => return Err(unexpected(&other)),
         };
-        let opened = Opened {
+        let opened = WritableStage {
             group: plan.route.group.clone(),
             vshard: plan.route.vshard,
             stage,
@@ -103,7 +103,7 @@ impl Kv {
         let extend: Extend = Box::new(move |total| {
             let (kv, bucket, key) = (kv.clone(), bucket.clone(), key.clone());
             Box::pin(async move {
-                let mut plan = Plan::new(&kv, &bucket, &key)?;
+                let mut plan = CommandPlan::new(&kv, &bucket, &key)?;
                 let extended = plan.run(WriteKind::Ordinary, &[], |target| {
                     Body::ExtendStage(wire::ExtendStage {
                         target: Some(target),

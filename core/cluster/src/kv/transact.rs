@@ -15,21 +15,22 @@ use bytes::Bytes;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{BucketId, GroupId, StageId, VShard};
 use minikv_base::types::{
-    Bucket, Change, Check, KvError, Must, NewVersion, Refusal, TransactWrite, Written,
+    Bucket, Check, KeyCondition, KvError, NewVersion, Refusal, TransactChange, TransactWrite,
+    Written,
 };
 use minikv_proto::entry as wire;
-use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::{self, Body};
 use minikv_state::read;
 use parking_lot::Mutex;
 
 use super::Kv;
-use super::objects::{Claim, unexpected};
+use super::objects::{ContentClaim, unexpected};
 use super::plan::{REPLAN_TIMEOUT, still_in_the_way};
 use crate::chunk::put::abandon;
 use crate::chunk::replicate;
 use crate::group::Group;
-use crate::txn::driver::{self, AllWritten, Part, Parts, RunError};
+use crate::txn::driver::{self, AllWritten, GroupPart, GroupParts, RunError};
 use crate::txn::resolver::{self, RECORD_POLL_INTERVAL};
 
 /// Maximum total size of the values that a transaction carries inline in its entries. Larger values
@@ -61,7 +62,7 @@ struct Write {
     bucket: BucketId,
     key: Bytes,
     /// None: a delete.
-    put: Option<(NewVersion, Mutex<Claim>)>,
+    put: Option<(NewVersion, Mutex<ContentClaim>)>,
 }
 
 impl Kv {
@@ -102,8 +103,10 @@ impl Write {
             bucket: write.bucket.id,
             key: write.key,
             put: match write.change {
-                Change::Delete => None,
-                Change::Put(version, content) => Some((version, Mutex::new(Claim::of(content)))),
+                TransactChange::Delete => None,
+                TransactChange::Put(version, content) => {
+                    Some((version, Mutex::new(ContentClaim::of(content))))
+                }
             },
         }
     }
@@ -145,7 +148,7 @@ impl Planner<'_> {
     }
 
     /// The writes that are puts, with their contents.
-    fn claims(&self) -> impl Iterator<Item = (&Write, &Mutex<Claim>)> {
+    fn claims(&self) -> impl Iterator<Item = (&Write, &Mutex<ContentClaim>)> {
         self.writes.iter().filter_map(|write| {
             let (_, claim) = write.put.as_ref()?;
             Some((write, claim))
@@ -186,12 +189,12 @@ impl Planner<'_> {
     }
 
     /// Each group's part of the transaction, based on the current bucket state.
-    async fn parts(&self) -> Result<Parts, KvError> {
+    async fn parts(&self) -> Result<GroupParts, KvError> {
         if self.is_replanned.swap(true, Ordering::Relaxed) {
             self.read_facts().await?;
             self.complete_copies().await?;
         }
-        let mut parts = Parts::new();
+        let mut parts = GroupParts::new();
         for check in self.checks {
             let (group, target) = self.target(check.bucket.id, &check.key)?;
             let vshard = VShard::of(check.bucket.id, &check.key);
@@ -203,14 +206,14 @@ impl Planner<'_> {
             let mut conditions = wire::Conditions::default();
             let mut seq = None;
             match &check.must {
-                Must::BePresent => conditions.if_match = any(),
-                Must::BeAbsent => conditions.if_none_match = any(),
-                Must::HaveEtag(etag) => {
+                KeyCondition::BePresent => conditions.if_match = any(),
+                KeyCondition::BeAbsent => conditions.if_none_match = any(),
+                KeyCondition::HaveEtag(etag) => {
                     let etags = vec![etag.clone()];
                     conditions.if_match = Some(wire::EtagList { etags });
                 }
                 // An ID that was never issued matches no version: sequence 0 is never used.
-                Must::HaveVersion(id) => seq = Some(id.open(vshard).unwrap_or(0)),
+                KeyCondition::HaveVersion(id) => seq = Some(id.open(vshard).unwrap_or(0)),
             }
             let part = &mut parts.entry(group).or_default().part;
             part.checks.push(wire::Check {
@@ -302,17 +305,17 @@ impl Planner<'_> {
                 part: Some(part.part),
             });
             match member.propose(body, &part.payload, kind).await? {
-                Answer::Done(Done::Transacted(written)) => {
+                ApplyResult::Done(Done::Transacted(written)) => {
                     return Ok(BTreeMap::from([(group, written)]));
                 }
-                Answer::Done(other) => return Err(unexpected(&other).into()),
-                Answer::Refused(refusal) => return Err(RunError::Refused(group, refusal)),
-                Answer::TryAgain(again) if clock::now() >= deadline => {
+                ApplyResult::Done(other) => return Err(unexpected(&other).into()),
+                ApplyResult::Refused(refusal) => return Err(RunError::Refused(group, refusal)),
+                ApplyResult::TryAgain(again) if clock::now() >= deadline => {
                     return Err(still_in_the_way(again).into());
                 }
                 // The next plan sends the missing copies.
-                Answer::TryAgain(TryAgain::StalePlacement) => {}
-                Answer::TryAgain(again) => {
+                ApplyResult::TryAgain(TryAgain::StalePlacement) => {}
+                ApplyResult::TryAgain(again) => {
                     resolver::handle_try_again(self.kv.router(), &member, again).await?;
                 }
             }
@@ -343,7 +346,7 @@ impl Planner<'_> {
 }
 
 /// The content of a write. Inline bytes are added to the payload of the part.
-fn content_in(claim: &Claim, part: &mut Part) -> Option<wire::NewContent> {
+fn content_in(claim: &ContentClaim, part: &mut GroupPart) -> Option<wire::NewContent> {
     let mut content = claim.content.clone()?;
     if let Some(wire::new_content::Kind::Inline(inline)) = &mut content.kind {
         inline.offset = part.payload.len() as u32;

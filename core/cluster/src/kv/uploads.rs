@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 use minikv_base::types::{
-    Bucket, Completed, Conditions, KvError, Lock, NewContent, NewPart, NewVersion, Part, Parts,
-    Refusal, Upload, UploadId,
+    Bucket, Completed, Conditions, KvError, Lock, NewContent, NewPart, NewVersion, Part, Refusal,
+    Upload, UploadId, UploadParts,
 };
 use minikv_proto::{entry as wire, row};
-use minikv_state::answer::Done;
+use minikv_state::apply_result::Done;
 use minikv_state::entry::{self, Body};
 use minikv_state::read;
 use minikv_storage::log::WriteKind;
 
 use super::Kv;
-use super::objects::{Claim, unexpected};
-use super::plan::{Outcome, Plan};
+use super::objects::{ContentClaim, unexpected};
+use super::plan::{CommandOutcome, CommandPlan};
 
 fn name(upload: UploadId) -> Result<Bytes, KvError> {
     let name = upload.open().ok_or(Refusal::NoSuchUpload)?;
@@ -45,7 +45,7 @@ impl Kv {
         meta: Bytes,
         lock: Lock,
     ) -> Result<Upload, KvError> {
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let created = plan.run(WriteKind::Ordinary, &[], |target| {
             Body::CreateUpload(wire::CreateUpload {
                 target: Some(target),
@@ -98,8 +98,8 @@ impl Kv {
             lock: Lock::default(),
             ttl: None,
         };
-        let mut claim = Claim::new(self, content)?;
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut claim = ContentClaim::new(self, content)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let outcome = claim.run(&mut plan, |target, content| {
             Body::ClaimPart(wire::ClaimPart {
                 target: Some(target),
@@ -133,7 +133,7 @@ impl Kv {
         upload: UploadId,
         after: u32,
         max: u32,
-    ) -> Result<Parts, KvError> {
+    ) -> Result<UploadParts, KvError> {
         let key = Bytes::copy_from_slice(key);
         let group = self.router().route(bucket.id, &key)?.group;
         let max = max.min(10_000) as usize;
@@ -165,7 +165,7 @@ impl Kv {
         let name = name(upload)?;
         let ranges = ranges(parts);
         let conditions = entry::conditions(&conditions);
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let outcome = plan.run(WriteKind::Releasing, &[], |target| {
             Body::CompleteUpload(wire::CompleteUpload {
                 target: Some(target),
@@ -177,12 +177,12 @@ impl Kv {
             })
         });
         match outcome.await? {
-            Outcome::Done(Done::Completed(completed)) => Ok(Completed::Done {
+            CommandOutcome::Done(Done::Completed(completed)) => Ok(Completed::Done {
                 written: completed.written,
                 etag: completed.etag,
                 size: completed.size,
             }),
-            Outcome::PartsChanged => Ok(Completed::PartsChanged),
+            CommandOutcome::PartsChanged => Ok(Completed::PartsChanged),
             other => other.done().and_then(|done| Err(unexpected(&done))),
         }
     }
@@ -214,7 +214,7 @@ impl Kv {
         upload: UploadId,
     ) -> Result<(), KvError> {
         let name = name(upload)?;
-        let mut plan = Plan::new(self, bucket, &key)?;
+        let mut plan = CommandPlan::new(self, bucket, &key)?;
         let aborted = plan.run(WriteKind::Releasing, &[], |target| {
             Body::AbortUpload(wire::AbortUpload {
                 target: Some(target),

@@ -14,7 +14,7 @@
 //! Always true: this module only requests transfers or stops heartbeats. An election decides the
 //! leader.
 //!
-//! Elsewhere: when a clock counts as wrong, and how that affects entries (`group::clocks`).
+//! Elsewhere: when a clock counts as wrong, and how that affects entries (`group::clock_skew`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ const NOBODY_LEADS_FOR: Duration = Duration::from_secs(5);
 
 /// Why a leadership transfer was requested for a group.
 #[derive(Clone, Copy)]
-enum Asked {
+enum TransferReason {
     /// The disk has been stalled since this time.
     DiskStalled(Instant),
     /// The disk is nearly full, and this node no longer leads or found no successor.
@@ -57,7 +57,7 @@ enum Asked {
 
 /// Monitors the disk and the clock for all of a node's groups. Runs until dropped.
 pub async fn run(groups: Arc<Registry>, cluster_cache: Arc<ClusterCache>, this: NodeId) {
-    let mut asked: BTreeMap<GroupId, Asked> = BTreeMap::new();
+    let mut asked: BTreeMap<GroupId, TransferReason> = BTreeMap::new();
     let mut wrong_since = None;
     loop {
         clock::sleep(CHECK_INTERVAL).await;
@@ -99,9 +99,9 @@ fn wrong_clocks(
 /// `wrong_clocks`: `None` if this node's clock is right.
 async fn check(
     group: &Group,
-    asked: Option<Asked>,
+    asked: Option<TransferReason>,
     wrong_clocks: Option<&BTreeSet<NodeId>>,
-) -> Option<Asked> {
+) -> Option<TransferReason> {
     let raft = group.raft()?;
     if let Some(to) = raft.overdue_transfer() {
         tracing::debug!(group = %group.id, to = to.0, "no node has taken over leadership; retrying the transfer");
@@ -110,7 +110,7 @@ async fn check(
     let leads = raft.status().leads;
     if group.log.is_stalled() {
         let since = match asked {
-            Some(Asked::DiskStalled(since)) => since,
+            Some(TransferReason::DiskStalled(since)) => since,
             _ => {
                 raft.set_may_lead(false, true);
                 if leads && let Some(to) = raft.transfer_target() {
@@ -123,7 +123,7 @@ async fn check(
         if leads && clock::now() - since > TRANSFER_TIMEOUT {
             raft.set_may_lead(false, false);
         }
-        return Some(Asked::DiskStalled(since));
+        return Some(TransferReason::DiskStalled(since));
     }
     if let Some(wrong_clocks) = wrong_clocks {
         let is_led = raft
@@ -131,18 +131,18 @@ async fn check(
             .is_some_and(|at| at.elapsed() < NOBODY_LEADS_FOR);
         raft.set_may_lead(group.may_vote() && !is_led, true);
         let before = match asked {
-            Some(Asked::ClockWrong(before)) => before,
+            Some(TransferReason::ClockWrong(before)) => before,
             _ => None,
         };
         if !leads || before.is_some_and(|at| at.elapsed() < ASK_AGAIN_AFTER) {
-            return Some(Asked::ClockWrong(before));
+            return Some(TransferReason::ClockWrong(before));
         }
         let others = other_voters(group, &raft, wrong_clocks);
         tracing::warn!(group = %group.id, ?others, "the clock is wrong; transferring leadership to another node");
         raft.transfer_leadership(&others, TRANSFER_TIMEOUT).await;
-        return Some(Asked::ClockWrong(Some(clock::now())));
+        return Some(TransferReason::ClockWrong(Some(clock::now())));
     }
-    if let Some(Asked::DiskStalled(_) | Asked::ClockWrong(_)) = asked {
+    if let Some(TransferReason::DiskStalled(_) | TransferReason::ClockWrong(_)) = asked {
         raft.set_may_lead(group.may_vote(), true);
     }
     let has_room = group.log.room().above_soft_mark();
@@ -150,7 +150,7 @@ async fn check(
     if has_room {
         return None;
     }
-    let is_tried = matches!(asked, Some(Asked::DiskFull));
+    let is_tried = matches!(asked, Some(TransferReason::DiskFull));
     if leads && !is_tried && full_for < GIVES_UP_AFTER {
         let others = other_voters(group, &raft, &BTreeSet::new());
         tracing::warn!(group = %group.id, ?others, "the disk is nearly full; transferring leadership to another node");
@@ -158,7 +158,7 @@ async fn check(
             return None;
         }
     }
-    Some(Asked::DiskFull)
+    Some(TransferReason::DiskFull)
 }
 
 /// Uses a timeout, because openraft may not respond while the disk is stalled.

@@ -29,7 +29,7 @@ use minikv_base::ids::{BucketId, GroupId, VShard};
 use minikv_base::types::lifecycle::{Lifecycle, LifecycleCounts, Rank, Rules};
 use minikv_base::types::{Bucket, KvError, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
-use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::{Body, crc64};
 use minikv_state::keys::UploadName;
 use minikv_state::read::{self, OwnedVshard};
@@ -59,13 +59,13 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// Walks through buckets. See the module documentation.
 pub struct Walker {
     lifecycle: Arc<dyn Lifecycle>,
-    walked: Mutex<BTreeMap<(GroupId, BucketId), Walked>>,
+    walked: Mutex<BTreeMap<(GroupId, BucketId), FinishedWalk>>,
     counts: Mutex<LifecycleCounts>,
 }
 
 /// A finished walk of one bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Walked {
+struct FinishedWalk {
     /// The day on which the walk started.
     day: u64,
     /// The epoch of the bucket's state.
@@ -74,7 +74,7 @@ struct Walked {
 
 /// How a walk ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Ended {
+enum WalkOutcome {
     /// Everything that was due has expired.
     Whole,
     /// Something was blocked, for instance by a transaction.
@@ -83,12 +83,12 @@ enum Ended {
     Stale,
 }
 
-impl Ended {
-    fn and(self, other: Ended) -> Ended {
+impl WalkOutcome {
+    fn and(self, other: WalkOutcome) -> WalkOutcome {
         match (self, other) {
-            (Ended::Stale, _) | (_, Ended::Stale) => Ended::Stale,
-            (Ended::Waiting, _) | (_, Ended::Waiting) => Ended::Waiting,
-            _ => Ended::Whole,
+            (WalkOutcome::Stale, _) | (_, WalkOutcome::Stale) => WalkOutcome::Stale,
+            (WalkOutcome::Waiting, _) | (_, WalkOutcome::Waiting) => WalkOutcome::Waiting,
+            _ => WalkOutcome::Whole,
         }
     }
 }
@@ -153,7 +153,7 @@ impl Walker {
         now_ms: u64,
     ) -> Result<(), KvError> {
         let day_ms = (self.lifecycle.day().as_millis() as u64).max(1);
-        let this = Walked {
+        let this = FinishedWalk {
             day: now_ms / day_ms,
             epoch: bucket.epoch,
         };
@@ -169,7 +169,7 @@ impl Walker {
             pace: Pace::default(),
         };
         let ended = self.walk(walk).await?;
-        if ended == Ended::Whole {
+        if ended == WalkOutcome::Whole {
             self.walked.lock().insert(at, this);
         }
         let mut counts = self.counts.lock();
@@ -193,19 +193,19 @@ impl Walker {
         Ok(found)
     }
 
-    async fn walk(&self, mut walk: Walk<'_>) -> Result<Ended, KvError> {
+    async fn walk(&self, mut walk: Walk<'_>) -> Result<WalkOutcome, KvError> {
         let view = walk.group.read().await?;
         let owned = read::vshards(&*view).map_err(unreadable)?;
         drop(view);
         let prefixes = walk.rules.prefixes();
-        let mut ended = Ended::Whole;
+        let mut ended = WalkOutcome::Whole;
         for owned in owned.into_iter().filter(|owned| !owned.frozen) {
             for prefix in &prefixes {
                 ended = ended.and(self.versions(&mut walk, owned, prefix).await?);
-                if ended != Ended::Stale {
+                if ended != WalkOutcome::Stale {
                     ended = ended.and(self.uploads(&mut walk, owned, prefix).await?);
                 }
-                if ended == Ended::Stale {
+                if ended == WalkOutcome::Stale {
                     return Ok(ended);
                 }
             }
@@ -218,8 +218,8 @@ impl Walker {
         walk: &mut Walk<'_>,
         owned: OwnedVshard,
         prefix: &Bytes,
-    ) -> Result<Ended, KvError> {
-        let mut ended = Ended::Whole;
+    ) -> Result<WalkOutcome, KvError> {
+        let mut ended = WalkOutcome::Whole;
         let mut reached = None;
         loop {
             let view = walk.group.read().await?;
@@ -252,7 +252,7 @@ impl Walker {
             let page = page.map_err(unreadable)?;
             drop(view);
             if page.held > 0 {
-                ended = Ended::Waiting;
+                ended = WalkOutcome::Waiting;
             }
             {
                 let mut counts = self.counts.lock();
@@ -263,7 +263,7 @@ impl Walker {
             ended = ended.and(self.carry_out(walk, due).await?);
             walk.pace.pause().await;
             reached = page.next;
-            if reached.is_none() || ended == Ended::Stale {
+            if reached.is_none() || ended == WalkOutcome::Stale {
                 return Ok(ended);
             }
         }
@@ -274,8 +274,8 @@ impl Walker {
         walk: &mut Walk<'_>,
         owned: OwnedVshard,
         prefix: &Bytes,
-    ) -> Result<Ended, KvError> {
-        let mut ended = Ended::Whole;
+    ) -> Result<WalkOutcome, KvError> {
+        let mut ended = WalkOutcome::Whole;
         let mut after: Option<(Bytes, UploadName)> = None;
         loop {
             let view = walk.group.read().await?;
@@ -301,7 +301,7 @@ impl Walker {
             walk.pace.worked(started.elapsed() + PAGE_COST);
             ended = ended.and(self.carry_out(walk, due).await?);
             walk.pace.pause().await;
-            if page.len() < PAGE || ended == Ended::Stale {
+            if page.len() < PAGE || ended == WalkOutcome::Stale {
                 return Ok(ended);
             }
             after = page
@@ -316,8 +316,8 @@ impl Walker {
         &self,
         walk: &mut Walk<'_>,
         due: Vec<wire::Expire>,
-    ) -> Result<Ended, KvError> {
-        let mut ended = Ended::Whole;
+    ) -> Result<WalkOutcome, KvError> {
+        let mut ended = WalkOutcome::Whole;
         for some in due.chunks(BATCH) {
             let committed = some
                 .iter()
@@ -326,7 +326,7 @@ impl Walker {
                 ended = ended.and(self.count(expire, answer?));
             }
             walk.pace.worked(ENTRY_COST * some.len() as u32);
-            if ended == Ended::Stale {
+            if ended == WalkOutcome::Stale {
                 break;
             }
             walk.pace.pause().await;
@@ -334,32 +334,32 @@ impl Walker {
         Ok(ended)
     }
 
-    fn count(&self, expire: &wire::Expire, answer: Answer) -> Ended {
+    fn count(&self, expire: &wire::Expire, answer: ApplyResult) -> WalkOutcome {
         let mut counts = self.counts.lock();
         match answer {
-            Answer::Done(Done::Deleted(deleted)) if deleted.existed => match expire.what {
+            ApplyResult::Done(Done::Deleted(deleted)) if deleted.existed => match expire.what {
                 Some(What::Newest(_)) => counts.objects += 1,
                 Some(What::Noncurrent(_)) => counts.noncurrent += 1,
                 Some(What::LoneMarker(_)) => counts.markers += 1,
                 Some(What::Upload(_)) => counts.uploads += 1,
                 None => {}
             },
-            Answer::Done(_) => counts.overtaken += 1,
-            Answer::Refused(Refusal::Locked) => counts.protected += 1,
-            Answer::Refused(Refusal::NoSuchBucket) => return Ended::Stale,
-            Answer::Refused(refusal) => {
+            ApplyResult::Done(_) => counts.overtaken += 1,
+            ApplyResult::Refused(Refusal::Locked) => counts.protected += 1,
+            ApplyResult::Refused(Refusal::NoSuchBucket) => return WalkOutcome::Stale,
+            ApplyResult::Refused(refusal) => {
                 counts.overtaken += 1;
                 tracing::warn!(%refusal, "a lifecycle expiration was rejected");
             }
-            Answer::TryAgain(
+            ApplyResult::TryAgain(
                 TryAgain::StaleEpoch(_) | TryAgain::FactsBehind(_) | TryAgain::Moved(_),
-            ) => return Ended::Stale,
-            Answer::TryAgain(_) => {
+            ) => return WalkOutcome::Stale,
+            ApplyResult::TryAgain(_) => {
                 counts.waiting += 1;
-                return Ended::Waiting;
+                return WalkOutcome::Waiting;
             }
         }
-        Ended::Whole
+        WalkOutcome::Whole
     }
 }
 

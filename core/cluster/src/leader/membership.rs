@@ -25,7 +25,7 @@ use minikv_proto::row::{self, MemberRole};
 
 /// The leader's view of its group when it decides on a step.
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
+pub(crate) struct ObservedMembership {
     pub this: u64,
     /// According to the group's rows.
     pub members: Vec<row::Member>,
@@ -43,7 +43,7 @@ pub(crate) struct Observed {
     pub turns: BTreeMap<u64, u64>,
 }
 
-impl Observed {
+impl ObservedMembership {
     /// The node whose last step is oldest, so that a dead or lagging learner does not delay the
     /// others.
     fn first<'a>(&self, nodes: impl Iterator<Item = &'a u64>) -> Option<u64> {
@@ -53,7 +53,7 @@ impl Observed {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum MembershipStep {
     /// Nothing to do, or openraft is still working.
     Rest,
     /// Record this node as a learner in the group's rows, so that it receives everything claimed
@@ -82,7 +82,7 @@ pub enum Step {
 }
 
 /// The next step of a group that this node leads.
-pub fn next(observed: &Observed) -> Step {
+pub fn next(observed: &ObservedMembership) -> MembershipStep {
     let with = |roles: &[MemberRole]| -> BTreeSet<u64> {
         let has = |member: &&row::Member| roles.iter().any(|role| *role as i32 == member.role);
         let members = observed.members.iter();
@@ -93,7 +93,7 @@ pub fn next(observed: &Observed) -> Step {
     let (coming, leaving, learners) = (with(&[Admitted]), with(&[Retiring]), with(&[Learner]));
     if before.is_empty() {
         // The group is not formed yet.
-        return Step::Rest;
+        return MembershipStep::Rest;
     }
     if coming.is_empty() && leaving.is_empty() {
         let settled = minikv_base::planted!(
@@ -103,102 +103,111 @@ pub fn next(observed: &Observed) -> Step {
         );
         return match settled {
             true => begin(observed, &after, &learners),
-            false => Step::ChangeVoters(after),
+            false => MembershipStep::ChangeVoters(after),
         };
     }
     if observed.voters == [before.clone()] && before != after {
         return go_on(observed, &before, &after, &coming, &leaving, &learners);
     }
     if observed.voters != [after.clone()] {
-        return Step::ChangeVoters(after);
+        return MembershipStep::ChangeVoters(after);
     }
     match observed.is_committed {
-        true => Step::Retired(leaving.first().copied().unwrap_or(0)),
-        false => Step::Rest,
+        true => MembershipStep::Retired(leaving.first().copied().unwrap_or(0)),
+        false => MembershipStep::Rest,
     }
 }
 
 /// The next step when the group's rows show no change in progress.
-fn begin(observed: &Observed, members: &BTreeSet<u64>, learners: &BTreeSet<u64>) -> Step {
+fn begin(
+    observed: &ObservedMembership,
+    members: &BTreeSet<u64>,
+    learners: &BTreeSet<u64>,
+) -> MembershipStep {
     let Some(wanted) = &observed.wanted else {
-        return Step::Rest;
+        return MembershipStep::Rest;
     };
     if let Some(unwanted) = learners.difference(wanted).next() {
-        return Step::Cancel(*unwanted);
+        return MembershipStep::Cancel(*unwanted);
     }
     if let Some(unknown) = observed.learners.difference(learners).next() {
-        return Step::RemoveLearner(*unknown);
+        return MembershipStep::RemoveLearner(*unknown);
     }
     let known: BTreeSet<u64> = members.union(learners).copied().collect();
     if let Some(missing) = wanted.difference(&known).next() {
-        return Step::Learner(*missing);
+        return MembershipStep::Learner(*missing);
     }
     let leaving = members.difference(wanted).next().copied();
     // If the group grows, all learners are admitted together.
     let all = wanted.len() > members.len();
     minikv_base::planted!("openraft-before-the-state" => if observed.voters != [wanted.clone()] {
-        return Step::ChangeVoters(wanted.clone());
+        return MembershipStep::ChangeVoters(wanted.clone());
     });
     admit(observed, learners, all, leaving.unwrap_or(0))
 }
 
 /// A learner was admitted, and openraft's membership has not changed yet.
 fn go_on(
-    observed: &Observed,
+    observed: &ObservedMembership,
     before: &BTreeSet<u64>,
     after: &BTreeSet<u64>,
     coming: &BTreeSet<u64>,
     leaving: &BTreeSet<u64>,
     learners: &BTreeSet<u64>,
-) -> Step {
+) -> MembershipStep {
     if let Some(wanted) = &observed.wanted {
         if let Some(unwanted) = coming.difference(wanted).next() {
-            return Step::Cancel(*unwanted);
+            return MembershipStep::Cancel(*unwanted);
         }
         if let (Some(coming), false) = (coming.first(), leaving.is_disjoint(wanted)) {
             // The retiring node is staying after all. openraft has changed nothing yet, so the
             // change restarts.
-            return Step::Cancel(*coming);
+            return MembershipStep::Cancel(*coming);
         }
         if after.len() < wanted.len() {
             // The group must not settle at two members, so admit the other learners first.
             let known: BTreeSet<u64> = after.union(learners).copied().collect();
             if let Some(unwanted) = learners.difference(wanted).next() {
-                return Step::Cancel(*unwanted);
+                return MembershipStep::Cancel(*unwanted);
             }
             if let Some(missing) = wanted.difference(&known).next() {
-                return Step::Learner(*missing);
+                return MembershipStep::Learner(*missing);
             }
             return admit(observed, learners, true, 0);
         }
     }
     if let Some(unheard) = coming.difference(&observed.learners).next() {
-        return Step::AddLearner(*unheard);
+        return MembershipStep::AddLearner(*unheard);
     }
     let staying: BTreeSet<u64> = before.intersection(after).copied().collect();
     if leaving.contains(&observed.this) && !staying.is_empty() {
-        return Step::TransferLeadership(staying);
+        return MembershipStep::TransferLeadership(staying);
     }
-    Step::ChangeVoters(after.clone())
+    MembershipStep::ChangeVoters(after.clone())
 }
 
 /// Admits the next ready learner, or takes a step toward that. `all`: admit none until all are
 /// ready.
-fn admit(observed: &Observed, learners: &BTreeSet<u64>, all: bool, retire: u64) -> Step {
+fn admit(
+    observed: &ObservedMembership,
+    learners: &BTreeSet<u64>,
+    all: bool,
+    retire: u64,
+) -> MembershipStep {
     let (ready, unready): (BTreeSet<u64>, BTreeSet<u64>) = learners.iter().partition(|node| {
         observed.learners.contains(node) && observed.confirmed.contains_key(node)
     });
     match (observed.first(ready.iter()), observed.first(unready.iter())) {
-        (Some(node), unready) if unready.is_none() || !all => Step::Admit {
+        (Some(node), unready) if unready.is_none() || !all => MembershipStep::Admit {
             node,
             retire,
             confirmed: observed.confirmed.get(&node).copied().unwrap_or_default(),
         },
         (_, Some(unready)) => match observed.learners.contains(&unready) {
-            true => Step::Confirm(unready),
-            false => Step::AddLearner(unready),
+            true => MembershipStep::Confirm(unready),
+            false => MembershipStep::AddLearner(unready),
         },
-        _ => Step::Rest,
+        _ => MembershipStep::Rest,
     }
 }
 
@@ -209,7 +218,7 @@ mod tests {
     /// A group's rows and its openraft, changed step by step.
     #[derive(Clone)]
     struct Driven {
-        observed: Observed,
+        observed: ObservedMembership,
         index: u64,
     }
 
@@ -225,7 +234,7 @@ mod tests {
                 since_index: 1,
             };
             Driven {
-                observed: Observed {
+                observed: ObservedMembership {
                     this: members[0],
                     members: members.iter().map(member).collect(),
                     voters: vec![set(members)],
@@ -250,8 +259,8 @@ mod tests {
             self.index += 1;
             let step = next(&self.observed);
             match step {
-                Step::Rest => return false,
-                Step::Learner(node) => {
+                MembershipStep::Rest => return false,
+                MembershipStep::Learner(node) => {
                     self.observed.members.push(row::Member {
                         node,
                         role: MemberRole::Learner as i32,
@@ -259,15 +268,15 @@ mod tests {
                     });
                     self.observed.members.sort_by_key(|member| member.node);
                 }
-                Step::AddLearner(node) => _ = self.observed.learners.insert(node),
-                Step::Confirm(node) => {
+                MembershipStep::AddLearner(node) => _ = self.observed.learners.insert(node),
+                MembershipStep::Confirm(node) => {
                     assert!(
                         self.observed.learners.contains(&node),
                         "openraft does not replicate to this learner"
                     );
                     self.observed.confirmed.insert(node, self.index);
                 }
-                Step::Admit { node, retire, .. } => {
+                MembershipStep::Admit { node, retire, .. } => {
                     let member = self.role(node).expect("a learner");
                     assert_eq!(member.role, MemberRole::Learner as i32);
                     member.role = MemberRole::Admitted as i32;
@@ -278,11 +287,11 @@ mod tests {
                     }
                     self.observed.confirmed.remove(&node);
                 }
-                Step::TransferLeadership(to) => {
+                MembershipStep::TransferLeadership(to) => {
                     assert!(!to.contains(&self.observed.this));
                     self.observed.this = *to.first().expect("a transfer target");
                 }
-                Step::ChangeVoters(to) => {
+                MembershipStep::ChangeVoters(to) => {
                     assert_ne!(to.len(), 2, "the group settled at two voters");
                     match self.observed.voters.len() {
                         1 => self.observed.voters.push(to),
@@ -292,7 +301,7 @@ mod tests {
                         self.observed.voters.iter().flatten().copied().collect();
                     self.observed.learners.retain(|node| !voters.contains(node));
                 }
-                Step::Retired(_) => {
+                MembershipStep::Retired(_) => {
                     let members = &mut self.observed.members;
                     members.retain(|member| member.role != MemberRole::Retiring as i32);
                     for member in members {
@@ -301,7 +310,7 @@ mod tests {
                         }
                     }
                 }
-                Step::Cancel(node) => {
+                MembershipStep::Cancel(node) => {
                     let members = &mut self.observed.members;
                     members.retain(|member| member.node != node);
                     let admitted =
@@ -315,7 +324,7 @@ mod tests {
                     }
                     self.observed.confirmed.remove(&node);
                 }
-                Step::RemoveLearner(node) => _ = self.observed.learners.remove(&node),
+                MembershipStep::RemoveLearner(node) => _ = self.observed.learners.remove(&node),
             }
             true
         }
@@ -392,9 +401,15 @@ mod tests {
                 let mut left = fails;
                 for turn in 1..60 {
                     let step = next(&group.observed);
-                    let of_4 = matches!(step, Step::AddLearner(4) | Step::Confirm(4));
-                    let of_5 = matches!(step, Step::AddLearner(5) | Step::Confirm(5));
-                    if let Step::AddLearner(node) | Step::Confirm(node) = step {
+                    let of_4 = matches!(
+                        step,
+                        MembershipStep::AddLearner(4) | MembershipStep::Confirm(4)
+                    );
+                    let of_5 = matches!(
+                        step,
+                        MembershipStep::AddLearner(5) | MembershipStep::Confirm(5)
+                    );
+                    if let MembershipStep::AddLearner(node) | MembershipStep::Confirm(node) = step {
                         group.observed.turns.insert(node, turn);
                     }
                     if of_5 && left > 0 {
@@ -421,13 +436,15 @@ mod tests {
         for turn in 1..60 {
             let step = next(&group.observed);
             match step {
-                Step::AddLearner(node) | Step::Confirm(node) | Step::Admit { node, .. } => {
+                MembershipStep::AddLearner(node)
+                | MembershipStep::Confirm(node)
+                | MembershipStep::Admit { node, .. } => {
                     group.observed.turns.insert(node, turn);
                 }
                 _ => {}
             }
             match step {
-                Step::Admit { node: 4, .. } => _ = group.observed.confirmed.remove(&4),
+                MembershipStep::Admit { node: 4, .. } => _ = group.observed.confirmed.remove(&4),
                 _ => _ = group.step(),
             }
         }
@@ -486,9 +503,9 @@ mod tests {
         let mut group = Driven::group(&[1, 2, 3], &[1, 2, 4]);
         group.step();
         group.step();
-        assert_eq!(next(&group.observed), Step::Confirm(4));
+        assert_eq!(next(&group.observed), MembershipStep::Confirm(4));
         group.observed.wanted = Some(set(&[1, 2, 3]));
-        assert_eq!(next(&group.observed), Step::Cancel(4));
+        assert_eq!(next(&group.observed), MembershipStep::Cancel(4));
         group.rest();
         group.assert_is(&[1, 2, 3]);
     }
@@ -510,12 +527,12 @@ mod tests {
     #[test]
     fn leader_does_not_retire_itself() {
         let mut group = Driven::group(&[1, 2, 3], &[2, 3, 4]);
-        while !matches!(next(&group.observed), Step::TransferLeadership(_)) {
+        while !matches!(next(&group.observed), MembershipStep::TransferLeadership(_)) {
             assert!(group.step(), "it never transferred its leadership");
         }
         assert_eq!(
             next(&group.observed),
-            Step::TransferLeadership(set(&[2, 3]))
+            MembershipStep::TransferLeadership(set(&[2, 3]))
         );
     }
 }

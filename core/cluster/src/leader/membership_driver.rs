@@ -19,12 +19,12 @@ use minikv_base::types::KvError;
 use minikv_proto::entry as wire;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row::{self, MemberRole};
-use minikv_state::answer::Answer;
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::entry::Body;
 use minikv_state::read;
 use minikv_storage::engine::unreadable;
 
-use super::membership::{Observed, Step, next};
+use super::membership::{MembershipStep, ObservedMembership, next};
 use crate::group::Group;
 use crate::group::cluster_cache::{ClusterCache, ClusterState};
 use crate::group::registry::Registry;
@@ -61,7 +61,7 @@ enum StepError {
     Kv(#[from] KvError),
     /// The group's state does not allow the step, at least not now.
     #[error("{0}")]
-    Refused(Box<Answer>),
+    Refused(Box<ApplyResult>),
     #[error("node {0} is no longer assigned to this group")]
     NotWanted(u64),
     /// A learner must catch up fully before it is admitted. There is no deadline for that.
@@ -137,7 +137,10 @@ async fn round(
             groups,
             term,
         };
-        if let Step::AddLearner(node) | Step::Confirm(node) | Step::Admit { node, .. } = &step {
+        if let MembershipStep::AddLearner(node)
+        | MembershipStep::Confirm(node)
+        | MembershipStep::Admit { node, .. } = &step
+        {
             learners.turn += 1;
             learners.turns.insert(*node, learners.turn);
         }
@@ -201,7 +204,7 @@ async fn observe(
     raft: &RaftHandle,
     cluster_cache: &ClusterCache,
     learners: &Learners,
-) -> Result<Observed, StepError> {
+) -> Result<ObservedMembership, StepError> {
     // Read openraft's membership first: anything newer in the rows was then proposed by this
     // leader.
     let of_raft = raft.members().await?;
@@ -213,7 +216,7 @@ async fn observe(
     };
     let confirmed = learners.confirmed.iter();
     let confirmed = confirmed.filter(|(node, index)| **index >= since(node));
-    Ok(Observed {
+    Ok(ObservedMembership {
         this: group.replica.node.0,
         confirmed: confirmed.map(|(node, index)| (*node, *index)).collect(),
         members,
@@ -244,20 +247,22 @@ struct Driver<'a> {
 impl Driver<'_> {
     async fn take(
         &self,
-        observed: &Observed,
-        step: Step,
+        observed: &ObservedMembership,
+        step: MembershipStep,
         learners: &mut Learners,
     ) -> Result<Progress, StepError> {
         let term = self.term;
         match step {
-            Step::Rest if observed.is_committed => return Ok(Progress::NothingToDo),
-            Step::Rest => return Ok(Progress::Waiting),
-            Step::Learner(node) => self.commit(Body::Learner(wire::Learner { node })).await?,
-            Step::AddLearner(node) => {
+            MembershipStep::Rest if observed.is_committed => return Ok(Progress::NothingToDo),
+            MembershipStep::Rest => return Ok(Progress::Waiting),
+            MembershipStep::Learner(node) => {
+                self.commit(Body::Learner(wire::Learner { node })).await?
+            }
+            MembershipStep::AddLearner(node) => {
                 self.host(node, observed).await?;
                 within(self.raft.add_learner(node)).await?;
             }
-            Step::Confirm(node) => {
+            MembershipStep::Confirm(node) => {
                 let answer = match self.ask(node, ask::What::Confirm(peer::Confirm {})).await {
                     Ok(answer) => answer,
                     Err(error) => {
@@ -281,7 +286,7 @@ impl Driver<'_> {
                     return Err(StepError::Incomplete { node, what });
                 }
             }
-            Step::Admit {
+            MembershipStep::Admit {
                 node,
                 retire,
                 confirmed,
@@ -296,7 +301,7 @@ impl Driver<'_> {
                 learners.confirmed.remove(&node);
                 self.commit(Body::Admit(admit)).await?;
             }
-            Step::TransferLeadership(to) => {
+            MembershipStep::TransferLeadership(to) => {
                 if self.raft.transfer_leadership(&to, TRANSFER_TIMEOUT).await {
                     return Ok(Progress::Waiting);
                 }
@@ -304,17 +309,17 @@ impl Driver<'_> {
                 // committed the change that removes it.
                 within(self.raft.change_voters(&after(observed))).await?;
             }
-            Step::ChangeVoters(to) => within(self.raft.change_voters(&to)).await?,
-            Step::Retired(node) => {
+            MembershipStep::ChangeVoters(to) => within(self.raft.change_voters(&to)).await?,
+            MembershipStep::Retired(node) => {
                 self.commit(Body::Retired(wire::Retired { node, term }))
                     .await?;
             }
-            Step::Cancel(node) => {
+            MembershipStep::Cancel(node) => {
                 learners.confirmed.remove(&node);
                 self.commit(Body::CancelAdmit(wire::CancelAdmit { node, term }))
                     .await?;
             }
-            Step::RemoveLearner(node) => within(self.raft.remove_learner(node)).await?,
+            MembershipStep::RemoveLearner(node) => within(self.raft.remove_learner(node)).await?,
         }
         Ok(Progress::Done)
     }
@@ -334,13 +339,13 @@ impl Driver<'_> {
 
     async fn commit(&self, body: Body) -> Result<(), StepError> {
         match self.group.propose_idempotent(body).await? {
-            Answer::Done(_) => Ok(()),
+            ApplyResult::Done(_) => Ok(()),
             other => Err(StepError::Refused(Box::new(other))),
         }
     }
 
     /// Tells a node to host a replica of the group. Does nothing if it already does.
-    async fn host(&self, node: u64, observed: &Observed) -> Result<(), StepError> {
+    async fn host(&self, node: u64, observed: &ObservedMembership) -> Result<(), StepError> {
         let host = peer::Host {
             // Read after a majority confirmed this term, so it covers everything the node may have
             // acknowledged earlier.
@@ -359,7 +364,10 @@ impl Driver<'_> {
     }
 
     /// Removes former members from the missing-copies list.
-    async fn forget_copies_of_strangers(&self, observed: &Observed) -> Result<(), StepError> {
+    async fn forget_copies_of_strangers(
+        &self,
+        observed: &ObservedMembership,
+    ) -> Result<(), StepError> {
         let nodes = observed.members.iter().map(|member| member.node).collect();
         let strangers = strangers(&*self.group.replica.view(), &nodes)?;
         for (stage, first, node) in strangers {
@@ -377,7 +385,7 @@ impl Driver<'_> {
 }
 
 /// The members after the change completes.
-fn after(observed: &Observed) -> BTreeSet<u64> {
+fn after(observed: &ObservedMembership) -> BTreeSet<u64> {
     let stays = |member: &&row::Member| {
         [MemberRole::Member as i32, MemberRole::Admitted as i32].contains(&member.role)
     };

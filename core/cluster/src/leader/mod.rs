@@ -6,7 +6,7 @@
 //! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
 //! | `timers` | removes keys whose TTL has expired |
 //! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
-//! | `spread` | balances leaders across the nodes on an operator's request |
+//! | `balance` | balances leaders across the nodes on an operator's request |
 //! | `leadership_transfer` | transfers leadership while this node's disk is stalled or full |
 //!
 //! Always true: every entry proposed here is idempotent, so a new leader can safely repeat the
@@ -15,10 +15,10 @@
 //! Elsewhere: group placement (`shard::planner`), the leader's in-memory state for stages and
 //! readers (`group::leader_memory`), missing copies, which each replica repairs itself (`repair`).
 
+pub mod balance;
 pub mod leadership_transfer;
 pub mod lifecycle;
 pub(crate) mod membership;
 pub mod membership_driver;
-pub mod spread;
 pub mod sweep;
 pub mod timers;

@@ -26,11 +26,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use minikv_base::env::clock;
 use minikv_base::ids::TxnId;
-use minikv_base::jobs::Progress;
+use minikv_base::jobs::JobProgress;
 use minikv_base::types::KvError;
 use minikv_base::types::content::Content;
 use minikv_proto::entry as wire;
-use minikv_state::answer::{Answer, Done};
+use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::Body;
 use minikv_state::free_list::MAX_RELEASED;
 use minikv_state::intent::TxnState;
@@ -63,12 +63,12 @@ const MAX_BULK_ENTRIES: usize = 10_000;
 const TXN_AGE: Duration = Duration::from_secs(10);
 
 /// Sweeps every group that this node leads, once.
-pub async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<Progress, KvError> {
-    let (mut progress, mut first_error) = (Progress::Idle, None);
+pub async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<JobProgress, KvError> {
+    let (mut progress, mut first_error) = (JobProgress::Idle, None);
     for group in router.groups.all() {
         match one(router, &group, limits).await {
-            Ok(Progress::Busy) => progress = Progress::Busy,
-            Ok(Progress::Idle) => {}
+            Ok(JobProgress::Busy) => progress = JobProgress::Busy,
+            Ok(JobProgress::Idle) => {}
             Err(error) => _ = first_error.get_or_insert(error),
         }
     }
@@ -91,15 +91,15 @@ async fn one(
     router: &Arc<Router>,
     group: &Group,
     limits: &SweepLimits,
-) -> Result<Progress, KvError> {
+) -> Result<JobProgress, KvError> {
     if !group.leads() {
-        return Ok(Progress::Idle);
+        return Ok(JobProgress::Idle);
     }
     // Return any error at the end, so that an unreachable participant does not delay the remaining
     // work.
     let finished = finish_transactions(router, group).await;
     if group.has_unreadable_rows() {
-        return finished.map(|()| Progress::Idle);
+        return finished.map(|()| JobProgress::Idle);
     }
     abandon_stages(group, limits).await?;
     let now_ms = clock::wall_ms();
@@ -122,7 +122,7 @@ async fn free_uploads(group: &Group) -> Result<(), KvError> {
     for _ in 0..MAX_BULK_ENTRIES {
         let step = Body::AdvanceFree(wire::AdvanceFree {});
         match group.propose_idempotent(step).await? {
-            Answer::Done(Done::More(true)) => {}
+            ApplyResult::Done(Done::More(true)) => {}
             _ => return Ok(()),
         }
     }
@@ -208,12 +208,12 @@ async fn expire_uploads(group: &Group, limits: &SweepLimits, now_ms: u64) -> Res
 }
 
 /// Releases data that was freed long enough ago and is not being read.
-async fn release(group: &Group, limits: &SweepLimits) -> Result<Progress, KvError> {
+async fn release(group: &Group, limits: &SweepLimits) -> Result<JobProgress, KvError> {
     let applied = group.replica.applied();
     let rested = group.memory.applied_before(applied, limits.release_after);
     let before = minikv_base::planted!("released-at-once", Some(u64::MAX), rested);
     if before.is_none() {
-        return Ok(Progress::Idle);
+        return Ok(JobProgress::Idle);
     }
     // Each page starts where the last one ended, so that it does not scan the tombstones of released items.
     let mut from = 0;
@@ -249,16 +249,16 @@ async fn release(group: &Group, limits: &SweepLimits) -> Result<Progress, KvErro
         });
         for answer in join_all(entries).await {
             match answer? {
-                Answer::Done(_) => {}
-                Answer::Refused(refusal) => return Err(refusal.into()),
-                Answer::TryAgain(_) => return Ok(Progress::Idle),
+                ApplyResult::Done(_) => {}
+                ApplyResult::Refused(refusal) => return Err(refusal.into()),
+                ApplyResult::TryAgain(_) => return Ok(JobProgress::Idle),
             }
         }
         if due.len() < RELEASE_PAGE {
-            return Ok(Progress::Idle);
+            return Ok(JobProgress::Idle);
         }
     }
-    Ok(Progress::Busy)
+    Ok(JobProgress::Busy)
 }
 
 fn is_read(group: &Group, content: &Content) -> bool {
@@ -290,7 +290,7 @@ async fn end_sessions(group: &Group, limits: &SweepLimits) -> Result<(), KvError
                 sessions: some.to_vec(),
             });
             match group.propose_idempotent(body).await? {
-                Answer::Done(Done::More(true)) => {}
+                ApplyResult::Done(Done::More(true)) => {}
                 _ => break,
             }
         }

@@ -31,10 +31,10 @@ use minikv_base::env::clock;
 use minikv_base::jobs::Jobs;
 use minikv_base::types::KvError;
 use minikv_proto::{entry as wire, row};
-use minikv_state::answer::{Answer, Done};
+use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::Body;
 use minikv_state::read;
-use minikv_state::timer::MAX_TIMED_OUT;
+use minikv_state::ttl::MAX_TIMED_OUT;
 use minikv_storage::engine::{EngineError, View, unreadable};
 
 use crate::group::Group;
@@ -65,7 +65,7 @@ type Due = (u64, u64, u32);
 
 /// An expired timer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Waited {
+struct ExpiredTimer {
     name: row::TimerName,
     /// Measured by the wall clock.
     is_dated: bool,
@@ -171,7 +171,10 @@ async fn round(
 }
 
 /// Returns the timers whose keys may still exist, and the first error.
-async fn time_out(group: &Group, due: Vec<Waited>) -> (Vec<Waited>, Result<(), KvError>) {
+async fn time_out(
+    group: &Group,
+    due: Vec<ExpiredTimer>,
+) -> (Vec<ExpiredTimer>, Result<(), KvError>) {
     let entries = due.chunks(MAX_TIMED_OUT).map(|some| {
         let timers = some.iter().map(|waited| waited.name).collect();
         group.propose_idempotent(Body::TimeOut(wire::TimeOut { timers }))
@@ -180,9 +183,9 @@ async fn time_out(group: &Group, due: Vec<Waited>) -> (Vec<Waited>, Result<(), K
     let (mut left, mut result) = (Vec::new(), Ok(()));
     for (some, answer) in due.chunks(MAX_TIMED_OUT).zip(answers) {
         match answer {
-            Ok(Answer::Done(Done::More(false))) => continue,
-            Ok(Answer::Done(_) | Answer::TryAgain(_)) => {}
-            Ok(Answer::Refused(refusal)) => result = result.and(Err(refusal.into())),
+            Ok(ApplyResult::Done(Done::More(false))) => continue,
+            Ok(ApplyResult::Done(_) | ApplyResult::TryAgain(_)) => {}
+            Ok(ApplyResult::Refused(refusal)) => result = result.and(Err(refusal.into())),
             Err(error) => result = result.and(Err(error)),
         }
         left.extend_from_slice(some);
@@ -240,7 +243,7 @@ impl Timers {
         Ok(())
     }
 
-    fn take_due(&mut self, now: Now, max: usize) -> Vec<Waited> {
+    fn take_due(&mut self, now: Now, max: usize) -> Vec<ExpiredTimer> {
         let mut due = Vec::new();
         let clocks = [
             (&mut self.counted, Some(now.counted), false),
@@ -251,7 +254,7 @@ impl Timers {
             while due.len() < max && waiting.first().is_some_and(|(at, ..)| *at <= now) {
                 if let Some((_, index, ordinal)) = waiting.pop_first() {
                     let name = row::TimerName { index, ordinal };
-                    due.push(Waited { name, is_dated });
+                    due.push(ExpiredTimer { name, is_dated });
                 }
             }
         }
@@ -260,8 +263,8 @@ impl Timers {
 
     /// Reschedules each timer on its own clock, because this node's wall clock may be corrected in
     /// the meantime.
-    fn try_later(&mut self, timers: Vec<Waited>, now: Now) {
-        for Waited { name, is_dated } in timers {
+    fn try_later(&mut self, timers: Vec<ExpiredTimer>, now: Now) {
+        for ExpiredTimer { name, is_dated } in timers {
             let (waiting, now) = match (is_dated, now.wall) {
                 (true, Some(wall)) => (&mut self.dated, wall),
                 _ => (&mut self.counted, now.counted),
@@ -295,7 +298,7 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn names(due: Vec<Waited>) -> Vec<row::TimerName> {
+    fn names(due: Vec<ExpiredTimer>) -> Vec<row::TimerName> {
         due.into_iter().map(|waited| waited.name).collect()
     }
 

@@ -19,15 +19,15 @@ use openraft::metrics::WaitError;
 use openraft::{ChangeMembers, Config, ReadPolicy, ServerState, SnapshotPolicy};
 
 use super::RaftError;
+use super::disk_space::MemberDiskSpace;
 use super::log::RaftLog;
 use super::network::RaftNetwork;
 use super::pace::Pace;
 use super::reversion::Acknowledgements;
-use super::room::MembersRoom;
 use super::runtime::paced;
 use super::state_machine::StateMachine;
 use super::transfer::LastTransfer;
-use super::types::{Answer, Command, Types, term_of};
+use super::types::{Command, RaftResponse, Types, term_of};
 use crate::replica::peers::{NoPeers, Peers};
 
 /// The election timeout on fast disks (`pace`). Each member picks a random one, up to 1.5 times as
@@ -68,15 +68,15 @@ impl RaftMembers {
 pub struct RaftHandle {
     raft: openraft::Raft<Types, StateMachine>,
     /// `None`: this node is the whole cluster.
-    pub(super) among: Option<Arc<AmongOthers>>,
+    pub(super) among: Option<Arc<ReplicatedGroupState>>,
 }
 
 /// State that a member needs only if it has peers.
-pub(super) struct AmongOthers {
+pub(super) struct ReplicatedGroupState {
     pub log: RaftLog,
     pub pace: Arc<Pace>,
     pub last_transfer: LastTransfer,
-    room: Arc<MembersRoom>,
+    room: Arc<MemberDiskSpace>,
     /// See `reversion`.
     has_lost_entries: AtomicBool,
 }
@@ -134,9 +134,9 @@ impl RaftHandle {
     ) -> Result<RaftHandle, RaftError> {
         let config = config(group, may_campaign).validate().map_err(Arc::new)?;
         let pace = Pace::new(log.of_node());
-        let room = Arc::<MembersRoom>::default();
+        let room = Arc::<MemberDiskSpace>::default();
         let among = peers.as_ref().map(|_| {
-            Arc::new(AmongOthers {
+            Arc::new(ReplicatedGroupState {
                 log: log.clone(),
                 pace: pace.clone(),
                 last_transfer: LastTransfer::default(),
@@ -211,7 +211,7 @@ impl RaftHandle {
 
     /// Commits a command and applies it here. `NotLeader`: this node proposed nothing, or it stepped down while the command
     /// was under way. After any other error the command may or may not have been committed.
-    pub async fn write(&self, command: Command) -> Result<Answer, RaftError> {
+    pub async fn write(&self, command: Command) -> Result<RaftResponse, RaftError> {
         Ok(self.raft.client_write(command).await?.data)
     }
 

@@ -18,7 +18,7 @@ use futures::FutureExt;
 use futures::stream::{self, Stream, StreamExt};
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
-use minikv_storage::log::{EntryPart, Item, Log, LogError, LogId};
+use minikv_storage::log::{EntryPart, Log, LogError, LogId, LogItem};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
@@ -28,7 +28,7 @@ use super::types::{
     to_log_id,
 };
 use crate::replica::{EntryError, Replica};
-use crate::store::Store;
+use crate::store::LocalStore;
 
 /// Approximate bytes per read. An AppendEntries of this size must arrive within one heartbeat
 /// interval.
@@ -37,7 +37,7 @@ const READ_BYTES: usize = 1 << 20;
 /// One group's part of the node log.
 #[derive(Clone)]
 pub struct RaftLog {
-    store: Arc<Store>,
+    store: Arc<LocalStore>,
     group: GroupId,
     /// Weak, because openraft may keep a log reader for a while, and removing the replica waits for
     /// its last reference.
@@ -277,7 +277,7 @@ impl RaftLogStorage<Types> for RaftLog {
         let dropped = dropped.map_err(failed)?;
         // Only recovery adds locations for entries that were never applied.
         for payload in dropped {
-            let removed = self.store.places.remove(&Item::Payload(payload));
+            let removed = self.store.places.remove(&LogItem::Payload(payload));
             removed.map_err(io::Error::other)?;
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! ```text
 //!   group ──> handle ──> openraft ──> log            entries and votes, durable in the node's log
 //!                                ├──> state_machine  committed entries go to `replica`, snapshots come and go
-//!                                ├──> network, wire  messages to the other members, by `replica::peers`; whose disks are full (`room`)
+//!                                ├──> network, wire  messages to the other members, by `replica::peers`; whose disks are full (`disk_space`)
 //!                                └──> runtime        tasks, and a clock that runs slower where disks are slow (`pace`)
 //!   node::transport ──> handle, wire (responses to the other members' messages)
 //! ```
@@ -13,17 +13,17 @@
 //!
 //! Elsewhere: what callers of a group see (`group`), the group's rows on this node (`replica`), what an entry does (`state`).
 
+mod disk_space;
 mod error;
 pub mod handle;
 pub mod log;
 pub(crate) mod network;
 mod pace;
 mod reversion;
-mod room;
 mod runtime;
 pub(crate) mod state_machine;
 #[cfg(test)]
-mod suite;
+mod storage_suite;
 mod transfer;
 pub mod types;
 pub mod wire;

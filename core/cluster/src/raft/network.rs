@@ -27,10 +27,10 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 
+use super::disk_space::MemberDiskSpace;
 use super::log::RaftLog;
 use super::pace::Pace;
 use super::reversion::Acknowledgements;
-use super::room::MembersRoom;
 use super::state_machine::SnapshotData;
 use super::types::{Committed, RaftLogId, RaftVote, Types};
 use super::wire::{
@@ -52,7 +52,7 @@ pub(super) struct RaftNetwork {
     pub peers: Arc<dyn Peers>,
     pub log: RaftLog,
     pub pace: Arc<Pace>,
-    pub room: Arc<MembersRoom>,
+    pub room: Arc<MemberDiskSpace>,
     pub acknowledgements: Arc<Acknowledgements>,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Connection {
     peers: Arc<dyn Peers>,
     log: RaftLog,
     pace: Arc<Pace>,
-    room: Arc<MembersRoom>,
+    room: Arc<MemberDiskSpace>,
     acknowledgements: Arc<Acknowledgements>,
 }
 

@@ -43,11 +43,11 @@ const BELIEVED_FOR: Duration = Duration::from_secs(10);
 pub(crate) struct Pace {
     log: Arc<Log>,
     pub slowdown: Arc<Slowdown>,
-    known: Mutex<Known>,
+    known: Mutex<FsyncReports>,
 }
 
 #[derive(Default)]
-struct Known {
+struct FsyncReports {
     /// The fsync times of other members, and when they were reported.
     others: BTreeMap<NodeId, (Duration, Instant)>,
     /// Fsyncs of a majority take at most this long.
@@ -90,7 +90,7 @@ impl Pace {
         Arc::new(pace)
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Known) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut FsyncReports) -> T) -> T {
         let own = self.log.usual_fsync();
         let mut known = self.known.lock();
         let changed = change(&mut known);

@@ -18,10 +18,10 @@ use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 use parking_lot::Mutex;
 
 use super::network::RaftSnapshot;
-use super::types::{Answer, Committed, RaftLogId, RaftStoredMembership, Types, from_log_id};
+use super::types::{Committed, RaftLogId, RaftResponse, RaftStoredMembership, Types, from_log_id};
 use crate::replica::snapshot_receiver::{self, ReceivedSnapshot};
 use crate::replica::snapshot_sender::OutgoingSnapshot;
-use crate::replica::{CommittedEntry, Mark, Replica, Round};
+use crate::replica::{AppliedMark, CommittedEntry, Replica, Round};
 
 /// The maximum number of entries per engine write. All their responses wait for that write.
 const MAX_ROUND_ENTRIES: usize = 64;
@@ -71,7 +71,7 @@ impl StateMachine {
 }
 
 /// An applied mark in openraft's types.
-pub(crate) fn meta_of(mark: &Mark) -> io::Result<(Option<RaftLogId>, RaftStoredMembership)> {
+pub(crate) fn meta_of(mark: &AppliedMark) -> io::Result<(Option<RaftLogId>, RaftStoredMembership)> {
     let membership = match mark.membership.is_empty() {
         true => RaftStoredMembership::default(),
         false => crate::raft::types::decode_stored_membership(mark.membership.clone())?,
@@ -80,7 +80,7 @@ pub(crate) fn meta_of(mark: &Mark) -> io::Result<(Option<RaftLogId>, RaftStoredM
 }
 
 fn snapshot_meta(applied: Option<&Bytes>) -> io::Result<Meta> {
-    let mark = Mark::decode(applied)?;
+    let mark = AppliedMark::decode(applied)?;
     let (last_log_id, last_membership) = meta_of(&mark)?;
     Ok(SnapshotMeta {
         last_log_id,
@@ -123,7 +123,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let mut entries = entries.fuse();
         let mut next = entries.next().await;
         while let Some(first) = next.take() {
-            let mut answers: Vec<(Option<Responder>, Answer)> = Vec::new();
+            let mut answers: Vec<(Option<Responder>, RaftResponse)> = Vec::new();
             let mut item = Some(first);
             let (mut unread, mut unapplied) = (None, None);
             let driving = replica.drive(self.driver);
@@ -143,7 +143,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 let (entry, membership) = committed_entry(entry);
                 match round.apply(entry, membership) {
                     Ok(answer) => {
-                        let answer = Answer {
+                        let answer = RaftResponse {
                             answer,
                             applied_from,
                         };

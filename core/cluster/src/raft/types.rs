@@ -29,7 +29,7 @@ openraft::declare_raft_types!(
     /// openraft's parameters.
     pub Types:
         D = Command,
-        R = Answer,
+        R = RaftResponse,
         NodeId = u64,
         Node = BasicNode,
         Term = u64,
@@ -48,8 +48,8 @@ pub(crate) type RaftStoredMembership = StoredMembership<Committed, u64, BasicNod
 
 /// The result of a command. Blank and membership entries have none.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Answer {
-    pub answer: Option<minikv_state::answer::Answer>,
+pub struct RaftResponse {
+    pub answer: Option<minikv_state::apply_result::ApplyResult>,
     /// When this node began to apply it: it was committed by then.
     pub applied_from: Option<Instant>,
 }
@@ -204,18 +204,21 @@ pub fn entries_of_survivors(
 }
 
 /// The applied mark for imported rows, with this node as the only voter.
-pub fn mark_of_single_voter(at: log::LogId, node: NodeId) -> io::Result<crate::replica::Mark> {
+pub fn mark_of_single_voter(
+    at: log::LogId,
+    node: NodeId,
+) -> io::Result<crate::replica::AppliedMark> {
     let nodes = BTreeMap::from([(node.0, BasicNode::new(""))]);
     let membership = Membership::new(vec![BTreeSet::from([node.0])], nodes).map_err(invalid)?;
     let stored = StoredMembership::new(Some(from_log_id(at)), membership);
-    Ok(crate::replica::Mark {
+    Ok(crate::replica::AppliedMark {
         at: Some(at),
         membership: encode_stored_membership(&stored),
     })
 }
 
 /// The voters up to an applied mark: two sets during a joint membership change, none before there is a membership.
-pub fn voters_of(mark: &crate::replica::Mark) -> io::Result<Vec<BTreeSet<NodeId>>> {
+pub fn voters_of(mark: &crate::replica::AppliedMark) -> io::Result<Vec<BTreeSet<NodeId>>> {
     if mark.membership.is_empty() {
         return Ok(Vec::new());
     }

@@ -34,13 +34,13 @@ use minikv_state::apply::Dropped;
 use minikv_state::entry::Body;
 use minikv_state::read::{self, Reference};
 use minikv_storage::engine::{EngineError, View, unreadable};
-use minikv_storage::log::{Frame, Item, Place, Stream, WriteKind};
+use minikv_storage::log::{Frame, LogItem, LogLocation, Stream, WriteKind};
 
 use super::search::Searcher;
 use crate::chunk::fetch;
 use crate::group::Group;
 use crate::store::frames::{ChunkLayout, FramePart};
-use crate::store::repair_queue::{Missing, Named};
+use crate::store::repair_queue::{Missing, ReferencedData};
 use crate::store::stage_watch::StageWatch;
 use crate::store::{ReadItemError, UncheckedItems, WriteFrameError, items_of, log_failed};
 
@@ -145,7 +145,7 @@ async fn look_at_run(group: &Group, run: &ChunkRun) -> Result<(), KvError> {
     let view = group.replica.view();
     match read::has_missing_copies(&*view, run.stage).map_err(unreadable)? {
         true => queue.return_missing(Missing {
-            what: Named::Run(run.clone()),
+            what: ReferencedData::Run(run.clone()),
             watch,
             owed_to: None,
         }),
@@ -160,11 +160,11 @@ async fn look_at_run(group: &Group, run: &ChunkRun) -> Result<(), KvError> {
 ///
 /// No row check is needed: the location is updated only if it is still the damaged one, and a
 /// dropped item has no location.
-async fn repair_item(group: &Group, item: Item) -> Result<(), WriteFrameError> {
+async fn repair_item(group: &Group, item: LogItem) -> Result<(), WriteFrameError> {
     let store = &group.replica.store;
     let Some(place) = store.places.get(&item).map_err(unreadable)? else {
         let queue = &group.replica.repair_queue;
-        if let Item::Payload(payload) = item
+        if let LogItem::Payload(payload) = item
             && !queue.knows_missing_payload(payload)
         {
             // A row referenced it when it was read. Only a search can tell whether one still does.
@@ -184,18 +184,18 @@ async fn repair_item(group: &Group, item: Item) -> Result<(), WriteFrameError> {
     check_room(group)?;
     let bytes = fetch_item(group, item, Some(place)).await?;
     let _permit = match item {
-        Item::Frame { .. } => {
+        LogItem::Frame { .. } => {
             let permit = store.log.admit(Stream::Blob, bytes.len()).await;
             Some(permit.map_err(log_failed)?)
         }
-        Item::Payload(_) => None,
+        LogItem::Payload(_) => None,
     };
     store.rewrite(item, place, bytes).await?;
     note_if_repaired(group, item).await
 }
 
 /// An item counts as repaired once it has been read back.
-async fn note_if_repaired(group: &Group, item: Item) -> Result<(), WriteFrameError> {
+async fn note_if_repaired(group: &Group, item: LogItem) -> Result<(), WriteFrameError> {
     let store = &group.replica.store;
     match store.read_item(item).await {
         Ok(_) => store.damage.note_repaired_item(item),
@@ -216,8 +216,8 @@ fn check_room(group: &Group) -> Result<(), KvError> {
 /// the data must match it.
 async fn fetch_item(
     group: &Group,
-    item: Item,
-    place: Option<Place>,
+    item: LogItem,
+    place: Option<LogLocation>,
 ) -> Result<Bytes, WriteFrameError> {
     let store = &group.replica.store;
     minikv_base::planted!("repair-writes-back-the-bad-copy" => if let Some(place) = place {
@@ -225,10 +225,10 @@ async fn fetch_item(
     });
     let len = place.map(|place| place.len as usize);
     let bytes = match item {
-        Item::Frame { chunk, frame } => {
+        LogItem::Frame { chunk, frame } => {
             fetch::frame(group, &chunk, frame, len.unwrap_or_default()).await
         }
-        Item::Payload(payload) => fetch::payload(group, payload, len).await,
+        LogItem::Payload(payload) => fetch::payload(group, payload, len).await,
     };
     let bytes = bytes.map_err(|why| KvError::Unavailable(format!("{item}: {why:?}")))?;
     let Some(place) = place else { return Ok(bytes) };
@@ -273,11 +273,11 @@ pub(super) async fn fetch_all(group: &Group, missing: Vec<Missing>) -> Vec<Missi
 /// Returns the item if it is still missing, or `None` if it is now present or no longer referenced.
 async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
     let fetched = match &missing.what {
-        Named::Run(run) => {
+        ReferencedData::Run(run) => {
             let all = 0..run.count;
             fetch_chunks(group, run, all, false, &missing.watch).await
         }
-        Named::Payload(payload) => fetch_payload(group, *payload, &missing.watch).await,
+        ReferencedData::Payload(payload) => fetch_payload(group, *payload, &missing.watch).await,
     };
     match fetched {
         Ok(()) | Err(WriteFrameError::Closed) => {
@@ -298,7 +298,7 @@ async fn fetch_payload(
     payload: PayloadId,
     watch: &StageWatch,
 ) -> Result<(), WriteFrameError> {
-    let (store, item) = (&group.replica.store, Item::Payload(payload));
+    let (store, item) = (&group.replica.store, LogItem::Payload(payload));
     if watch.is_dropped() {
         return Err(WriteFrameError::Closed);
     }
@@ -549,7 +549,7 @@ async fn forget_unnamed(group: &Group, recovered: &UncheckedItems) -> Result<(),
 
 /// For a planted bug: uses the damaged copy as the repaired one.
 #[cfg(feature = "planted")]
-async fn damaged_bytes(group: &Group, place: Place) -> Result<Bytes, WriteFrameError> {
+async fn damaged_bytes(group: &Group, place: LogLocation) -> Result<Bytes, WriteFrameError> {
     let bytes = group.replica.store.log.read_unverified(place).await;
     bytes.map_err(|error| KvError::Unavailable(error.to_string()).into())
 }

@@ -49,7 +49,7 @@ use minikv_base::types::KvError;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_state::read;
 use minikv_storage::engine::EngineError;
-use minikv_storage::log::{Ack, Item, LogError};
+use minikv_storage::log::{Ack, LogError, LogItem};
 use tokio::sync::oneshot;
 
 use crate::group::install::{self, LeaderCheckpoint};
@@ -382,7 +382,7 @@ async fn install(
             let mut dropped = log
                 .truncate_after(id, before, ack)?
                 .into_iter()
-                .map(Item::Payload);
+                .map(LogItem::Payload);
             removed = dropped.try_for_each(|item| replica.store.places.remove(&item).map(drop));
             Ok(())
         })

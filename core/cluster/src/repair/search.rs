@@ -25,13 +25,13 @@ use minikv_base::jobs::Job;
 use minikv_state::keys;
 use minikv_state::read::{self, Reference};
 use minikv_storage::engine::{EngineError, View, unreadable};
-use minikv_storage::log::Item;
+use minikv_storage::log::LogItem;
 
 use super::copies::{CHECK_INTERVAL, fetch_all};
 use crate::group::Group;
 use crate::replica::Replica;
-use crate::store::Store;
-use crate::store::repair_queue::{Missing, Named};
+use crate::store::LocalStore;
+use crate::store::repair_queue::{Missing, ReferencedData};
 use crate::store::search::Search;
 
 /// Rows that are scanned without yielding.
@@ -67,14 +67,14 @@ struct Position {
 }
 
 /// Data without a local location, and the row that references it.
-struct Found {
+struct MissingReference {
     row: Bytes,
-    what: Named,
+    what: ReferencedData,
 }
 
 struct Page {
     rows: usize,
-    missing: Vec<Found>,
+    missing: Vec<MissingReference>,
     /// `None`: these were the last rows.
     next: Option<Bytes>,
 }
@@ -184,7 +184,7 @@ impl Pass {
 /// Scans the next rows of a shard.
 fn look(
     view: &dyn View,
-    store: &Store,
+    store: &LocalStore,
     this: u64,
     vshard: VShard,
     from: Bytes,
@@ -193,10 +193,10 @@ fn look(
     for found in view.scan(&from, &keys::all_of_vshard(vshard).to) {
         let (key, row) = found?;
         rows += 1;
-        for what in Named::by_row(vshard, &key, row)? {
+        for what in ReferencedData::by_row(vshard, &key, row)? {
             if is_missing(view, store, this, &what)? {
                 let row = key.clone();
-                missing.push(Found { row, what });
+                missing.push(MissingReference { row, what });
             }
         }
         if rows == MAX_ROWS || missing.len() >= MAX_MISSING {
@@ -219,24 +219,24 @@ fn look(
 /// copies, which are fetched anyway.
 fn is_missing(
     view: &dyn View,
-    store: &Store,
+    store: &LocalStore,
     this: u64,
-    what: &Named,
+    what: &ReferencedData,
 ) -> Result<bool, EngineError> {
     let run = match what {
-        Named::Payload(payload) => {
-            return Ok(store.places.get(&Item::Payload(*payload))?.is_none());
+        ReferencedData::Payload(payload) => {
+            return Ok(store.places.get(&LogItem::Payload(*payload))?.is_none());
         }
-        Named::Run(run) => run,
+        ReferencedData::Run(run) => run,
     };
     let missing = store.missing(run)?;
     if missing.is_empty() {
         return Ok(false);
     }
     let listed = read::chunks_missing_on(view, run.stage, this)?;
-    let is_listed = |item: &Item| match item {
-        Item::Frame { chunk, .. } => listed.iter().any(|range| range.contains(&chunk.ordinal)),
-        Item::Payload(_) => false,
+    let is_listed = |item: &LogItem| match item {
+        LogItem::Frame { chunk, .. } => listed.iter().any(|range| range.contains(&chunk.ordinal)),
+        LogItem::Payload(_) => false,
     };
     Ok(!missing.iter().all(is_listed))
 }
@@ -246,13 +246,13 @@ fn is_missing(
 async fn still_named(
     replica: &Replica,
     vshard: VShard,
-    found: Vec<Found>,
+    found: Vec<MissingReference>,
 ) -> Result<(Vec<Missing>, usize), EngineError> {
     let watches = &replica.stage_watches;
-    let watched = found.into_iter().map(|Found { row, what }| {
+    let watched = found.into_iter().map(|MissingReference { row, what }| {
         let watch = match &what {
-            Named::Run(run) => watches.watch(run.stage),
-            Named::Payload(payload) => watches.watch_payload(*payload),
+            ReferencedData::Run(run) => watches.watch(run.stage),
+            ReferencedData::Payload(payload) => watches.watch_payload(*payload),
         };
         let owed_to = None;
         let missing = Missing {
@@ -271,8 +271,10 @@ async fn still_named(
             if let Some(row) = view.get(&key)? {
                 read::references_of_row(vshard, &key, row, &mut |reference| {
                     is_named |= match (&missing.what, reference) {
-                        (Named::Run(run), Reference::Chunks(other)) => run.stage == other.stage,
-                        (Named::Payload(id), Reference::Payload(other)) => *id == other,
+                        (ReferencedData::Run(run), Reference::Chunks(other)) => {
+                            run.stage == other.stage
+                        }
+                        (ReferencedData::Payload(id), Reference::Payload(other)) => *id == other,
                         _ => false,
                     };
                 })?;

@@ -19,15 +19,15 @@ use minikv_base::ids::PayloadId;
 use minikv_base::types::AccountId;
 use minikv_base::types::content::ChunkRun;
 use minikv_state as state;
-use minikv_state::answer::Answer;
 use minikv_state::apply::{Applied, ApplyError, Dropped, GroupContext};
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::entry::Body;
 use minikv_state::keys;
-use minikv_storage::engine::{Batch, EngineError};
+use minikv_storage::engine::{EngineBatch, EngineError};
 use minikv_storage::log::{LogError, LogId};
 
-use super::pending::Pending;
-use super::{Mark, Replica};
+use super::pending::PendingRows;
+use super::{AppliedMark, Replica};
 
 /// A committed entry; without a command it only moves the mark.
 pub(crate) struct CommittedEntry {
@@ -76,8 +76,8 @@ impl EntryError {
 /// Entries that are applied together.
 pub(crate) struct Round<'a> {
     replica: &'a Replica,
-    rows: Pending<'a>,
-    mark: Mark,
+    rows: PendingRows<'a>,
+    mark: AppliedMark,
     digest: u128,
     dropped: Vec<Dropped>,
     claimed: Vec<ChunkRun>,
@@ -91,7 +91,7 @@ impl<'a> Round<'a> {
     pub fn begin(replica: &'a Replica) -> Round<'a> {
         Round {
             replica,
-            rows: Pending::over(&*replica.engine),
+            rows: PendingRows::over(&*replica.engine),
             mark: replica.mark(),
             digest: 0,
             dropped: Vec::new(),
@@ -116,7 +116,7 @@ impl<'a> Round<'a> {
         &mut self,
         entry: CommittedEntry,
         membership: Option<Bytes>,
-    ) -> Result<Option<Answer>, EntryError> {
+    ) -> Result<Option<ApplyResult>, EntryError> {
         let expected = self.mark.at.map_or(entry.id.index, |at| at.index + 1);
         // openraft's test suite leaves holes between entries that carry no command.
         let in_order = match entry.command {
@@ -141,7 +141,7 @@ impl<'a> Round<'a> {
         Ok(answer)
     }
 
-    fn command(&mut self, id: LogId, command: &Bytes) -> Result<Answer, EntryError> {
+    fn command(&mut self, id: LogId, command: &Bytes) -> Result<ApplyResult, EntryError> {
         let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let frame = state::entry::decode(command).map_err(malformed)?;
         let group = GroupContext {
@@ -174,7 +174,7 @@ impl<'a> Round<'a> {
         self.digest = self.digest.wrapping_add(digest);
         self.dropped.extend(dropped);
         self.claimed.extend(claimed);
-        if let (Some(Body::Deal(deal)), Answer::Done(_)) = (&frame.entry.body, &answer) {
+        if let (Some(Body::Deal(deal)), ApplyResult::Done(_)) = (&frame.entry.body, &answer) {
             self.dealt.extend(AccountId::of_wire(deal.account.as_ref()));
         }
         Ok(answer)
@@ -189,7 +189,7 @@ impl<'a> Round<'a> {
         let changes = self.rows.into_changes();
         {
             let mut mark = replica.mark.lock();
-            replica.engine.write(Batch {
+            replica.engine.write(EngineBatch {
                 changes,
                 applied: minikv_base::planted!(
                     "applied-mark-behind",
@@ -231,14 +231,14 @@ impl<'a> Round<'a> {
 
 /// Faulty behavior for planted bugs.
 #[cfg(feature = "planted")]
-impl Mark {
+impl AppliedMark {
     /// Marks the last entry as not applied.
-    fn one_behind(&self) -> Mark {
+    fn one_behind(&self) -> AppliedMark {
         let before = |at: LogId| LogId {
             index: at.index.saturating_sub(1).max(1),
             ..at
         };
-        Mark {
+        AppliedMark {
             at: self.at.map(before),
             membership: self.membership.clone(),
         }

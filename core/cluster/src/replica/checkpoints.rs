@@ -16,7 +16,7 @@ use minikv_base::env::clock;
 use minikv_base::types::KvError;
 use minikv_storage::engine::{BeforeDurable, CheckpointInfo, EngineError};
 
-use super::{Mark, Replica};
+use super::{AppliedMark, Replica};
 
 /// How many past checkpoints are tracked: far more than the log that is retained for other replicas
 /// can span.
@@ -174,7 +174,7 @@ impl Replica {
 
     /// Index of the newest durable checkpoint.
     pub fn checkpoint_index(&self) -> u64 {
-        let mark = Mark::decode(self.engine.durable().applied.as_ref());
+        let mark = AppliedMark::decode(self.engine.durable().applied.as_ref());
         mark.ok().and_then(|mark| mark.at).map_or(0, |at| at.index)
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use minikv_storage::engine::merged::Merged;
+use minikv_storage::engine::merge_iterator::MergeIterator;
 use minikv_storage::engine::{EngineError, RowIter, View};
 
 pub(super) struct CountedView {
@@ -23,7 +23,7 @@ impl View for CountedView {
         Box::new(self.view.scan(from, to).inspect(count))
     }
 
-    fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<Merged, EngineError>> {
+    fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<MergeIterator, EngineError>> {
         self.view.merged(from, to)
     }
 }

@@ -34,7 +34,7 @@ use minikv_base::types::AccountId;
 use minikv_proto::row;
 use minikv_state::apply::Dropped;
 use minikv_storage::engine::{Engine, EngineError, View};
-use minikv_storage::log::{Item, LogId};
+use minikv_storage::log::{LogId, LogItem};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::Notify;
@@ -42,7 +42,7 @@ use tokio::sync::Notify;
 use self::checkpoints::{CheckpointState, Growth};
 use self::snapshot_receiver::{ReceivedSnapshot, SnapshotDir};
 use self::snapshot_sender::{OutgoingSnapshot, OutgoingSnapshots};
-use crate::store::Store;
+use crate::store::LocalStore;
 use crate::store::repair_queue::RepairQueue;
 use crate::store::search::Searches;
 use crate::store::stage_watch::StageWatches;
@@ -67,20 +67,20 @@ const FORGET_AFTER: Duration = Duration::from_secs(2);
 
 /// The last entry whose changes are in the rows. It is stored with them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Mark {
+pub struct AppliedMark {
     pub at: Option<LogId>,
     /// The newest membership up to that entry, encoded by `raft::types`. Empty if none exists.
     pub membership: Bytes,
 }
 
-impl Mark {
-    pub fn decode(row: Option<&Bytes>) -> io::Result<Mark> {
+impl AppliedMark {
+    pub fn decode(row: Option<&Bytes>) -> io::Result<AppliedMark> {
         let Some(row) = row else {
-            return Ok(Mark::default());
+            return Ok(AppliedMark::default());
         };
         let row = row::Applied::decode(row.clone())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        Ok(Mark {
+        Ok(AppliedMark {
             at: Some(LogId {
                 term: row.term,
                 node: row.node,
@@ -109,14 +109,14 @@ pub struct Replica {
     pub id: GroupId,
     pub node: NodeId,
     pub engine: Arc<dyn Engine>,
-    pub store: Arc<Store>,
+    pub store: Arc<LocalStore>,
     pub growth: Growth,
     /// Checkpoints that other members are fetching.
     pub outgoing_snapshots: OutgoingSnapshots,
     /// Where a leader's checkpoint is received.
     pub snapshot_dir: SnapshotDir,
     installs: AtomicU64,
-    mark: Mutex<Mark>,
+    mark: Mutex<AppliedMark>,
     /// Index of `mark`, without a lock.
     applied: AtomicU64,
     applied_entries: AtomicU64,
@@ -156,12 +156,12 @@ impl Replica {
         id: GroupId,
         node: NodeId,
         engine: Arc<dyn Engine>,
-        store: Arc<Store>,
+        store: Arc<LocalStore>,
         snapshot_dir: SnapshotDir,
         limits: CheckpointLimits,
         grown: Arc<Notify>,
     ) -> io::Result<Replica> {
-        let mark = Mark::decode(engine.applied().as_ref())?;
+        let mark = AppliedMark::decode(engine.applied().as_ref())?;
         Ok(Replica {
             id,
             node,
@@ -193,7 +193,7 @@ impl Replica {
         })
     }
 
-    pub fn mark(&self) -> Mark {
+    pub fn mark(&self) -> AppliedMark {
         self.mark.lock().clone()
     }
 
@@ -222,7 +222,7 @@ impl Replica {
             let digest = self.engine.digest();
             // The mark only moves forward. If it is the same before and after, the digest belongs to it.
             if self.engine.applied() == applied {
-                let mark = Mark::decode(applied.as_ref()).unwrap_or_default();
+                let mark = AppliedMark::decode(applied.as_ref()).unwrap_or_default();
                 return (mark.at.map_or(0, |at| at.index), digest);
             }
         }
@@ -338,7 +338,7 @@ impl Replica {
     /// The newest durable checkpoint, as a snapshot for another member.
     pub fn outgoing_snapshot(&self) -> Arc<OutgoingSnapshot> {
         let (export, store) = (self.engine.export(), self.store.clone());
-        let mark = Mark::decode(export.info().applied.as_ref()).unwrap_or_default();
+        let mark = AppliedMark::decode(export.info().applied.as_ref()).unwrap_or_default();
         let index = mark.at.map_or(0, |at| at.index);
         self.outgoing_snapshots
             .register(self.id, index, export, store)
@@ -397,7 +397,7 @@ impl Replica {
             };
             if let Some(place) = log.place_of(payload)
                 && place.len > 0
-                && places.get(&Item::Payload(payload))? != Some(place)
+                && places.get(&LogItem::Payload(payload))? != Some(place)
             {
                 places.void(place);
             }

@@ -10,14 +10,14 @@ use std::ops::Bound;
 use bytes::Bytes;
 use minikv_storage::engine::{EngineError, RowIter, View};
 
-pub struct Pending<'a> {
+pub struct PendingRows<'a> {
     base: &'a dyn View,
     changes: BTreeMap<Bytes, Option<Bytes>>,
 }
 
-impl<'a> Pending<'a> {
-    pub fn over(base: &'a dyn View) -> Pending<'a> {
-        Pending {
+impl<'a> PendingRows<'a> {
+    pub fn over(base: &'a dyn View) -> PendingRows<'a> {
+        PendingRows {
             base,
             changes: BTreeMap::new(),
         }
@@ -33,7 +33,7 @@ impl<'a> Pending<'a> {
     }
 }
 
-impl View for Pending<'_> {
+impl View for PendingRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self.changes.get(key) {
             Some(row) => Ok(row.clone()),
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn entry_sees_the_changes_of_earlier_entries() {
         let base = Rows(["a", "c", "e"].map(|key| (row(key), row("old"))).into());
-        let mut pending = Pending::over(&base);
+        let mut pending = PendingRows::over(&base);
         pending.change(vec![(row("a"), None), (row("b"), Some(row("new")))]);
         pending.change(vec![(row("e"), Some(row("new"))), (row("f"), None)]);
         let seen = |from: &[u8], to: &[u8]| -> Vec<(Bytes, Bytes)> {

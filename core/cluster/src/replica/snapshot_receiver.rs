@@ -22,13 +22,13 @@ use minikv_base::ids::{ChunkId, PayloadId, StageId, VShard};
 use minikv_proto::peer::{self, payload};
 use minikv_state::read::{self, Reference};
 use minikv_storage::engine::incoming::{IncomingCheckpoint, ReceivedCheckpoint};
-use minikv_storage::engine::manifest::Manifest;
+use minikv_storage::engine::manifest::EngineManifest;
 use minikv_storage::engine::{EngineError, View};
-use minikv_storage::log::{Hold, Item, OverlayLoan, Place};
+use minikv_storage::log::{Hold, LogItem, LogLocation, OverlayLoan};
 
 use super::payload_set::PayloadSet;
 use super::snapshot_sender::{SnapshotError, SnapshotSource};
-use super::{Mark, Replica};
+use super::{AppliedMark, Replica};
 
 /// Payloads requested per message.
 const MAX_PAYLOADS_ASKED: usize = 256;
@@ -48,7 +48,7 @@ pub struct ReceivedSnapshot {
     /// Fetched payloads of entries within this replica's log. Their locations are recorded just
     /// before the installation, because until then openraft may truncate those entries and remove
     /// the same locations.
-    pub payloads: Vec<(Item, Option<Place>)>,
+    pub payloads: Vec<(LogItem, Option<LogLocation>)>,
     /// Keeps the location index from being marked complete past those payloads until they are
     /// recorded.
     pub _holds: Vec<Hold>,
@@ -66,7 +66,7 @@ pub async fn receive(
     let loan = replica.store.room_for_checkpoint()?;
     let SnapshotDir { disk, dir } = &replica.snapshot_dir;
     let bytes: u64 = {
-        let manifest = Manifest::decode("received manifest", manifest)?;
+        let manifest = EngineManifest::decode("received manifest", manifest)?;
         manifest.runs.iter().map(|run| run.len).sum()
     };
     let above = dir.parent().unwrap_or(dir);
@@ -126,7 +126,7 @@ async fn fetch_payloads(
         while names.len() < MAX_PAYLOADS_ASKED
             && let Some(id) = unchecked.next()
         {
-            if id.index > applied || places.get(&Item::Payload(id))?.is_none() {
+            if id.index > applied || places.get(&LogItem::Payload(id))?.is_none() {
                 names.push(id);
             }
         }
@@ -147,7 +147,7 @@ async fn fetch_payloads(
             match found.what {
                 Some(payload::What::Bytes(bytes)) => batch.push((id, bytes)),
                 Some(payload::What::Damaged(what)) => {
-                    let item = Item::Payload(id);
+                    let item = LogItem::Payload(id);
                     // Another replica may have an intact copy. It is fetched once the rows are
                     // installed.
                     replica
@@ -165,9 +165,9 @@ async fn fetch_payloads(
         let deferred = received.payloads.len();
         for (id, place) in ids.into_iter().zip(written.places) {
             if id.index > end {
-                places.insert(&Item::Payload(id), place)?;
+                places.insert(&LogItem::Payload(id), place)?;
             } else {
-                received.payloads.push((Item::Payload(id), Some(place)));
+                received.payloads.push((LogItem::Payload(id), Some(place)));
             }
         }
         if received.payloads.len() > deferred {
@@ -263,10 +263,10 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
         let page = places.items(after.as_ref(), PAGE)?;
         for item in &page {
             let garbage = match item {
-                Item::Payload(id) => {
+                LogItem::Payload(id) => {
                     id.group == replica.id && id.index <= upto && !payloads.contains(id)
                 }
-                Item::Frame { chunk, .. }
+                LogItem::Frame { chunk, .. }
                     if chunk.stage.group == replica.id && chunk.stage.index <= upto =>
                 {
                     if vshard.replace(chunk.vshard) != Some(chunk.vshard) {
@@ -274,7 +274,7 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
                     }
                     !stages.contains(chunk) && !freed.contains(chunk)
                 }
-                Item::Frame { .. } => false,
+                LogItem::Frame { .. } => false,
             };
             if garbage {
                 places.remove(item)?;
@@ -288,6 +288,6 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
 }
 
 /// The applied mark of a snapshot.
-pub fn mark_of(received: &ReceivedSnapshot) -> io::Result<Mark> {
-    Mark::decode(received.prepared.applied())
+pub fn mark_of(received: &ReceivedSnapshot) -> io::Result<AppliedMark> {
+    AppliedMark::decode(received.prepared.applied())
 }

@@ -35,11 +35,11 @@ use minikv_base::types::KvError;
 use minikv_proto::peer::{self, ask, payload, reply};
 use minikv_storage::engine::EngineError;
 use minikv_storage::engine::export::Export;
-use minikv_storage::log::{Item, LogError};
+use minikv_storage::log::{LogError, LogItem};
 use parking_lot::Mutex;
 
 use super::peers::{PeerError, Peers};
-use crate::store::{ReadItemError, Store};
+use crate::store::{LocalStore, ReadItemError};
 
 /// Approximate file bytes per message.
 const PIECE_BYTES: usize = 256 << 10;
@@ -93,7 +93,7 @@ impl From<io::Error> for SnapshotError {
 pub struct OutgoingSnapshot {
     group: GroupId,
     export: Export,
-    store: Arc<Store>,
+    store: Arc<LocalStore>,
     /// Its last entry.
     index: u64,
     kept_log: KeptLog,
@@ -114,7 +114,7 @@ impl OutgoingSnapshots {
         group: GroupId,
         index: u64,
         export: Export,
-        store: Arc<Store>,
+        store: Arc<LocalStore>,
     ) -> Arc<OutgoingSnapshot> {
         let mut all = self.by_generation.lock();
         all.retain(|_, snapshot| snapshot.strong_count() > 0);
@@ -193,7 +193,7 @@ impl OutgoingSnapshot {
                 index: name.index,
                 term: name.term,
             };
-            let what = match self.store.read_item(Item::Payload(id)).await {
+            let what = match self.store.read_item(LogItem::Payload(id)).await {
                 Ok(content) => {
                     bytes += content.len();
                     Some(payload::What::Bytes(content))

@@ -31,7 +31,7 @@ pub(super) struct Candidate {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Group {
+pub(super) struct GroupReplicas {
     /// At most the number of candidates.
     pub copies: usize,
     /// The nodes that currently have a replica.
@@ -45,7 +45,7 @@ fn load(nth: usize, weight: u32) -> i64 {
 }
 
 /// The nodes of each group, ascending.
-pub(super) fn assign(groups: &[Group], candidates: &[Candidate]) -> Vec<Vec<u64>> {
+pub(super) fn assign(groups: &[GroupReplicas], candidates: &[Candidate]) -> Vec<Vec<u64>> {
     let mut flow = Flow::default();
     let (source, sink) = (flow.vertex(), flow.vertex());
     let mut zones: BTreeMap<&str, Vec<(u64, usize)>> = BTreeMap::new();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     /// The cost under the priorities in the file header.
-    fn cost(groups: &[Group], nodes: &[Candidate], assigned: &[Vec<u64>]) -> [i64; 3] {
+    fn cost(groups: &[GroupReplicas], nodes: &[Candidate], assigned: &[Vec<u64>]) -> [i64; 3] {
         let mut cost = [0; 3];
         let mut loads: BTreeMap<u64, usize> = BTreeMap::new();
         for (group, assigned) in groups.iter().zip(assigned) {
@@ -145,7 +145,7 @@ mod tests {
             held in prop::collection::vec(prop::collection::vec(1..8u64, 1..4), 3),
         ) {
             let nodes = candidates(&nodes);
-            let groups: Vec<Group> = held.into_iter().map(|held| Group { copies: 3, held }).collect();
+            let groups: Vec<GroupReplicas> = held.into_iter().map(|held| GroupReplicas { copies: 3, held }).collect();
             let assigned = assign(&groups, &nodes);
             let threes = threes(&nodes);
             prop_assert!(assigned.iter().all(|nodes| threes.contains(nodes)), "{assigned:?}");
@@ -161,7 +161,7 @@ mod tests {
         #[test]
         fn no_node_has_more_than_its_share(weights in prop::collection::vec(1..5u32, 3..16)) {
             let nodes: Vec<(u32, u8)> = weights.iter().map(|weight| (*weight, 0)).collect();
-            let groups = vec![Group { copies: 3, held: vec![1] }; 9];
+            let groups = vec![GroupReplicas { copies: 3, held: vec![1] }; 9];
             let assigned = assign(&groups, &candidates(&nodes));
             let all: u32 = weights.iter().sum();
             let share = |weight: &u32| (27 * weight).div_ceil(all) as usize;

@@ -12,14 +12,14 @@ use minikv_base::ids::{BucketId, GroupId, VShard};
 
 /// The owner of a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Home {
+pub struct ShardOwner {
     pub group: GroupId,
     pub epoch: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardMap {
-    homes: Vec<Home>,
+    homes: Vec<ShardOwner>,
 }
 
 impl ShardMap {
@@ -27,7 +27,7 @@ impl ShardMap {
     /// epoch 1.
     pub fn initial(data_groups: u16) -> ShardMap {
         assert!(data_groups > 0, "a cluster has at least one data group");
-        let home = |vshard: usize| Home {
+        let home = |vshard: usize| ShardOwner {
             group: GroupId(1 + (vshard % usize::from(data_groups)) as u16),
             epoch: 1,
         };
@@ -38,17 +38,17 @@ impl ShardMap {
 
     /// Builds the map from the directory's rows, in shard order. `None` if they are not a valid
     /// map.
-    pub(crate) fn of_homes(homes: Vec<Home>) -> Option<ShardMap> {
+    pub(crate) fn of_homes(homes: Vec<ShardOwner>) -> Option<ShardMap> {
         let whole = homes.len() == VShard::COUNT
             && homes.iter().all(|home| home.group != GroupId::DIRECTORY);
         whole.then_some(ShardMap { homes })
     }
 
-    pub(crate) fn home(&self, vshard: VShard) -> Home {
+    pub(crate) fn home(&self, vshard: VShard) -> ShardOwner {
         self.homes[usize::from(vshard.0)]
     }
 
-    pub fn home_of(&self, bucket: BucketId, key: &[u8]) -> (VShard, Home) {
+    pub fn home_of(&self, bucket: BucketId, key: &[u8]) -> (VShard, ShardOwner) {
         let vshard = VShard::of(bucket, key);
         (vshard, self.home(vshard))
     }

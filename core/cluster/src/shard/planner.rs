@@ -18,11 +18,11 @@ use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
 use minikv_proto::entry as wire;
 use minikv_proto::row::{self, NodeState};
-use minikv_state::answer::Answer;
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::entry::Body;
 use minikv_storage::engine::unreadable;
 
-use super::assignment::{Candidate, Group, assign};
+use super::assignment::{Candidate, GroupReplicas, assign};
 use super::router::Router;
 use crate::group::cluster_cache::{ClusterState, node_state};
 
@@ -58,11 +58,11 @@ pub fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
     // A group stays where it is if there are too few nodes for replication or for its current
     // replica count.
     let placed = placed.filter(|(_, placed)| (2..=nodes.len()).contains(&copies(placed)));
-    let (ids, groups): (Vec<GroupId>, Vec<Group>) = placed
+    let (ids, groups): (Vec<GroupId>, Vec<GroupReplicas>) = placed
         .map(|(id, placed)| {
             let held = placed.nodes.iter().filter_map(holder).collect();
             let copies = copies(placed);
-            (*id, Group { copies, held })
+            (*id, GroupReplicas { copies, held })
         })
         .unzip();
     let candidates = nodes.iter().map(|node| Candidate {
@@ -97,7 +97,7 @@ pub async fn update_placements(router: &Router) -> Result<(), KvError> {
             placement: Some(placement),
         });
         match directory.propose_idempotent(body).await? {
-            Answer::Done(_) => {}
+            ApplyResult::Done(_) => {}
             other => return Err(KvError::Unavailable(format!("group 0: {other}"))),
         }
     }

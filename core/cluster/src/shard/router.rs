@@ -11,7 +11,7 @@ use minikv_state::read;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
-use super::map::{Home, ShardMap};
+use super::map::{ShardMap, ShardOwner};
 use super::waiting_writes::WaitingWrites;
 use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
@@ -134,12 +134,12 @@ impl Router {
         let homes = self.directory()?.query(read::vshard_homes).await?;
         let homes = homes.iter().map(|home| {
             let group = u16::try_from(home.group).map(GroupId).ok()?;
-            Some(Home {
+            Some(ShardOwner {
                 group,
                 epoch: home.epoch,
             })
         });
-        let homes: Option<Vec<Home>> = homes.collect();
+        let homes: Option<Vec<ShardOwner>> = homes.collect();
         let map = homes.and_then(ShardMap::of_homes);
         let map = map.ok_or_else(|| KvError::Damaged("the shard map".to_owned()))?;
         *self.map.write() = Arc::new(map);

@@ -1,18 +1,18 @@
 //! Queues this node's writes that wait for a quota share. One of them runs the quota allocation for
 //! all, so that they do not keep taking shares from each other.
 //!
-//! Elsewhere: the quota allocation (`directory::deals`).
+//! Elsewhere: the quota allocation (`directory::quota_allocate`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use minikv_base::ids::GroupId;
-use minikv_base::types::{AccountId, KvError, Room};
+use minikv_base::types::{AccountId, KvError, QuotaAmount};
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 /// A write's group, and the quota that it needs.
-pub type Waiting = (GroupId, Room);
+pub type WaitingWrite = (GroupId, QuotaAmount);
 
 /// Whether the write fits in the quota.
 type Answer = Result<bool, KvError>;
@@ -24,7 +24,7 @@ pub struct WaitingWrites {
 
 #[derive(Default)]
 struct Queue {
-    writes: Mutex<Vec<(Waiting, oneshot::Sender<Answer>)>>,
+    writes: Mutex<Vec<(WaitingWrite, oneshot::Sender<Answer>)>>,
     /// Held by the write that runs the allocation.
     dealing: tokio::sync::Mutex<()>,
 }
@@ -59,8 +59,8 @@ impl WaitingWrites {
     pub async fn wait<Found>(
         &self,
         account: AccountId,
-        write: Waiting,
-        find_room: impl Fn(Vec<Waiting>) -> Found,
+        write: WaitingWrite,
+        find_room: impl Fn(Vec<WaitingWrite>) -> Found,
     ) -> Answer
     where
         Found: Future<Output = Result<Vec<bool>, KvError>>,
@@ -111,12 +111,12 @@ mod tests {
     fn canceled_requests_take_no_quota_from_others() {
         run(1, async {
             let (writes, account) = (WaitingWrites::default(), AccountId::Bucket(BucketId(1)));
-            let find = |waiting: Vec<Waiting>| async move {
+            let find = |waiting: Vec<WaitingWrite>| async move {
                 clock::sleep(Duration::from_secs(1)).await;
                 // The quota allows one write.
                 Ok::<Vec<bool>, KvError>((0..waiting.len()).map(|at| at == 0).collect())
             };
-            let wait = |group| writes.wait(account, (GroupId(group), Room::default()), find);
+            let wait = |group| writes.wait(account, (GroupId(group), QuotaAmount::default()), find);
             let gone = async {
                 clock::timeout(Duration::from_millis(500), wait(2))
                     .await

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use minikv_state::apply::Dropped;
-use minikv_storage::log::{Item, LostSegment, Stream};
+use minikv_storage::log::{LogItem, LostSegment, Stream};
 use parking_lot::Mutex;
 
 /// Maximum lines in each list.
@@ -35,40 +35,40 @@ struct SegmentNote {
 }
 
 struct Note {
-    about: Subject,
+    about: DamageNoteSubject,
     what: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Subject {
+enum DamageNoteSubject {
     /// The stored bytes fail verification.
-    Damaged(Item),
+    Damaged(LogItem),
     /// The item should be stored on this node but has no location.
-    Missing(Item),
+    Missing(LogItem),
     /// A damaged position of the log. Only the scrubber can tell whether anything there is still needed.
     Spot,
 }
 
-impl Subject {
-    fn item(self) -> Option<Item> {
+impl DamageNoteSubject {
+    fn item(self) -> Option<LogItem> {
         match self {
-            Subject::Damaged(item) | Subject::Missing(item) => Some(item),
-            Subject::Spot => None,
+            DamageNoteSubject::Damaged(item) | DamageNoteSubject::Missing(item) => Some(item),
+            DamageNoteSubject::Spot => None,
         }
     }
 }
 
 impl DamageNotes {
-    pub fn note_item(&self, item: Item, what: String) {
-        self.note(Subject::Damaged(item), what);
+    pub fn note_item(&self, item: LogItem, what: String) {
+        self.note(DamageNoteSubject::Damaged(item), what);
     }
 
-    pub(crate) fn note_missing(&self, item: Item, what: String) {
-        self.note(Subject::Missing(item), what);
+    pub(crate) fn note_missing(&self, item: LogItem, what: String) {
+        self.note(DamageNoteSubject::Missing(item), what);
     }
 
     pub fn note_spot(&self, what: String) {
-        self.note(Subject::Spot, what);
+        self.note(DamageNoteSubject::Spot, what);
     }
 
     pub fn note_segment(&self, lost: &LostSegment, has_unindexed_items: bool) {
@@ -108,7 +108,7 @@ impl DamageNotes {
         }
     }
 
-    fn note(&self, about: Subject, what: String) {
+    fn note(&self, about: DamageNoteSubject, what: String) {
         let mut damaged = self.damaged.lock();
         if damaged.iter().any(|known| known.what == what) {
             return;
@@ -129,7 +129,7 @@ impl DamageNotes {
     }
 
     /// All damaged items. The item is `None` for a log position with unknown contents.
-    pub fn known(&self) -> Vec<(Option<Item>, String)> {
+    pub fn known(&self) -> Vec<(Option<LogItem>, String)> {
         let damaged = self.damaged.lock();
         let known = damaged.iter();
         known
@@ -144,16 +144,16 @@ impl DamageNotes {
             return;
         }
         damaged.retain(|note| match (note.about.item(), dropped) {
-            (Some(Item::Payload(noted)), Dropped::Payload(id)) => noted != *id,
-            (Some(Item::Frame { chunk, .. }), Dropped::Chunks(run)) => chunk.stage != run.stage,
-            (Some(Item::Frame { chunk, .. }), Dropped::Stage(_, stage)) => chunk.stage != *stage,
+            (Some(LogItem::Payload(noted)), Dropped::Payload(id)) => noted != *id,
+            (Some(LogItem::Frame { chunk, .. }), Dropped::Chunks(run)) => chunk.stage != run.stage,
+            (Some(LogItem::Frame { chunk, .. }), Dropped::Stage(_, stage)) => chunk.stage != *stage,
             _ => true,
         });
     }
 
     /// Records that the item is intact at its current location. Returns its damage note, which may
     /// describe a copy that is no longer needed.
-    pub fn note_intact(&self, item: Item) -> Option<String> {
+    pub fn note_intact(&self, item: LogItem) -> Option<String> {
         let mut damaged = self.damaged.lock();
         let is_of_item = |note: &mut Note| note.about.item() == Some(item);
         let gone: Vec<Note> = damaged.extract_if(.., is_of_item).collect();
@@ -162,16 +162,16 @@ impl DamageNotes {
 
     /// Records that all referenced data was read and found intact. Only missing items, and damaged
     /// items that still have a location, stay listed.
-    pub(super) fn note_all_intact(&self, has_no_place: impl Fn(&Item) -> bool) {
+    pub(super) fn note_all_intact(&self, has_no_place: impl Fn(&LogItem) -> bool) {
         self.damaged.lock().retain(|note| match &note.about {
-            Subject::Missing(_) => true,
-            Subject::Damaged(item) => !has_no_place(item),
-            Subject::Spot => false,
+            DamageNoteSubject::Missing(_) => true,
+            DamageNoteSubject::Damaged(item) => !has_no_place(item),
+            DamageNoteSubject::Spot => false,
         });
     }
 
     /// Records that a damaged item was rewritten from another replica.
-    pub(crate) fn note_repaired_item(&self, item: Item) {
+    pub(crate) fn note_repaired_item(&self, item: LogItem) {
         self.items_repaired.fetch_add(1, Ordering::Relaxed);
         let what = match self.note_intact(item) {
             Some(what) => what,

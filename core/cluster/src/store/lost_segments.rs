@@ -10,23 +10,26 @@
 
 use minikv_base::ids::{GroupId, PayloadId};
 use minikv_storage::engine::EngineError;
-use minikv_storage::log::{Item, LostSegment, Place};
+use minikv_storage::log::{LogItem, LogLocation, LostSegment};
 
-use super::Store;
+use super::LocalStore;
 
 /// Number of payloads looked up per page.
 const PAGE: usize = 1024;
 
-impl Store {
+impl LocalStore {
     /// The lost segment that held the record at this location, if any. Only meaningful for a
     /// location in the index, because a segment that compaction has deleted also counts as missing.
-    fn loss_at(&self, place: Place) -> Option<LostSegment> {
+    fn loss_at(&self, place: LogLocation) -> Option<LostSegment> {
         let lost = (self.log).segment_fault(place.stream, place.position.segment());
         lost.filter(|lost| lost.fault.affects(place))
     }
 
     /// Returns an item's location according to the index and, if its segment is lost, the loss.
-    pub fn locate(&self, item: &Item) -> Result<Option<(Place, Option<LostSegment>)>, EngineError> {
+    pub fn locate(
+        &self,
+        item: &LogItem,
+    ) -> Result<Option<(LogLocation, Option<LostSegment>)>, EngineError> {
         loop {
             let Some(place) = self.places.get(item)? else {
                 return Ok(None);
@@ -40,7 +43,7 @@ impl Store {
     }
 
     /// Whether an item is stored on this node, as far as is known without reading it.
-    pub(crate) fn is_stored(&self, item: &Item) -> Result<bool, EngineError> {
+    pub(crate) fn is_stored(&self, item: &LogItem) -> Result<bool, EngineError> {
         Ok(matches!(self.locate(item)?, Some((_, None))))
     }
 
@@ -57,7 +60,7 @@ impl Store {
     /// Removes from the index the lost payloads of entries after `applied`. No row references them,
     /// so nothing else would remove them.
     pub fn forget_lost_entries(&self, group: GroupId, applied: u64) -> Result<(), EngineError> {
-        let mut after = Item::Payload(PayloadId {
+        let mut after = LogItem::Payload(PayloadId {
             group,
             index: applied,
             term: u64::MAX,
@@ -66,7 +69,7 @@ impl Store {
             let page = self.places.items(Some(&after), PAGE)?;
             for item in &page {
                 let payload = match item {
-                    Item::Payload(payload) if payload.group == group => *payload,
+                    LogItem::Payload(payload) if payload.group == group => *payload,
                     _ => return Ok(()),
                 };
                 if self.log.place_of(payload).is_none() && !self.is_stored(item)? {

@@ -26,10 +26,10 @@ use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
 use minikv_state::apply::Dropped;
 use minikv_state::entry::crc64;
-use minikv_storage::engine::places::Places;
+use minikv_storage::engine::location_index::LocationIndex;
 use minikv_storage::engine::{EngineError, unreadable};
 use minikv_storage::log::{
-    Frame, Hold, Item, Log, LogError, OverlayLoan, Place, ReadError, Stream,
+    Frame, Hold, Log, LogError, LogItem, LogLocation, OverlayLoan, ReadError, Stream,
 };
 use parking_lot::{Mutex, RwLock};
 
@@ -50,9 +50,9 @@ pub trait AppliedIndex: Send + Sync {
     fn applied(&self) -> Option<u64>;
 }
 
-pub struct Store {
+pub struct LocalStore {
     pub log: Arc<Log>,
-    pub places: Places,
+    pub places: LocationIndex,
     pub damage: DamageNotes,
     /// All groups on this node. The locations of entries that they have not applied are not
     /// recorded yet. Weak, because the groups hold this store, and a cycle would keep a stopped
@@ -79,7 +79,7 @@ pub struct UncheckedItems {
 pub enum ReadItemError {
     /// The item has no location on this node: it was dropped in the meantime, or lost.
     #[error("{0} is not stored on this node")]
-    Absent(Item),
+    Absent(LogItem),
     #[error(transparent)]
     Other(#[from] KvError),
 }
@@ -97,7 +97,7 @@ pub enum WriteFrameError {
 }
 
 #[derive(Clone, Copy)]
-enum Source {
+enum ReadSource {
     Cache,
     Device,
 }
@@ -106,12 +106,12 @@ enum Source {
 enum Presence {
     Intact,
     /// Absent or damaged. Carries the item's location, if it has one.
-    Lacking(Option<Place>),
+    Lacking(Option<LogLocation>),
 }
 
-impl Store {
-    pub fn new(log: Arc<Log>, places: Places) -> Store {
-        Store {
+impl LocalStore {
+    pub fn new(log: Arc<Log>, places: LocationIndex) -> LocalStore {
+        LocalStore {
             log,
             places,
             damage: DamageNotes::default(),
@@ -136,10 +136,13 @@ impl Store {
     /// Records the location of a durable entry's payload.
     pub(crate) fn record_payload(&self, payload: PayloadId) -> Result<(), EngineError> {
         match self.log.place_of(payload) {
-            Some(place) => self.places.insert(&Item::Payload(payload), place).map(drop),
+            Some(place) => self
+                .places
+                .insert(&LogItem::Payload(payload), place)
+                .map(drop),
             None => Err(EngineError::GivenUp(format!(
                 "{} is durable but has no location",
-                Item::Payload(payload)
+                LogItem::Payload(payload)
             ))),
         }
     }
@@ -152,7 +155,7 @@ impl Store {
         for one in dropped {
             match one {
                 Dropped::Payload(payload) => {
-                    self.places.remove(&Item::Payload(*payload))?;
+                    self.places.remove(&LogItem::Payload(*payload))?;
                 }
                 Dropped::Chunks(run) => {
                     self.places
@@ -199,7 +202,7 @@ impl Store {
         frame: Frame,
         watch: &StageWatch,
     ) -> Result<(), WriteFrameError> {
-        let item = Item::Frame {
+        let item = LogItem::Frame {
             chunk: frame.chunk,
             frame: frame.frame,
         };
@@ -242,8 +245,8 @@ impl Store {
     /// the blob stream.
     pub(crate) async fn rewrite(
         &self,
-        item: Item,
-        before: Place,
+        item: LogItem,
+        before: LogLocation,
         bytes: Bytes,
     ) -> Result<(), WriteFrameError> {
         let (place, _hold) = self.write_item(item, bytes).await?;
@@ -263,7 +266,7 @@ impl Store {
         bytes: Bytes,
         watch: &StageWatch,
     ) -> Result<(), WriteFrameError> {
-        let item = Item::Payload(payload);
+        let item = LogItem::Payload(payload);
         let (place, _hold) = self.write_item(item, bytes).await?;
         let recorded = watch.unless_dropped(|| self.places.insert_if(&item, None, place));
         let recorded = recorded.transpose().map_err(unreadable)?;
@@ -280,12 +283,12 @@ impl Store {
     /// location is recorded.
     async fn write_item(
         &self,
-        item: Item,
+        item: LogItem,
         bytes: Bytes,
-    ) -> Result<(Place, Option<Hold>), WriteFrameError> {
+    ) -> Result<(LogLocation, Option<Hold>), WriteFrameError> {
         let written = match item {
-            Item::Payload(payload) => self.log.append_payloads(vec![(payload, bytes)]).await,
-            Item::Frame { chunk, frame } => {
+            LogItem::Payload(payload) => self.log.append_payloads(vec![(payload, bytes)]).await,
+            LogItem::Frame { chunk, frame } => {
                 let frame = Frame {
                     chunk,
                     frame,
@@ -302,7 +305,7 @@ impl Store {
     }
 
     /// Whether exactly these bytes are stored for this item.
-    async fn presence(&self, item: &Item, bytes: &Bytes) -> Result<Presence, WriteFrameError> {
+    async fn presence(&self, item: &LogItem, bytes: &Bytes) -> Result<Presence, WriteFrameError> {
         let place = self.places.get(item).map_err(unreadable)?;
         if place.is_none() {
             return Ok(Presence::Lacking(None));
@@ -318,16 +321,20 @@ impl Store {
 
     // ---- reading ----
 
-    pub async fn read_item(&self, item: Item) -> Result<Bytes, ReadItemError> {
-        self.read_item_from(item, Source::Cache).await
+    pub async fn read_item(&self, item: LogItem) -> Result<Bytes, ReadItemError> {
+        self.read_item_from(item, ReadSource::Cache).await
     }
 
     /// Like `read_item`, but bypasses the page cache.
-    pub async fn scrub_item(&self, item: Item) -> Result<Bytes, ReadItemError> {
-        self.read_item_from(item, Source::Device).await
+    pub async fn scrub_item(&self, item: LogItem) -> Result<Bytes, ReadItemError> {
+        self.read_item_from(item, ReadSource::Device).await
     }
 
-    async fn read_item_from(&self, item: Item, source: Source) -> Result<Bytes, ReadItemError> {
+    async fn read_item_from(
+        &self,
+        item: LogItem,
+        source: ReadSource,
+    ) -> Result<Bytes, ReadItemError> {
         let (mut moved_from, mut may_misread) = (None, true);
         loop {
             let place = self.places.get(&item).map_err(unreadable)?;
@@ -335,8 +342,8 @@ impl Store {
                 return Err(ReadItemError::Absent(item));
             };
             let read = match source {
-                Source::Cache => self.log.read(place, &item).await,
-                Source::Device => self.log.read_uncached(place, &item).boxed().await,
+                ReadSource::Cache => self.log.read(place, &item).await,
+                ReadSource::Device => self.log.read_uncached(place, &item).boxed().await,
             };
             match read {
                 Ok(bytes) => return Ok(bytes),
@@ -360,7 +367,7 @@ impl Store {
         }
     }
 
-    fn damaged(&self, item: Item, what: String) -> ReadItemError {
+    fn damaged(&self, item: LogItem, what: String) -> ReadItemError {
         if let Ok(Some((_, Some(lost)))) = self.locate(&item) {
             self.damage.note_segment(&lost, false);
             return ReadItemError::Other(KvError::Damaged(format!("{item}: {lost}")));
@@ -377,7 +384,7 @@ impl Store {
         len: u32,
         checksum: u64,
     ) -> Result<Bytes, ReadItemError> {
-        let item = Item::Payload(payload);
+        let item = LogItem::Payload(payload);
         let bytes = self.read_item(item).await?;
         let end = offset as usize + len as usize;
         if bytes.len() < end {
@@ -429,7 +436,7 @@ impl Store {
     }
 
     /// Frames of a run that are not stored here.
-    pub fn missing(&self, run: &ChunkRun) -> Result<Vec<Item>, EngineError> {
+    pub fn missing(&self, run: &ChunkRun) -> Result<Vec<LogItem>, EngineError> {
         let mut missing = Vec::new();
         for item in items_of(run) {
             if !self.is_stored(&item)? {
@@ -497,8 +504,8 @@ impl Store {
     }
 }
 
-fn item_of(run: &ChunkRun, at: FrameIndex) -> Item {
-    Item::Frame {
+fn item_of(run: &ChunkRun, at: FrameIndex) -> LogItem {
+    LogItem::Frame {
         chunk: ChunkId {
             vshard: run.vshard,
             stage: run.stage,
@@ -509,7 +516,7 @@ fn item_of(run: &ChunkRun, at: FrameIndex) -> Item {
 }
 
 /// All frames of a run.
-pub fn items_of(run: &ChunkRun) -> impl Iterator<Item = Item> + '_ {
+pub fn items_of(run: &ChunkRun) -> impl Iterator<Item = LogItem> + '_ {
     let layout = ChunkLayout::of(run.chunk_size);
     let frames = layout.into_iter().flat_map(|layout| layout.frames(run.len));
     frames.map(|at| item_of(run, at))

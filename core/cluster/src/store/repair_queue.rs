@@ -21,7 +21,7 @@ use minikv_base::types::content::ChunkRun;
 use minikv_state::apply::Dropped;
 use minikv_state::read::{self, Reference};
 use minikv_storage::engine::EngineError;
-use minikv_storage::log::Item;
+use minikv_storage::log::LogItem;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -33,29 +33,33 @@ const MAX_QUEUED: usize = 4096;
 
 /// Data that a row references.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Named {
+pub enum ReferencedData {
     Run(ChunkRun),
     Payload(PayloadId),
 }
 
-impl Named {
+impl ReferencedData {
     /// The data that a row of a shard references.
-    pub fn by_row(vshard: VShard, key: &Bytes, row: Bytes) -> Result<Vec<Named>, EngineError> {
+    pub fn by_row(
+        vshard: VShard,
+        key: &Bytes,
+        row: Bytes,
+    ) -> Result<Vec<ReferencedData>, EngineError> {
         let mut named = Vec::new();
         read::references_of_row(vshard, key, row, &mut |reference| match reference {
-            Reference::Chunks(run) => named.push(Named::Run(run)),
-            Reference::Payload(payload) => named.push(Named::Payload(payload)),
+            Reference::Chunks(run) => named.push(ReferencedData::Run(run)),
+            Reference::Payload(payload) => named.push(ReferencedData::Payload(payload)),
             Reference::Stage(..) | Reference::Free(_) | Reference::FreePayload(_) => {}
         })?;
         Ok(named)
     }
 }
 
-impl fmt::Display for Named {
+impl fmt::Display for ReferencedData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Named::Run(run) => write!(f, "chunks of {:?}", run.stage),
-            Named::Payload(payload) => write!(f, "{}", Item::Payload(*payload)),
+            ReferencedData::Run(run) => write!(f, "chunks of {:?}", run.stage),
+            ReferencedData::Payload(payload) => write!(f, "{}", LogItem::Payload(*payload)),
         }
     }
 }
@@ -63,7 +67,7 @@ impl fmt::Display for Named {
 /// Data that may be wholly or partly missing on this node.
 #[derive(Debug)]
 pub(crate) struct Missing {
-    pub what: Named,
+    pub what: ReferencedData,
     /// Began before a row that references the data was read.
     pub watch: StageWatch,
     /// The search that found the data missing and is waiting for it.
@@ -91,9 +95,9 @@ struct Inner {
     missing: VecDeque<Missing>,
     /// Runs that a reader could not read: damaged, or missing.
     doubtful: VecDeque<ChunkRun>,
-    damaged: BTreeSet<Item>,
+    damaged: BTreeSet<LogItem>,
     /// Damaged items under repair.
-    taken: BTreeSet<Item>,
+    taken: BTreeSet<LogItem>,
     everything: bool,
 }
 
@@ -112,7 +116,7 @@ impl RepairQueue {
         for run in claimed {
             self.return_missing(Missing {
                 watch: watches.watch(run.stage),
-                what: Named::Run(run),
+                what: ReferencedData::Run(run),
                 owed_to: None,
             });
         }
@@ -135,7 +139,7 @@ impl RepairQueue {
     }
 
     /// Queues an item that fails verification, or a referenced payload that is missing.
-    pub fn push_damaged_item(&self, item: Item) {
+    pub fn push_damaged_item(&self, item: LogItem) {
         let mut inner = self.inner.lock();
         if !inner.enabled {
             return;
@@ -153,7 +157,7 @@ impl RepairQueue {
         }
     }
 
-    pub(crate) fn take_damaged_items(&self) -> BTreeSet<Item> {
+    pub(crate) fn take_damaged_items(&self) -> BTreeSet<LogItem> {
         let mut inner = self.inner.lock();
         inner.taken = std::mem::take(&mut inner.damaged);
         inner.taken.clone()
@@ -161,7 +165,7 @@ impl RepairQueue {
 
     /// Requeues an item that no replica could supply, unless it was dropped in the meantime. Does
     /// not wake `changed`.
-    pub(crate) fn return_damaged_item(&self, item: Item) {
+    pub(crate) fn return_damaged_item(&self, item: LogItem) {
         let mut inner = self.inner.lock();
         if inner.taken.remove(&item) {
             inner.damaged.insert(item);
@@ -175,10 +179,10 @@ impl RepairQueue {
             return;
         }
         for one in dropped {
-            let keep = |item: &Item| match (item, one) {
-                (Item::Payload(id), Dropped::Payload(dropped)) => id != dropped,
-                (Item::Frame { chunk, .. }, Dropped::Chunks(run)) => chunk.stage != run.stage,
-                (Item::Frame { chunk, .. }, Dropped::Stage(_, stage)) => chunk.stage != *stage,
+            let keep = |item: &LogItem| match (item, one) {
+                (LogItem::Payload(id), Dropped::Payload(dropped)) => id != dropped,
+                (LogItem::Frame { chunk, .. }, Dropped::Chunks(run)) => chunk.stage != run.stage,
+                (LogItem::Frame { chunk, .. }, Dropped::Stage(_, stage)) => chunk.stage != *stage,
                 _ => true,
             };
             inner.damaged.retain(keep);
@@ -202,13 +206,14 @@ impl RepairQueue {
     /// Whether this stage is already queued as missing, in which case checking it again would find
     /// nothing new.
     pub(crate) fn knows_missing_stage(&self, stage: StageId) -> bool {
-        let is_it = |one: &Missing| matches!(&one.what, Named::Run(run) if run.stage == stage);
+        let is_it =
+            |one: &Missing| matches!(&one.what, ReferencedData::Run(run) if run.stage == stage);
         self.inner.lock().missing.iter().any(is_it)
     }
 
     /// Like `knows_missing_stage`, for a payload.
     pub(crate) fn knows_missing_payload(&self, payload: PayloadId) -> bool {
-        let is_it = |one: &Missing| one.what == Named::Payload(payload);
+        let is_it = |one: &Missing| one.what == ReferencedData::Payload(payload);
         self.inner.lock().missing.iter().any(is_it)
     }
 
@@ -262,22 +267,22 @@ mod tests {
         };
         let queue = RepairQueue::default();
         queue.enable();
-        (1..=3).for_each(|index| queue.push_damaged_item(Item::Payload(payload(index))));
+        (1..=3).for_each(|index| queue.push_damaged_item(LogItem::Payload(payload(index))));
         queue.forget([Dropped::Payload(payload(1))].iter());
         assert_eq!(queue.take_damaged_items().len(), 2);
         // Dropped while its repair is in progress.
         queue.forget([Dropped::Payload(payload(2))].iter());
-        queue.return_damaged_item(Item::Payload(payload(2)));
-        queue.return_damaged_item(Item::Payload(payload(3)));
-        let left: Vec<Item> = queue.take_damaged_items().into_iter().collect();
-        assert_eq!(left, [Item::Payload(payload(3))]);
+        queue.return_damaged_item(LogItem::Payload(payload(2)));
+        queue.return_damaged_item(LogItem::Payload(payload(3)));
+        let left: Vec<LogItem> = queue.take_damaged_items().into_iter().collect();
+        assert_eq!(left, [LogItem::Payload(payload(3))]);
     }
 
     /// Two replicas with the same damaged item request it from each other, and each request makes
     /// the other detect its damage again.
     #[test]
     fn known_damaged_item_does_not_wake_the_repair_task_again() {
-        let item = Item::Payload(PayloadId {
+        let item = LogItem::Payload(PayloadId {
             group: GroupId(1),
             index: 1,
             term: 1,

@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 
 /// The searches of one replica.
 #[derive(Debug, Default)]
-pub struct Searches(Mutex<Known>);
+pub struct Searches(Mutex<SearchResults>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct SearchResults {
     /// The result of an earlier search than `newest`.
     complete_at: Option<u64>,
     newest: Option<Arc<Search>>,
@@ -85,7 +85,7 @@ impl Searches {
 
     /// Discards all results, because the rows that were searched have been replaced.
     pub fn forget(&self) {
-        *self.0.lock() = Known::default();
+        *self.0.lock() = SearchResults::default();
     }
 
     /// Whether this node has all data referenced as of `entry` or some later entry.

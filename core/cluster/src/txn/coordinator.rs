@@ -31,7 +31,7 @@ const MAX_RESOLVED_PER_GROUP: u32 = 8;
 
 /// An action that runs concurrently with all other steps in progress.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Step {
+pub enum CoordinatorStep {
     /// Write the pending record in the coordinator's group, and prepare that group's own part if it has one.
     Begin,
     Prepare(GroupId),
@@ -79,7 +79,7 @@ pub enum Event {
 
 /// How a transaction ended, as reported to its caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Outcome {
+pub enum TxnOutcome {
     Committed,
     /// Aborted, because this group rejected it.
     Refused(GroupId, Refusal),
@@ -100,10 +100,10 @@ pub enum Outcome {
     Unknown,
 }
 
-impl Outcome {
+impl TxnOutcome {
     /// Nothing to wait for.
-    fn retry() -> Outcome {
-        Outcome::Retry {
+    fn retry() -> TxnOutcome {
+        TxnOutcome::Retry {
             blocked_by: Vec::new(),
             facts_behind: Vec::new(),
         }
@@ -113,9 +113,9 @@ impl Outcome {
 /// The coordinator's reaction to an event.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reaction {
-    pub steps: Vec<Step>,
+    pub steps: Vec<CoordinatorStep>,
     /// Set exactly once. Later steps only clean up.
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<TxnOutcome>,
 }
 
 /// A running transaction.
@@ -136,7 +136,7 @@ enum Phase {
     /// All groups voted yes.
     Committing,
     /// A group did not vote yes. Holds the outcome to report.
-    Aborting(Outcome),
+    Aborting(TxnOutcome),
     /// Decided (true for commit) and reported. The decision is being sent to the participants.
     Finishing(bool),
     /// Every participant has the decision, or the outcome is unknown.
@@ -146,13 +146,13 @@ enum Phase {
 impl Coordinator {
     /// The coordinator's group is included even if it is not a participant, because it stores the
     /// record.
-    pub fn begin(txn: TxnRef) -> (Coordinator, Vec<Step>) {
+    pub fn begin(txn: TxnRef) -> (Coordinator, Vec<CoordinatorStep>) {
         let others = txn
             .participants
             .iter()
             .filter(|group| **group != txn.id.coordinator);
-        let steps = std::iter::once(Step::Begin)
-            .chain(others.map(|group| Step::Prepare(*group)))
+        let steps = std::iter::once(CoordinatorStep::Begin)
+            .chain(others.map(|group| CoordinatorStep::Prepare(*group)))
             .collect();
         let coordinator = Coordinator {
             txn,
@@ -186,7 +186,7 @@ impl Coordinator {
                 && self.phase == Phase::Finishing(false)
                 && self.needs_finish(group);
             return steps(if late {
-                vec![Step::Finish(group, false)]
+                vec![CoordinatorStep::Finish(group, false)]
             } else {
                 Vec::new()
             });
@@ -195,26 +195,29 @@ impl Coordinator {
             Vote::Yes => self.on_yes(group),
             // Another request encountered an intent before the record existed, and recorded an
             // abort.
-            Vote::No(Refusal::Aborted) => self.abort(Outcome::retry()),
-            Vote::No(refusal) => self.abort(Outcome::Refused(group, refusal)),
+            Vote::No(Refusal::Aborted) => self.abort(TxnOutcome::retry()),
+            Vote::No(refusal) => self.abort(TxnOutcome::Refused(group, refusal)),
             Vote::Blocked(other) => {
                 let times = self.resolved.entry(group).or_default();
                 if self.txn.is_older_than(&other) && *times < MAX_RESOLVED_PER_GROUP {
                     *times += 1;
-                    return steps(vec![Step::Resolve(group, Box::new(BlockingTxn(other)))]);
+                    return steps(vec![CoordinatorStep::Resolve(
+                        group,
+                        Box::new(BlockingTxn(other)),
+                    )]);
                 }
-                self.abort(Outcome::Retry {
+                self.abort(TxnOutcome::Retry {
                     blocked_by: vec![(group, other)],
                     facts_behind: Vec::new(),
                 })
             }
-            Vote::FactsBehind(bucket) => self.abort(Outcome::Retry {
+            Vote::FactsBehind(bucket) => self.abort(TxnOutcome::Retry {
                 blocked_by: Vec::new(),
                 facts_behind: vec![(group, bucket)],
             }),
-            Vote::Replan => self.abort(Outcome::retry()),
-            Vote::NoRoom(why) => self.abort(Outcome::NoRoom(why)),
-            Vote::Unknown => self.abort(Outcome::Unreachable(group)),
+            Vote::Replan => self.abort(TxnOutcome::retry()),
+            Vote::NoRoom(why) => self.abort(TxnOutcome::NoRoom(why)),
+            Vote::Unknown => self.abort(TxnOutcome::Unreachable(group)),
         }
     }
 
@@ -233,10 +236,10 @@ impl Coordinator {
         }
         self.phase = Phase::Committing;
         Reaction {
-            steps: vec![Step::Commit],
+            steps: vec![CoordinatorStep::Commit],
             outcome: minikv_base::planted!(
                 "answer-before-the-commit",
-                Some(Outcome::Committed),
+                Some(TxnOutcome::Committed),
                 None
             ),
         }
@@ -244,16 +247,18 @@ impl Coordinator {
 
     fn on_resolved(&mut self, group: GroupId, done: bool) -> Reaction {
         match (&self.phase, done) {
-            (Phase::Voting, true) if group == self.txn.id.coordinator => steps(vec![Step::Begin]),
-            (Phase::Voting, true) => steps(vec![Step::Prepare(group)]),
-            (Phase::Voting, false) => self.abort(Outcome::Unreachable(group)),
+            (Phase::Voting, true) if group == self.txn.id.coordinator => {
+                steps(vec![CoordinatorStep::Begin])
+            }
+            (Phase::Voting, true) => steps(vec![CoordinatorStep::Prepare(group)]),
+            (Phase::Voting, false) => self.abort(TxnOutcome::Unreachable(group)),
             _ => Reaction::default(),
         }
     }
 
-    fn abort(&mut self, answer: Outcome) -> Reaction {
+    fn abort(&mut self, answer: TxnOutcome) -> Reaction {
         self.phase = Phase::Aborting(answer);
-        steps(vec![Step::Abort])
+        steps(vec![CoordinatorStep::Abort])
     }
 
     fn on_decided(&mut self, recorded: Option<TxnState>) -> Reaction {
@@ -264,28 +269,28 @@ impl Coordinator {
         );
         let committed = state == Some(TxnState::Committed);
         let outcome = match (&self.phase, state) {
-            (Phase::Committing, Some(TxnState::Committed)) => Outcome::Committed,
+            (Phase::Committing, Some(TxnState::Committed)) => TxnOutcome::Committed,
             // Another request encountered an intent and aborted the transaction instead of waiting.
-            (Phase::Committing, Some(TxnState::Aborted)) => Outcome::retry(),
+            (Phase::Committing, Some(TxnState::Aborted)) => TxnOutcome::retry(),
             (Phase::Aborting(answer), Some(TxnState::Aborted)) => answer.clone(),
             (Phase::Committing | Phase::Aborting(_), _) => {
                 self.phase = Phase::Over;
                 return Reaction {
                     steps: Vec::new(),
-                    outcome: Some(Outcome::Unknown),
+                    outcome: Some(TxnOutcome::Unknown),
                 };
             }
             _ => return Reaction::default(),
         };
         self.phase = Phase::Finishing(committed);
         let participants = self.txn.participants.iter().copied();
-        let mut steps: Vec<Step> = participants
+        let mut steps: Vec<CoordinatorStep> = participants
             .filter(|group| self.needs_finish(*group))
-            .map(|group| Step::Finish(group, committed))
+            .map(|group| CoordinatorStep::Finish(group, committed))
             .collect();
         if steps.is_empty() {
             self.phase = Phase::Over;
-            steps.push(Step::Drop);
+            steps.push(CoordinatorStep::Drop);
         }
         Reaction {
             steps,
@@ -307,11 +312,11 @@ impl Coordinator {
             return Reaction::default();
         }
         self.phase = Phase::Over;
-        steps(vec![Step::Drop])
+        steps(vec![CoordinatorStep::Drop])
     }
 }
 
-fn steps(steps: Vec<Step>) -> Reaction {
+fn steps(steps: Vec<CoordinatorStep>) -> Reaction {
     Reaction {
         steps,
         outcome: None,
@@ -342,15 +347,21 @@ mod tests {
     #[test]
     fn outcome_is_reported_after_two_rounds() {
         let (mut c, first) = Coordinator::begin(txn(1));
-        assert_eq!(first, [Step::Begin, Step::Prepare(B)]);
+        assert_eq!(first, [CoordinatorStep::Begin, CoordinatorStep::Prepare(B)]);
         assert_eq!(c.on(Event::Voted(B, Vote::Yes)), Reaction::default());
-        assert_eq!(c.on(Event::Voted(A, Vote::Yes)).steps, [Step::Commit]);
+        assert_eq!(
+            c.on(Event::Voted(A, Vote::Yes)).steps,
+            [CoordinatorStep::Commit]
+        );
         let answered = c.on(Event::Decided(Some(TxnState::Committed)));
         assert_eq!(
             (answered.outcome, answered.steps),
-            (Some(Outcome::Committed), vec![Step::Finish(B, true)])
+            (
+                Some(TxnOutcome::Committed),
+                vec![CoordinatorStep::Finish(B, true)]
+            )
         );
-        assert_eq!(c.on(Event::Finished(B)).steps, [Step::Drop]);
+        assert_eq!(c.on(Event::Finished(B)).steps, [CoordinatorStep::Drop]);
     }
 
     #[test]
@@ -359,15 +370,15 @@ mod tests {
         assert_eq!(
             c.on(Event::Voted(B, Vote::No(Refusal::CheckFailed(3))))
                 .steps,
-            [Step::Abort]
+            [CoordinatorStep::Abort]
         );
         assert_eq!(c.on(Event::Voted(A, Vote::Yes)), Reaction::default());
         let answered = c.on(Event::Decided(Some(TxnState::Aborted)));
         assert_eq!(
             answered.outcome,
-            Some(Outcome::Refused(B, Refusal::CheckFailed(3)))
+            Some(TxnOutcome::Refused(B, Refusal::CheckFailed(3)))
         );
-        assert_eq!(answered.steps, [Step::Finish(B, false)]);
+        assert_eq!(answered.steps, [CoordinatorStep::Finish(B, false)]);
         assert_eq!(
             c.on(Event::Decided(Some(TxnState::Aborted))),
             Reaction::default()
@@ -375,7 +386,7 @@ mod tests {
         // A duplicate prepare was applied after the abort. Its intents are removed too.
         assert_eq!(
             c.on(Event::Voted(B, Vote::Yes)).steps,
-            [Step::Finish(B, false)]
+            [CoordinatorStep::Finish(B, false)]
         );
     }
 
@@ -385,18 +396,21 @@ mod tests {
         let reaction = older.on(Event::Voted(B, Vote::Blocked(txn(2))));
         assert_eq!(
             reaction.steps,
-            [Step::Resolve(B, Box::new(BlockingTxn(txn(2))))]
+            [CoordinatorStep::Resolve(B, Box::new(BlockingTxn(txn(2))))]
         );
-        assert_eq!(older.on(Event::Resolved(B, true)).steps, [Step::Prepare(B)]);
+        assert_eq!(
+            older.on(Event::Resolved(B, true)).steps,
+            [CoordinatorStep::Prepare(B)]
+        );
         let (mut younger, _) = Coordinator::begin(txn(2));
         assert_eq!(
             younger.on(Event::Voted(B, Vote::Blocked(txn(1)))).steps,
-            [Step::Abort]
+            [CoordinatorStep::Abort]
         );
         let outcome = younger.on(Event::Decided(Some(TxnState::Aborted))).outcome;
         assert_eq!(
             outcome,
-            Some(Outcome::Retry {
+            Some(TxnOutcome::Retry {
                 blocked_by: vec![(B, txn(1))],
                 facts_behind: vec![]
             })
@@ -411,7 +425,7 @@ mod tests {
         let answered = c.on(Event::Decided(None));
         assert_eq!(
             (answered.outcome, answered.steps),
-            (Some(Outcome::Unknown), vec![])
+            (Some(TxnOutcome::Unknown), vec![])
         );
         assert_eq!(
             c.on(Event::Decided(Some(TxnState::Committed))),

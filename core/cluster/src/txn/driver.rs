@@ -19,13 +19,13 @@ use minikv_base::env::{clock, random, task};
 use minikv_base::ids::{BucketId, GroupId, TxnId};
 use minikv_base::types::{Bucket, KvError, Refusal, Written};
 use minikv_proto::entry as wire;
-use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
 use minikv_state::intent::{TxnRef, TxnState, txn_name};
 use minikv_storage::log::WriteKind;
 use parking_lot::Mutex;
 
-use super::coordinator::{Coordinator, Event, Outcome, Step};
+use super::coordinator::{Coordinator, CoordinatorStep, Event, TxnOutcome};
 use super::participant::Vote;
 use super::resolver::{self, DECISION_TIMEOUT, RECORD_POLL_INTERVAL};
 use crate::group::propose::Ticket;
@@ -38,12 +38,12 @@ const MAX_FINISH_ATTEMPTS: u32 = 3;
 
 /// One group's part, and the bytes that travel with its entry.
 #[derive(Clone, Default)]
-pub(crate) struct Part {
+pub(crate) struct GroupPart {
     pub part: wire::TxnPart,
     pub payload: Vec<u8>,
 }
 
-impl Part {
+impl GroupPart {
     /// Whether the part needs disk space. A part that only deletes and checks is accepted on a full
     /// disk.
     pub fn kind(&self) -> WriteKind {
@@ -57,7 +57,7 @@ impl Part {
 
 /// Each group's part. Planned again for every attempt, because bucket state and epochs may have
 /// changed.
-pub type Parts = BTreeMap<GroupId, Part>;
+pub type GroupParts = BTreeMap<GroupId, GroupPart>;
 
 /// The versions that each group's writes made.
 pub(crate) type AllWritten = BTreeMap<GroupId, Vec<Option<Written>>>;
@@ -84,24 +84,24 @@ pub async fn run<F, P>(
 ) -> Result<AllWritten, RunError>
 where
     P: Fn() -> F,
-    F: Future<Output = Result<Parts, KvError>>,
+    F: Future<Output = Result<GroupParts, KvError>>,
 {
     let age_ms = clock::wall_ms();
     for attempt in 0..MAX_ATTEMPTS {
         let parts = plan().await?;
         let (outcome, written) = attempt_once(router, coordinator, age_ms, parts).await?;
         match outcome {
-            Outcome::Committed => return Ok(written),
-            Outcome::Refused(group, refusal) => return Err(RunError::Refused(group, refusal)),
-            Outcome::NoRoom(why) => return Err(KvError::NoRoom(why).into()),
-            Outcome::Unreachable(group) => {
+            TxnOutcome::Committed => return Ok(written),
+            TxnOutcome::Refused(group, refusal) => return Err(RunError::Refused(group, refusal)),
+            TxnOutcome::NoRoom(why) => return Err(KvError::NoRoom(why).into()),
+            TxnOutcome::Unreachable(group) => {
                 return Err(KvError::Unavailable(format!("{group} did not respond")).into());
             }
-            Outcome::Unknown => {
+            TxnOutcome::Unknown => {
                 let unknown = "the transaction may or may not have been committed".to_owned();
                 return Err(KvError::Unknown(unknown).into());
             }
-            Outcome::Retry {
+            TxnOutcome::Retry {
                 blocked_by,
                 facts_behind,
             } => {
@@ -128,10 +128,10 @@ where
 }
 
 /// One running attempt.
-struct Run {
+struct TxnAttempt {
     router: Arc<Router>,
     txn: TxnRef,
-    parts: Parts,
+    parts: GroupParts,
     /// The sequence of `pending` in our session. Open until the decision, so that `pending` may be delivered again.
     ticket: Mutex<Option<Arc<Ticket>>>,
     written: Mutex<AllWritten>,
@@ -143,8 +143,8 @@ async fn attempt_once(
     router: &Arc<Router>,
     coordinator: GroupId,
     age_ms: u64,
-    parts: Parts,
-) -> Result<(Outcome, AllWritten), KvError> {
+    parts: GroupParts,
+) -> Result<(TxnOutcome, AllWritten), KvError> {
     let ticket = router.groups.get(coordinator)?.ticket().await?;
     let txn = TxnRef {
         id: TxnId {
@@ -155,7 +155,7 @@ async fn attempt_once(
         age_ms,
         participants: parts.keys().copied().collect(),
     };
-    let run = Arc::new(Run {
+    let run = Arc::new(TxnAttempt {
         router: router.clone(),
         txn,
         parts,
@@ -173,11 +173,11 @@ async fn attempt_once(
         .map_err(|_| KvError::Unknown("the transaction was interrupted".to_owned()))
 }
 
-impl Run {
+impl TxnAttempt {
     /// Responds as soon as the coordinator has an outcome, and continues until no steps are left.
     async fn to_the_end(
         self: &Arc<Self>,
-        answer: tokio::sync::oneshot::Sender<(Outcome, AllWritten)>,
+        answer: tokio::sync::oneshot::Sender<(TxnOutcome, AllWritten)>,
     ) {
         let mut answer = Some(answer);
         let (mut coordinator, first) = Coordinator::begin(self.txn.clone());
@@ -198,26 +198,26 @@ impl Run {
         }
     }
 
-    fn step(self: &Arc<Self>, step: Step) -> BoxFuture<'static, Option<Event>> {
+    fn step(self: &Arc<Self>, step: CoordinatorStep) -> BoxFuture<'static, Option<Event>> {
         let run = self.clone();
         Box::pin(async move {
             match step {
-                Step::Begin => Some(run.begin().await),
-                Step::Prepare(group) => Some(run.prepare(group).await),
-                Step::Resolve(group, other) => {
+                CoordinatorStep::Begin => Some(run.begin().await),
+                CoordinatorStep::Prepare(group) => Some(run.prepare(group).await),
+                CoordinatorStep::Resolve(group, other) => {
                     let resolved = match run.router.groups.get(group) {
                         Ok(member) => resolver::resolve_now(&run.router, &member, &other.0).await,
                         Err(error) => Err(error),
                     };
                     Some(Event::Resolved(group, resolved.is_ok()))
                 }
-                Step::Commit => Some(Event::Decided(run.commit().await)),
-                Step::Abort => {
+                CoordinatorStep::Commit => Some(Event::Decided(run.commit().await)),
+                CoordinatorStep::Abort => {
                     let state = resolver::abort(&run.router, &run.txn).await.ok();
                     Some(Event::Decided(state))
                 }
-                Step::Finish(group, committed) => run.finish(group, committed).await,
-                Step::Drop => {
+                CoordinatorStep::Finish(group, committed) => run.finish(group, committed).await,
+                CoordinatorStep::Drop => {
                     if let Err(error) = resolver::drop_record(&run.router, &run.txn).await {
                         tracing::debug!(txn = %run.txn.id, %error, "could not drop the transaction record; leaving it to the sweeper");
                     }
@@ -232,18 +232,18 @@ impl Run {
     async fn with_room(
         &self,
         group: GroupId,
-        answer: Result<Answer, KvError>,
-    ) -> Result<Answer, KvError> {
-        let Ok(Answer::TryAgain(TryAgain::NeedsAllowance(account, needs))) = answer else {
+        answer: Result<ApplyResult, KvError>,
+    ) -> Result<ApplyResult, KvError> {
+        let Ok(ApplyResult::TryAgain(TryAgain::NeedsAllowance(account, needs))) = answer else {
             return answer;
         };
         match self.router.make_room(account, group, needs).await {
-            Err(KvError::Refused(refusal)) => Ok(Answer::Refused(refusal)),
+            Err(KvError::Refused(refusal)) => Ok(ApplyResult::Refused(refusal)),
             Ok(()) | Err(_) => answer,
         }
     }
 
-    fn voted(&self, group: GroupId, answer: Result<Answer, KvError>) -> Event {
+    fn voted(&self, group: GroupId, answer: Result<ApplyResult, KvError>) -> Event {
         let vote = match answer {
             Ok(answer) => {
                 let (vote, written) = Vote::of(answer);
@@ -266,7 +266,7 @@ impl Run {
     async fn begin(&self) -> Event {
         let group = self.txn.id.coordinator;
         let own = self.parts.get(&group).cloned();
-        let kind = own.as_ref().map_or(WriteKind::Releasing, Part::kind);
+        let kind = own.as_ref().map_or(WriteKind::Releasing, GroupPart::kind);
         let payload = own
             .as_ref()
             .map(|part| part.payload.clone())
@@ -313,8 +313,8 @@ impl Run {
         });
         let coordinator = self.router.groups.get(self.txn.id.coordinator).ok()?;
         match coordinator.propose(body, &[], WriteKind::Releasing).await {
-            Ok(Answer::Done(Done::Txn(state))) => Some(state),
-            Ok(Answer::Refused(Refusal::Aborted)) => Some(TxnState::Aborted),
+            Ok(ApplyResult::Done(Done::Txn(state))) => Some(state),
+            Ok(ApplyResult::Refused(Refusal::Aborted)) => Some(TxnState::Aborted),
             other => {
                 tracing::warn!(txn = %self.txn.id, ?other, "the outcome of a commit is unknown");
                 None
@@ -348,7 +348,7 @@ pub async fn delete_bucket(
     name: &str,
     is_meant: impl Fn(&Bucket) -> bool,
 ) -> Result<(), KvError> {
-    let close = |id: BucketId| Part {
+    let close = |id: BucketId| GroupPart {
         part: wire::TxnPart {
             close_bucket: id.0,
             close_with_uploads: true,

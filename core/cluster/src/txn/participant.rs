@@ -2,7 +2,7 @@
 
 use minikv_base::ids::BucketId;
 use minikv_base::types::{Refusal, Written};
-use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::intent::TxnRef;
 
 /// A group's response to `pending` or `prepare`.
@@ -26,18 +26,18 @@ pub enum Vote {
 
 impl Vote {
     /// Extracts the vote from a response, along with the versions that the part will write.
-    pub fn of(answer: Answer) -> (Vote, Vec<Option<Written>>) {
+    pub fn of(answer: ApplyResult) -> (Vote, Vec<Option<Written>>) {
         match answer {
-            Answer::Done(Done::Transacted(written)) => (Vote::Yes, written),
-            Answer::Done(_) => (Vote::Yes, Vec::new()),
-            Answer::Refused(refusal) => (Vote::No(refusal), Vec::new()),
-            Answer::TryAgain(TryAgain::Blocked(txn)) => (Vote::Blocked(txn), Vec::new()),
-            Answer::TryAgain(TryAgain::FactsBehind(bucket)) => {
+            ApplyResult::Done(Done::Transacted(written)) => (Vote::Yes, written),
+            ApplyResult::Done(_) => (Vote::Yes, Vec::new()),
+            ApplyResult::Refused(refusal) => (Vote::No(refusal), Vec::new()),
+            ApplyResult::TryAgain(TryAgain::Blocked(txn)) => (Vote::Blocked(txn), Vec::new()),
+            ApplyResult::TryAgain(TryAgain::FactsBehind(bucket)) => {
                 (Vote::FactsBehind(bucket), Vec::new())
             }
             // An earlier delivery may have been applied.
-            Answer::TryAgain(TryAgain::SessionGone) => (Vote::Unknown, Vec::new()),
-            Answer::TryAgain(_) => (Vote::Replan, Vec::new()),
+            ApplyResult::TryAgain(TryAgain::SessionGone) => (Vote::Unknown, Vec::new()),
+            ApplyResult::TryAgain(_) => (Vote::Replan, Vec::new()),
         }
     }
 }

@@ -14,7 +14,7 @@ use minikv_state::intent::TxnState;
 
 /// The observed state of the transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Known {
+pub enum ObservedTxn {
     /// A linearizable read of the coordinator's group found this record.
     Record(TxnState),
     /// The read found no record.
@@ -25,7 +25,7 @@ pub enum Known {
 
 /// The next recovery step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Next {
+pub enum RecoveryStep {
     /// Read the record again after a while.
     Wait,
     /// Check the intent again. If it is gone, nothing blocks the caller.
@@ -38,16 +38,18 @@ pub enum Next {
 
 /// For a writer or sweeper. `may_wait` means that it holds no intents itself and has not yet timed
 /// out.
-pub fn next_step(known: Known, may_wait: bool) -> Next {
+pub fn next_step(known: ObservedTxn, may_wait: bool) -> RecoveryStep {
     match known {
-        Known::Record(TxnState::Committed) => Next::Finish { committed: true },
-        Known::Record(TxnState::Aborted) => Next::Finish { committed: false },
-        Known::Record(TxnState::Pending) if may_wait => Next::Wait,
-        Known::Record(TxnState::Pending) | Known::NoRecordButIntent => Next::Abort,
-        Known::NoRecord => minikv_base::planted!(
+        ObservedTxn::Record(TxnState::Committed) => RecoveryStep::Finish { committed: true },
+        ObservedTxn::Record(TxnState::Aborted) => RecoveryStep::Finish { committed: false },
+        ObservedTxn::Record(TxnState::Pending) if may_wait => RecoveryStep::Wait,
+        ObservedTxn::Record(TxnState::Pending) | ObservedTxn::NoRecordButIntent => {
+            RecoveryStep::Abort
+        }
+        ObservedTxn::NoRecord => minikv_base::planted!(
             "no-record-is-aborted",
-            Next::Finish { committed: false },
-            Next::CheckIntent
+            RecoveryStep::Finish { committed: false },
+            RecoveryStep::CheckIntent
         ),
     }
 }
@@ -59,22 +61,28 @@ mod tests {
     #[test]
     fn only_a_record_decides() {
         assert_eq!(
-            next_step(Known::Record(TxnState::Committed), true),
-            Next::Finish { committed: true }
+            next_step(ObservedTxn::Record(TxnState::Committed), true),
+            RecoveryStep::Finish { committed: true }
         );
         assert_eq!(
-            next_step(Known::Record(TxnState::Aborted), true),
-            Next::Finish { committed: false }
+            next_step(ObservedTxn::Record(TxnState::Aborted), true),
+            RecoveryStep::Finish { committed: false }
         );
         assert_eq!(
-            next_step(Known::Record(TxnState::Pending), true),
-            Next::Wait
+            next_step(ObservedTxn::Record(TxnState::Pending), true),
+            RecoveryStep::Wait
         );
         assert_eq!(
-            next_step(Known::Record(TxnState::Pending), false),
-            Next::Abort
+            next_step(ObservedTxn::Record(TxnState::Pending), false),
+            RecoveryStep::Abort
         );
-        assert_eq!(next_step(Known::NoRecord, false), Next::CheckIntent);
-        assert_eq!(next_step(Known::NoRecordButIntent, true), Next::Abort);
+        assert_eq!(
+            next_step(ObservedTxn::NoRecord, false),
+            RecoveryStep::CheckIntent
+        );
+        assert_eq!(
+            next_step(ObservedTxn::NoRecordButIntent, true),
+            RecoveryStep::Abort
+        );
     }
 }

@@ -18,13 +18,13 @@ use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
 use minikv_proto::entry as wire;
-use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
 use minikv_state::intent::{TxnRef, TxnState, txn_name};
 use minikv_state::read;
 use minikv_storage::log::WriteKind;
 
-use super::recovery::{self, Known, Next};
+use super::recovery::{self, ObservedTxn, RecoveryStep};
 use crate::group::Group;
 use crate::shard::router::Router;
 
@@ -77,21 +77,21 @@ fn resolve<'a>(
         let mut known = read_record(router, txn).await?;
         loop {
             match recovery::next_step(known, clock::now() < deadline) {
-                Next::Wait => {
+                RecoveryStep::Wait => {
                     clock::sleep(RECORD_POLL_INTERVAL).await;
                     known = read_record(router, txn).await?;
                 }
-                Next::CheckIntent => {
+                RecoveryStep::CheckIntent => {
                     let part = group.query(|view| read::prepared(view, txn.id)).await?;
                     if part.is_none() {
                         return Ok(());
                     }
-                    known = Known::NoRecordButIntent;
+                    known = ObservedTxn::NoRecordButIntent;
                 }
-                Next::Abort => known = Known::Record(abort(router, txn).await?),
-                Next::Finish { committed } => {
+                RecoveryStep::Abort => known = ObservedTxn::Record(abort(router, txn).await?),
+                RecoveryStep::Finish { committed } => {
                     return match group.propose_idempotent(finish(txn, committed)).await? {
-                        Answer::Done(_) => Ok(()),
+                        ApplyResult::Done(_) => Ok(()),
                         other => Err(KvError::Unavailable(format!("{}: {other:?}", group.id))),
                     };
                 }
@@ -100,10 +100,12 @@ fn resolve<'a>(
     })
 }
 
-async fn read_record(router: &Router, txn: &TxnRef) -> Result<Known, KvError> {
+async fn read_record(router: &Router, txn: &TxnRef) -> Result<ObservedTxn, KvError> {
     let coordinator = router.groups.get(txn.id.coordinator)?;
     let record = coordinator.query(|view| read::txn(view, txn.id)).await?;
-    Ok(record.map_or(Known::NoRecord, |record| Known::Record(record.state)))
+    Ok(record.map_or(ObservedTxn::NoRecord, |record| {
+        ObservedTxn::Record(record.state)
+    }))
 }
 
 /// Adds the recorded states of these transactions to `decisions`, for a reader that encountered
@@ -117,7 +119,7 @@ pub(crate) async fn learn_decisions(
 ) -> Result<(), KvError> {
     for txn in txns {
         match read_record(router, txn).await? {
-            Known::Record(recorded) => {
+            ObservedTxn::Record(recorded) => {
                 let state = minikv_base::planted!(
                     "reader-takes-the-old-value",
                     TxnState::Pending,
@@ -125,7 +127,9 @@ pub(crate) async fn learn_decisions(
                 );
                 decisions.insert(txn.id, state);
             }
-            Known::NoRecord | Known::NoRecordButIntent => resolve_now(router, group, txn).await?,
+            ObservedTxn::NoRecord | ObservedTxn::NoRecordButIntent => {
+                resolve_now(router, group, txn).await?
+            }
         }
     }
     Ok(())
@@ -169,7 +173,7 @@ pub async fn abort(router: &Router, txn: &TxnRef) -> Result<TxnState, KvError> {
         txn: Some(txn.to_row()),
     });
     match coordinator.propose_idempotent(body).await? {
-        Answer::Done(Done::Txn(state)) => Ok(state),
+        ApplyResult::Done(Done::Txn(state)) => Ok(state),
         other => Err(KvError::Unavailable(format!("{}: {other:?}", txn.id))),
     }
 }
@@ -202,7 +206,7 @@ pub(super) async fn send_decision(
         .propose(finish(txn, committed), &[], WriteKind::Releasing)
         .await?
     {
-        Answer::Done(_) => Ok(()),
+        ApplyResult::Done(_) => Ok(()),
         other => Err(KvError::Unavailable(format!("{group}: {other:?}"))),
     }
 }

@@ -5,7 +5,7 @@
 //!   file                      repair
 //!   log segment               from its open descriptor; otherwise item by item from other replicas (`segment_repair`)
 //!   log manifest              from memory
-//!   SSTable, manifest, CURRENT from its open descriptor or its mirror copy (`twin_repair`)
+//!   SSTable, manifest, CURRENT from its open descriptor or its mirror copy (`mirror_repair`)
 //!   identity and the like     at the next start, from the mirror copy; keys only from a backup
 //! ```
 //! Always true: a check lists directories and reads each segment header once. The time between checks grows with the number of

@@ -9,10 +9,10 @@
 
 mod compaction;
 mod file_check;
+mod mirror_repair;
 mod scrub_pace;
 mod scrubber;
 mod segment_repair;
-mod twin_repair;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,11 @@ use std::time::Duration;
 pub(super) use compaction::{Compaction, Goal};
 pub(super) use file_check::FileChecks;
 use minikv_base::env::task;
-use minikv_base::jobs::{Progress, Schedule};
+use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_base::types::KvError;
 use minikv_cluster::leader::sweep;
 pub use scrubber::ScrubCounts;
-pub(super) use scrubber::{Damaged, Scrubber};
+pub(super) use scrubber::{ScrubFinding, Scrubber};
 
 use super::cluster::upgrade;
 use super::running::Node;
@@ -52,15 +52,17 @@ pub(super) fn start(node: &Arc<Node>) {
     let limits = &node.options.limits;
     let schedule = Schedule::every(segment_repair::INTERVAL);
     spawn(node, "segment-repair", schedule, |node| async move {
-        node.repair_lost_segments().await.map(|()| Progress::Idle)
+        node.repair_lost_segments()
+            .await
+            .map(|()| JobProgress::Idle)
     });
     let schedule = Schedule::every(FORGET_INTERVAL);
     spawn(node, "forget-locations", schedule, |node| async move {
-        node.forget_due().map(|()| Progress::Idle)
+        node.forget_due().map(|()| JobProgress::Idle)
     });
     let schedule = Schedule::every(TWIN_REPAIR_INTERVAL);
     spawn(node, "mirror-repair", schedule, |node| async move {
-        node.repair_from_twins().await.map(|()| Progress::Idle)
+        node.repair_from_twins().await.map(|()| JobProgress::Idle)
     });
     let schedule = freeing_space(node, limits.sweep_every);
     spawn(node, "sweep", schedule, |node| async move {
@@ -69,12 +71,12 @@ pub(super) fn start(node: &Arc<Node>) {
     if let Some(walker) = &node.walker {
         let schedule = freeing_space(node, walker.interval());
         spawn(node, "lifecycle", schedule, |node| async move {
-            node.expire_now().await.map(|()| Progress::Idle)
+            node.expire_now().await.map(|()| JobProgress::Idle)
         });
     }
     let schedule = freeing_space(node, limits.compact_every);
     spawn(node, "compaction", schedule, |node| async move {
-        node.compact().await.map(|_| Progress::Idle)
+        node.compact().await.map(|_| JobProgress::Idle)
     });
 }
 
@@ -90,7 +92,7 @@ fn freeing_space(node: &Arc<Node>, interval: Duration) -> Schedule {
 
 fn spawn<F>(node: &Arc<Node>, name: &'static str, schedule: Schedule, step: fn(Arc<Node>) -> F)
 where
-    F: Future<Output = Result<Progress, KvError>> + Send + 'static,
+    F: Future<Output = Result<JobProgress, KvError>> + Send + 'static,
 {
     // Weak, because the node owns its jobs.
     let weak = Arc::downgrade(node);
@@ -99,7 +101,7 @@ where
         async move {
             match node {
                 Some(node) => Ok(step(node).await?),
-                None => Ok(Progress::Idle),
+                None => Ok(JobProgress::Idle),
             }
         }
     });

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   what it reads                                                    what happens to damage
-//!   rows of each group, then the location index: both copies         rewritten from the other copy (`twin_repair`);
+//!   rows of each group, then the location index: both copies         rewritten from the other copy (`mirror_repair`);
 //!                                                                    in both copies: a snapshot from a peer (`repair::member`)
 //!   entries of each group's log that are not purged yet              a checkpoint is made, and the log purges them
 //!   every payload and frame that has a location                      fetched from a peer and rewritten (`repair::copies`)
@@ -36,16 +36,16 @@ use minikv_base::types::KvError;
 use minikv_cluster::group::{Group, checkpoint};
 use minikv_cluster::store::ReadItemError;
 use minikv_storage::engine::damage::DamagedFile;
-use minikv_storage::engine::place_key::PlaceKey;
+use minikv_storage::engine::location_key::LocationKey;
 use minikv_storage::engine::repair::ScrubPosition;
 use minikv_storage::engine::{Engine, EngineError, unreadable};
-use minikv_storage::log::Item;
+use minikv_storage::log::LogItem;
 use parking_lot::Mutex;
 use prost::Message;
 
 use super::scrub_pace;
 use crate::Node;
-use crate::twin_file::{Found, TwinFile};
+use crate::mirrored_file::{MirroredFile, MirroredRead};
 
 const STEP_BYTES: u64 = 1 << 20;
 /// Items per lookup in the location index.
@@ -79,12 +79,12 @@ pub struct ScrubCounts {
 
 /// A damaged file, entry or item found by a pass.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Damaged {
+pub(crate) enum ScrubFinding {
     /// A file of a group's rows, or of the location index (`None`).
     File(Option<GroupId>, String),
     /// An entry of a group's log.
     Entry(GroupId, u64),
-    Item(Item),
+    Item(LogItem),
 }
 
 /// The progress of a pass. Also the body of the `scrub` file.
@@ -151,7 +151,7 @@ struct Pass {
     steps: u64,
     found: u64,
     /// The damage found, with reasons; at most `MAX_NAMED`.
-    damaged: BTreeMap<Damaged, String>,
+    damaged: BTreeMap<ScrubFinding, String>,
     /// Everything was read. The next pass begins when the period is over.
     is_over: bool,
 }
@@ -163,14 +163,14 @@ pub(crate) struct Scrubber {
     read: AtomicU64,
 }
 
-fn file_in(dir: &Path) -> TwinFile {
-    TwinFile::new(dir, "scrub", MAGIC)
+fn file_in(dir: &Path) -> MirroredFile {
+    MirroredFile::new(dir, "scrub", MAGIC)
 }
 
 /// The progress saved by the previous run. `None` if it is absent or unreadable, which starts a new
 /// pass.
 fn saved_progress(disk: &dyn Disk, dir: &Path) -> Option<Progress> {
-    let Ok(Found::Intact { bodies, .. }) = file_in(dir).read(disk) else {
+    let Ok(MirroredRead::Intact { bodies, .. }) = file_in(dir).read(disk) else {
         return None;
     };
     let read = bodies
@@ -207,7 +207,7 @@ impl Pass {
         age + (clock::now() - at)
     }
 
-    fn name(&mut self, damaged: Damaged, what: impl Into<String>) {
+    fn name(&mut self, damaged: ScrubFinding, what: impl Into<String>) {
         if self.damaged.len() < MAX_NAMED {
             self.damaged.entry(damaged).or_insert_with(|| what.into());
         }
@@ -229,7 +229,7 @@ impl Node {
     pub(crate) async fn scrub_now(
         &self,
         progress: impl Fn(u64, u64),
-    ) -> Result<BTreeMap<Damaged, String>, KvError> {
+    ) -> Result<BTreeMap<ScrubFinding, String>, KvError> {
         let mut pass = Pass::begin(None, self.options.limits.scrub_every);
         let total = self.scrub_total();
         loop {
@@ -397,7 +397,7 @@ impl Node {
         let damaged = damage(&engine);
         let new = damaged.iter().filter(is_new).count();
         for bad in damaged {
-            pass.name(Damaged::File(group, bad.file), bad.what);
+            pass.name(ScrubFinding::File(group, bad.file), bad.what);
         }
         self.count_damage(pass, new as u64);
         read
@@ -415,7 +415,7 @@ impl Node {
             tracing::error!(%group, ?damaged, "log entries are damaged");
             self.count_damage(pass, damaged.len() as u64);
             for index in damaged {
-                pass.name(Damaged::Entry(group, *index), "checksum mismatch");
+                pass.name(ScrubFinding::Entry(group, *index), "checksum mismatch");
             }
             let group = self.router.groups.get(group)?;
             if let Err(error) = checkpoint::purge_damaged(&group, *worst).await {
@@ -428,7 +428,7 @@ impl Node {
     async fn scrub_items(&self, pass: &mut Pass) -> Result<Option<u64>, KvError> {
         let after = match pass.progress.item.is_empty() {
             true => None,
-            false => PlaceKey::read(&pass.progress.item)
+            false => LocationKey::read(&pass.progress.item)
                 .and_then(|key| key.item())
                 .ok(),
         };
@@ -447,7 +447,7 @@ impl Node {
                 1,
                 self.scrub_item(pass, item).await
             );
-            pass.progress.item = PlaceKey::of(&item).bytes().to_vec();
+            pass.progress.item = LocationKey::of(&item).bytes().to_vec();
             if read >= STEP_BYTES {
                 break;
             }
@@ -455,7 +455,7 @@ impl Node {
         Ok(Some(read))
     }
 
-    async fn scrub_item(&self, pass: &mut Pass, item: Item) -> u64 {
+    async fn scrub_item(&self, pass: &mut Pass, item: LogItem) -> u64 {
         match self.store.scrub_item(item).await {
             Ok(bytes) => {
                 self.store.damage.note_intact(item);
@@ -465,7 +465,7 @@ impl Node {
                 self.count_damage(pass, 1);
                 // A lost segment is reported once, not with each of its items.
                 if !matches!(self.store.locate(&item), Ok(Some((_, Some(_))))) {
-                    pass.name(Damaged::Item(item), what);
+                    pass.name(ScrubFinding::Item(item), what);
                 }
                 if let Ok(group) = self.router.groups.get(item.group()) {
                     group.replica.repair_queue.push_damaged_item(item);

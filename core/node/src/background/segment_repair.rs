@@ -18,7 +18,7 @@ use minikv_base::types::KvError;
 use minikv_cluster::group::{MemberStatus, checkpoint};
 use minikv_cluster::store::{UncheckedItems, log_failed};
 use minikv_storage::engine::unreadable;
-use minikv_storage::log::{Item, Place, SegmentFault, Stream};
+use minikv_storage::log::{LogItem, LogLocation, SegmentFault, Stream};
 
 use crate::Node;
 
@@ -45,8 +45,8 @@ struct Pass {
     faults: Faults,
     began: Instant,
     /// The last item that it has listed.
-    cursor: Option<Item>,
-    batch: Vec<(Item, Place)>,
+    cursor: Option<LogItem>,
+    batch: Vec<(LogItem, LogLocation)>,
     progress_at: Instant,
     /// Segments with items that were not repaired.
     unrepaired: BTreeSet<SegmentId>,
@@ -54,7 +54,7 @@ struct Pass {
     rest_until: Option<Instant>,
 }
 
-fn segment_of(place: &Place) -> SegmentId {
+fn segment_of(place: &LogLocation) -> SegmentId {
     (place.stream, place.position.segment())
 }
 
@@ -148,12 +148,14 @@ impl Node {
 
     /// After a crash, the index may still list an item that no row needs and no other replica has.
     /// That would keep the loss reported.
-    fn forget_if_unreferenced(&self, items: &[(Item, Place)]) {
+    fn forget_if_unreferenced(&self, items: &[(LogItem, LogLocation)]) {
         let mut unchecked = UncheckedItems::default();
         for (item, _) in items {
             match item {
-                Item::Frame { chunk, .. } => unchecked.stages.insert((chunk.vshard, chunk.stage)),
-                Item::Payload(payload) => unchecked.payloads.insert(*payload),
+                LogItem::Frame { chunk, .. } => {
+                    unchecked.stages.insert((chunk.vshard, chunk.stage))
+                }
+                LogItem::Payload(payload) => unchecked.payloads.insert(*payload),
             };
         }
         self.store.note_recovered(unchecked);
@@ -164,7 +166,7 @@ impl Node {
             (self.store.places.clone(), pass.faults.clone(), pass.cursor);
         if !faults.is_empty() {
             let listed = task::blocking(move || {
-                let is_lost = |place: &Place| {
+                let is_lost = |place: &LogLocation| {
                     let fault = faults.get(&segment_of(place));
                     fault.is_some_and(|fault| fault.affects(*place))
                 };

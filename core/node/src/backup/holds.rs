@@ -21,14 +21,14 @@ use minikv_base::types::KvError;
 use minikv_cluster::chunk::fetch::{self, NotFetched};
 use minikv_cluster::group::Group;
 use minikv_cluster::group::checkpoint::Pause;
-use minikv_cluster::replica::Mark;
+use minikv_cluster::replica::AppliedMark;
 use minikv_cluster::store::ReadItemError;
 use minikv_proto::backup::{self as wire, Answer, GroupAt, ask::What};
 use minikv_state::entry::crc64;
-use minikv_storage::engine::place_key::PlaceKey;
-use minikv_storage::engine::places::PlacesView;
+use minikv_storage::engine::location_index::LocationIndexView;
+use minikv_storage::engine::location_key::LocationKey;
 use minikv_storage::engine::{EngineError, View, unreadable};
-use minikv_storage::log::Item;
+use minikv_storage::log::LogItem;
 use parking_lot::Mutex;
 
 use crate::cluster::hosting::GroupHost;
@@ -56,7 +56,7 @@ struct Hold {
 
 struct Held {
     groups: Vec<(GroupAt, Box<dyn View>)>,
-    places: PlacesView,
+    places: LocationIndexView,
 }
 
 impl Held {
@@ -174,7 +174,9 @@ async fn now(group: &Group) -> Result<(GroupAt, Box<dyn View>), KvError> {
         if engine.applied() != applied {
             continue;
         }
-        let mark = Mark::decode(applied.as_ref()).ok().and_then(|mark| mark.at);
+        let mark = AppliedMark::decode(applied.as_ref())
+            .ok()
+            .and_then(|mark| mark.at);
         let mark = mark.ok_or_else(|| KvError::Unavailable(format!("{} is empty", group.id)))?;
         let at = GroupAt {
             group: u32::from(group.id.0),
@@ -248,13 +250,13 @@ async fn items(
     Ok(items)
 }
 
-pub(super) fn item_named(name: &[u8]) -> Result<Item, EngineError> {
-    PlaceKey::read(name)?.item()
+pub(super) fn item_named(name: &[u8]) -> Result<LogItem, EngineError> {
+    LocationKey::read(name)?.item()
 }
 
 /// Reads an item from its location at backup time, falling back to its current location and then to
 /// another replica. `None`: no copy is intact.
-async fn item(host: &GroupHost, held: &Held, item: Item) -> Result<Option<Bytes>, KvError> {
+async fn item(host: &GroupHost, held: &Held, item: LogItem) -> Result<Option<Bytes>, KvError> {
     let store = &host.storage.store;
     if let Ok(Some(place)) = held.places.get(&item)
         && let Ok(bytes) = store.log.read(place, &item).await

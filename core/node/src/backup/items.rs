@@ -8,13 +8,13 @@ use minikv_cluster::store::items_of;
 use minikv_proto::backup::Row;
 use minikv_state::{keys, read};
 use minikv_storage::engine::EngineError;
-use minikv_storage::engine::place_key::PlaceKey;
-use minikv_storage::log::Item;
+use minikv_storage::engine::location_key::LocationKey;
+use minikv_storage::log::LogItem;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A payload or frame that a row references.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Needed {
+pub struct BackupItemRef {
     pub name: Bytes,
     /// Name and stamp together always identify the same data. The name alone does not, because a
     /// data directory restored from a copy reuses names.
@@ -33,16 +33,16 @@ pub fn spaces_of(group: GroupId, data_groups: u16) -> Vec<u16> {
 }
 
 /// Excludes data in open stages and on the free list, which is never read after a restore.
-pub fn needed_by(row: &Row) -> Result<Vec<Needed>, EngineError> {
+pub fn needed_by(row: &Row) -> Result<Vec<BackupItemRef>, EngineError> {
     let mut needed = Vec::new();
     for stored in read::contents_of_row(&row.key, row.row.clone())? {
         let stamp = xxh3_64_with_seed(stored.etag.as_bytes(), stored.modified_ms);
-        let of = |item: Item| Needed {
-            name: Bytes::copy_from_slice(PlaceKey::of(&item).bytes()),
+        let of = |item: LogItem| BackupItemRef {
+            name: Bytes::copy_from_slice(LocationKey::of(&item).bytes()),
             stamp,
         };
         match &stored.content {
-            Content::Inline { payload, .. } => needed.push(of(Item::Payload(*payload))),
+            Content::Inline { payload, .. } => needed.push(of(LogItem::Payload(*payload))),
             Content::Chunks(run) => needed.extend(items_of(run).map(of)),
             Content::Empty | Content::Upload { .. } => {}
         }

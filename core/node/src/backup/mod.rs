@@ -12,13 +12,13 @@
 
 mod holds;
 mod items;
-mod moment;
+mod point_in_time;
 mod restore;
 #[cfg(test)]
 mod tests;
 
 pub(super) use holds::{Holds, answer};
-pub use items::{Needed, needed_by, spaces_of};
-pub use moment::Moment;
+pub use items::{BackupItemRef, needed_by, spaces_of};
+pub use point_in_time::BackupPoint;
 pub(super) use restore::MARKER as RESTORE_MARKER;
 pub use restore::{Restore, RestoreError};

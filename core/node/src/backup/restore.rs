@@ -21,21 +21,21 @@ use minikv_base::env::disk::{DirLock, Disk, Open};
 use minikv_base::env::{Env, task};
 use minikv_base::ids::GroupId;
 use minikv_cluster::group::Group;
-use minikv_cluster::group::checkpoint::Pressure;
+use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::raft::types::{mark_of_single_voter, vote_in_unused_term};
 use minikv_proto::backup::{GroupAt, Row};
 use minikv_state::restored::NewCluster;
 use minikv_storage::engine::digest::row_hash;
-use minikv_storage::engine::{Batch, EngineError};
-use minikv_storage::log::{Frame, Item, LogError, LogId};
+use minikv_storage::engine::{EngineBatch, EngineError};
+use minikv_storage::log::{Frame, LogError, LogId, LogItem};
 
 use super::holds::item_named;
 use crate::boot::identity::{self, Identity};
 use crate::boot::number;
 use crate::cluster::group_data::remove_all;
-use crate::footprint::{Footprint, LOCK};
 use crate::recover::written;
 use crate::start::{lock, make_directory, make_inner_directories};
+use crate::start_cleanup::{LOCK, StartCleanup};
 use crate::storage::{Storage, check_room_for_new};
 use crate::{ClusterVersion, NodeOptions, StartError};
 
@@ -85,13 +85,13 @@ struct Filled {
 struct Claim {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    footprint: Footprint,
+    footprint: StartCleanup,
     lock: Box<dyn DirLock>,
 }
 
 impl Claim {
     async fn take(disk: Arc<dyn Disk>, dir: &Path) -> Result<Claim, RestoreError> {
-        let footprint = Footprint::before(&*disk, dir);
+        let footprint = StartCleanup::before(&*disk, dir);
         make_directory(&*disk, dir).await?;
         let lock = lock(&*disk, dir)?;
         let marker = dir.join(MARKER);
@@ -185,7 +185,7 @@ impl Restore {
         options: &NodeOptions,
     ) -> Result<(), RestoreError> {
         let (storage, grown) = (&self.storage, Arc::default());
-        let pressure = Arc::new(Pressure::new(storage.budget.clone()));
+        let pressure = Arc::new(Backpressure::new(storage.budget.clone()));
         for (id, at) in (0..).map(GroupId).zip(groups) {
             let group = storage.open_group(id, &self.identity, options, &grown, &pressure, None);
             let (group, digest) = (group.await?, 0);
@@ -210,7 +210,7 @@ impl Restore {
         let cluster = self.new_cluster();
         let filled = self.groups.get_mut(group as usize);
         let filled = filled.ok_or(RestoreError::OtherRows(group))?;
-        let mut batch = Batch::default();
+        let mut batch = EngineBatch::default();
         for Row { key, row } in rows {
             filled.digest = filled.digest.wrapping_add(row_hash(&key, &row));
             if let Some(row) = cluster.row(&key, row)? {
@@ -235,8 +235,8 @@ impl Restore {
         self.check_room(new.values().map(|(_, bytes)| bytes.len() as u64).sum())?;
         let writes = new.into_values().map(|(item, bytes)| async move {
             let written = match item {
-                Item::Payload(id) => log.append_payloads(vec![(id, bytes)]).await?,
-                Item::Frame { chunk, frame } => {
+                LogItem::Payload(id) => log.append_payloads(vec![(id, bytes)]).await?,
+                LogItem::Frame { chunk, frame } => {
                     let frame = Frame {
                         chunk,
                         frame,
@@ -299,7 +299,7 @@ impl Restore {
                 node: 0,
                 index: at.index,
             };
-            group.replica.engine.write(Batch {
+            group.replica.engine.write(EngineBatch {
                 changes: self.new_cluster().own_rows(group.id),
                 applied: mark_of_single_voter(last, node)?.encode(),
                 digest_delta: None,

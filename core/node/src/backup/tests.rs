@@ -10,13 +10,13 @@ use bytes::Bytes;
 use minikv_base::env::disk::Disk;
 use minikv_base::env::{clock, random, task};
 use minikv_base::ids::{GroupId, VShard};
-use minikv_base::types::{Bucket, Change, NewContent, TransactWrite};
+use minikv_base::types::{Bucket, NewContent, TransactChange, TransactWrite};
 use minikv_cluster::kv::Kv;
 use minikv_proto::backup::{self as wire, Read, Row, ask::What};
 use minikv_sim::{SimDisk, run};
 
 use super::holds::{HOLD_FOR, MAX_PAUSE};
-use super::{Moment, Restore, RestoreError, needed_by, spaces_of};
+use super::{BackupPoint, Restore, RestoreError, needed_by, spaces_of};
 use crate::cluster_tests::Nodes;
 use crate::sim_tests::{disk, options};
 use crate::tests::{get, keys, make_bucket, new, put};
@@ -24,12 +24,12 @@ use crate::{Node, StartError};
 
 #[derive(Clone)]
 struct Backup {
-    moment: Moment,
+    moment: BackupPoint,
     rows: Vec<(u32, Vec<Row>)>,
     items: Vec<(Bytes, Bytes)>,
 }
 
-async fn read_all(node: &Node, moment: Moment) -> Backup {
+async fn read_all(node: &Node, moment: BackupPoint) -> Backup {
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for at in &moment.groups {
         for space in spaces_of(GroupId(at.group as u16), 2) {
@@ -58,7 +58,7 @@ async fn read_all(node: &Node, moment: Moment) -> Backup {
 }
 
 async fn filled(backup: Backup, disk: &SimDisk) -> Result<Restore, RestoreError> {
-    let Moment {
+    let BackupPoint {
         version, groups, ..
     } = backup.moment;
     let mut restore = Restore::begin(disk.env(), options(), version, groups).await?;
@@ -92,7 +92,7 @@ async fn count(kv: Kv, bucket: Bucket, pair: [String; 2], acknowledged: Arc<Atom
             TransactWrite {
                 bucket: bucket.clone(),
                 key: key.clone().into(),
-                change: Change::Put(new(8, "etag"), content),
+                change: TransactChange::Put(new(8, "etag"), content),
             }
         });
         kv.transact(Vec::new(), writes.collect()).await.unwrap();

@@ -14,14 +14,14 @@ use minikv_proto::peer;
 const MAX_ADDRESS: usize = 261;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Told {
+struct AnnouncedAddress {
     /// 0: not announced by the node itself.
     in_boot: u64,
     address: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Addresses(BTreeMap<NodeId, Told>);
+pub(crate) struct Addresses(BTreeMap<NodeId, AnnouncedAddress>);
 
 impl Addresses {
     /// Records an address if it was announced in a later boot than the known one.
@@ -32,7 +32,7 @@ impl Addresses {
             .is_none_or(|known| known.in_boot < in_boot);
         if is_news && !address.is_empty() && address.len() <= MAX_ADDRESS {
             let address = address.to_owned();
-            self.0.insert(node, Told { in_boot, address });
+            self.0.insert(node, AnnouncedAddress { in_boot, address });
         }
     }
 

@@ -35,12 +35,12 @@ use parking_lot::Mutex;
 use prost::Message;
 
 use super::addresses::Addresses;
-use super::known::{KnownBoots, Verdict, is_confirmed};
+use super::known::{BootVerdict, KnownBoots, is_confirmed};
 use super::number::{Boot, BootHistory};
 use super::recovered::Recovered;
 use crate::StartError;
 use crate::exclusion::Exclusion;
-use crate::twin_file::{Body, Found, TwinFile};
+use crate::mirrored_file::{Body, MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvBK";
@@ -147,17 +147,17 @@ fn table_to_wire(boots: &KnownBoots) -> Vec<peer::KnownBoot> {
         .collect()
 }
 
-fn file_in(dir: &Path) -> TwinFile {
-    TwinFile::new(dir, "boots", MAGIC)
+fn file_in(dir: &Path) -> MirroredFile {
+    MirroredFile::new(dir, "boots", MAGIC)
 }
 
 /// Whether this node has ever known another node.
 pub(crate) fn has_peers(disk: &dyn Disk, dir: &Path) -> Result<bool, StartError> {
     let found = file_in(dir).read(disk);
     match found.map_err(StartError::io("read boots", dir))? {
-        Found::Absent => Ok(false),
-        Found::Damaged(_) => Ok(true),
-        Found::Intact { bodies, .. } => {
+        MirroredRead::Absent => Ok(false),
+        MirroredRead::Damaged(_) => Ok(true),
+        MirroredRead::Intact { bodies, .. } => {
             let row = |body: &Body| BootsRow::decode(body.bytes.clone()).unwrap_or_default();
             Ok(bodies.iter().any(|body| !row(body).nodes.is_empty()))
         }
@@ -171,7 +171,8 @@ pub(crate) fn told_address(
     node: NodeId,
 ) -> Result<String, StartError> {
     let found = file_in(dir).read(disk);
-    let Found::Intact { bodies, .. } = found.map_err(StartError::io("read boots", dir))? else {
+    let MirroredRead::Intact { bodies, .. } = found.map_err(StartError::io("read boots", dir))?
+    else {
         return Ok(String::new());
     };
     let mut known = Addresses::default();
@@ -198,11 +199,11 @@ impl BootExchange {
         let mut addresses = Addresses::default();
         let mut recovered = Recovered::default();
         match found.map_err(StartError::io("read boots", dir))? {
-            Found::Absent => {}
-            Found::Damaged(what) => return Err(StartError::damaged(dir, "boots", what)),
+            MirroredRead::Absent => {}
+            MirroredRead::Damaged(what) => return Err(StartError::damaged(dir, "boots", what)),
             // If the copies differ, merge both: a crash occurred between the two writes, and known
             // boots only increase.
-            Found::Intact { bodies, .. } => {
+            MirroredRead::Intact { bodies, .. } => {
                 let unreadable = || StartError::damaged(dir, "boots", "unreadable".to_owned());
                 for body in bodies {
                     let row = BootsRow::decode(body.bytes).map_err(|_| unreadable())?;
@@ -483,7 +484,7 @@ impl BootExchange {
             .after
             .and_then(|row| boot_from_wire(row.number, &row.nonce).ok());
         let verdict = self.known.lock().judge(from, theirs, after);
-        if verdict == Verdict::Accepted {
+        if verdict == BootVerdict::Accepted {
             table.learn(from, theirs);
             self.learn(from, table, &asked.addresses).await?;
         }
@@ -493,8 +494,8 @@ impl BootExchange {
             number: self.own().number,
             nonce: nonce_to_wire(self.own()),
             instead: match verdict {
-                Verdict::Accepted => None,
-                Verdict::Refused { known } => Some(boot_to_wire(from, known)),
+                BootVerdict::Accepted => None,
+                BootVerdict::Refused { known } => Some(boot_to_wire(from, known)),
             },
             table: self.table(),
             addresses: self.addresses().to_wire(),

@@ -19,7 +19,7 @@ use minikv_state::cluster_version::ClusterVersion;
 use prost::Message;
 
 use super::exchange;
-use crate::twin_file::{Body, Found, TwinFile};
+use crate::mirrored_file::{Body, MirroredFile, MirroredRead};
 use crate::{Cluster, StartError};
 
 /// The format of a new data directory. It increases with the cluster version (`raise_format`),
@@ -69,7 +69,7 @@ struct IdentityRow {
     disk: Vec<u8>,
 }
 
-pub(crate) struct Opened {
+pub(crate) struct OpenedIdentity {
     pub identity: Identity,
     /// The directory was empty.
     pub is_new: bool,
@@ -85,24 +85,24 @@ pub(crate) async fn open(
     cluster: Option<&Cluster>,
     disk_name: &[u8],
     newest: ClusterVersion,
-) -> Result<Opened, StartError> {
-    let file = TwinFile::new(dir, "identity", MAGIC);
+) -> Result<OpenedIdentity, StartError> {
+    let file = MirroredFile::new(dir, "identity", MAGIC);
     match file
         .read(disk)
         .map_err(StartError::io("read identity", dir))?
     {
-        Found::Absent => {
+        MirroredRead::Absent => {
             refuse_foreign(disk, dir)?;
             let identity = draw(data_groups, cluster, disk_name);
             write(disk, dir, &identity, ClusterVersion(FORMAT)).await?;
-            Ok(Opened {
+            Ok(OpenedIdentity {
                 identity,
                 is_new: true,
                 repaired: None,
             })
         }
-        Found::Damaged(what) => Err(StartError::damaged(dir, "identity", what)),
-        Found::Intact {
+        MirroredRead::Damaged(what) => Err(StartError::damaged(dir, "identity", what)),
+        MirroredRead::Intact {
             bodies,
             damage,
             one_missing,
@@ -139,7 +139,7 @@ pub(crate) async fn open(
                     .await
                     .map_err(StartError::io("rewrite identity", dir))?;
             }
-            Ok(Opened {
+            Ok(OpenedIdentity {
                 identity,
                 is_new: false,
                 repaired: damage,
@@ -155,7 +155,7 @@ pub(crate) async fn write(
     identity: &Identity,
     version: ClusterVersion,
 ) -> Result<(), StartError> {
-    let file = TwinFile::new(dir, "identity", MAGIC);
+    let file = MirroredFile::new(dir, "identity", MAGIC);
     let written = file.write(disk, version.0, &encode(identity)).await;
     written.map_err(StartError::io("write identity", dir))
 }
@@ -179,12 +179,12 @@ pub struct StoredNode {
 /// Reads which node a data directory belongs to, without opening it. `None`: it has no identity
 /// yet.
 pub fn stored_node(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredNode>, StartError> {
-    let file = TwinFile::new(dir, "identity", MAGIC);
+    let file = MirroredFile::new(dir, "identity", MAGIC);
     let found = file.read(disk);
     let bodies = match found.map_err(StartError::io("read identity", dir))? {
-        Found::Absent => return Ok(None),
-        Found::Damaged(what) => return Err(StartError::damaged(dir, "identity", what)),
-        Found::Intact { bodies, .. } => bodies,
+        MirroredRead::Absent => return Ok(None),
+        MirroredRead::Damaged(what) => return Err(StartError::damaged(dir, "identity", what)),
+        MirroredRead::Intact { bodies, .. } => bodies,
     };
     let identity = bodies.first().and_then(|body| decode(&body.bytes));
     let identity =
@@ -215,10 +215,10 @@ pub(crate) async fn raise_format(
     dir: &Path,
     version: ClusterVersion,
 ) -> Result<(), StartError> {
-    let file = TwinFile::new(dir, "identity", MAGIC);
+    let file = MirroredFile::new(dir, "identity", MAGIC);
     let found = file.read(disk);
     let bodies = match found.map_err(StartError::io("read identity", dir))? {
-        Found::Intact { bodies, .. } => bodies,
+        MirroredRead::Intact { bodies, .. } => bodies,
         // The node is running, so the identity was readable at startup.
         _ => Vec::new(),
     };
@@ -240,8 +240,8 @@ pub(crate) async fn raise_format(
 
 /// Whether this is a data directory of minikv, damaged or not.
 pub(crate) fn exists(disk: &dyn Disk, dir: &Path) -> bool {
-    let found = TwinFile::new(dir, "identity", MAGIC).read(disk);
-    found.is_ok_and(|found| !matches!(found, Found::Absent))
+    let found = MirroredFile::new(dir, "identity", MAGIC).read(disk);
+    found.is_ok_and(|found| !matches!(found, MirroredRead::Absent))
 }
 
 fn refuse_foreign(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
@@ -329,7 +329,7 @@ mod tests {
             created_ms: 1_700_000_000_123,
             disk: Vec::new(),
         };
-        let file = TwinFile::new(Path::new("/data"), "identity", MAGIC);
+        let file = MirroredFile::new(Path::new("/data"), "identity", MAGIC);
         let bytes = file.encode(FORMAT, &encode(&identity));
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, GOLDEN);
@@ -351,7 +351,7 @@ mod tests {
                 open(&*on, dir, 8, None, &[], old).await.unwrap().identity,
                 first.identity
             );
-            let twin = TwinFile::new(dir, "identity", MAGIC);
+            let twin = MirroredFile::new(dir, "identity", MAGIC);
             let older = twin.encode(FORMAT, &encode(&first.identity));
             raise_format(&*on, dir, new).await.unwrap();
             for half_raised in [false, true] {
@@ -370,7 +370,7 @@ mod tests {
                     (first.identity.clone(), false)
                 );
             }
-            let Found::Intact { bodies, .. } = twin.read(&*on).unwrap() else {
+            let MirroredRead::Intact { bodies, .. } = twin.read(&*on).unwrap() else {
                 panic!("it is intact");
             };
             assert_eq!(bodies.len(), 1, "both copies are raised");

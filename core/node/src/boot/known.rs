@@ -32,7 +32,7 @@ use super::number::Boot;
 pub(crate) struct KnownBoots(BTreeMap<NodeId, Boot>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum BootVerdict {
     /// The boot is the known one, or came after it.
     Accepted,
     /// This boot is known, and nothing proves that the other one came after it.
@@ -41,15 +41,15 @@ pub(crate) enum Verdict {
 
 impl KnownBoots {
     /// `after`: the earlier boot that the node claims to follow.
-    pub(crate) fn judge(&self, node: NodeId, boot: Boot, after: Option<Boot>) -> Verdict {
+    pub(crate) fn judge(&self, node: NodeId, boot: Boot, after: Option<Boot>) -> BootVerdict {
         let Some(known) = self.0.get(&node).copied() else {
-            return Verdict::Accepted;
+            return BootVerdict::Accepted;
         };
-        minikv_base::planted!("boot-number-ignored" => return Verdict::Accepted);
+        minikv_base::planted!("boot-number-ignored" => return BootVerdict::Accepted);
         let names_known = minikv_base::planted!("boot-lineage-ignored", true, after == Some(known));
         match known == boot || known.number < boot.number && names_known {
-            true => Verdict::Accepted,
-            false => Verdict::Refused { known },
+            true => BootVerdict::Accepted,
+            false => BootVerdict::Refused { known },
         }
     }
 
@@ -155,9 +155,9 @@ mod tests {
         let mut known = KnownBoots::default();
         known.learn(NODE, boot(5, 50));
         let judge = |number, nonce, after| known.judge(NODE, boot(number, nonce), after);
-        assert_eq!(judge(5, 50, None), Verdict::Accepted);
-        assert_eq!(judge(6, 60, Some(boot(5, 50))), Verdict::Accepted);
-        let refused = Verdict::Refused { known: boot(5, 50) };
+        assert_eq!(judge(5, 50, None), BootVerdict::Accepted);
+        assert_eq!(judge(6, 60, Some(boot(5, 50))), BootVerdict::Accepted);
+        let refused = BootVerdict::Refused { known: boot(5, 50) };
         assert_eq!(judge(5, 51, None), refused);
         assert_eq!(judge(5, 51, Some(boot(5, 50))), refused);
         assert_eq!(judge(4, 40, None), refused);
@@ -165,7 +165,10 @@ mod tests {
         // Repeated restarts kept increasing its number.
         assert_eq!(judge(6, 61, None), refused);
         assert_eq!(judge(7, 71, Some(boot(5, 51))), refused);
-        assert_eq!(known.judge(NodeId(8), boot(1, 10), None), Verdict::Accepted);
+        assert_eq!(
+            known.judge(NodeId(8), boot(1, 10), None),
+            BootVerdict::Accepted
+        );
     }
 
     /// Tables of boots arrive late and in any order.

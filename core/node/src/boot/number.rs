@@ -20,7 +20,7 @@ use minikv_storage::log::give_up_ballast;
 use prost::Message;
 
 use crate::StartError;
-use crate::twin_file::{self, Found, TwinFile};
+use crate::mirrored_file::{self, MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvBT";
@@ -89,23 +89,23 @@ pub(crate) async fn raise(
     dir: &Path,
     is_new: bool,
 ) -> Result<(BootHistory, Option<String>), StartError> {
-    let file = TwinFile::new(dir, "boot", MAGIC);
+    let file = MirroredFile::new(dir, "boot", MAGIC);
     let mut repaired = None;
     let last = match file
         .read(disk)
         .map_err(StartError::io("read boot number", dir))?
     {
         // No log: the first start crashed between writing the identity and the boot number, and did nothing else.
-        Found::Absent if is_new || !disk_has_log(disk, dir) => BootRow::default(),
-        Found::Absent => {
+        MirroredRead::Absent if is_new || !disk_has_log(disk, dir) => BootRow::default(),
+        MirroredRead::Absent => {
             return Err(StartError::damaged(
                 dir,
                 "boot",
                 "both are missing".to_owned(),
             ));
         }
-        Found::Damaged(what) => return Err(StartError::damaged(dir, "boot", what)),
-        Found::Intact { bodies, damage, .. } => {
+        MirroredRead::Damaged(what) => return Err(StartError::damaged(dir, "boot", what)),
+        MirroredRead::Intact { bodies, damage, .. } => {
             repaired = damage;
             bodies
                 .iter()
@@ -127,7 +127,7 @@ pub(crate) async fn raise(
         nonce: nonce.to_vec(),
         earlier,
     };
-    let is_full = |written: &io::Result<()>| written.as_ref().is_err_and(twin_file::is_full);
+    let is_full = |written: &io::Result<()>| written.as_ref().is_err_and(mirrored_file::is_full);
     let mut written = file.write(disk, FORMAT, &row.encode_to_vec()).await;
     if is_full(&written) && row.earlier.len() >= 16 * (MIN_EARLIER_BOOTS + 2) {
         // The file needs another block. Without the two oldest starts it is shorter than before, even if the number got longer.
@@ -164,14 +164,14 @@ mod tests {
             nonce: (0x10..0x20).collect(),
             earlier: Vec::new(),
         };
-        let file = TwinFile::new(Path::new("/data"), "boot", MAGIC);
+        let file = MirroredFile::new(Path::new("/data"), "boot", MAGIC);
         let bytes = file.encode(FORMAT, &row.encode_to_vec());
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, GOLDEN);
         let body = file.decode(&bytes).unwrap();
         assert_eq!(BootRow::decode(body.bytes).unwrap(), row);
         // Another kind of file, and a truncated one.
-        let identity = TwinFile::new(Path::new("/data"), "identity", *b"minikvID");
+        let identity = MirroredFile::new(Path::new("/data"), "identity", *b"minikvID");
         assert!(identity.decode(&bytes).is_err());
         assert!(file.decode(&bytes[..bytes.len() - 1]).is_err());
     }

@@ -17,7 +17,7 @@ use minikv_base::types::{Credentials, KvError};
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::shard::router::Router;
 use minikv_proto::{entry as wire, row};
-use minikv_state::answer::Answer;
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::entry::Body;
 use minikv_state::read;
 
@@ -66,7 +66,7 @@ pub(crate) async fn found(host: &Arc<GroupHost>) -> Result<(), StartError> {
             .propose_idempotent(first_entry(identity, &voters, &root))
             .await
             .map_err(failed)?;
-        if !matches!(answer, Answer::Done(_)) {
+        if !matches!(answer, ApplyResult::Done(_)) {
             return Err(failed(KvError::Unavailable(answer.to_string())));
         }
     } else if let Some(root) = &options.root {
@@ -100,7 +100,7 @@ async fn form(group: &Group, voters: &[NodeId], vshards: Vec<u32>) -> Result<(),
         incarnation: 1,
     });
     match group.propose_idempotent(body).await {
-        Ok(Answer::Done(_)) => Ok(()),
+        Ok(ApplyResult::Done(_)) => Ok(()),
         Ok(other) => Err(StartError::group(group.id)(other.to_string())),
         Err(error) => Err(StartError::group(group.id)(error)),
     }

@@ -23,7 +23,7 @@ use minikv_base::ids::GroupId;
 use prost::Message;
 
 use crate::StartError;
-use crate::twin_file::{Found, TwinFile};
+use crate::mirrored_file::{MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvHO";
@@ -101,12 +101,12 @@ impl HostedGroups {
         disk: &dyn Disk,
         dir: &Path,
     ) -> Result<Option<HostedGroups>, StartError> {
-        let file = TwinFile::new(dir, "hosted", MAGIC);
+        let file = MirroredFile::new(dir, "hosted", MAGIC);
         let found = file.read(disk);
         match found.map_err(StartError::io("read hosted groups", dir))? {
-            Found::Absent => Ok(None),
-            Found::Damaged(what) => Err(StartError::damaged(dir, "hosted", what)),
-            Found::Intact {
+            MirroredRead::Absent => Ok(None),
+            MirroredRead::Damaged(what) => Err(StartError::damaged(dir, "hosted", what)),
+            MirroredRead::Intact {
                 bodies,
                 damage,
                 one_missing,
@@ -126,7 +126,7 @@ impl HostedGroups {
 
     /// Durable when it returns.
     pub(crate) async fn write(&self, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
-        let file = TwinFile::new(dir, "hosted", MAGIC);
+        let file = MirroredFile::new(dir, "hosted", MAGIC);
         file.write(disk, FORMAT, &self.encode()).await
     }
 
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn version_1_hosted_groups_are_written_and_read_byte_for_byte() {
-        let file = TwinFile::new(Path::new("/data"), "hosted", MAGIC);
+        let file = MirroredFile::new(Path::new("/data"), "hosted", MAGIC);
         let bytes = file.encode(FORMAT, &groups().encode());
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, GOLDEN);

@@ -32,7 +32,7 @@ use futures::stream::FuturesUnordered;
 use minikv_base::env::clock;
 use minikv_base::env::task::{self, JoinHandle};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_cluster::group::checkpoint::Pressure;
+use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::other_nodes::OtherNodes;
 use minikv_cluster::group::registry::Registry;
@@ -55,11 +55,11 @@ use tokio::sync::Notify;
 
 use super::hosted_file::{HostedGroups, Hosting, LogEnd};
 use super::{HostError, group_data, recover, report, upgrade};
-use crate::answers::NodeService;
 use crate::backup::{self, Holds};
 use crate::boot::exchange::BootExchange;
 use crate::boot::identity::Identity;
 use crate::gateways::Gateways;
+use crate::peer_requests::NodeService;
 use crate::start::start_group;
 use crate::storage::{Storage, checkpoint_limits};
 use crate::{NodeOptions, StartError};
@@ -77,7 +77,7 @@ pub(crate) struct GroupHost {
     pub options: NodeOptions,
     /// Woken when a group's log has grown enough for a checkpoint.
     pub grown: Arc<Notify>,
-    pub pressure: Arc<Pressure>,
+    pub pressure: Arc<Backpressure>,
     pub peers: Option<Arc<dyn Peers>>,
     /// `None` on a standalone node.
     pub boots: Option<Arc<BootExchange>>,

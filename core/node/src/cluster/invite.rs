@@ -9,7 +9,7 @@ use bytes::Bytes;
 use minikv_base::types::{KvError, Refusal};
 use minikv_proto::entry as wire;
 use minikv_proto::row;
-use minikv_state::answer::{Answer, Done};
+use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::Body;
 
 use super::ClusterError;
@@ -68,8 +68,8 @@ impl Node {
         let join = Body::JoinNode(wire::JoinNode { node: Some(node) });
         let directory = self.router.directory()?;
         match directory.propose_idempotent(join).await? {
-            Answer::Done(Done::Number(id)) => Ok(id),
-            Answer::Refused(Refusal::Unsupported(why)) => Err(ClusterError::Refused(why)),
+            ApplyResult::Done(Done::Number(id)) => Ok(id),
+            ApplyResult::Refused(Refusal::Unsupported(why)) => Err(ClusterError::Refused(why)),
             other => Err(KvError::Unavailable(format!("group 0: {other}")).into()),
         }
     }

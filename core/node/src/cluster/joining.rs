@@ -22,7 +22,7 @@ use minikv_cluster::shard::router::Router;
 use minikv_proto::entry as wire;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row::{self, NodeState};
-use minikv_state::answer::{Answer, Done, TryAgain};
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
 use minikv_state::read;
 
@@ -135,11 +135,11 @@ pub(crate) async fn admit(router: &Router, asked: row::Node) -> Result<peer::Joi
     let directory = router.directory()?;
     let id = asked.id;
     let unexpected =
-        |answer: Answer| HostError::from(KvError::Unavailable(format!("group 0: {answer}")));
+        |answer: ApplyResult| HostError::from(KvError::Unavailable(format!("group 0: {answer}")));
     let join = Body::JoinNode(wire::JoinNode { node: Some(asked) });
     match directory.propose_idempotent(join).await? {
-        Answer::Done(Done::Number(number)) if number == id => {}
-        Answer::Refused(Refusal::Unsupported(why)) => {
+        ApplyResult::Done(Done::Number(number)) if number == id => {}
+        ApplyResult::Refused(Refusal::Unsupported(why)) => {
             return Ok(peer::Joined {
                 node: None,
                 refused: why,
@@ -165,7 +165,7 @@ pub(crate) async fn admit(router: &Router, asked: row::Node) -> Result<peer::Joi
             forced: false,
         });
         match directory.propose_idempotent(active).await? {
-            Answer::Done(_) | Answer::TryAgain(TryAgain::StaleEpoch(_)) => {}
+            ApplyResult::Done(_) | ApplyResult::TryAgain(TryAgain::StaleEpoch(_)) => {}
             other => return Err(unexpected(other)),
         }
     }

@@ -14,7 +14,7 @@ use minikv_cluster::group::cluster_cache::{ClusterState, node_state};
 use minikv_cluster::shard::router::Router;
 use minikv_proto::entry as wire;
 use minikv_proto::row::{self, MemberRole, NodeState};
-use minikv_state::answer::{Answer, TryAgain};
+use minikv_state::apply_result::{ApplyResult, TryAgain};
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::entry::Body;
 use minikv_state::read;
@@ -313,9 +313,9 @@ pub(crate) async fn change_state(
             forced,
         });
         match directory.propose_idempotent(body).await? {
-            Answer::Done(_) => return Ok(()),
-            Answer::TryAgain(TryAgain::StaleEpoch(_)) => {}
-            Answer::Refused(Refusal::Unsupported(why)) => {
+            ApplyResult::Done(_) => return Ok(()),
+            ApplyResult::TryAgain(TryAgain::StaleEpoch(_)) => {}
+            ApplyResult::Refused(Refusal::Unsupported(why)) => {
                 return Err(ClusterError::Refused(why));
             }
             other => {

@@ -16,8 +16,8 @@ use futures::future::join_all;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_cluster::group::cluster_cache::{ClusterState, node_state};
-pub use minikv_cluster::leader::spread::Handover;
-use minikv_cluster::leader::spread::{self, Leadership};
+pub use minikv_cluster::leader::balance::Handover;
+use minikv_cluster::leader::balance::{self, Leadership};
 use minikv_cluster::shard::planner;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row::NodeState;
@@ -67,7 +67,7 @@ impl Node {
         let nodes: BTreeSet<u64> = nodes.filter(|node| !silent.contains(node)).collect();
         Ok(Rebalance {
             moves,
-            leaders: spread::plan(groups, &nodes),
+            leaders: balance::plan(groups, &nodes),
             silent,
         })
     }
@@ -114,7 +114,7 @@ impl Node {
 
     async fn led_by(&self, node: NodeId) -> Option<peer::LeadingAre> {
         if node == self.identity.node {
-            return Some(spread::led(&self.router.groups));
+            return Some(balance::led(&self.router.groups));
         }
         let question = ask::What::Leading(peer::Leading {});
         let peers = self.host.peers.as_ref()?;
@@ -131,7 +131,7 @@ impl Node {
         let (group, to) = (GroupId(handover.group), NodeId(handover.to));
         if handover.from == self.identity.node.0 {
             return match self.router.groups.find(group) {
-                Some(group) => spread::hand_over(&group, to).await,
+                Some(group) => balance::hand_over(&group, to).await,
                 None => false,
             };
         }
@@ -139,7 +139,7 @@ impl Node {
             return false;
         };
         let question = ask::What::HandOver(peer::HandOver { to: to.0 });
-        let timeout = spread::HAND_OVER_TIMEOUT + ANSWER_TIMEOUT;
+        let timeout = balance::HAND_OVER_TIMEOUT + ANSWER_TIMEOUT;
         let answer = peers
             .ask(NodeId(handover.from), group, question, timeout)
             .await;

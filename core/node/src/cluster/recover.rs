@@ -33,7 +33,7 @@ use minikv_cluster::replica::peers::PeerError;
 use minikv_proto::entry as wire;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row::{self, NodeState};
-use minikv_state::answer::Answer;
+use minikv_state::apply_result::ApplyResult;
 use minikv_state::cluster_version::needed_by;
 use minikv_state::entry::{self, Body};
 use minikv_state::read;
@@ -373,7 +373,7 @@ async fn change_directory(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<
             placement: Some(placement),
         });
         match directory.propose_idempotent(body).await? {
-            Answer::Done(_) => {}
+            ApplyResult::Done(_) => {}
             other => return Err(KvError::Unavailable(format!("group 0: {other}")).into()),
         }
     }

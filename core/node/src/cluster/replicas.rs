@@ -9,7 +9,7 @@
 use minikv_base::types::KvError;
 use minikv_cluster::group::cluster_cache::ClusterState;
 use minikv_cluster::shard::router::Router;
-use minikv_state::answer::{Answer, TryAgain};
+use minikv_state::apply_result::{ApplyResult, TryAgain};
 
 use super::operator::ClusterError;
 use crate::Node;
@@ -50,8 +50,8 @@ async fn change(router: &Router, wanted: usize) -> Result<(), ClusterError> {
         }
         let entry = known.replicas.change(wanted);
         match directory.propose_idempotent(entry).await? {
-            Answer::Done(_) => return Ok(()),
-            Answer::TryAgain(TryAgain::StaleEpoch(_)) => {}
+            ApplyResult::Done(_) => return Ok(()),
+            ApplyResult::TryAgain(TryAgain::StaleEpoch(_)) => {}
             other => return Err(KvError::Unavailable(format!("group 0: {other}")).into()),
         }
     }

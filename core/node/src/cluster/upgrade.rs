@@ -33,7 +33,7 @@ use minikv_cluster::replica::peers::PeerError;
 use minikv_proto::entry as wire;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row::{self, NodeState};
-use minikv_state::answer::{Answer, TryAgain};
+use minikv_state::apply_result::{ApplyResult, TryAgain};
 use minikv_state::cluster_version::{ClusterVersion, KEY, ORIGINS, TABLE, UNCOVERED, VersionRow};
 use minikv_state::entry::Body;
 use prost::Message;
@@ -375,8 +375,8 @@ async fn write(host: &GroupHost, row: row::ClusterVersion, revision: u64) -> Res
         revision,
     });
     match host.router.directory()?.propose_idempotent(body).await? {
-        Answer::Done(_) => Ok(true),
-        Answer::TryAgain(TryAgain::StaleEpoch(_)) => Ok(false),
+        ApplyResult::Done(_) => Ok(true),
+        ApplyResult::TryAgain(TryAgain::StaleEpoch(_)) => Ok(false),
         other => Err(KvError::Unavailable(format!("group 0: {other}"))),
     }
 }

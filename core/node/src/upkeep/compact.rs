@@ -10,14 +10,14 @@ use minikv_state::read;
 use minikv_storage::engine::unreadable;
 use minikv_storage::log::Stream;
 
-use super::{Phase, Run};
+use super::{Phase, UpkeepProgress};
 use crate::Node;
 use crate::background::Goal;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Node {
-    pub(super) async fn compact_for_operator(&self, run: &Run) -> Result<(), KvError> {
+    pub(super) async fn compact_for_operator(&self, run: &UpkeepProgress) -> Result<(), KvError> {
         if self.has_unreadable_rows() {
             let why = "rows are damaged and may reference data that looks like garbage; run `minikv repair` for details";
             return Err(KvError::Damaged(why.to_owned()));

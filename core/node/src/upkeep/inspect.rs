@@ -19,36 +19,36 @@ use minikv_base::env::task;
 use minikv_base::ids::{BucketId, GroupId, VShard};
 use minikv_base::types::{KvError, Usage};
 use minikv_cluster::group::{Group, MemberStatus};
-use minikv_cluster::store::repair_queue::Named;
-use minikv_cluster::store::{ReadItemError, Store, items_of};
+use minikv_cluster::store::repair_queue::ReferencedData;
+use minikv_cluster::store::{LocalStore, ReadItemError, items_of};
 use minikv_state::keys;
 use minikv_state::read;
 use minikv_storage::engine::{EngineError, View};
-use minikv_storage::log::{Item, Stream};
+use minikv_storage::log::{LogItem, Stream};
 
-use super::{DamageReport, MAX_REPORTED, Phase, Run};
+use super::{DamageReport, MAX_REPORTED, Phase, UpkeepProgress};
 use crate::Node;
-use crate::background::Damaged;
+use crate::background::ScrubFinding;
 
 /// Rows that are scanned without yielding.
 const MAX_ROWS: usize = 1024;
 
 /// Something that is damaged or missing.
-pub(super) struct Found {
-    pub subject: Subject,
+pub(super) struct DamageFinding {
+    pub subject: DamageSubject,
     pub what: String,
     pub object: Option<String>,
 }
 
-pub(super) enum Subject {
+pub(super) enum DamageSubject {
     /// A file, an entry, or an item of a group whose rows could not be scanned.
-    Damaged(Damaged),
+    Damaged(ScrubFinding),
     /// Data that this row references.
     Content {
         group: GroupId,
         row: Bytes,
         vshard: VShard,
-        named: Named,
+        named: ReferencedData,
     },
     /// A log position whose former content is unknown.
     Spot,
@@ -62,19 +62,19 @@ pub(super) enum Subject {
 
 /// The findings up to the report limit, and the number of further ones.
 #[derive(Default)]
-pub(super) struct Inspected {
-    pub found: Vec<Found>,
+pub(super) struct InspectionResult {
+    pub found: Vec<DamageFinding>,
     pub more: u64,
     waits: Vec<String>,
 }
 
 /// Items that do not verify, with the reason.
-type DamagedItems = Arc<BTreeMap<Item, String>>;
+type DamagedItems = Arc<BTreeMap<LogItem, String>>;
 
 /// A row that references damaged or missing data.
 struct Suspect {
     row: Bytes,
-    named: Named,
+    named: ReferencedData,
     what: String,
 }
 
@@ -85,8 +85,8 @@ struct Page {
     next: Option<Bytes>,
 }
 
-impl Inspected {
-    fn add(&mut self, found: Found) {
+impl InspectionResult {
+    fn add(&mut self, found: DamageFinding) {
         match self.found.len() < MAX_REPORTED {
             true => self.found.push(found),
             false => self.more += 1,
@@ -95,7 +95,7 @@ impl Inspected {
 }
 
 impl Node {
-    pub(super) async fn verify(&self, run: &Run, deep: bool) -> Result<(), KvError> {
+    pub(super) async fn verify(&self, run: &UpkeepProgress, deep: bool) -> Result<(), KvError> {
         let inspected = self.inspect(run, deep).await?;
         let mut damage = Vec::new();
         for found in inspected.found {
@@ -112,19 +112,23 @@ impl Node {
         Ok(())
     }
 
-    pub(super) async fn inspect(&self, run: &Run, deep: bool) -> Result<Inspected, KvError> {
-        let mut inspected = Inspected::default();
+    pub(super) async fn inspect(
+        &self,
+        run: &UpkeepProgress,
+        deep: bool,
+    ) -> Result<InspectionResult, KvError> {
+        let mut inspected = InspectionResult::default();
         self.check_files(usize::MAX).await?;
         for ((stream, number), what) in self.store.damage.segment_lines() {
-            inspected.add(Found {
-                subject: Subject::Segment(stream, number),
+            inspected.add(DamageFinding {
+                subject: DamageSubject::Segment(stream, number),
                 what,
                 object: None,
             });
         }
         for what in self.missing_files() {
-            inspected.add(Found {
-                subject: Subject::File(what.clone()),
+            inspected.add(DamageFinding {
+                subject: DamageSubject::File(what.clone()),
                 what,
                 object: None,
             });
@@ -141,29 +145,29 @@ impl Node {
         };
         for group in self.router.groups.all() {
             for bad in group.replica.engine.damage() {
-                let file = Damaged::File(Some(group.id), bad.file);
+                let file = ScrubFinding::File(Some(group.id), bad.file);
                 damaged.entry(file).or_insert(bad.what);
             }
             if let MemberStatus::ReadOnly(why)
             | MemberStatus::OutOfService(why)
             | MemberStatus::Refused(why) = group.status()
             {
-                inspected.add(Found {
-                    subject: Subject::Group(group.id),
+                inspected.add(DamageFinding {
+                    subject: DamageSubject::Group(group.id),
                     what: format!("{}: {why}", group.id),
                     object: None,
                 });
             }
         }
         for bad in self.store.places.damage() {
-            let file = Damaged::File(None, bad.file);
+            let file = ScrubFinding::File(None, bad.file);
             damaged.entry(file).or_insert(bad.what);
         }
         for (item, what) in self.store.damage.known() {
             match item {
-                Some(item) => _ = damaged.entry(Damaged::Item(item)).or_insert(what),
-                None => inspected.add(Found {
-                    subject: Subject::Spot,
+                Some(item) => _ = damaged.entry(ScrubFinding::Item(item)).or_insert(what),
+                None => inspected.add(DamageFinding {
+                    subject: DamageSubject::Spot,
                     what,
                     object: None,
                 }),
@@ -172,16 +176,18 @@ impl Node {
         let mut items = BTreeMap::new();
         for (subject, why) in damaged {
             let what = match &subject {
-                Damaged::File(Some(group), file) => format!("groups/{group}/{file}: {why}"),
-                Damaged::File(None, file) => format!("places/{file}: {why}"),
-                Damaged::Entry(group, index) => format!("entry {index} of {group}'s log: {why}"),
-                Damaged::Item(item) => {
+                ScrubFinding::File(Some(group), file) => format!("groups/{group}/{file}: {why}"),
+                ScrubFinding::File(None, file) => format!("places/{file}: {why}"),
+                ScrubFinding::Entry(group, index) => {
+                    format!("entry {index} of {group}'s log: {why}")
+                }
+                ScrubFinding::Item(item) => {
                     items.insert(*item, why);
                     continue;
                 }
             };
-            inspected.add(Found {
-                subject: Subject::Damaged(subject),
+            inspected.add(DamageFinding {
+                subject: DamageSubject::Damaged(subject),
                 what,
                 object: None,
             });
@@ -193,7 +199,12 @@ impl Node {
     }
 
     /// Scans all rows for references to damaged or missing data.
-    async fn compare(&self, run: &Run, items: DamagedItems, inspected: &mut Inspected) {
+    async fn compare(
+        &self,
+        run: &UpkeepProgress,
+        items: DamagedItems,
+        inspected: &mut InspectionResult,
+    ) {
         let mut usage = Usage::default();
         for group in self.router.groups.data() {
             for (_, row) in read::usages(&*group.replica.view()).unwrap_or_default() {
@@ -214,8 +225,8 @@ impl Node {
             // mapped to objects.
             tracing::warn!(group = %group.id, %error, "could not check rows against the stored data");
             for (item, why) in items.iter().filter(|(item, _)| item.group() == group.id) {
-                inspected.add(Found {
-                    subject: Subject::Damaged(Damaged::Item(*item)),
+                inspected.add(DamageFinding {
+                    subject: DamageSubject::Damaged(ScrubFinding::Item(*item)),
                     what: why.clone(),
                     object: None,
                 });
@@ -227,7 +238,7 @@ impl Node {
         &self,
         group: &Group,
         items: &DamagedItems,
-        inspected: &mut Inspected,
+        inspected: &mut InspectionResult,
         seen: &mut (dyn FnMut(u64) + Send),
     ) -> Result<(), EngineError> {
         let replica = &group.replica;
@@ -270,7 +281,7 @@ impl Node {
         vshard: VShard,
         suspect: Suspect,
         items: &DamagedItems,
-    ) -> Result<Option<Found>, EngineError> {
+    ) -> Result<Option<DamageFinding>, EngineError> {
         let Suspect { row, named, what } = suspect;
         let view = group.replica.view();
         if !names(&*view, vshard, &row, &named)?
@@ -291,13 +302,13 @@ impl Node {
         drop(view);
         let object = Some(self.name_of(bucket, &key).await);
         let group = group.id;
-        let subject = Subject::Content {
+        let subject = DamageSubject::Content {
             group,
             row,
             vshard,
             named,
         };
-        Ok(Some(Found {
+        Ok(Some(DamageFinding {
             subject,
             what,
             object,
@@ -314,9 +325,9 @@ impl Node {
     }
 
     /// Whether the subject is now intact or no longer needed.
-    pub(super) async fn is_repaired(&self, subject: &Subject) -> bool {
+    pub(super) async fn is_repaired(&self, subject: &DamageSubject) -> bool {
         match subject {
-            Subject::Damaged(Damaged::File(group, file)) => {
+            DamageSubject::Damaged(ScrubFinding::File(group, file)) => {
                 let damage = match group.map(|group| self.router.groups.find(group)) {
                     Some(Some(group)) => group.replica.engine.damage(),
                     Some(None) => return true,
@@ -324,27 +335,27 @@ impl Node {
                 };
                 !damage.iter().any(|bad| bad.file == *file)
             }
-            Subject::Damaged(Damaged::Entry(group, index)) => {
+            DamageSubject::Damaged(ScrubFinding::Entry(group, index)) => {
                 let purged = self.log.log_state(*group).purged;
                 purged.is_some_and(|at| at.index >= *index)
             }
-            Subject::Damaged(Damaged::Item(item)) => self.reads(*item, true).await,
-            Subject::Spot => !self
+            DamageSubject::Damaged(ScrubFinding::Item(item)) => self.reads(*item, true).await,
+            DamageSubject::Spot => !self
                 .store
                 .damage
                 .known()
                 .iter()
                 .any(|(item, _)| item.is_none()),
-            Subject::Segment(stream, number) => {
+            DamageSubject::Segment(stream, number) => {
                 let lost = self.store.damage.segments();
                 !lost.iter().any(|(id, _)| *id == (*stream, *number))
             }
-            Subject::File(what) => !self.missing_files().contains(what),
-            Subject::Group(group) => match self.router.groups.find(*group) {
+            DamageSubject::File(what) => !self.missing_files().contains(what),
+            DamageSubject::Group(group) => match self.router.groups.find(*group) {
                 Some(group) => matches!(group.status(), MemberStatus::Serving { .. }),
                 None => true,
             },
-            Subject::Content {
+            DamageSubject::Content {
                 group,
                 row,
                 vshard,
@@ -368,7 +379,7 @@ impl Node {
         }
     }
 
-    async fn reads(&self, item: Item, may_be_absent: bool) -> bool {
+    async fn reads(&self, item: LogItem, may_be_absent: bool) -> bool {
         match self.store.read_item(item).await {
             Ok(_) => {
                 self.store.damage.note_intact(item);
@@ -396,11 +407,11 @@ fn is_full_member(group: &Group) -> Result<bool, EngineError> {
 /// Scans the next rows of a shard.
 fn look(
     view: &dyn View,
-    store: &Store,
+    store: &LocalStore,
     this: u64,
     vshard: VShard,
     from: Bytes,
-    items: &BTreeMap<Item, String>,
+    items: &BTreeMap<LogItem, String>,
 ) -> Result<Page, EngineError> {
     let (mut objects, mut suspects) = (0, Vec::new());
     for (rows, found) in view
@@ -408,7 +419,7 @@ fn look(
         .enumerate()
     {
         let (key, row) = found?;
-        let named = Named::by_row(vshard, &key, row)?;
+        let named = ReferencedData::by_row(vshard, &key, row)?;
         objects += u64::from(!named.is_empty());
         for named in named {
             if let Some(what) = faults(view, store, this, &named, items)? {
@@ -432,27 +443,32 @@ fn look(
     })
 }
 
-fn names(view: &dyn View, vshard: VShard, key: &Bytes, what: &Named) -> Result<bool, EngineError> {
+fn names(
+    view: &dyn View,
+    vshard: VShard,
+    key: &Bytes,
+    what: &ReferencedData,
+) -> Result<bool, EngineError> {
     match view.get(key)? {
-        Some(row) => Ok(Named::by_row(vshard, key, row)?.contains(what)),
+        Some(row) => Ok(ReferencedData::by_row(vshard, key, row)?.contains(what)),
         None => Ok(false),
     }
 }
 
-fn items_of_named(named: &Named) -> Vec<Item> {
+fn items_of_named(named: &ReferencedData) -> Vec<LogItem> {
     match named {
-        Named::Payload(payload) => vec![Item::Payload(*payload)],
-        Named::Run(run) => items_of(run).collect(),
+        ReferencedData::Payload(payload) => vec![LogItem::Payload(*payload)],
+        ReferencedData::Run(run) => items_of(run).collect(),
     }
 }
 
 /// Describes the first fault in this data, if any, and the number of further ones.
 fn faults(
     view: &dyn View,
-    store: &Store,
+    store: &LocalStore,
     this: u64,
-    named: &Named,
-    items: &BTreeMap<Item, String>,
+    named: &ReferencedData,
+    items: &BTreeMap<LogItem, String>,
 ) -> Result<Option<String>, EngineError> {
     let (mut first, mut more) = (None, 0);
     // Chunks that are being fetched; read only if something is missing.
@@ -463,7 +479,7 @@ fn faults(
             (None, Some((_, None))) => continue,
             (None, Some((_, Some(lost)))) => format!("{item}: {lost}"),
             (None, None) => {
-                if let (Item::Frame { chunk, .. }, Named::Run(run)) = (&item, named) {
+                if let (LogItem::Frame { chunk, .. }, ReferencedData::Run(run)) = (&item, named) {
                     let awaited = match &mut awaited {
                         Some(awaited) => awaited,
                         none => none.insert(read::chunks_missing_on(view, run.stage, this)?),

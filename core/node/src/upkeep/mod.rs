@@ -97,9 +97,9 @@ const MAX_REPORTED: usize = 1000;
 pub(super) struct UpkeepRuns(Mutex<BTreeMap<Upkeep, Arc<Mutex<UpkeepReport>>>>);
 
 /// Reports progress. Dropping it marks the run as finished.
-struct Run(Arc<Mutex<UpkeepReport>>);
+struct UpkeepProgress(Arc<Mutex<UpkeepReport>>);
 
-impl Run {
+impl UpkeepProgress {
     fn note(&self, change: impl FnOnce(&mut UpkeepReport)) {
         change(&mut self.0.lock());
     }
@@ -111,7 +111,7 @@ impl Run {
     }
 }
 
-impl Drop for Run {
+impl Drop for UpkeepProgress {
     fn drop(&mut self) {
         self.note(|report| report.running = false);
     }
@@ -138,7 +138,7 @@ impl Node {
         let report = Arc::new(Mutex::new(begun.clone()));
         runs.insert(what, report.clone());
         if begun.running {
-            let (node, run) = (self.clone(), Run(report));
+            let (node, run) = (self.clone(), UpkeepProgress(report));
             self.keep(task::spawn(async move {
                 let done = match what {
                     Upkeep::Verify => node.verify(&run, false).await,

@@ -3,7 +3,7 @@
 //!
 //! Always true:
 //! * it repairs nothing itself: files are restored from their mirror copies
-//!   (`background::twin_repair`), and damaged or missing data is fetched from other replicas
+//!   (`background::mirror_repair`), and damaged or missing data is fetched from other replicas
 //!   (`repair`). Both start as soon as damage is found;
 //! * data counts as repaired once it has been read back from this disk.
 
@@ -13,20 +13,21 @@ use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
 
-use super::inspect::{Found, Subject};
-use super::{DamageReport, Phase, Run};
+use super::inspect::{DamageFinding, DamageSubject};
+use super::{DamageReport, Phase, UpkeepProgress};
 use crate::Node;
-use crate::background::Damaged;
+use crate::background::ScrubFinding;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait without progress from other nodes before giving up.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Node {
-    pub(super) async fn repair(&self, run: &Run) -> Result<(), KvError> {
+    pub(super) async fn repair(&self, run: &UpkeepProgress) -> Result<(), KvError> {
         let inspected = self.inspect(run, true).await?;
         // Referenced data that this node lacks is fetched after a search of all rows.
-        let missing = |found: &Found| matches!(found.subject, Subject::Content { .. });
+        let missing =
+            |found: &DamageFinding| matches!(found.subject, DamageSubject::Content { .. });
         if inspected.found.iter().any(missing) {
             let groups = self.router.groups.data();
             groups.for_each(|group| group.replica.repair_queue.push_everything());
@@ -66,7 +67,7 @@ impl Node {
     }
 
     /// What an operator can do about something that could not be repaired.
-    fn advice(&self, about: &Subject) -> String {
+    fn advice(&self, about: &DamageSubject) -> String {
         let ask_others = "check that all nodes are running (`minikv cluster status`), then run `minikv repair` again";
         let recover = |group: GroupId| {
             format!(
@@ -76,20 +77,20 @@ impl Node {
         };
         let is_alone = self.transport.is_none();
         match about {
-            Subject::Spot => {
+            DamageSubject::Spot => {
                 "no action is needed if no object is listed here: this data is probably no longer in use"
                     .to_owned()
             }
-            Subject::File(_) => "restore the file from a copy of the data directory".to_owned(),
+            DamageSubject::File(_) => "restore the file from a copy of the data directory".to_owned(),
             _ if !is_alone => ask_others.to_owned(),
-            Subject::Segment(..) => {
+            DamageSubject::Segment(..) => {
                 "put the file back, or overwrite, restore or delete the objects that are listed here".to_owned()
             }
-            Subject::Content { .. } | Subject::Damaged(Damaged::Item(_)) => {
+            DamageSubject::Content { .. } | DamageSubject::Damaged(ScrubFinding::Item(_)) => {
                 "write the object again, restore it from a backup, or delete it".to_owned()
             }
-            Subject::Damaged(Damaged::Entry(group, _)) | Subject::Group(group) => recover(*group),
-            Subject::Damaged(Damaged::File(..)) => {
+            DamageSubject::Damaged(ScrubFinding::Entry(group, _)) | DamageSubject::Group(group) => recover(*group),
+            DamageSubject::Damaged(ScrubFinding::File(..)) => {
                 "both copies are damaged: restore the data directory from a backup".to_owned()
             }
         }

@@ -2,7 +2,7 @@
 //! reached the device after a power cut.
 //!
 //! Unsynced changes form a list: each page as it was after each write, file lengths, and directory
-//! changes. A power cut keeps any subset of it, selected by a [`Choice`].
+//! changes. A power cut keeps any subset of it, selected by a [`PowerCut`].
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use std::sync::Arc;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::names::Node;
+use super::directories::Node;
 use super::pages::{PAGE, Page, SECTOR};
-use super::state::{Inode, State, What};
+use super::state::{Inode, PendingKind, State};
 
 /// A change that a power cut may keep or drop. `path` is the last path of the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,7 +44,7 @@ pub enum Fate {
 
 /// Which changes a power cut keeps. Numbers are indexes into `power_cut_choices`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Choice {
+pub enum PowerCut {
     None,
     All,
     /// The first n changes.
@@ -62,7 +62,7 @@ pub enum Choice {
     Random(u64),
 }
 
-impl Choice {
+impl PowerCut {
     fn fates(&self, count: usize) -> Vec<Fate> {
         let kept_if = |keep: &dyn Fn(usize) -> bool| {
             (0..count)
@@ -70,11 +70,11 @@ impl Choice {
                 .collect::<Vec<_>>()
         };
         match self {
-            Choice::None => kept_if(&|_| false),
-            Choice::All => kept_if(&|_| true),
-            Choice::Prefix(first) => kept_if(&|n| n < *first),
-            Choice::AllBut(one) => kept_if(&|n| n != *one),
-            Choice::Torn { page, keep } => {
+            PowerCut::None => kept_if(&|_| false),
+            PowerCut::All => kept_if(&|_| true),
+            PowerCut::Prefix(first) => kept_if(&|n| n < *first),
+            PowerCut::AllBut(one) => kept_if(&|n| n != *one),
+            PowerCut::Torn { page, keep } => {
                 let mut fates = kept_if(&|n| n < *page);
                 if let Some(fate) = fates.get_mut(*page) {
                     let sectors = (keep / SECTOR).min(PAGE / SECTOR);
@@ -82,12 +82,12 @@ impl Choice {
                 }
                 fates
             }
-            Choice::Fates(fates) => {
+            PowerCut::Fates(fates) => {
                 let mut fates = fates.clone();
                 fates.resize(count, Fate::Dropped);
                 fates
             }
-            Choice::Random(seed) => {
+            PowerCut::Random(seed) => {
                 let mut rng = SmallRng::seed_from_u64(*seed);
                 // Some cuts keep nearly all changes and some nearly none, which finds different
                 // bugs.
@@ -108,20 +108,20 @@ impl Choice {
 }
 
 /// See `SimDisk::power_cuts`.
-pub(super) fn standard_cuts(unsynced: &[Unsynced]) -> Vec<Choice> {
+pub(super) fn standard_cuts(unsynced: &[Unsynced]) -> Vec<PowerCut> {
     let count = unsynced.len();
-    let mut cuts = vec![Choice::None];
-    cuts.extend((1..=count).map(Choice::Prefix));
+    let mut cuts = vec![PowerCut::None];
+    cuts.extend((1..=count).map(PowerCut::Prefix));
     if count > 1 {
         // All but the last is a prefix.
-        cuts.extend((0..count - 1).map(Choice::AllBut));
+        cuts.extend((0..count - 1).map(PowerCut::AllBut));
     }
     for (page, _) in unsynced
         .iter()
         .enumerate()
         .filter(|(_, it)| matches!(it, Unsynced::Page { .. }))
     {
-        cuts.extend([SECTOR, PAGE / 2, PAGE - SECTOR].map(|keep| Choice::Torn { page, keep }));
+        cuts.extend([SECTOR, PAGE / 2, PAGE - SECTOR].map(|keep| PowerCut::Torn { page, keep }));
     }
     cuts
 }
@@ -134,16 +134,16 @@ impl State {
                 .map(|inode| inode.label.to_path_buf())
                 .unwrap_or_default()
         };
-        let describe = |what: &What| match what {
-            What::Page { file, page, .. } => Unsynced::Page {
+        let describe = |what: &PendingKind| match what {
+            PendingKind::Page { file, page, .. } => Unsynced::Page {
                 path: path(file),
                 page: *page,
             },
-            What::Length { file, len, .. } => Unsynced::Length {
+            PendingKind::Length { file, len, .. } => Unsynced::Length {
                 path: path(file),
                 len: *len,
             },
-            What::Names(change) => Unsynced::Names(change.what.clone()),
+            PendingKind::Names(change) => Unsynced::Names(change.what.clone()),
         };
         self.pending
             .iter()
@@ -162,7 +162,7 @@ impl State {
     }
 
     /// Only data that had reached the device survives.
-    pub(super) fn after_power_cut(&self, choice: &Choice) -> State {
+    pub(super) fn after_power_cut(&self, choice: &PowerCut) -> State {
         let mut after = self.clone();
         after.open.clear();
         after.locked.clear();
@@ -172,13 +172,13 @@ impl State {
                 continue;
             };
             match &pending.what {
-                What::Names(change) => after.durable.apply(change),
-                What::Page { file, .. } | What::Length { file, .. } => {
+                PendingKind::Names(change) => after.durable.apply(change),
+                PendingKind::Page { file, .. } | PendingKind::Length { file, .. } => {
                     let Some(inode) = after.inodes.get_mut(file).map(Arc::make_mut) else {
                         continue;
                     };
                     match (&pending.what, fate) {
-                        (What::Page { page, content, .. }, Fate::Sectors(mask)) => {
+                        (PendingKind::Page { page, content, .. }, Fate::Sectors(mask)) => {
                             let mut mixed = inode.durable.page_bytes(*page);
                             for sector in
                                 (0..PAGE / SECTOR).filter(|sector| mask >> sector & 1 == 1)

@@ -7,9 +7,9 @@ use std::hash::{Hash, Hasher};
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::names::{Node, Tree};
-use super::pages::Content;
-use super::state::{State, What};
+use super::directories::{Node, Tree};
+use super::pages::SimFileContent;
+use super::state::{PendingKind, State};
 
 impl State {
     pub(super) fn digest(&self) -> u128 {
@@ -28,9 +28,11 @@ impl State {
                 .map(|inode| &inode.label)
                 .hash(&mut hasher);
             match &pending.what {
-                What::Page { page, content, .. } => (page, content.digest()).hash(&mut hasher),
-                What::Length { len, reserved, .. } => (len, reserved).hash(&mut hasher),
-                What::Names(change) => change.what.hash(&mut hasher),
+                PendingKind::Page { page, content, .. } => {
+                    (page, content.digest()).hash(&mut hasher)
+                }
+                PendingKind::Length { len, reserved, .. } => (len, reserved).hash(&mut hasher),
+                PendingKind::Names(change) => change.what.hash(&mut hasher),
             }
         }
         hasher.digest128()
@@ -56,7 +58,7 @@ impl State {
     }
 }
 
-fn hash_content(content: &Content, hasher: &mut Xxh3) {
+fn hash_content(content: &SimFileContent, hasher: &mut Xxh3) {
     (content.len(), content.reserved()).hash(hasher);
     for (number, page) in content.written() {
         match page.digest() {

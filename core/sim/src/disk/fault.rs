@@ -75,7 +75,7 @@ pub struct Latency {
 
 /// Faults that have not happened yet.
 #[derive(Clone, Default)]
-pub(super) struct Plan {
+pub(super) struct FaultPlan {
     numbered: BTreeMap<u64, Fault>,
     next: Vec<(OpKind, Option<String>, Fault)>,
     rates: Vec<(OpKind, u32, Fault)>,
@@ -84,7 +84,7 @@ pub(super) struct Plan {
     pub(super) bytes_per_second: u32,
 }
 
-impl Plan {
+impl FaultPlan {
     pub(super) fn at(&mut self, number: u64, fault: Fault) {
         self.numbered.insert(number, fault);
     }
@@ -98,10 +98,10 @@ impl Plan {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Plan {
+        *self = FaultPlan {
             latency: self.latency,
             bytes_per_second: self.bytes_per_second,
-            ..Plan::default()
+            ..FaultPlan::default()
         };
     }
 

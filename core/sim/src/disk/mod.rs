@@ -27,8 +27,8 @@
 
 mod crash;
 mod digest;
+mod directories;
 mod fault;
-mod names;
 mod ops;
 mod pages;
 #[cfg(test)]
@@ -45,8 +45,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use crash::{Choice, Fate, Unsynced};
-use fault::Plan;
+pub use crash::{Fate, PowerCut, Unsynced};
+use fault::FaultPlan;
 pub use fault::{Fault, Latency, Op, OpKind};
 use minikv_base::env::Env;
 use parking_lot::Mutex;
@@ -79,7 +79,7 @@ struct Inner {
     seed: u64,
     rng: SmallRng,
     state: State,
-    plan: Plan,
+    plan: FaultPlan,
     count: u64,
     count_reads: bool,
     history: Vec<Op>,
@@ -131,7 +131,7 @@ impl SimDisk {
             seed,
             rng: SmallRng::seed_from_u64(seed),
             state,
-            plan: Plan::default(),
+            plan: FaultPlan::default(),
             count: 0,
             count_reads: false,
             history: Vec::new(),
@@ -341,12 +341,12 @@ impl SimDisk {
 
     /// A standard set of power cuts for the changes that are not durable now. They keep nothing, each prefix up to
     /// all, all but one, or a prefix with its last page torn after 512, 2048 or 3584 bytes.
-    pub fn power_cuts(&self) -> Vec<Choice> {
+    pub fn power_cuts(&self) -> Vec<PowerCut> {
         crash::standard_cuts(&self.power_cut_choices())
     }
 
     /// The disk after a power cut.
-    pub fn after_power_cut(&self, choice: &Choice) -> SimDisk {
+    pub fn after_power_cut(&self, choice: &PowerCut) -> SimDisk {
         let inner = self.shared.inner.lock();
         inner.successor(inner.state.after_power_cut(choice))
     }

@@ -18,9 +18,9 @@ use minikv_base::env::disk::{DirEntry, DirLock, Disk, File, Open, Space};
 use minikv_base::env::{clock, sim};
 use rustix::io::Errno;
 
+use super::directories::Node;
 use super::fault::{Fault, Op, OpKind, first_bytes, flipped};
-use super::names::Node;
-use super::pages::{Content, PAGE};
+use super::pages::{PAGE, SimFileContent};
 use super::state::State;
 use super::{Crashed, Inner, SimDisk};
 
@@ -339,14 +339,14 @@ impl SimFile {
         if self.appends.load(Ordering::Relaxed) {
             let end = at + parts.iter().map(|part| part.len() as u64).sum::<u64>();
             let block = end.next_multiple_of(PAGE as u64);
-            if block <= self.content(Content::len)? {
+            if block <= self.content(SimFileContent::len)? {
                 parts.push(Bytes::from(vec![0; (block - end) as usize]));
             }
         }
         Ok(parts)
     }
 
-    fn content<T>(&self, ask: impl FnOnce(&Content) -> T) -> io::Result<T> {
+    fn content<T>(&self, ask: impl FnOnce(&SimFileContent) -> T) -> io::Result<T> {
         let inner = self.disk.shared.inner.lock();
         if inner.crashed {
             return Err(Crashed.into());
@@ -488,7 +488,7 @@ impl File for SimFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.content(Content::len)
+        self.content(SimFileContent::len)
     }
 
     fn expect_appends(&self) {

@@ -47,7 +47,7 @@ impl Page {
 type Block = [Option<Arc<Page>>; BLOCK as usize];
 
 #[derive(Clone, Default)]
-pub(super) struct Content {
+pub(super) struct SimFileContent {
     blocks: BTreeMap<u64, Arc<Block>>,
     len: u64,
     /// The number of preallocated pages from the start of the file, written or not.
@@ -61,7 +61,7 @@ pub(super) fn pages(len: u64) -> u64 {
     len.div_ceil(PAGE_U64)
 }
 
-impl Content {
+impl SimFileContent {
     pub(super) fn len(&self) -> u64 {
         self.len
     }

@@ -15,7 +15,7 @@ use minikv_base::env::disk::{Disk, File, Open, RealDisk};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Choice, SimDisk};
+use super::{PowerCut, SimDisk};
 
 /// The result of an operation: its value, or the kind of its error.
 fn answer<T: Debug>(result: io::Result<T>) -> String {
@@ -146,7 +146,7 @@ fn simulated_and_real_disk_give_the_same_results() {
         assert_eq!(everything, real.all(&real.root), "seed {seed}");
 
         // A power cut that keeps everything leaves exactly this.
-        let after = sim_disk.after_power_cut(&Choice::All);
+        let after = sim_disk.after_power_cut(&PowerCut::All);
         let after = Side {
             disk: Arc::new(after),
             root: "/d".into(),
@@ -172,7 +172,7 @@ fn simulated_and_real_disk_give_the_same_results() {
             block_on(sim.disk.sync_dir(&dir)).unwrap();
         }
         let after = Side {
-            disk: Arc::new(sim_disk.after_power_cut(&Choice::None)),
+            disk: Arc::new(sim_disk.after_power_cut(&PowerCut::None)),
             root: "/d".into(),
             open: BTreeMap::new(),
         };

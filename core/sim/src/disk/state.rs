@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
-use super::names::{Change, Node, Place, Tree};
-use super::pages::{Content, PAGE, Page, pages, split};
+use super::directories::{DirChange, DirLink, Node, Tree};
+use super::pages::{PAGE, Page, SimFileContent, pages, split};
 
 #[derive(Clone)]
 pub(super) struct State {
@@ -35,8 +35,8 @@ pub(super) struct State {
 
 #[derive(Clone)]
 pub(super) struct Inode {
-    pub(super) cached: Content,
-    pub(super) durable: Content,
+    pub(super) cached: SimFileContent,
+    pub(super) durable: SimFileContent,
     /// The last path.
     pub(super) label: Arc<Path>,
 }
@@ -47,11 +47,11 @@ pub(super) struct Pending {
     pub(super) sequence: u64,
     /// Its sync failed, so no later sync makes it durable.
     pub(super) lost: bool,
-    pub(super) what: What,
+    pub(super) what: PendingKind,
 }
 
 #[derive(Clone)]
-pub(super) enum What {
+pub(super) enum PendingKind {
     Page {
         file: u64,
         page: u64,
@@ -62,7 +62,7 @@ pub(super) enum What {
         len: u64,
         reserved: u64,
     },
-    Names(Change),
+    Names(DirChange),
 }
 
 impl State {
@@ -81,7 +81,7 @@ impl State {
         }
     }
 
-    fn note(&mut self, what: What) {
+    fn note(&mut self, what: PendingKind) {
         self.pending.push(Pending {
             sequence: self.next_sequence,
             lost: false,
@@ -108,9 +108,9 @@ impl State {
 
     // Names.
 
-    fn change(&mut self, change: Change) {
+    fn change(&mut self, change: DirChange) {
         self.cached.apply(&change);
-        self.note(What::Names(change));
+        self.note(PendingKind::Names(change));
     }
 
     pub(super) fn check_create(&self, path: &Path) -> io::Result<()> {
@@ -127,17 +127,17 @@ impl State {
         let file = self.next_node;
         self.next_node += 1;
         let inode = Inode {
-            cached: Content::default(),
-            durable: Content::default(),
+            cached: SimFileContent::default(),
+            durable: SimFileContent::default(),
             label: path.into(),
         };
         self.inodes.insert(file, Arc::new(inode));
-        let add = Place {
+        let add = DirLink {
             dir,
             name: name.to_owned(),
             node: Node::File(file),
         };
-        self.change(Change {
+        self.change(DirChange {
             remove: None,
             add: Some(add),
             what: format!("create {}", path.display()),
@@ -150,12 +150,12 @@ impl State {
         let (dir, name) = self.cached.resolve_parent(path)?;
         let node = Node::Dir(self.next_node);
         self.next_node += 1;
-        let add = Place {
+        let add = DirLink {
             dir,
             name: name.to_owned(),
             node,
         };
-        self.change(Change {
+        self.change(DirChange {
             remove: None,
             add: Some(add),
             what: format!("mkdir {}", path.display()),
@@ -194,12 +194,12 @@ impl State {
         self.check_remove(path)?;
         let node = self.cached.resolve(path)?;
         let (dir, name) = self.cached.resolve_parent(path)?;
-        let remove = Place {
+        let remove = DirLink {
             dir,
             name: name.to_owned(),
             node,
         };
-        self.change(Change {
+        self.change(DirChange {
             remove: Some(remove),
             add: None,
             what: format!("remove {}", path.display()),
@@ -244,18 +244,18 @@ impl State {
         if let Node::File(file) = node {
             self.inode_mut(file)?.label = to.into();
         }
-        let remove = Some(Place {
+        let remove = Some(DirLink {
             dir: from_dir,
             name: from_name.to_owned(),
             node,
         });
-        let add = Some(Place {
+        let add = Some(DirLink {
             dir,
             name: name.to_owned(),
             node,
         });
         let what = format!("rename {} to {}", from.display(), to.display());
-        self.change(Change { remove, add, what });
+        self.change(DirChange { remove, add, what });
         self.collect();
         Ok(())
     }
@@ -309,13 +309,13 @@ impl State {
             inode.cached.put(number, content.clone());
             let reserved = inode.cached.reserved();
             if grows {
-                self.note(What::Length {
+                self.note(PendingKind::Length {
                     file,
                     len: end,
                     reserved,
                 });
             }
-            self.note(What::Page {
+            self.note(PendingKind::Page {
                 file,
                 page: number,
                 content,
@@ -342,13 +342,13 @@ impl State {
         self.set_length(file, after)
     }
 
-    fn set_length(&mut self, file: u64, after: Content) -> io::Result<()> {
+    fn set_length(&mut self, file: u64, after: SimFileContent) -> io::Result<()> {
         let before = &mut self.inode_mut(file)?.cached;
         let (len, reserved) = (after.len(), after.reserved());
         let changed = (before.len(), before.reserved()) != (len, reserved);
         *before = after;
         if changed {
-            self.note(What::Length {
+            self.note(PendingKind::Length {
                 file,
                 len,
                 reserved,
@@ -365,7 +365,7 @@ impl State {
             Page::new(page)
         };
         for pending in &mut self.pending {
-            if let What::Page {
+            if let PendingKind::Page {
                 file: of,
                 page,
                 content,
@@ -386,31 +386,31 @@ impl State {
     }
 }
 
-impl What {
+impl PendingKind {
     /// The file whose bytes or length changed.
     pub(super) fn file(&self) -> Option<u64> {
         match self {
-            What::Page { file, .. } | What::Length { file, .. } => Some(*file),
-            What::Names(_) => None,
+            PendingKind::Page { file, .. } | PendingKind::Length { file, .. } => Some(*file),
+            PendingKind::Names(_) => None,
         }
     }
 
     pub(super) fn page(&self) -> Option<u64> {
         match self {
-            What::Page { page, .. } => Some(*page),
+            PendingKind::Page { page, .. } => Some(*page),
             _ => None,
         }
     }
 
     /// Applies the change to the device.
-    pub(super) fn reach(&self, durable: &mut Content) {
+    pub(super) fn reach(&self, durable: &mut SimFileContent) {
         match self {
-            What::Page { page, content, .. } => durable.put(*page, content.clone()),
-            What::Length { len, reserved, .. } => {
+            PendingKind::Page { page, content, .. } => durable.put(*page, content.clone()),
+            PendingKind::Length { len, reserved, .. } => {
                 durable.set_len(*len);
                 durable.set_reserved(*reserved);
             }
-            What::Names(_) => {}
+            PendingKind::Names(_) => {}
         }
     }
 }

@@ -8,9 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::names::{Change, Node};
+use super::directories::{DirChange, Node};
 use super::pages::{PAGE, Page};
-use super::state::{Pending, State, What};
+use super::state::{Pending, PendingKind, State};
 
 impl State {
     /// Makes the changes of a file before `mark` durable.
@@ -56,12 +56,12 @@ impl State {
     /// Makes a directory's changes before `mark` durable.
     pub(super) fn sync_names(&mut self, dir: u64, mark: u64) {
         let mut kept = Vec::new();
-        let mut synced: Vec<Change> = Vec::new();
+        let mut synced: Vec<DirChange> = Vec::new();
         // Iterate backward, because earlier changes to the same names must also become durable: a
         // rename from another directory depends on the creation of its old name.
         for pending in std::mem::take(&mut self.pending).into_iter().rev() {
             match pending.what {
-                What::Names(change)
+                PendingKind::Names(change)
                     if pending.sequence < mark
                         && (change.touches(dir) && !pending.lost
                             || synced.iter().any(|later| later.meets(&change))) =>
@@ -82,7 +82,7 @@ impl State {
     pub(super) fn lose_names(&mut self, dir: u64, mark: u64) {
         for pending in &mut self.pending {
             pending.lost |= pending.sequence < mark
-                && matches!(&pending.what, What::Names(change) if change.touches(dir));
+                && matches!(&pending.what, PendingKind::Names(change) if change.touches(dir));
         }
     }
 
@@ -93,7 +93,7 @@ impl State {
         loop {
             let before = alive.len();
             for pending in &self.pending {
-                let What::Names(change) = &pending.what else {
+                let PendingKind::Names(change) = &pending.what else {
                     continue;
                 };
                 if change.dirs().any(|dir| alive.contains(&dir)) {
@@ -119,7 +119,7 @@ impl State {
         cached.keep(&alive);
         durable.keep(&alive);
         pending.retain(|pending| match &pending.what {
-            What::Names(change) => change.dirs().any(|dir| alive.contains(&dir)),
+            PendingKind::Names(change) => change.dirs().any(|dir| alive.contains(&dir)),
             what => what.file().is_some_and(|file| inodes.contains_key(&file)),
         });
     }
@@ -128,7 +128,7 @@ impl State {
     pub(super) fn drop_caches(&mut self) {
         let mut clean: BTreeMap<(u64, u64), bool> = BTreeMap::new();
         for pending in &self.pending {
-            if let What::Page { file, page, .. } = pending.what {
+            if let PendingKind::Page { file, page, .. } = pending.what {
                 clean.insert((file, page), pending.lost);
             }
         }

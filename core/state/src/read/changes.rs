@@ -15,7 +15,7 @@ use row::{ChangeCause as CauseRow, ChangeKind as KindRow, Uncovered};
 
 use super::{incarnation, row, sound};
 use crate::keys;
-use crate::ledger::{damaged, decode};
+use crate::write_set::{damaged, decode};
 
 /// Rows that one page scans, whether or not they match the filter.
 const MAX_SCANNED: usize = 2_000;

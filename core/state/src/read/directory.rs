@@ -7,7 +7,7 @@ use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
 
 use super::{row, rows, sound};
-use crate::answer::bucket_of_row;
+use crate::apply_result::bucket_of_row;
 use crate::intent::TxnRef;
 use crate::keys::{self, KeyRange};
 

@@ -6,15 +6,15 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, StageId, TenantId, TxnId, VShard};
-use minikv_base::types::{AccountId, Room, Versioning};
+use minikv_base::types::{AccountId, QuotaAmount, Versioning};
 use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
 
 use super::{row, rows, sound};
-use crate::answer::versioning_of_row;
+use crate::apply_result::versioning_of_row;
 use crate::intent::{TxnRef, TxnState};
 use crate::keys;
-use crate::ledger::damaged;
+use crate::write_set::damaged;
 
 /// The group's incarnation; `None` before it was formed.
 pub fn incarnation(view: &dyn View) -> Result<Option<u32>, EngineError> {
@@ -173,7 +173,7 @@ pub fn has_timer(view: &dyn View, name: row::TimerName) -> Result<bool, EngineEr
 
 /// The bucket state, as apply sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Facts {
+pub struct BucketFacts {
     pub bucket: BucketId,
     pub tenant: TenantId,
     /// Raised by every change.
@@ -183,12 +183,12 @@ pub struct Facts {
     pub versioning: Versioning,
 }
 
-pub fn facts(view: &dyn View, bucket: BucketId) -> Result<Option<Facts>, EngineError> {
+pub fn facts(view: &dyn View, bucket: BucketId) -> Result<Option<BucketFacts>, EngineError> {
     let key = keys::bucket(bucket);
     let Some(facts) = row::<row::Bucket>(view, &key)?.and_then(|row| row.facts) else {
         return Ok(None);
     };
-    Ok(Some(Facts {
+    Ok(Some(BucketFacts {
         bucket,
         tenant: TenantId(facts.tenant),
         epoch: facts.epoch,
@@ -259,7 +259,7 @@ pub fn closed_accounts(view: &dyn View) -> Result<Vec<AccountId>, EngineError> {
 }
 
 /// Whether an account's remaining share in this group covers `needs`.
-pub fn holds(account: &row::Account, needs: Room) -> bool {
+pub fn holds(account: &row::Account, needs: QuotaAmount) -> bool {
     let has = |limited: bool, left: i64, needs: u64| {
         !limited || u64::try_from(left).is_ok_and(|left| needs <= left)
     };

@@ -12,7 +12,7 @@ use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
 
 use crate::keys::{self, KeyRange, UploadName};
-use crate::ledger::{damaged, decode};
+use crate::write_set::{damaged, decode};
 
 /// The position of a scan of one prefix.
 #[derive(Clone, PartialEq, Eq, Debug)]

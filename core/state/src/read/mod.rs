@@ -31,7 +31,7 @@ pub use upload::*;
 
 use super::intent::{TxnRef, TxnState};
 use super::keys::KeyRange;
-use super::ledger::{damaged, decode};
+use super::write_set::{damaged, decode};
 
 /// The states of the transactions whose intents a reader has found, as fetched by `txn::resolver`.
 /// A transaction without a record is not included: it is resolved, and the reader reads again.

@@ -10,7 +10,7 @@ use minikv_storage::engine::{EngineError, View};
 use super::{Decisions, Lookup, row, rows, sound};
 use crate::intent::{TxnRef, TxnState};
 use crate::keys;
-use crate::timer::ttl_of_row;
+use crate::ttl::ttl_of_row;
 
 /// `ttl_ms` is the TTL of the key's newest version.
 pub(crate) fn version_of_row(

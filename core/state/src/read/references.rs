@@ -8,7 +8,7 @@ use minikv_storage::engine::{EngineError, View};
 
 use super::{row, rows, sound};
 use crate::keys;
-use crate::ledger::decode;
+use crate::write_set::decode;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OpenStage {

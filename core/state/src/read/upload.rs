@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, UploadId, VShard};
 use minikv_base::types::content::Content;
-use minikv_base::types::{Part, Parts, Upload};
+use minikv_base::types::{Part, Upload, UploadParts};
 use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
 
 use super::{row, rows, sound};
 use crate::keys::{self, KeyRange};
-use crate::ledger::{damaged, decode};
+use crate::write_set::{damaged, decode};
 
 /// An upload, open or completed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,15 +81,15 @@ pub fn parts(
     id: UploadId,
     after: u32,
     max: usize,
-) -> Result<Option<Parts>, EngineError> {
+) -> Result<Option<UploadParts>, EngineError> {
     let Some(state) = upload(view, bucket, key, id)? else {
         return Ok(None);
     };
     let vshard = VShard::of(bucket, key);
     let name = id.open().unwrap_or_default();
-    let mut found = Parts {
+    let mut found = UploadParts {
         counter: state.counter,
-        ..Parts::default()
+        ..UploadParts::default()
     };
     let Ok(from) = u16::try_from(after.saturating_add(1)) else {
         return Ok(Some(found));

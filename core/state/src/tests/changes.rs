@@ -14,7 +14,7 @@ use minikv_proto::entry as wire;
 use super::model::any_history;
 use super::transactions::{erase, finish, prepare, txn, write};
 use super::world::*;
-use crate::answer::{Answer, Done};
+use crate::apply_result::{ApplyResult, Done};
 use crate::entry::{Body, crc64};
 use crate::keys;
 use crate::read::{self, FeedPage, FeedRead};
@@ -64,7 +64,7 @@ fn changes(w: &World, mut from: FeedPosition) -> Vec<KeyChange> {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Known {
+struct FeedVersion {
     id: VersionId,
     null: bool,
     marker: bool,
@@ -73,7 +73,7 @@ struct Known {
 }
 
 /// The versions of all keys, newest first.
-type Keys = BTreeMap<(BucketId, Bytes), Vec<Known>>;
+type Keys = BTreeMap<(BucketId, Bytes), Vec<FeedVersion>>;
 
 /// The state that a reader of all changes arrives at. Each change must continue from the previous
 /// one.
@@ -83,7 +83,7 @@ fn replay(changes: &[KeyChange]) -> Keys {
     for change in changes {
         let name = (change.bucket, change.key.clone());
         let versions = keys.entry(name.clone()).or_default();
-        let newest = |versions: &[Known]| {
+        let newest = |versions: &[FeedVersion]| {
             let vshard = VShard::of(change.bucket, &change.key);
             let newest = versions.first();
             newest.map(|version| version.id.open(vshard).unwrap())
@@ -94,7 +94,7 @@ fn replay(changes: &[KeyChange]) -> Keys {
         match change.kind {
             ChangeKind::Put | ChangeKind::DeleteMarker => {
                 versions.retain(|known| !(known.null && change.is_null));
-                let new = Known {
+                let new = FeedVersion {
                     id: change.version,
                     null: change.is_null,
                     marker: change.kind == ChangeKind::DeleteMarker,
@@ -104,7 +104,7 @@ fn replay(changes: &[KeyChange]) -> Keys {
                 versions.insert(0, new);
             }
             ChangeKind::Delete | ChangeKind::RemoveVersion => {
-                let is_it = |known: &Known| known.id == change.version;
+                let is_it = |known: &FeedVersion| known.id == change.version;
                 let at = versions.iter().position(is_it).expect("it was there");
                 assert_eq!(versions.remove(at).null, change.is_null);
             }
@@ -140,7 +140,7 @@ fn stored(w: &World, buckets: &[BucketId]) -> Keys {
             let ListItem::Version(version) = item else {
                 panic!("a prefix")
             };
-            let known = Known {
+            let known = FeedVersion {
                 id: version.id,
                 null: version.is_null,
                 marker: version.is_delete_marker,
@@ -272,7 +272,7 @@ fn transaction_appears_in_the_feed_when_it_becomes_visible() {
             vec![write(&w, b, "a", "new", 0), erase(&w, b, "old")],
         );
         let prepared = w.command(session, 1, 1, prepare(&t, vec![], writes), b"new");
-        assert!(matches!(prepared, Answer::Done(_)));
+        assert!(matches!(prepared, ApplyResult::Done(_)));
         assert_eq!(end(&w), from, "it is not visible yet");
         w.put(b, "between", "x");
         let read_on = end(&w);
@@ -356,7 +356,7 @@ fn large_transactions_do_not_outgrow_the_feed() {
         };
         let body = Body::Transact(wire::Transact { part: Some(part) });
         let done = w.command(session, sequence, sequence, body, data.as_bytes());
-        assert!(matches!(done, Answer::Done(_)), "{done:?}");
+        assert!(matches!(done, ApplyResult::Done(_)), "{done:?}");
         let kept = w
             .rows
             .0
@@ -424,7 +424,7 @@ fn new_group_is_read_from_the_beginning() {
     w.done(keep);
     assert_eq!(end(&w), before);
     let nothing = keep_changes(0, true);
-    assert!(matches!(w.answer(nothing), Answer::Refused(_)));
+    assert!(matches!(w.answer(nothing), ApplyResult::Refused(_)));
 }
 
 /// Every kind of write, in any order. Replaying the feed gives the stored state, without gaps.
@@ -494,7 +494,7 @@ fn any_transactions(w: &mut World, seed: u64, buckets: &[BucketId]) {
                 let t = txn(1000 * seed + sequence);
                 let body = prepare(&t, vec![], writes);
                 let answer = w.command(session, sequence, sequence, body, b"txn");
-                if matches!(answer, Answer::Done(Done::Transacted(_))) {
+                if matches!(answer, ApplyResult::Done(Done::Transacted(_))) {
                     prepared.push(t);
                 }
             }

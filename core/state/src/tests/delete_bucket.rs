@@ -8,13 +8,13 @@ use minikv_proto::entry as wire;
 use super::golden::{B, check};
 use super::transactions::{finish, prepare, txn, write};
 use super::world::*;
-use crate::answer::{Answer, Done, TryAgain};
+use crate::apply_result::{ApplyResult, Done, TryAgain};
 use crate::entry::{self, Body, Entry};
 use crate::intent::{TxnRef, txn_name};
 use crate::read;
 
 /// Group 0 has the name of a bucket, group 1 its objects.
-pub(super) struct Store {
+pub(super) struct BucketFixture {
     pub directory: World,
     pub data: World,
     pub bucket: BucketId,
@@ -35,13 +35,13 @@ pub(super) fn create() -> Body {
     })
 }
 
-impl Store {
-    pub fn new() -> Store {
-        Store::of(World::of(GroupId::DIRECTORY, vec![]), World::new())
+impl BucketFixture {
+    pub fn new() -> BucketFixture {
+        BucketFixture::of(World::of(GroupId::DIRECTORY, vec![]), World::new())
     }
 
     /// Two groups that have applied nothing yet.
-    pub fn of(mut directory: World, mut data: World) -> Store {
+    pub fn of(mut directory: World, mut data: World) -> BucketFixture {
         let root = minikv_proto::row::Credential {
             secret: "s".into(),
             root: true,
@@ -82,7 +82,7 @@ impl Store {
             Done::More(false)
         );
         assert!(read::pushes(&directory.rows).unwrap().is_empty());
-        Store {
+        BucketFixture {
             directory,
             data,
             bucket: bucket.id,
@@ -113,7 +113,7 @@ impl Store {
         })
     }
 
-    pub fn begin(&mut self) -> Answer {
+    pub fn begin(&mut self) -> ApplyResult {
         let pending = wire::Pending {
             txn: Some(self.txn().to_row()),
             deadline_ms: 0,
@@ -124,7 +124,7 @@ impl Store {
             .command(session, attempt, attempt, Body::Pending(pending), b"")
     }
 
-    pub fn prepare(&mut self) -> Answer {
+    pub fn prepare(&mut self) -> ApplyResult {
         let session = self.data.open_session();
         let prepare = wire::Prepare {
             txn: Some(self.txn().to_row()),
@@ -187,17 +187,17 @@ impl Store {
 
 #[test]
 fn empty_bucket_is_deleted_and_a_late_put_fails() {
-    let mut s = Store::new();
-    assert!(matches!(s.begin(), Answer::Done(_)));
-    assert!(matches!(s.prepare(), Answer::Done(_)));
-    let blocked = Answer::TryAgain(TryAgain::Blocked(s.txn()));
+    let mut s = BucketFixture::new();
+    assert!(matches!(s.begin(), ApplyResult::Done(_)));
+    assert!(matches!(s.prepare(), ApplyResult::Done(_)));
+    let blocked = ApplyResult::TryAgain(TryAgain::Blocked(s.txn()));
     let put = s.data.put_body(s.bucket, "k", "x", &Conditions::default());
     assert_eq!(s.data.propose(put.clone(), b"x"), blocked);
     assert_eq!(s.directory.answer(create()), blocked);
     s.decide(true);
     assert_eq!(
         s.data.propose(put, b"x"),
-        Answer::Refused(Refusal::NoSuchBucket)
+        ApplyResult::Refused(Refusal::NoSuchBucket)
     );
     // A late push of old bucket state does not revive it, even for a change that never arrived
     // here.
@@ -218,7 +218,7 @@ fn empty_bucket_is_deleted_and_a_late_put_fails() {
 #[test]
 fn non_empty_bucket_is_not_deleted() {
     for what in ["object", "upload", "marker", "intent"] {
-        let mut s = Store::new();
+        let mut s = BucketFixture::new();
         // An upload blocks the deletion only in entries of versions up to 0.1.
         s.with_uploads = what != "upload";
         let b = s.bucket;
@@ -234,14 +234,14 @@ fn non_empty_bucket_is_not_deleted() {
                 let body = prepare(&txn(77), vec![], vec![write(&s.data, b, "k", "x", 0)]);
                 assert!(matches!(
                     s.data.command(session, 1, 1, body, b"x"),
-                    Answer::Done(_)
+                    ApplyResult::Done(_)
                 ));
             }
         }
-        assert!(matches!(s.begin(), Answer::Done(_)));
+        assert!(matches!(s.begin(), ApplyResult::Done(_)));
         let expected = match what {
-            "intent" => Answer::TryAgain(TryAgain::Blocked(txn(77))),
-            _ => Answer::Refused(Refusal::BucketNotEmpty),
+            "intent" => ApplyResult::TryAgain(TryAgain::Blocked(txn(77))),
+            _ => ApplyResult::Refused(Refusal::BucketNotEmpty),
         };
         assert_eq!(s.prepare(), expected, "{what}");
         s.decide(false);
@@ -260,17 +260,20 @@ fn non_empty_bucket_is_not_deleted() {
 
 #[test]
 fn open_stage_does_not_block_deletion_and_its_claim_fails() {
-    let mut s = Store::new();
+    let mut s = BucketFixture::new();
     let stage = s.data.open_stage(s.bucket, "k", 10, None);
     s.begin();
-    assert!(matches!(s.prepare(), Answer::Done(_)));
+    assert!(matches!(s.prepare(), ApplyResult::Done(_)));
     let claim = s.data.claim_body(s.bucket, "k", stage, "e", 10);
     assert!(matches!(
         s.data.answer(claim.clone()),
-        Answer::TryAgain(TryAgain::Blocked(_))
+        ApplyResult::TryAgain(TryAgain::Blocked(_))
     ));
     s.decide(true);
-    assert_eq!(s.data.answer(claim), Answer::Refused(Refusal::NoSuchBucket));
+    assert_eq!(
+        s.data.answer(claim),
+        ApplyResult::Refused(Refusal::NoSuchBucket)
+    );
     assert_eq!(
         read::bucket_usage(&s.data.rows, s.bucket).unwrap(),
         Default::default()
@@ -282,27 +285,27 @@ fn open_stage_does_not_block_deletion_and_its_claim_fails() {
 /// parts and a part in flight leave nothing behind.
 #[test]
 fn open_uploads_are_deleted_with_their_bucket() {
-    let mut s = Store::new();
+    let mut s = BucketFixture::new();
     let b = s.bucket;
     let upload = s.data.create_upload(b, "u");
     s.data.part(b, "u", upload, 1, "inline");
     s.data.staged_part(b, "u", upload, 2, 2500);
     s.data.create_upload(b, "another");
     s.data.open_stage(b, "u", 700, Some(upload));
-    assert!(matches!(s.begin(), Answer::Done(_)));
-    assert!(matches!(s.prepare(), Answer::Done(_)));
+    assert!(matches!(s.begin(), ApplyResult::Done(_)));
+    assert!(matches!(s.prepare(), ApplyResult::Done(_)));
     let late = [
         s.data.part_body(b, "u", upload, 3, "late"),
         s.data.complete_body(b, "u", upload, 2, &[(1, 2)], 2506),
         s.data.abort_body(b, "u", upload),
     ];
-    let blocked = Answer::TryAgain(TryAgain::Blocked(s.txn()));
+    let blocked = ApplyResult::TryAgain(TryAgain::Blocked(s.txn()));
     for body in &late {
         assert_eq!(s.data.propose(body.clone(), b"late"), blocked);
     }
     s.decide(true);
     for body in late {
-        let refused = Answer::Refused(Refusal::NoSuchBucket);
+        let refused = ApplyResult::Refused(Refusal::NoSuchBucket);
         assert_eq!(s.data.propose(body, b"late"), refused);
     }
     assert_eq!(
@@ -328,7 +331,7 @@ fn upload_and_bucket_deletion_never_both_succeed() {
     let (mut deleted, mut kept) = (0, 0);
     for seed in 0..300 {
         let mut dice = Dice::new(seed);
-        let mut s = Store::new();
+        let mut s = BucketFixture::new();
         let b = s.bucket;
         let upload = s.data.create_upload(b, "u");
         let (mut objects, mut gone, mut prepared) = (0, false, None);
@@ -339,7 +342,7 @@ fn upload_and_bucket_deletion_never_both_succeed() {
                     let part = s.data.part_body(b, "u", upload, 1 + step, &data);
                     let answer = s.data.propose(part, data.as_bytes());
                     let may = !gone && prepared != Some(true) && objects == 0;
-                    assert_eq!(matches!(answer, Answer::Done(_)), may, "{answer:?}");
+                    assert_eq!(matches!(answer, ApplyResult::Done(_)), may, "{answer:?}");
                 }
                 2 => {
                     let parts = read::parts(&s.data.rows, b, &"u".into(), upload, 0, 99);
@@ -351,17 +354,17 @@ fn upload_and_bucket_deletion_never_both_succeed() {
                     );
                     let complete =
                         (s.data).complete_body(b, "u", upload, parts.counter, &numbers, size);
-                    if let Answer::Done(_) = s.data.answer(complete) {
+                    if let ApplyResult::Done(_) = s.data.answer(complete) {
                         assert!(!gone && prepared != Some(true));
                         objects = 1;
                     }
                 }
                 3 if prepared.is_none() && !gone => {
-                    assert!(matches!(s.begin(), Answer::Done(_)));
+                    assert!(matches!(s.begin(), ApplyResult::Done(_)));
                     let answer = s.prepare();
                     let expected = match objects {
-                        0 => matches!(answer, Answer::Done(_)),
-                        _ => answer == Answer::Refused(Refusal::BucketNotEmpty),
+                        0 => matches!(answer, ApplyResult::Done(_)),
+                        _ => answer == ApplyResult::Refused(Refusal::BucketNotEmpty),
                     };
                     assert!(expected, "{answer:?}");
                     prepared = Some(objects == 0);

@@ -16,11 +16,11 @@ use bytes::Bytes;
 use minikv_base::ids::{
     BucketId, GroupId, PayloadId, StageId, TenantId, TxnId, UploadId, VShard, VersionId,
 };
-use minikv_base::types::{AccountId, Bucket, Deleted, Refusal, Room, Versioning, Written};
+use minikv_base::types::{AccountId, Bucket, Deleted, QuotaAmount, Refusal, Versioning, Written};
 use minikv_proto::{entry as wire, row};
 use prost::Message;
 
-use crate::answer::{Answer, Completed, Done, TryAgain};
+use crate::apply_result::{ApplyResult, Completed, Done, TryAgain};
 use crate::entry::{self, Body, Entry};
 use crate::intent::{TxnRef, TxnState};
 use crate::keys;
@@ -459,7 +459,7 @@ fn golden_rows_of_a_group() {
         gateway: "gw".into(),
     };
     check_row("session", keys::session(0x55), &session);
-    let result = Answer::Done(Done::Number(7)).to_wire();
+    let result = ApplyResult::Done(Done::Number(7)).to_wire();
     check_row("result", keys::result(0x55, 0x66), &result);
     check_row(
         "bucket",
@@ -1140,111 +1140,126 @@ fn golden_answers() {
         etag: "e-2".into(),
         size: 3,
     };
-    let needs = Room {
+    let needs = QuotaAmount {
         bytes: 2,
         objects: 3,
     };
     let answers = [
-        ("done_nothing", Answer::Done(Done::Nothing)),
-        ("done_written", Answer::Done(Done::Written(written.clone()))),
-        ("done_deleted", Answer::Done(Done::Deleted(deleted))),
-        ("done_stage", Answer::Done(Done::Stage(stage_id()))),
-        ("done_upload", Answer::Done(Done::Upload(upload()))),
-        ("done_part_counter", Answer::Done(Done::PartCounter(6))),
-        ("done_completed", Answer::Done(Done::Completed(completed))),
-        ("done_session", Answer::Done(Done::Session(8))),
-        ("done_bucket", Answer::Done(Done::Bucket(bucket))),
-        ("done_more", Answer::Done(Done::More(true))),
-        ("done_txn", Answer::Done(Done::Txn(TxnState::Aborted))),
+        ("done_nothing", ApplyResult::Done(Done::Nothing)),
+        (
+            "done_written",
+            ApplyResult::Done(Done::Written(written.clone())),
+        ),
+        ("done_deleted", ApplyResult::Done(Done::Deleted(deleted))),
+        ("done_stage", ApplyResult::Done(Done::Stage(stage_id()))),
+        ("done_upload", ApplyResult::Done(Done::Upload(upload()))),
+        ("done_part_counter", ApplyResult::Done(Done::PartCounter(6))),
+        (
+            "done_completed",
+            ApplyResult::Done(Done::Completed(completed)),
+        ),
+        ("done_session", ApplyResult::Done(Done::Session(8))),
+        ("done_bucket", ApplyResult::Done(Done::Bucket(bucket))),
+        ("done_more", ApplyResult::Done(Done::More(true))),
+        ("done_txn", ApplyResult::Done(Done::Txn(TxnState::Aborted))),
         (
             "done_transacted",
-            Answer::Done(Done::Transacted(vec![Some(written), None])),
+            ApplyResult::Done(Done::Transacted(vec![Some(written), None])),
         ),
-        ("done_usage", Answer::Done(Done::Usage(usage()))),
-        ("done_number", Answer::Done(Done::Number(15))),
+        ("done_usage", ApplyResult::Done(Done::Usage(usage()))),
+        ("done_number", ApplyResult::Done(Done::Number(15))),
         (
             "refused_precondition_failed",
-            Answer::Refused(Refusal::PreconditionFailed),
+            ApplyResult::Refused(Refusal::PreconditionFailed),
         ),
         (
             "refused_no_such_bucket",
-            Answer::Refused(Refusal::NoSuchBucket),
+            ApplyResult::Refused(Refusal::NoSuchBucket),
         ),
         (
             "refused_bucket_exists",
-            Answer::Refused(Refusal::BucketExists),
+            ApplyResult::Refused(Refusal::BucketExists),
         ),
         (
             "refused_bucket_not_empty",
-            Answer::Refused(Refusal::BucketNotEmpty),
+            ApplyResult::Refused(Refusal::BucketNotEmpty),
         ),
-        ("refused_no_such_key", Answer::Refused(Refusal::NoSuchKey)),
+        (
+            "refused_no_such_key",
+            ApplyResult::Refused(Refusal::NoSuchKey),
+        ),
         (
             "refused_no_such_version",
-            Answer::Refused(Refusal::NoSuchVersion),
+            ApplyResult::Refused(Refusal::NoSuchVersion),
         ),
         (
             "refused_no_such_upload",
-            Answer::Refused(Refusal::NoSuchUpload),
+            ApplyResult::Refused(Refusal::NoSuchUpload),
         ),
         (
             "refused_invalid_part",
-            Answer::Refused(Refusal::InvalidPart(8)),
+            ApplyResult::Refused(Refusal::InvalidPart(8)),
         ),
-        ("refused_stage_gone", Answer::Refused(Refusal::StageGone)),
+        (
+            "refused_stage_gone",
+            ApplyResult::Refused(Refusal::StageGone),
+        ),
         (
             "refused_quota_exceeded",
-            Answer::Refused(Refusal::QuotaExceeded),
+            ApplyResult::Refused(Refusal::QuotaExceeded),
         ),
-        ("refused_locked", Answer::Refused(Refusal::Locked)),
+        ("refused_locked", ApplyResult::Refused(Refusal::Locked)),
         (
             "refused_check_failed",
-            Answer::Refused(Refusal::CheckFailed(12)),
+            ApplyResult::Refused(Refusal::CheckFailed(12)),
         ),
-        ("refused_aborted", Answer::Refused(Refusal::Aborted)),
+        ("refused_aborted", ApplyResult::Refused(Refusal::Aborted)),
         (
             "refused_unsupported",
-            Answer::Refused(Refusal::Unsupported("what".into())),
+            ApplyResult::Refused(Refusal::Unsupported("what".into())),
         ),
         (
             "refused_no_such_tenant",
-            Answer::Refused(Refusal::NoSuchTenant),
+            ApplyResult::Refused(Refusal::NoSuchTenant),
         ),
         (
             "again_stale_placement",
-            Answer::TryAgain(TryAgain::StalePlacement),
+            ApplyResult::TryAgain(TryAgain::StalePlacement),
         ),
         (
             "again_stale_epoch",
-            Answer::TryAgain(TryAgain::StaleEpoch(2)),
+            ApplyResult::TryAgain(TryAgain::StaleEpoch(2)),
         ),
         (
             "again_facts_behind",
-            Answer::TryAgain(TryAgain::FactsBehind(B)),
+            ApplyResult::TryAgain(TryAgain::FactsBehind(B)),
         ),
         (
             "again_needs_allowance",
-            Answer::TryAgain(TryAgain::NeedsAllowance(AccountId::Bucket(B), needs)),
+            ApplyResult::TryAgain(TryAgain::NeedsAllowance(AccountId::Bucket(B), needs)),
         ),
-        ("again_blocked", Answer::TryAgain(TryAgain::Blocked(txn()))),
-        ("again_moved", Answer::TryAgain(TryAgain::Moved(6))),
+        (
+            "again_blocked",
+            ApplyResult::TryAgain(TryAgain::Blocked(txn())),
+        ),
+        ("again_moved", ApplyResult::TryAgain(TryAgain::Moved(6))),
         (
             "again_session_gone",
-            Answer::TryAgain(TryAgain::SessionGone),
+            ApplyResult::TryAgain(TryAgain::SessionGone),
         ),
         (
             "again_parts_changed",
-            Answer::TryAgain(TryAgain::PartsChanged),
+            ApplyResult::TryAgain(TryAgain::PartsChanged),
         ),
         (
             "again_source_changed",
-            Answer::TryAgain(TryAgain::SourceChanged),
+            ApplyResult::TryAgain(TryAgain::SourceChanged),
         ),
-        ("again_not_yet", Answer::TryAgain(TryAgain::NotYet)),
+        ("again_not_yet", ApplyResult::TryAgain(TryAgain::NotYet)),
     ];
     for (name, answer) in answers {
         let bytes = answer.to_wire().encode_to_vec();
-        let read = Answer::of_wire(wire::Answer::decode(bytes.as_slice()).unwrap()).unwrap();
+        let read = ApplyResult::of_wire(wire::Answer::decode(bytes.as_slice()).unwrap()).unwrap();
         assert_eq!(read, answer);
         check("answers", name, &[("answer", &bytes)]);
     }

@@ -11,7 +11,7 @@ use prost::Message;
 use super::golden::{
     B, KEY, V, check, check_row, described, directory_bucket, facts, name, target, version,
 };
-use crate::answer::{Answer, Done};
+use crate::apply_result::{ApplyResult, Done};
 use crate::entry::{self, Body, Entry};
 use crate::keys;
 
@@ -192,15 +192,18 @@ fn golden_answers_of_locks() {
         settings: Bytes::new(),
     };
     for (name, answer) in [
-        ("done_bucket_locked", Answer::Done(Done::Bucket(bucket))),
-        ("refused_no_lock", Answer::Refused(Refusal::NoLock)),
+        (
+            "done_bucket_locked",
+            ApplyResult::Done(Done::Bucket(bucket)),
+        ),
+        ("refused_no_lock", ApplyResult::Refused(Refusal::NoLock)),
         (
             "refused_lock_needs_versions",
-            Answer::Refused(Refusal::LockNeedsVersions),
+            ApplyResult::Refused(Refusal::LockNeedsVersions),
         ),
     ] {
         let bytes = answer.to_wire().encode_to_vec();
-        let read = Answer::of_wire(wire::Answer::decode(bytes.as_slice()).unwrap()).unwrap();
+        let read = ApplyResult::of_wire(wire::Answer::decode(bytes.as_slice()).unwrap()).unwrap();
         assert_eq!(read, answer);
         check("answers", name, &[("answer", &bytes)]);
     }

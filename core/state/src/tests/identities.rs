@@ -5,7 +5,7 @@ use minikv_base::ids::{GroupId, TenantId};
 use minikv_proto::{entry as wire, row};
 
 use super::world::*;
-use crate::answer::{Answer, TryAgain};
+use crate::apply_result::{ApplyResult, TryAgain};
 use crate::entry::Body;
 use crate::{identity, read};
 
@@ -34,8 +34,8 @@ fn put(revision: u64, value: Option<&'static str>) -> Body {
     })
 }
 
-fn stale(now: u64) -> Answer {
-    Answer::TryAgain(TryAgain::StaleEpoch(now))
+fn stale(now: u64) -> ApplyResult {
+    ApplyResult::TryAgain(TryAgain::StaleEpoch(now))
 }
 
 /// A late message must not revive a user's revoked key, even after the user was recreated.
@@ -121,7 +121,7 @@ fn tenant_is_deleted_only_while_it_is_empty() {
     w.done(delete(1, 1, 2));
     assert_eq!(read::tenant(&w.rows, TenantId(2)).unwrap(), None);
     assert_eq!(read::identity(&w.rows).unwrap(), 2);
-    assert!(matches!(w.answer(bucket("more")), Answer::Refused(_)));
+    assert!(matches!(w.answer(bucket("more")), ApplyResult::Refused(_)));
 }
 
 /// Other nodes may have cached data at a revision that lost entries used.

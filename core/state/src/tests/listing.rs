@@ -7,7 +7,7 @@ use minikv_base::ids::{BucketId, VShard};
 use minikv_base::types::{ListItem, ListPoint, ListRequest, Versioning};
 
 use super::world::*;
-use crate::list_merge::{Merge, Next, covers_all};
+use crate::list_merge::{Merge, MergeStep, covers_all};
 use crate::list_versions;
 use crate::read::{Decisions, Lookup};
 
@@ -286,8 +286,8 @@ fn merged_page(
     let mut merge = Merge::new(groups.len(), from, request.max as usize, request.versions);
     loop {
         match merge.step() {
-            Next::Page(page) => return page,
-            Next::Ask(asks) => {
+            MergeStep::Page(page) => return page,
+            MergeStep::Ask(asks) => {
                 for (group, at) in asks {
                     // The first request to a group is for its share of the page only.
                     let request = ListRequest {

@@ -7,7 +7,7 @@ use minikv_base::types::{Refusal, VersionSelector, Versioning};
 use minikv_proto::{entry as wire, row};
 
 use super::world::{World, keys_of_one_vshard, sized};
-use crate::answer::{Answer, Done};
+use crate::apply_result::{ApplyResult, Done};
 use crate::entry::{self, Body, Entry};
 
 pub(super) const DAY: u64 = 86_400_000;
@@ -84,7 +84,7 @@ fn put_body(w: &World, b: BucketId, key: &str, lock: Lock) -> Body {
 
 pub(super) fn put(w: &mut World, b: BucketId, key: &str, lock: Lock) -> VersionId {
     match w.propose(put_body(w, b, key, lock), b"data") {
-        Answer::Done(Done::Written(written)) => written.id,
+        ApplyResult::Done(Done::Written(written)) => written.id,
         other => panic!("{other:?}"),
     }
 }
@@ -164,7 +164,7 @@ fn until(w: &World, b: BucketId, key: &str, id: VersionId) -> Option<u64> {
 #[track_caller]
 fn locked(w: &mut World, body: Body) {
     let before = w.rows.clone();
-    assert_eq!(w.answer(body), Answer::Refused(Refusal::Locked));
+    assert_eq!(w.answer(body), ApplyResult::Refused(Refusal::Locked));
     assert!(w.rows == before, "a rejected entry changed the state");
 }
 
@@ -282,7 +282,7 @@ fn delete_marker_hides_a_protected_version_without_removing_it() {
         Some((Mode::Governance, NOW + DAY)),
         false,
     );
-    assert_eq!(w.answer(body), Answer::Refused(Refusal::NoSuchVersion));
+    assert_eq!(w.answer(body), ApplyResult::Refused(Refusal::NoSuchVersion));
     let body = delete(&w, b, "k", marker, false);
     w.done(body);
     assert_eq!(w.get(b, "k").unwrap().id, id);
@@ -364,7 +364,10 @@ fn transactions_cannot_bypass_object_lock() {
     let one_phase = Body::Transact(wire::Transact {
         part: Some(part(&w, "one")),
     });
-    assert!(matches!(w.propose(one_phase, b"data"), Answer::Done(_)));
+    assert!(matches!(
+        w.propose(one_phase, b"data"),
+        ApplyResult::Done(_)
+    ));
     let one = w.get(b, "one").unwrap().id;
     assert_eq!(until(&w, b, "one", one), Some(w.now_ms + 3 * DAY));
 
@@ -383,7 +386,7 @@ fn transactions_cannot_bypass_object_lock() {
         part: Some(part(&w, "two")),
     });
     let prepared = w.command(session, 1, 1, prepare, b"data");
-    assert!(matches!(prepared, Answer::Done(_)), "{prepared:?}");
+    assert!(matches!(prepared, ApplyResult::Done(_)), "{prepared:?}");
     let prepared_ms = w.now_ms;
     w.done(Body::Finish(wire::Finish {
         txn: Some(name),
@@ -436,7 +439,7 @@ fn lock_requests_are_rejected_without_object_lock() {
         retention: None,
         hold: Some(true),
     };
-    let no_lock = Answer::Refused(Refusal::NoLock);
+    let no_lock = ApplyResult::Refused(Refusal::NoLock);
     let body = put_body(&w, b, "k", lock);
     assert_eq!(w.propose(body, b"data"), no_lock);
     let body = Body::CreateUpload(wire::CreateUpload {
@@ -473,7 +476,7 @@ fn bucket_state_cannot_disable_object_lock() {
             ..w.facts[&b]
         };
         let answer = w.answer(Body::SetFacts(wire::SetFacts { facts: Some(facts) }));
-        assert!(matches!(answer, Answer::Refused(_)), "{answer:?}");
+        assert!(matches!(answer, ApplyResult::Refused(_)), "{answer:?}");
     }
 }
 
@@ -496,7 +499,7 @@ fn default_retention_needs_a_mode_and_one_valid_period() {
             ..w.facts[&b]
         };
         let answer = w.answer(Body::SetFacts(wire::SetFacts { facts: Some(facts) }));
-        assert!(matches!(answer, Answer::Refused(_)), "{answer:?}");
+        assert!(matches!(answer, ApplyResult::Refused(_)), "{answer:?}");
     }
     let facts = row::Facts {
         epoch: 99,
@@ -576,7 +579,7 @@ fn leader_initiated_delete_respects_locks() {
         payload_len: 0,
         body: Some(delete(&w, b, "k", id, false)),
     };
-    assert_eq!(w.apply(&own).answer, Answer::Refused(Refusal::Locked));
+    assert_eq!(w.apply(&own).answer, ApplyResult::Refused(Refusal::Locked));
     assert!(w.find(b, "k", VersionSelector::Id(id)).is_some());
     w.check();
 }
@@ -594,12 +597,14 @@ fn lifecycle_does_not_remove_locked_versions() {
         let id = put(&mut w, b, "k", Lock { retention, hold });
         put(&mut w, b, "k", Lock::default());
         let due = expire(&w, b, "k", id);
-        assert_eq!(w.answer(due.clone()), Answer::Refused(Refusal::Locked));
+        assert_eq!(w.answer(due.clone()), ApplyResult::Refused(Refusal::Locked));
         w.now_ms = NOW + DAY;
         let later = w.answer(due);
         match hold {
-            Some(_) => assert_eq!(later, Answer::Refused(Refusal::Locked)),
-            None => assert!(matches!(later, Answer::Done(Done::Deleted(gone)) if gone.existed)),
+            Some(_) => assert_eq!(later, ApplyResult::Refused(Refusal::Locked)),
+            None => {
+                assert!(matches!(later, ApplyResult::Done(Done::Deleted(gone)) if gone.existed))
+            }
         }
         w.now_ms = NOW;
     }

@@ -8,13 +8,13 @@ use minikv_proto::entry as wire;
 
 use super::locks::{DAY, Lock, Mode, NOW, delete, hold, put, retain, seq, world};
 use super::world::{Dice, World, keys_of_one_vshard, sized};
-use crate::answer::{Answer, Done};
+use crate::apply_result::{ApplyResult, Done};
 use crate::entry::Body;
 use crate::read;
 
 /// A version in the model.
 #[derive(Clone, Debug)]
-struct Known {
+struct LockModelVersion {
     marker: bool,
     lock: Lock,
 }
@@ -22,7 +22,7 @@ struct Known {
 /// The reference model: versions by key and ID, and S3's rules.
 struct Model {
     default: Option<(Mode, u32)>,
-    versions: BTreeMap<(String, VersionId), Known>,
+    versions: BTreeMap<(String, VersionId), LockModelVersion>,
     /// The latest time of an entry that made a version.
     latest: u64,
 }
@@ -35,7 +35,7 @@ impl Model {
             retention: asked.retention.or(self.default.map(of_bucket)),
             hold: asked.hold,
         };
-        let known = Known {
+        let known = LockModelVersion {
             marker: false,
             lock,
         };
@@ -178,7 +178,7 @@ fn step(
         }
         3 => {
             let marker = w.delete(b, &key).marker.unwrap();
-            let known = Known {
+            let known = LockModelVersion {
                 marker: true,
                 lock: Lock::default(),
             };
@@ -201,11 +201,13 @@ fn step(
             let kept = Model::is_kept(&model.versions[&(key.clone(), id)].lock, now, bypass);
             let body = delete(w, b, &key, id, bypass);
             match w.answer(body) {
-                Answer::Done(Done::Deleted(deleted)) => {
+                ApplyResult::Done(Done::Deleted(deleted)) => {
                     assert!(deleted.existed && !kept, "{key} {id} was deleted");
                     model.versions.remove(&(key, id));
                 }
-                Answer::Refused(Refusal::Locked) => assert!(kept, "{key} {id} was not deleted"),
+                ApplyResult::Refused(Refusal::Locked) => {
+                    assert!(kept, "{key} {id} was not deleted")
+                }
                 other => panic!("{other:?}"),
             }
             None
@@ -217,12 +219,12 @@ fn step(
             let known = model.versions.get_mut(&name).unwrap();
             let allowed = Model::may_retain(&known.lock, new, now, bypass);
             match w.answer(body) {
-                Answer::Done(Done::Written(_)) => {
+                ApplyResult::Done(Done::Written(_)) => {
                     assert!(allowed && !known.marker);
                     known.lock.retention = new;
                 }
-                Answer::Refused(Refusal::Locked) => assert!(!allowed),
-                Answer::Refused(Refusal::NoSuchVersion) => assert!(known.marker),
+                ApplyResult::Refused(Refusal::Locked) => assert!(!allowed),
+                ApplyResult::Refused(Refusal::NoSuchVersion) => assert!(known.marker),
                 other => panic!("{other:?}"),
             }
             None
@@ -233,11 +235,11 @@ fn step(
             let body = hold(w, b, &name.0, name.1, on);
             let known = model.versions.get_mut(&name).unwrap();
             match w.answer(body) {
-                Answer::Done(Done::Written(_)) => {
+                ApplyResult::Done(Done::Written(_)) => {
                     assert!(!known.marker);
                     known.lock.hold = Some(on);
                 }
-                Answer::Refused(Refusal::NoSuchVersion) => assert!(known.marker),
+                ApplyResult::Refused(Refusal::NoSuchVersion) => assert!(known.marker),
                 other => panic!("{other:?}"),
             }
             None
@@ -271,11 +273,11 @@ fn copy(
         source_seq: seq(b, key, *id).unwrap(),
     };
     match w.answer(Body::Copy(copy)) {
-        Answer::Done(Done::Written(written)) => {
+        ApplyResult::Done(Done::Written(written)) => {
             model.made(to, written.id, Lock::default(), now);
             Some(((to.to_owned(), written.id), None))
         }
-        Answer::Refused(Refusal::NoSuchKey) => {
+        ApplyResult::Refused(Refusal::NoSuchKey) => {
             assert!(model.versions[&(key.clone(), *id)].marker);
             None
         }

@@ -5,7 +5,7 @@ use minikv_base::types::Versioning;
 use minikv_proto::{entry as wire, row};
 
 use super::world::*;
-use crate::answer::{Answer, TryAgain};
+use crate::apply_result::{ApplyResult, TryAgain};
 use crate::entry::Body;
 use crate::read;
 
@@ -18,13 +18,19 @@ fn as_they_are(w: &World, nodes: &[u64]) -> Vec<InLife> {
     nodes.iter().map(in_life).collect()
 }
 
-fn claim(w: &mut World, b: BucketId, key: &str, nodes: &[u64]) -> (StageId, Answer) {
+fn claim(w: &mut World, b: BucketId, key: &str, nodes: &[u64]) -> (StageId, ApplyResult) {
     let stage = w.open_stage(b, key, 10, None);
     let holders = as_they_are(w, nodes);
     (stage, claim_of(w, b, key, stage, &holders))
 }
 
-fn claim_of(w: &mut World, b: BucketId, key: &str, stage: StageId, holders: &[InLife]) -> Answer {
+fn claim_of(
+    w: &mut World,
+    b: BucketId,
+    key: &str,
+    stage: StageId,
+    holders: &[InLife],
+) -> ApplyResult {
     let Body::Put(mut put) = w.claim_body(b, key, stage, "e", 10) else {
         panic!()
     };
@@ -42,7 +48,7 @@ fn learner(w: &mut World, node: u64) -> u64 {
     w.index
 }
 
-fn admit(w: &mut World, node: u64, retire: u64, confirmed_index: u64) -> Answer {
+fn admit(w: &mut World, node: u64, retire: u64, confirmed_index: u64) -> ApplyResult {
     w.answer(Body::Admit(wire::Admit {
         node,
         retire,
@@ -79,7 +85,7 @@ fn three_members(w: &mut World) {
         let entered = learner(w, node);
         assert_eq!(
             admit(w, node, 0, entered),
-            Answer::Done(crate::answer::Done::Nothing)
+            ApplyResult::Done(crate::apply_result::Done::Nothing)
         );
     }
     w.done(Body::Retired(wire::Retired { node: 0, term: 0 }));
@@ -96,7 +102,7 @@ fn claim_needs_a_majority_and_lists_the_missing_copies() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
-    let again = Answer::TryAgain(TryAgain::StalePlacement);
+    let again = ApplyResult::TryAgain(TryAgain::StalePlacement);
     assert_eq!(claim(&mut w, b, "k", &[1]).1, again);
     assert_eq!(
         claim(&mut w, b, "k", &[1, 7, 8]).1,
@@ -104,7 +110,7 @@ fn claim_needs_a_majority_and_lists_the_missing_copies() {
         "non-members do not count"
     );
     let (stage, done) = claim(&mut w, b, "k", &[1, 3]);
-    assert!(matches!(done, Answer::Done(_)));
+    assert!(matches!(done, ApplyResult::Done(_)));
     assert_eq!(short_items(&w), [(stage.index, vec![2])]);
     has_its_copy(&mut w, stage, 2);
     assert_eq!(short_items(&w), []);
@@ -125,7 +131,7 @@ fn replacement_counts_only_once_it_has_every_chunk() {
     // A claim that the learner did not acknowledge: it lacks that one.
     let (stage, _) = claim(&mut w, b, "k", &[1, 2, 3]);
     assert_eq!(short_items(&w), [(stage.index, vec![4])]);
-    let not_yet = Answer::TryAgain(TryAgain::NotYet);
+    let not_yet = ApplyResult::TryAgain(TryAgain::NotYet);
     assert_eq!(
         admit(&mut w, 4, 1, entered),
         not_yet,
@@ -142,14 +148,14 @@ fn replacement_counts_only_once_it_has_every_chunk() {
     assert_eq!(short_items(&w), [(thin.index, vec![2, 4])]);
     assert_eq!(admit(&mut w, 4, 1, entered), not_yet);
     has_its_copy(&mut w, thin, 4);
-    assert!(matches!(admit(&mut w, 4, 1, entered), Answer::Done(_)));
+    assert!(matches!(admit(&mut w, 4, 1, entered), ApplyResult::Done(_)));
     // Both memberships count now: {1, 2, 3} and {2, 3, 4}.
     assert_eq!(
         claim(&mut w, b, "x", &[1, 2]).1,
-        Answer::TryAgain(TryAgain::StalePlacement)
+        ApplyResult::TryAgain(TryAgain::StalePlacement)
     );
     let (late, claimed) = claim(&mut w, b, "y", &[2, 3]);
-    assert!(matches!(claimed, Answer::Done(_)));
+    assert!(matches!(claimed, ApplyResult::Done(_)));
     let mut cancelled = w.clone();
     w.done(Body::Retired(wire::Retired { node: 1, term: 0 }));
     let nodes = |w: &World| {
@@ -162,7 +168,7 @@ fn replacement_counts_only_once_it_has_every_chunk() {
     assert_eq!(nodes(&w), [2, 3, 4]);
     assert_eq!(
         claim(&mut w, b, "z", &[1, 2]).1,
-        Answer::TryAgain(TryAgain::StalePlacement),
+        ApplyResult::TryAgain(TryAgain::StalePlacement),
         "1 is not a member"
     );
     cancelled.done(Body::CancelAdmit(wire::CancelAdmit { node: 4, term: 0 }));
@@ -181,7 +187,7 @@ fn replacement_counts_only_once_it_has_every_chunk() {
     );
     assert!(matches!(
         claim(&mut cancelled, b, "w", &[1, 2]).1,
-        Answer::Done(_)
+        ApplyResult::Done(_)
     ));
     w.check();
 }
@@ -193,15 +199,15 @@ fn leader_view_of_the_membership_counts_only_in_its_term() {
     let mut w = World::new();
     three_members(&mut w);
     let entered = learner(&mut w, 4);
-    assert!(matches!(admit(&mut w, 4, 1, entered), Answer::Done(_)));
-    let not_yet = Answer::TryAgain(TryAgain::NotYet);
+    assert!(matches!(admit(&mut w, 4, 1, entered), ApplyResult::Done(_)));
+    let not_yet = ApplyResult::TryAgain(TryAgain::NotYet);
     // Entries of this world are of term 7.
     let (this, other) = (7, 8);
     let cancel = |term| Body::CancelAdmit(wire::CancelAdmit { node: 4, term });
     let retired = |term| Body::Retired(wire::Retired { node: 1, term });
     assert_eq!(w.answer(cancel(other)), not_yet);
     assert_eq!(w.answer(retired(other)), not_yet);
-    assert!(matches!(w.answer(retired(this)), Answer::Done(_)));
+    assert!(matches!(w.answer(retired(this)), ApplyResult::Done(_)));
 }
 
 /// Its copies no longer count, and its missing copies are no longer awaited.
@@ -212,7 +218,7 @@ fn missing_copies_list_drops_a_node_that_left() {
     three_members(&mut w);
     let entered = learner(&mut w, 4);
     let (stage, _) = claim(&mut w, b, "k", &[2, 3, 4]);
-    assert!(matches!(admit(&mut w, 4, 1, entered), Answer::Done(_)));
+    assert!(matches!(admit(&mut w, 4, 1, entered), ApplyResult::Done(_)));
     let gone = |node| {
         Body::ShortDone(wire::ShortDone {
             stage: Some(stage.to_row()),
@@ -253,7 +259,7 @@ fn missing_copy_of_a_lost_member_does_not_block_changes() {
         let entered = learner(&mut w, node);
         assert!(matches!(
             admit(&mut w, node, retire, entered),
-            Answer::Done(_)
+            ApplyResult::Done(_)
         ));
         w.done(Body::Retired(wire::Retired {
             node: retire,
@@ -276,7 +282,7 @@ fn member_that_misses_thousands_of_copies_can_be_replaced() {
     assert_eq!(short_items(&w).len(), 2_100);
     let entered = learner(&mut w, 4);
     let admitted = admit(&mut w, 4, 3, entered);
-    assert!(matches!(admitted, Answer::Done(_)), "{admitted:?}");
+    assert!(matches!(admitted, ApplyResult::Done(_)), "{admitted:?}");
     w.check();
 }
 
@@ -290,7 +296,7 @@ fn members_that_miss_different_items_do_not_stop_a_change() {
     claim(&mut w, b, "k2", &[2, 3]);
     let entered = learner(&mut w, 4);
     let admitted = admit(&mut w, 4, 3, entered);
-    assert!(matches!(admitted, Answer::Done(_)), "{admitted:?}");
+    assert!(matches!(admitted, ApplyResult::Done(_)), "{admitted:?}");
     w.check();
 }
 
@@ -304,16 +310,16 @@ fn upload_that_began_before_its_group_grew_can_be_claimed() {
     let [whole, thin, alone] = early;
     three_members(&mut w);
     let all = as_they_are(&w, &[1, 2, 3]);
-    let stale = Answer::TryAgain(TryAgain::StalePlacement);
+    let stale = ApplyResult::TryAgain(TryAgain::StalePlacement);
     assert_eq!(claim_of(&mut w, b, "k", alone, &all[..1]), stale);
     assert!(matches!(
         claim_of(&mut w, b, "k", whole, &all),
-        Answer::Done(_)
+        ApplyResult::Done(_)
     ));
     assert_eq!(short_items(&w), []);
     assert!(matches!(
         claim_of(&mut w, b, "k", thin, &all[..2]),
-        Answer::Done(_)
+        ApplyResult::Done(_)
     ));
     assert_eq!(short_items(&w), [(thin.index, vec![3])]);
     w.check();
@@ -326,7 +332,7 @@ fn acknowledgment_without_a_life_does_not_count() {
     let b = w.bucket(1, Versioning::Off);
     three_members(&mut w);
     let stage = w.open_stage(b, "k", 10, None);
-    let stale = Answer::TryAgain(TryAgain::StalePlacement);
+    let stale = ApplyResult::TryAgain(TryAgain::StalePlacement);
     let unknown = [(1, 0), (2, 0), (3, 0)];
     assert_eq!(claim_of(&mut w, b, "k", stage, &unknown), stale);
     let Body::Put(mut put) = w.claim_body(b, "k", stage, "e", 10) else {
@@ -361,7 +367,10 @@ fn acknowledgments_from_before_a_node_left_do_not_count() {
             assert_eq!(stage, said.index);
             has_its_copy(w, said, node);
         }
-        assert!(matches!(admit(w, node, retire, entered), Answer::Done(_)));
+        assert!(matches!(
+            admit(w, node, retire, entered),
+            ApplyResult::Done(_)
+        ));
         w.done(Body::Retired(wire::Retired {
             node: retire,
             term: 0,
@@ -372,12 +381,12 @@ fn acknowledgments_from_before_a_node_left_do_not_count() {
     // 1, 2 and 3 acknowledged the upload; 4 joined while it was in progress.
     assert!(matches!(
         claim_of(&mut w, b, "k", uploaded, &before),
-        Answer::Done(_)
+        ApplyResult::Done(_)
     ));
     assert!(short_items(&w).contains(&(uploaded.index, vec![3, 4])));
     assert_eq!(
         claim_of(&mut w, b, "l", also, &[before[0], before[2]]),
-        Answer::TryAgain(TryAgain::StalePlacement),
+        ApplyResult::TryAgain(TryAgain::StalePlacement),
         "only one of the two acknowledged copies is left"
     );
     said_by_a_member(&mut w, uploaded, 3, before[2].1);
@@ -388,12 +397,12 @@ fn acknowledgments_from_before_a_node_left_do_not_count() {
     has_its_copy(&mut w, uploaded, 4);
     let entered = read::member_since(&w.rows, 3).unwrap();
     has_its_copy(&mut w, said, 3);
-    assert!(matches!(admit(&mut w, 3, 4, entered), Answer::Done(_)));
+    assert!(matches!(admit(&mut w, 3, 4, entered), ApplyResult::Done(_)));
     w.done(Body::Retired(wire::Retired { node: 4, term: 0 }));
     let again = as_they_are(&w, &[1, 3]);
     assert!(matches!(
         claim_of(&mut w, b, "l", also, &again),
-        Answer::Done(_)
+        ApplyResult::Done(_)
     ));
     w.check();
 }

@@ -6,17 +6,13 @@ pub mod ttl_helpers;
 pub mod world;
 
 #[cfg(test)]
-mod aging;
-#[cfg(test)]
-mod allowances;
-#[cfg(test)]
 mod changes;
-#[cfg(test)]
-mod deals_model;
 #[cfg(test)]
 mod delete_bucket;
 #[cfg(test)]
-mod giving_up;
+mod duplicate_delivery;
+#[cfg(test)]
+mod fuzzed_entries;
 #[cfg(test)]
 mod golden;
 #[cfg(test)]
@@ -26,13 +22,11 @@ mod golden_cluster;
 #[cfg(test)]
 mod golden_lock;
 #[cfg(test)]
-mod golden_timer;
-#[cfg(test)]
-mod history;
-#[cfg(test)]
-mod hostile;
+mod golden_ttl;
 #[cfg(test)]
 mod identities;
+#[cfg(test)]
+mod lifecycle;
 #[cfg(test)]
 mod listing;
 #[cfg(test)]
@@ -46,16 +40,22 @@ mod model;
 #[cfg(test)]
 mod objects;
 #[cfg(test)]
+mod quorum_recovery;
+#[cfg(test)]
+mod quota_model;
+#[cfg(test)]
+mod quota_shares;
+#[cfg(test)]
 mod replay;
 #[cfg(test)]
 mod sessions;
 #[cfg(test)]
 mod tags;
 #[cfg(test)]
-mod timers;
-#[cfg(test)]
-mod timers_model;
-#[cfg(test)]
 mod transactions;
+#[cfg(test)]
+mod ttl;
+#[cfg(test)]
+mod ttl_model;
 #[cfg(test)]
 mod uploads;

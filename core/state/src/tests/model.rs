@@ -7,12 +7,12 @@ use minikv_base::types::{Conditions, ListItem, ListRequest, Refusal, VersionSele
 use minikv_proto::entry as wire;
 
 use super::world::*;
-use crate::answer::{Answer, Done};
+use crate::apply_result::{ApplyResult, Done};
 use crate::entry::Body;
 use crate::read;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Known {
+struct ModelVersion {
     id: VersionId,
     null: bool,
     marker: bool,
@@ -22,20 +22,20 @@ struct Known {
 
 #[derive(Default)]
 struct Model {
-    versions: BTreeMap<(BucketId, String), Vec<Known>>,
+    versions: BTreeMap<(BucketId, String), Vec<ModelVersion>>,
     versioning: BTreeMap<BucketId, Versioning>,
 }
 
 impl Model {
-    fn newest(&self, b: BucketId, key: &str) -> Option<&Known> {
+    fn newest(&self, b: BucketId, key: &str) -> Option<&ModelVersion> {
         self.versions.get(&(b, key.to_owned()))?.first()
     }
 
-    fn object(&self, b: BucketId, key: &str) -> Option<&Known> {
+    fn object(&self, b: BucketId, key: &str) -> Option<&ModelVersion> {
         self.newest(b, key).filter(|known| !known.marker)
     }
 
-    fn install(&mut self, b: BucketId, key: &str, new: Known) {
+    fn install(&mut self, b: BucketId, key: &str, new: ModelVersion) {
         let versions = self.versions.entry((b, key.to_owned())).or_default();
         if new.null {
             versions.retain(|known| !known.null);
@@ -48,7 +48,7 @@ impl Model {
     }
 
     fn put(&mut self, b: BucketId, key: &str, id: VersionId, etag: &str, size: u64) {
-        let new = Known {
+        let new = ModelVersion {
             id,
             null: self.null(b),
             marker: false,
@@ -58,7 +58,12 @@ impl Model {
         self.install(b, key, new);
     }
 
-    fn remove(&mut self, b: BucketId, key: &str, which: impl Fn(&Known) -> bool) -> Option<Known> {
+    fn remove(
+        &mut self,
+        b: BucketId,
+        key: &str,
+        which: impl Fn(&ModelVersion) -> bool,
+    ) -> Option<ModelVersion> {
         let versions = self.versions.get_mut(&(b, key.to_owned()))?;
         let at = versions.iter().position(which)?;
         Some(versions.remove(at))
@@ -71,7 +76,7 @@ impl Model {
                 max: 37,
                 ..ListRequest::default()
             };
-            let found: Vec<(String, Known, bool)> = w
+            let found: Vec<(String, ModelVersion, bool)> = w
                 .list(b, &request)
                 .into_iter()
                 .map(|item| match item {
@@ -83,7 +88,7 @@ impl Model {
                     other => panic!("{other:?}"),
                 })
                 .collect();
-            let expected: Vec<(String, Known, bool)> = self
+            let expected: Vec<(String, ModelVersion, bool)> = self
                 .versions
                 .iter()
                 .filter(|((bucket, _), _)| *bucket == b)
@@ -129,8 +134,8 @@ impl Model {
     }
 }
 
-fn known(version: &minikv_base::types::Version) -> Known {
-    Known {
+fn known(version: &minikv_base::types::Version) -> ModelVersion {
+    ModelVersion {
         id: version.id,
         null: version.is_null,
         marker: version.is_delete_marker,
@@ -195,7 +200,7 @@ fn one_step(
             assert_eq!(deleted.existed, existed);
             match deleted.marker {
                 Some(id) => {
-                    let marker = Known {
+                    let marker = ModelVersion {
                         id,
                         null: model.null(b),
                         marker: true,
@@ -218,7 +223,7 @@ fn one_step(
             let (b, key, stage) = open.stages.remove(at);
             let size = 1 + dice.below(4000);
             match w.answer(w.claim_body(b, &key, stage, "staged", size)) {
-                Answer::Done(Done::Written(written)) => {
+                ApplyResult::Done(Done::Written(written)) => {
                     model.put(b, &key, written.id, "staged", size)
                 }
                 other => panic!("{other:?}"),
@@ -283,11 +288,11 @@ fn put(w: &mut World, dice: &mut Dice, model: &mut Model, b: BucketId, key: &str
     };
     let body = w.put_body(b, key, &data, &conditions);
     match (w.propose(body, data.as_bytes()), refusal) {
-        (Answer::Done(Done::Written(written)), None) => {
+        (ApplyResult::Done(Done::Written(written)), None) => {
             assert_eq!(written.is_null, model.null(b));
             model.put(b, key, written.id, &data, data.len() as u64);
         }
-        (Answer::Refused(found), Some(expected)) => assert_eq!(found, expected),
+        (ApplyResult::Refused(found), Some(expected)) => assert_eq!(found, expected),
         other => panic!("{other:?}"),
     }
 }
@@ -351,8 +356,10 @@ fn copy(w: &mut World, dice: &mut Dice, model: &mut Model, b: BucketId, keys: &[
         source_seq: source.id.open(vshard).unwrap(),
     };
     match w.answer(Body::Copy(copy)) {
-        Answer::Done(Done::Written(written)) => model.put(b, to, written.id, "copy", source.size),
-        Answer::Refused(Refusal::NoSuchKey) => assert!(source.marker),
+        ApplyResult::Done(Done::Written(written)) => {
+            model.put(b, to, written.id, "copy", source.size)
+        }
+        ApplyResult::Refused(Refusal::NoSuchKey) => assert!(source.marker),
         other => panic!("{other:?}"),
     }
 }

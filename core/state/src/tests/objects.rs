@@ -6,7 +6,7 @@ use minikv_base::types::{Conditions, Refusal, VersionSelector, Versioning};
 use minikv_proto::entry as wire;
 
 use super::world::*;
-use crate::answer::{Answer, Done, TryAgain};
+use crate::apply_result::{ApplyResult, Done, TryAgain};
 use crate::entry::{self, Body};
 use crate::read;
 
@@ -47,7 +47,7 @@ fn losing_writer_leaves_nothing() {
     let body = w.put_body(b, "lock", "yours", &if_none_match_any());
     assert_eq!(
         w.propose(body, b"yours"),
-        Answer::Refused(Refusal::PreconditionFailed)
+        ApplyResult::Refused(Refusal::PreconditionFailed)
     );
     assert!(w.rows == before);
     w.check();
@@ -115,7 +115,9 @@ fn null_versions_come_and_go_as_versioning_changes() {
         bypass_governance: false,
     });
     match w.answer(gone) {
-        Answer::Done(Done::Deleted(deleted)) => assert!(deleted.removed_marker && deleted.existed),
+        ApplyResult::Done(Done::Deleted(deleted)) => {
+            assert!(deleted.removed_marker && deleted.existed)
+        }
         other => panic!("{other:?}"),
     }
     assert_eq!(w.get(b, "k").unwrap().id, v3.id);
@@ -141,7 +143,7 @@ fn claim_turns_the_stage_into_an_object() {
     assert!(matches!(object.content, Content::Chunks(run) if run.count == 3 && run.stage == stage));
     assert_eq!(
         w.answer(w.claim_body(b, "big", stage, "e", 2500)),
-        Answer::Refused(Refusal::StageGone)
+        ApplyResult::Refused(Refusal::StageGone)
     );
     w.check();
     // Overwritten, its chunks wait on the free list for their release.
@@ -169,7 +171,7 @@ fn only_a_final_rejection_of_a_claim_frees_its_stage() {
     staged.copies[0].nodes = vec![99];
     assert_eq!(
         w.answer(Body::Put(put)),
-        Answer::TryAgain(TryAgain::StalePlacement)
+        ApplyResult::TryAgain(TryAgain::StalePlacement)
     );
     assert!(
         read::stage(&w.rows, minikv_base::ids::VShard::of(b, b"big"), stage)
@@ -184,7 +186,7 @@ fn only_a_final_rejection_of_a_claim_frees_its_stage() {
     put.conditions = entry::conditions(&if_none_match_any());
     assert_eq!(
         w.answer(Body::Put(put)),
-        Answer::Refused(Refusal::PreconditionFailed)
+        ApplyResult::Refused(Refusal::PreconditionFailed)
     );
     assert!(
         read::stage(&w.rows, minikv_base::ids::VShard::of(b, b"big"), stage)
@@ -216,7 +218,7 @@ fn late_claim_of_an_abandoned_stage_is_rejected() {
     w.done(Body::Abandon(wire::Abandon { stages: vec![at] }));
     assert_eq!(
         w.answer(w.claim_body(b, "big", stage, "e", 10)),
-        Answer::Refused(Refusal::StageGone)
+        ApplyResult::Refused(Refusal::StageGone)
     );
     w.check();
 }
@@ -256,7 +258,10 @@ fn copy_shares_its_data_until_the_last_reference_is_deleted() {
     );
     let late = copy(&w, &keys[0], &keys[1]);
     w.delete(b, &keys[0]);
-    assert_eq!(w.answer(late), Answer::TryAgain(TryAgain::SourceChanged));
+    assert_eq!(
+        w.answer(late),
+        ApplyResult::TryAgain(TryAgain::SourceChanged)
+    );
     w.delete(b, &keys[2]);
     w.release_all();
     assert_eq!(w.bytes_held(), (0, 1), "one reference is left");
@@ -281,20 +286,20 @@ fn command_planned_with_another_bucket_state_is_retryable() {
     let unknown = w.put_body(b, "k", "x", &Conditions::default());
     assert_eq!(
         w.propose(unknown, b"x"),
-        Answer::TryAgain(TryAgain::FactsBehind(b))
+        ApplyResult::TryAgain(TryAgain::FactsBehind(b))
     );
     w.bucket(5, Versioning::Off);
     let old = w.put_body(b, "k", "x", &Conditions::default());
     w.bucket(5, Versioning::Enabled);
     assert_eq!(
         w.propose(old, b"x"),
-        Answer::TryAgain(TryAgain::StaleEpoch(2))
+        ApplyResult::TryAgain(TryAgain::StaleEpoch(2))
     );
     w.facts.get_mut(&b).unwrap().epoch = 9;
     let ahead = w.put_body(b, "k", "x", &Conditions::default());
     assert_eq!(
         w.propose(ahead, b"x"),
-        Answer::TryAgain(TryAgain::FactsBehind(b))
+        ApplyResult::TryAgain(TryAgain::FactsBehind(b))
     );
     // An older copy of the bucket state changes nothing.
     let old = minikv_proto::row::Facts {
@@ -318,14 +323,17 @@ fn command_for_a_shard_of_another_group_changes_nothing() {
         .map(|n| format!("o{n}"))
         .find(|key| minikv_base::ids::VShard::of(b, key.as_bytes()).0 != 77);
     let body = w.put_body(b, &elsewhere.unwrap(), "x", &Conditions::default());
-    assert_eq!(w.propose(body, b"x"), Answer::TryAgain(TryAgain::Moved(0)));
+    assert_eq!(
+        w.propose(body, b"x"),
+        ApplyResult::TryAgain(TryAgain::Moved(0))
+    );
     let Body::Put(mut put) = w.put_body(b, &here, "y", &Conditions::default()) else {
         panic!()
     };
     put.target.as_mut().unwrap().vshard_epoch = 2;
     assert_eq!(
         w.propose(Body::Put(put), b"y"),
-        Answer::TryAgain(TryAgain::Moved(1))
+        ApplyResult::TryAgain(TryAgain::Moved(1))
     );
     w.check();
 }

@@ -17,11 +17,11 @@ use minikv_base::types::{Conditions, Versioning};
 use minikv_proto::entry as wire;
 use prost::Message;
 
-use super::delete_bucket::Store;
+use super::delete_bucket::BucketFixture;
 use super::model::any_history;
 use super::transactions::{absent, erase, finish, prepare, txn, write};
 use super::world::*;
-use crate::answer::{Answer, Done};
+use crate::apply_result::{ApplyResult, Done};
 use crate::entry::{Body, Entry};
 
 /// A group that keeps its log.
@@ -96,9 +96,9 @@ fn transactions_of_version_0_1_replay_identically() {
             let writes = vec![write(&w, b, "a", "new", 0), erase(&w, b, "b")];
             let body = prepare(&t, vec![absent(&w, b, "c")], writes);
             let prepared = w.command(session, sequence, 1, body, b"new");
-            assert!(matches!(prepared, Answer::Done(_)), "{prepared:?}");
+            assert!(matches!(prepared, ApplyResult::Done(_)), "{prepared:?}");
             let put = w.put_body(b, "a", "mine", &Conditions::default());
-            assert!(matches!(w.propose(put, b"mine"), Answer::TryAgain(_)));
+            assert!(matches!(w.propose(put, b"mine"), ApplyResult::TryAgain(_)));
             w.done(finish(&t, committed));
             w.put(b, "b", "between");
         }
@@ -107,7 +107,7 @@ fn transactions_of_version_0_1_replay_identically() {
             ..Default::default()
         };
         let body = Body::Transact(wire::Transact { part: Some(part) });
-        assert!(matches!(w.propose(body, b"onetwo"), Answer::Done(_)));
+        assert!(matches!(w.propose(body, b"onetwo"), ApplyResult::Done(_)));
         w
     });
 }
@@ -116,13 +116,13 @@ fn transactions_of_version_0_1_replay_identically() {
 #[test]
 fn deletions_with_open_uploads_replay_identically() {
     check("deleted_bucket_with_uploads", GROUP, || {
-        let mut s = Store::of(group(GroupId::DIRECTORY), group(GROUP));
+        let mut s = BucketFixture::of(group(GroupId::DIRECTORY), group(GROUP));
         let upload = s.data.create_upload(s.bucket, "u");
         s.data.part(s.bucket, "u", upload, 1, "part");
         s.data.staged_part(s.bucket, "u", upload, 2, 2500);
         s.data.open_stage(s.bucket, "u", 700, Some(upload));
-        assert!(matches!(s.begin(), Answer::Done(_)));
-        assert!(matches!(s.prepare(), Answer::Done(_)));
+        assert!(matches!(s.begin(), ApplyResult::Done(_)));
+        assert!(matches!(s.prepare(), ApplyResult::Done(_)));
         s.decide(true);
         s.sweep();
         s.data
@@ -131,23 +131,23 @@ fn deletions_with_open_uploads_replay_identically() {
 
 /// A bucket with an open upload is not deleted. Later, without the upload, it is deleted while a
 /// stage is open.
-fn deleted_bucket() -> Store {
-    let mut s = Store::of(group(GroupId::DIRECTORY), group(GROUP));
+fn deleted_bucket() -> BucketFixture {
+    let mut s = BucketFixture::of(group(GroupId::DIRECTORY), group(GROUP));
     s.with_uploads = false;
     let upload = s.data.create_upload(s.bucket, "u");
     s.data.part(s.bucket, "u", upload, 1, "part");
-    assert!(matches!(s.begin(), Answer::Done(_)));
-    assert!(matches!(s.prepare(), Answer::Refused(_)));
+    assert!(matches!(s.begin(), ApplyResult::Done(_)));
+    assert!(matches!(s.prepare(), ApplyResult::Refused(_)));
     s.decide(false);
     s.data.part(s.bucket, "u", upload, 2, "another");
     let abort = s.data.abort_body(s.bucket, "u", upload);
     assert_eq!(s.data.done(abort), Done::Nothing);
     let stage = s.data.open_stage(s.bucket, "k", 10, None);
-    assert!(matches!(s.begin(), Answer::Done(_)));
-    assert!(matches!(s.prepare(), Answer::Done(_)));
+    assert!(matches!(s.begin(), ApplyResult::Done(_)));
+    assert!(matches!(s.prepare(), ApplyResult::Done(_)));
     s.decide(true);
     let claim = s.data.claim_body(s.bucket, "k", stage, "e", 10);
-    assert!(matches!(s.data.answer(claim), Answer::Refused(_)));
+    assert!(matches!(s.data.answer(claim), ApplyResult::Refused(_)));
     s.data.release_all();
     s
 }

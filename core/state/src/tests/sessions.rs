@@ -4,7 +4,7 @@ use minikv_base::types::{Conditions, Refusal, Versioning};
 use minikv_proto::entry as wire;
 
 use super::world::*;
-use crate::answer::{Answer, Done, TryAgain};
+use crate::apply_result::{ApplyResult, Done, TryAgain};
 use crate::entry::Body;
 use crate::session::WINDOW;
 use crate::{keys, read};
@@ -16,7 +16,7 @@ fn second_delivery_returns_the_first_result() {
     let s = w.open_session();
     let body = w.put_body(b, "k", "one", &Conditions::default());
     let first = w.command(s, 1, 1, body.clone(), b"one");
-    assert!(matches!(first, Answer::Done(Done::Written(_))));
+    assert!(matches!(first, ApplyResult::Done(Done::Written(_))));
     let before = w.rows.clone();
     assert_eq!(w.command(s, 1, 1, body.clone(), b"one"), first);
     assert!(w.rows == before);
@@ -29,12 +29,12 @@ fn second_delivery_returns_the_first_result() {
     let refused = w.put_body(b, "k", "two", &create);
     assert_eq!(
         w.command(s, 2, 1, refused.clone(), b"two"),
-        Answer::Refused(Refusal::PreconditionFailed)
+        ApplyResult::Refused(Refusal::PreconditionFailed)
     );
     w.delete(b, "k");
     assert_eq!(
         w.command(s, 2, 1, refused, b"two"),
-        Answer::Refused(Refusal::PreconditionFailed)
+        ApplyResult::Refused(Refusal::PreconditionFailed)
     );
     w.check();
 }
@@ -47,7 +47,7 @@ fn closed_sequence_or_unknown_session_changes_nothing() {
     let body = w.put_body(b, "k", "x", &Conditions::default());
     w.command(s, 5, 5, body.clone(), b"x");
     let before = w.rows.clone();
-    let gone = Answer::TryAgain(TryAgain::SessionGone);
+    let gone = ApplyResult::TryAgain(TryAgain::SessionGone);
     assert_eq!(
         w.command(s, 4, 4, body.clone(), b"x"),
         gone,
@@ -68,10 +68,13 @@ fn retryable_result_is_not_stored() {
     w.bucket(1, Versioning::Enabled);
     assert_eq!(
         w.command(s, 1, 1, early, b"x"),
-        Answer::TryAgain(TryAgain::StaleEpoch(2))
+        ApplyResult::TryAgain(TryAgain::StaleEpoch(2))
     );
     let anew = w.put_body(b, "k", "x", &Conditions::default());
-    assert!(matches!(w.command(s, 1, 1, anew, b"x"), Answer::Done(_)));
+    assert!(matches!(
+        w.command(s, 1, 1, anew, b"x"),
+        ApplyResult::Done(_)
+    ));
     w.check();
 }
 
@@ -91,7 +94,7 @@ fn results_are_kept_for_open_sequences_only() {
     let full = w.command(s, 490 + WINDOW, 1, body, b"x");
     assert_eq!(
         full,
-        Answer::TryAgain(TryAgain::NotYet),
+        ApplyResult::TryAgain(TryAgain::NotYet),
         "its gateway waits"
     );
     w.check();
@@ -113,7 +116,7 @@ fn session_ends_at_once_and_its_results_are_deleted_later() {
     let body = w.put_body(b, "k", "y", &Conditions::default());
     assert_eq!(
         w.command(s, 701, 1, body, b"y"),
-        Answer::TryAgain(TryAgain::SessionGone)
+        ApplyResult::TryAgain(TryAgain::SessionGone)
     );
     let mut entries = 1;
     while w.done(end.clone()) == Done::More(true) {

@@ -6,7 +6,7 @@ use minikv_base::types::{Refusal, VersionSelector, Versioning};
 use minikv_proto::entry as wire;
 
 use super::world::{World, keys_of_one_vshard};
-use crate::answer::{Answer, Done};
+use crate::apply_result::{ApplyResult, Done};
 use crate::entry::Body;
 
 fn tag(w: &World, b: BucketId, key: &str, version: Option<u64>, tags: &str) -> Body {
@@ -66,7 +66,7 @@ fn missing_key_or_delete_marker_cannot_be_tagged() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let refused = |w: &mut World, body, refusal| {
-        assert_eq!(w.answer(body), Answer::Refused(refusal));
+        assert_eq!(w.answer(body), ApplyResult::Refused(refusal));
     };
     let body = tag(&w, b, "k", None, "t");
     refused(&mut w, body, Refusal::NoSuchKey);
@@ -118,7 +118,10 @@ fn tags_are_replaced_only_if_unchanged_since_the_read() {
     let body = replace(&w, "", "one");
     w.done(body);
     let body = replace(&w, "", "two");
-    assert_eq!(w.answer(body), Answer::Refused(Refusal::PreconditionFailed));
+    assert_eq!(
+        w.answer(body),
+        ApplyResult::Refused(Refusal::PreconditionFailed)
+    );
     assert_eq!(w.get(b, "k").unwrap().new.tags, "one");
     let body = replace(&w, "one", "");
     w.done(body);

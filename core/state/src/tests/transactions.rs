@@ -6,7 +6,7 @@ use minikv_base::types::{Conditions, ListRequest, Refusal, VersionSelector, Vers
 use minikv_proto::entry as wire;
 
 use super::world::*;
-use crate::answer::{Answer, Done, TryAgain};
+use crate::apply_result::{ApplyResult, Done, TryAgain};
 use crate::entry::{self, Body};
 use crate::intent::{TxnRef, TxnState, txn_name};
 use crate::read::{self, Decisions, Lookup};
@@ -105,7 +105,7 @@ fn transaction_in_one_group_is_atomic() {
         ..Default::default()
     };
     let body = Body::Transact(wire::Transact { part: Some(part) });
-    let Answer::Done(Done::Transacted(writes)) = w.propose(body.clone(), b"AAABB") else {
+    let ApplyResult::Done(Done::Transacted(writes)) = w.propose(body.clone(), b"AAABB") else {
         panic!()
     };
     assert_eq!(
@@ -117,7 +117,7 @@ fn transaction_in_one_group_is_atomic() {
     let before = w.rows.clone();
     assert_eq!(
         w.propose(body, b"AAABB"),
-        Answer::Refused(Refusal::CheckFailed(0))
+        ApplyResult::Refused(Refusal::CheckFailed(0))
     );
     assert!(w.rows == before);
     // Rejecting the last write undoes the earlier ones.
@@ -136,7 +136,7 @@ fn transaction_in_one_group_is_atomic() {
         ..wire::TxnPart::default()
     };
     let refused = w.propose(Body::Transact(wire::Transact { part: Some(part) }), b"AAA");
-    assert_eq!(refused, Answer::Refused(Refusal::StageGone));
+    assert_eq!(refused, ApplyResult::Refused(Refusal::StageGone));
     assert!(w.rows == before);
     // Two contents share one payload, which is kept until both are gone.
     w.delete(b, "a");
@@ -161,12 +161,12 @@ fn intent_blocks_other_writes_until_it_is_decided() {
         );
         assert!(matches!(
             w.command(s, 1, 1, body.clone(), b"new"),
-            Answer::Done(Done::Transacted(_))
+            ApplyResult::Done(Done::Transacted(_))
         ));
         w.check();
         let held = w.rows.clone();
         for key in ["a", "checked"] {
-            let blocked = Answer::TryAgain(TryAgain::Blocked(t.clone()));
+            let blocked = ApplyResult::TryAgain(TryAgain::Blocked(t.clone()));
             let put = w.put_body(b, key, "mine", &Conditions::default());
             assert_eq!(w.propose(put, b"mine"), blocked);
             assert_eq!(w.answer(w.delete_body(b, key)), blocked);
@@ -184,7 +184,7 @@ fn intent_blocks_other_writes_until_it_is_decided() {
         assert!(w.rows == after);
         assert!(matches!(
             w.command(s, 1, 1, body, b"new"),
-            Answer::Done(Done::Transacted(_))
+            ApplyResult::Done(Done::Transacted(_))
         ));
         assert!(w.rows == after);
         w.put(b, "a", "mine");
@@ -201,7 +201,7 @@ fn prepare_needs_a_session() {
     let body = prepare(&txn(1), vec![], vec![write(&w, b, "a", "new", 0)]);
     assert!(matches!(
         w.propose(body, b"new"),
-        Answer::Refused(Refusal::Unsupported(_))
+        ApplyResult::Refused(Refusal::Unsupported(_))
     ));
 }
 
@@ -217,7 +217,7 @@ fn readers_follow_the_coordinators_decision() {
         vec![absent(&w, b, "n")],
         vec![write(&w, b, "a", "new", 0), erase(&w, b, "b")],
     );
-    let Answer::Done(Done::Transacted(written)) = w.command(s, 1, 1, body, b"new") else {
+    let ApplyResult::Done(Done::Transacted(written)) = w.command(s, 1, 1, body, b"new") else {
         panic!()
     };
     let read = |w: &World, key: &'static str, decided: &Decisions| {
@@ -289,7 +289,10 @@ fn prepared_stage_is_held_and_released_on_abort() {
         }]
     };
     let body = prepare(&txn(1), vec![], put(&w));
-    assert!(matches!(w.command(s, 1, 1, body, b""), Answer::Done(_)));
+    assert!(matches!(
+        w.command(s, 1, 1, body, b""),
+        ApplyResult::Done(_)
+    ));
     assert_eq!(read::bucket_usage(&w.rows, b).unwrap().reserved, 10);
     let vshard = VShard::of(b, b"big");
     let at = wire::StageAt {
@@ -304,7 +307,10 @@ fn prepared_stage_is_held_and_released_on_abort() {
     w.done(finish(&txn(1), false));
     assert!(!read::stage(&w.rows, vshard, stage).unwrap().unwrap().held);
     let body = prepare(&txn(2), vec![], put(&w));
-    assert!(matches!(w.command(s, 2, 1, body, b""), Answer::Done(_)));
+    assert!(matches!(
+        w.command(s, 2, 1, body, b""),
+        ApplyResult::Done(_)
+    ));
     w.done(finish(&txn(2), true));
     assert_eq!(w.get(b, "big").unwrap().new.size, 10);
     w.check();
@@ -350,12 +356,12 @@ fn decision_is_final_and_a_late_pending_changes_nothing() {
     let t = name(1);
     assert_eq!(
         w.answer(commit(&t)),
-        Answer::Refused(Refusal::Aborted),
+        ApplyResult::Refused(Refusal::Aborted),
         "nothing is pending"
     );
     assert_eq!(
         w.command(s, 1, 1, pending(&t), b""),
-        Answer::Done(Done::Txn(TxnState::Pending))
+        ApplyResult::Done(Done::Txn(TxnState::Pending))
     );
     assert_eq!(w.done(commit(&t)), Done::Txn(TxnState::Committed));
     assert_eq!(
@@ -372,13 +378,13 @@ fn decision_is_final_and_a_late_pending_changes_nothing() {
     );
     assert_eq!(
         w.command(s, 2, 1, pending(&t), b""),
-        Answer::Refused(Refusal::Aborted)
+        ApplyResult::Refused(Refusal::Aborted)
     );
-    assert_eq!(w.answer(commit(&t)), Answer::Refused(Refusal::Aborted));
+    assert_eq!(w.answer(commit(&t)), ApplyResult::Refused(Refusal::Aborted));
 
     let t = name(3);
     w.done(aborted(&t));
-    let not_yet = Answer::TryAgain(TryAgain::NotYet);
+    let not_yet = ApplyResult::TryAgain(TryAgain::NotYet);
     assert_eq!(w.answer(drop(&t, &[1])), not_yet, "group 2 did not confirm");
     assert_eq!(
         w.answer(drop(&t, &[1, 2])),
@@ -389,7 +395,7 @@ fn decision_is_final_and_a_late_pending_changes_nothing() {
     let other = w.put_body(BucketId(9), "k", "", &Conditions::default());
     assert_eq!(
         w.command(s, 9, 9, other, b""),
-        Answer::TryAgain(TryAgain::FactsBehind(BucketId(9)))
+        ApplyResult::TryAgain(TryAgain::FactsBehind(BucketId(9)))
     );
     assert_eq!(
         w.answer(drop(&t, &[1, 2])),
@@ -397,12 +403,15 @@ fn decision_is_final_and_a_late_pending_changes_nothing() {
         "a retryable command closes no sequence"
     );
     let open = Body::OpenSession(wire::OpenSession::default());
-    assert!(matches!(w.command(s, 9, 9, open, b""), Answer::Done(_)));
+    assert!(matches!(
+        w.command(s, 9, 9, open, b""),
+        ApplyResult::Done(_)
+    ));
     assert_eq!(w.answer(drop(&t, &[1])), not_yet, "only group 2 is missing");
     assert_eq!(w.done(drop(&t, &[1, 2])), Done::Nothing);
     assert_eq!(
         w.command(s, 3, 3, pending(&t), b""),
-        Answer::TryAgain(TryAgain::SessionGone)
+        ApplyResult::TryAgain(TryAgain::SessionGone)
     );
     assert_eq!(read::txn(&w.rows, t.id).unwrap(), None);
     w.check();

@@ -9,7 +9,7 @@ use minikv_storage::engine::View;
 use prost::Message;
 
 use super::world::{World, described};
-use crate::answer::{Answer, Done};
+use crate::apply_result::{ApplyResult, Done};
 use crate::entry::{self, Body};
 use crate::{keys, read};
 
@@ -49,12 +49,12 @@ pub fn put(w: &mut World, b: BucketId, key: &str, data: &str, ttl_ms: u64) -> Wr
         content: entry::inline(data.as_bytes()),
     });
     match w.propose(body, data.as_bytes()) {
-        Answer::Done(Done::Written(written)) => written,
+        ApplyResult::Done(Done::Written(written)) => written,
         other => panic!("{other:?}"),
     }
 }
 
-pub fn renew(w: &mut World, b: BucketId, key: &str, ttl_ms: u64) -> Answer {
+pub fn renew(w: &mut World, b: BucketId, key: &str, ttl_ms: u64) -> ApplyResult {
     w.answer(Body::Renew(wire::Renew {
         target: w.target(b, key),
         ttl_ms,

@@ -6,7 +6,7 @@ use minikv_base::types::{Refusal, UploadsItem, UploadsRequest, Versioning};
 use minikv_proto::entry as wire;
 
 use super::world::*;
-use crate::answer::{Answer, TryAgain};
+use crate::apply_result::{ApplyResult, TryAgain};
 use crate::entry::Body;
 use crate::{list_uploads, read};
 
@@ -52,11 +52,11 @@ fn complete_is_idempotent_and_its_rows_never_change_again() {
     let late = w.part_body(b, "big", id, 2, "late");
     assert_eq!(
         w.propose(late, b"late"),
-        Answer::Refused(Refusal::NoSuchUpload)
+        ApplyResult::Refused(Refusal::NoSuchUpload)
     );
     assert_eq!(
         w.answer(w.abort_body(b, "big", id)),
-        Answer::Refused(Refusal::NoSuchUpload)
+        ApplyResult::Refused(Refusal::NoSuchUpload)
     );
     assert_eq!(w.complete(b, "big", id, counter, &[(1, 1)], 1), first);
     w.check();
@@ -70,7 +70,10 @@ fn part_uploaded_after_planning_makes_complete_retry() {
     let counter = w.part(b, "k", id, 1, "old");
     w.part(b, "k", id, 1, "newer");
     let stale = w.complete_body(b, "k", id, counter, &[(1, 1)], 3);
-    assert_eq!(w.answer(stale), Answer::TryAgain(TryAgain::PartsChanged));
+    assert_eq!(
+        w.answer(stale),
+        ApplyResult::TryAgain(TryAgain::PartsChanged)
+    );
     w.complete(b, "k", id, counter + 1, &[(1, 1)], 5);
     w.check();
     w.release_all();
@@ -100,7 +103,7 @@ fn aborted_upload_is_freed_as_one_item() {
     );
     assert_eq!(read::upload(&w.rows, b, &"k".into(), id).unwrap(), None);
     let mut steps = 0;
-    while w.done(Body::AdvanceFree(wire::AdvanceFree {})) == crate::answer::Done::More(true) {
+    while w.done(Body::AdvanceFree(wire::AdvanceFree {})) == crate::apply_result::Done::More(true) {
         steps += 1;
         w.check();
     }
@@ -265,11 +268,11 @@ fn parts_are_read_in_pages() {
     assert!(!page.truncated);
     assert_eq!(
         w.propose(w.part_body(b, "k", id, 10_001, "x"), b"x"),
-        Answer::Refused(Refusal::InvalidPart(10_001))
+        ApplyResult::Refused(Refusal::InvalidPart(10_001))
     );
     assert_eq!(
         w.propose(w.part_body(b, "k", id, 0, "x"), b"x"),
-        Answer::Refused(Refusal::InvalidPart(0))
+        ApplyResult::Refused(Refusal::InvalidPart(0))
     );
     let elsewhere = read::parts(&w.rows, b, &"other".into(), id, 0, 2).unwrap();
     assert!(elsewhere.is_none(), "another key's upload");

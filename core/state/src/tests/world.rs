@@ -15,8 +15,8 @@ use minikv_proto::entry as wire;
 use minikv_proto::row;
 use minikv_storage::engine::{EngineError, RowIter, View, digest};
 
-use crate::answer::{Answer, Completed, Done, versioning_to_row};
 use crate::apply::{Applied, Dropped, GroupContext, MAX_OPERATIONS, apply};
+use crate::apply_result::{ApplyResult, Completed, Done, versioning_to_row};
 use crate::entry::{self, Body, Entry};
 use crate::read::{self, Decisions, Lookup, Reference};
 use crate::{list_versions, usage};
@@ -117,7 +117,7 @@ impl World {
             applied.operations,
             entry.body
         );
-        if matches!(applied.answer, Answer::TryAgain(_)) {
+        if matches!(applied.answer, ApplyResult::TryAgain(_)) {
             assert!(
                 applied.changes.is_empty(),
                 "a retryable result changed the state: {:?}",
@@ -179,18 +179,18 @@ impl World {
         }
     }
 
-    pub fn propose(&mut self, body: Body, payload: &[u8]) -> Answer {
+    pub fn propose(&mut self, body: Body, payload: &[u8]) -> ApplyResult {
         let entry = self.entry(body, payload);
         self.apply(&entry).answer
     }
 
-    pub fn answer(&mut self, body: Body) -> Answer {
+    pub fn answer(&mut self, body: Body) -> ApplyResult {
         self.propose(body, b"")
     }
 
     pub fn done(&mut self, body: Body) -> Done {
         match self.answer(body) {
-            Answer::Done(done) => done,
+            ApplyResult::Done(done) => done,
             other => panic!("{other:?}"),
         }
     }
@@ -316,7 +316,7 @@ impl World {
     pub fn put(&mut self, bucket: BucketId, key: &str, data: &str) -> Written {
         let body = self.put_body(bucket, key, data, &Conditions::default());
         match self.propose(body, data.as_bytes()) {
-            Answer::Done(Done::Written(written)) => written,
+            ApplyResult::Done(Done::Written(written)) => written,
             other => panic!("{other:?}"),
         }
     }
@@ -330,7 +330,7 @@ impl World {
 
     pub fn delete(&mut self, bucket: BucketId, key: &str) -> minikv_base::types::Deleted {
         match self.answer(self.delete_body(bucket, key)) {
-            Answer::Done(Done::Deleted(deleted)) => deleted,
+            ApplyResult::Done(Done::Deleted(deleted)) => deleted,
             other => panic!("{other:?}"),
         }
     }
@@ -350,7 +350,7 @@ impl World {
             upload: upload.map(name_of).unwrap_or_default(),
         });
         match self.answer(body) {
-            Answer::Done(Done::Stage(stage)) => stage,
+            ApplyResult::Done(Done::Stage(stage)) => stage,
             other => panic!("{other:?}"),
         }
     }
@@ -419,7 +419,7 @@ impl World {
             lock: None,
         };
         match self.answer(Body::CreateUpload(create)) {
-            Answer::Done(Done::Upload(upload)) => upload,
+            ApplyResult::Done(Done::Upload(upload)) => upload,
             other => panic!("{other:?}"),
         }
     }
@@ -453,7 +453,7 @@ impl World {
             self.part_body(bucket, key, upload, number, data),
             data.as_bytes(),
         ) {
-            Answer::Done(Done::PartCounter(counter)) => counter,
+            ApplyResult::Done(Done::PartCounter(counter)) => counter,
             other => panic!("{other:?}"),
         }
     }
@@ -476,7 +476,7 @@ impl World {
             content: chunks(bucket, key, stage, len),
         });
         match self.answer(body) {
-            Answer::Done(Done::PartCounter(counter)) => counter,
+            ApplyResult::Done(Done::PartCounter(counter)) => counter,
             other => panic!("{other:?}"),
         }
     }
@@ -513,7 +513,7 @@ impl World {
         size: u64,
     ) -> Completed {
         match self.answer(self.complete_body(bucket, key, upload, counter, parts, size)) {
-            Answer::Done(Done::Completed(completed)) => completed,
+            ApplyResult::Done(Done::Completed(completed)) => completed,
             other => panic!("{other:?}"),
         }
     }
@@ -563,7 +563,7 @@ impl World {
         lowest: u64,
         body: Body,
         payload: &[u8],
-    ) -> Answer {
+    ) -> ApplyResult {
         let mut entry = self.entry(body, payload);
         entry.command = Some(wire::Command {
             session,

@@ -7,7 +7,7 @@
 //! * a block records its SSTable and its offset, so a misdirected read or write is detected;
 //! * the checksum covers every byte after it.
 //!
-//! Elsewhere: bodies that hold rows (`rows`), the blocks of an SSTable (`run`, `run_writer`), the
+//! Elsewhere: bodies that hold rows (`row_block`), the blocks of an SSTable (`run`, `run_writer`), the
 //! byte layout ([runs.md](../../../../docs/formats/runs.md)).
 
 use std::fmt;

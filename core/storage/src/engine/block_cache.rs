@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::rows::Rows;
+use super::row_block::RowBlock;
 
 const SHARDS: usize = 16;
 /// Memory overhead of a slot and its table entry.
@@ -25,19 +25,19 @@ const SLOT_COST: usize = 128;
 
 /// A verified block, ready to be searched.
 #[derive(Clone)]
-pub enum Cached {
+pub enum CachedBlock {
     /// A block of rows (data or index).
-    Rows(Rows),
+    Rows(RowBlock),
     /// The body of a filter block.
     Filter(Bytes),
 }
 
-impl Cached {
+impl CachedBlock {
     fn bytes(&self) -> usize {
         SLOT_COST
             + match self {
-                Cached::Rows(rows) => rows.bytes(),
-                Cached::Filter(body) => body.len(),
+                CachedBlock::Rows(rows) => rows.bytes(),
+                CachedBlock::Filter(body) => body.len(),
             }
     }
 }
@@ -68,7 +68,7 @@ impl Hasher for Mix {
 
 struct Slot {
     key: Key,
-    block: Cached,
+    block: CachedBlock,
     used: bool,
 }
 
@@ -163,7 +163,7 @@ impl BlockCache {
         &self.shards[(mix.0 >> 60) as usize % SHARDS]
     }
 
-    pub fn get(&self, file: FileId, at: u64) -> Option<Cached> {
+    pub fn get(&self, file: FileId, at: u64) -> Option<CachedBlock> {
         let key = (file.0, at);
         let mut shard = self.shard(key).lock();
         let place = shard.places.get(&key).copied();
@@ -184,7 +184,7 @@ impl BlockCache {
     }
 
     /// Caches a block if it fits.
-    pub fn put(&self, file: FileId, at: u64, block: Cached) {
+    pub fn put(&self, file: FileId, at: u64, block: CachedBlock) {
         let (key, bytes) = ((file.0, at), block.bytes());
         if bytes > self.shard_capacity {
             return;
@@ -241,8 +241,8 @@ impl BlockCache {
 mod tests {
     use super::*;
 
-    fn block(len: usize) -> Cached {
-        Cached::Filter(Bytes::from(vec![0; len]))
+    fn block(len: usize) -> CachedBlock {
+        CachedBlock::Filter(Bytes::from(vec![0; len]))
     }
 
     #[test]

@@ -32,18 +32,18 @@ use super::database_view::DatabaseView;
 use super::digest::row_hash;
 use super::export::Export;
 use super::incoming::ReceivedCheckpoint;
-use super::manifest::{Manifest, StoreKind};
+use super::manifest::{EngineManifest, StoreKind};
+use super::memtable::{FreezePoint, Overlay};
 use super::merge::Merger;
-use super::merged::{Merged, Source};
-use super::overlay::{Moment, Overlay};
+use super::merge_iterator::{MergeIterator, MergeSource};
 use super::repair::ScrubPosition;
-use super::row::Row;
+use super::row::MemtableRow;
 use super::run_set::RunSet;
 use super::run_store::{BytesWritten, RunStore, StoreOptions};
-use super::table::{Database, Table};
+use super::table::{Database, DatabaseTable};
 use super::table_directory;
 use super::{
-    Batch, BeforeDurable, CheckpointInfo, Engine, EngineError, RowIter, View, on_env_thread,
+    BeforeDurable, CheckpointInfo, Engine, EngineBatch, EngineError, RowIter, View, on_env_thread,
 };
 
 #[derive(Clone, Debug)]
@@ -77,7 +77,7 @@ struct Inner<D> {
 struct State<D> {
     overlay: Overlay,
     /// An error if an install could not create the table. Reads return it until the next start has created one.
-    table: Result<Arc<Table<D>>, EngineError>,
+    table: Result<Arc<DatabaseTable<D>>, EngineError>,
     /// Every view and scan holds the epoch in which it began. Each freeze ends an epoch.
     read_epoch: Arc<()>,
     /// Earlier epochs that may still have readers, each with the number of the freeze that ended
@@ -145,7 +145,7 @@ fn empty_overlay(set: &RunSet) -> Overlay {
 
 impl<D: Database> Inner<D> {
     /// How a batch changes the digest; reads the rows that it replaces.
-    fn digest_delta(&self, batch: &Batch) -> Result<u128, EngineError> {
+    fn digest_delta(&self, batch: &EngineBatch) -> Result<u128, EngineError> {
         let mut within = std::collections::BTreeMap::new();
         let mut moved = 0u128;
         for (key, new) in &batch.changes {
@@ -171,7 +171,7 @@ impl<D: Database> Inner<D> {
         table.get(key)
     }
 
-    fn write(&self, batch: Batch) -> Result<(), EngineError> {
+    fn write(&self, batch: EngineBatch) -> Result<(), EngineError> {
         let _guard = self.writing.lock();
         let moved = match batch.digest_delta {
             Some(given) => given,
@@ -180,7 +180,7 @@ impl<D: Database> Inner<D> {
         let mut scratch = Vec::new();
         let mut state = self.state.write();
         for (key, row) in &batch.changes {
-            let row = Row::new(key, row.as_deref(), &mut scratch);
+            let row = MemtableRow::new(key, row.as_deref(), &mut scratch);
             state.overlay.newest.insert(row);
         }
         state.overlay.digest = state.overlay.digest.wrapping_add(moved);
@@ -191,7 +191,7 @@ impl<D: Database> Inner<D> {
         Ok(())
     }
 
-    fn freeze(&self) -> Moment {
+    fn freeze(&self) -> FreezePoint {
         let _guard = self.writing.lock();
         let mut state = self.state.write();
         let moment = state.overlay.freeze();
@@ -204,7 +204,7 @@ impl<D: Database> Inner<D> {
 
     async fn checkpoint(
         &self,
-        moment: Moment,
+        moment: FreezePoint,
         before: Option<BeforeDurable>,
     ) -> Result<CheckpointInfo, EngineError> {
         let mut covered = self.covered.lock().await;
@@ -217,15 +217,15 @@ impl<D: Database> Inner<D> {
         self.follow_merges(*covered)?;
         let layers = self.state.read().overlay.layers_up_to(moment.number);
         let fresh = layers.iter().filter(|layer| layer.moment > *covered);
-        let sources = fresh.map(|layer| Source::Tree(layer.tree.seek(&[])));
+        let sources = fresh.map(|layer| MergeSource::Tree(layer.tree.seek(&[])));
         let below = !self.store.set().runs().is_empty();
-        let mut rows = Merged::new(sources.collect(), &[], below);
+        let mut rows = MergeIterator::new(sources.collect(), &[], below);
         let run = self.store.write_run(&mut rows, None).await?;
         drop(rows);
         let set = self.store.set();
         let known = set.manifest();
         if run.is_some() || known.applied != moment.applied || known.digest != moment.digest {
-            let change = |manifest: &mut Manifest| {
+            let change = |manifest: &mut EngineManifest| {
                 manifest.runs.splice(0..0, run);
                 manifest.applied = moment.applied;
                 manifest.digest = moment.digest;
@@ -275,8 +275,8 @@ impl<D: Database> Inner<D> {
         }
         let sources = layers
             .iter()
-            .map(|layer| Source::Tree(layer.tree.seek(&[])));
-        let mut rows = Merged::new(sources.collect(), &[], true);
+            .map(|layer| MergeSource::Tree(layer.tree.seek(&[])));
+        let mut rows = MergeIterator::new(sources.collect(), &[], true);
         table.load(&mut rows, &self.store.set())?;
         drop((rows, layers));
         let gone = {
@@ -334,7 +334,7 @@ impl<D: Database> Engine for DatabaseEngine<D> {
         Box::new(self.current_view())
     }
 
-    fn write(&self, batch: Batch) -> Result<(), EngineError> {
+    fn write(&self, batch: EngineBatch) -> Result<(), EngineError> {
         self.0.write(batch)
     }
 

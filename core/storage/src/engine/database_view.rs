@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::merged::Merged;
-use super::overlay::Overlay;
+use super::memtable::Overlay;
+use super::merge_iterator::MergeIterator;
 use super::run_writer::RowSource;
-use super::table::{Database, Table};
+use super::table::{Database, DatabaseTable};
 use super::{EngineError, RowIter, View};
 
 /// A scan reads the table in pages, each twice as long as the previous one.
@@ -20,7 +20,7 @@ const MAX_PAGE: usize = 512;
 
 pub(super) struct DatabaseView<D> {
     pub overlay: Overlay,
-    pub table: Result<Arc<Table<D>>, EngineError>,
+    pub table: Result<Arc<DatabaseTable<D>>, EngineError>,
     /// Keeps later rows out of the table.
     pub read_epoch: Arc<()>,
 }
@@ -56,7 +56,7 @@ impl<D: Database> View for DatabaseView<D> {
 /// Merges the rows of the memtable and the table. For a key that is in both, the memtable's row
 /// wins.
 struct Layered<D> {
-    upper: Merged,
+    upper: MergeIterator,
     next_upper: Option<(Bytes, Option<Bytes>)>,
     lower: Pages<D>,
     next_lower: Option<(Bytes, Bytes)>,
@@ -64,7 +64,7 @@ struct Layered<D> {
 }
 
 struct Pages<D> {
-    table: Arc<Table<D>>,
+    table: Arc<DatabaseTable<D>>,
     from: Vec<u8>,
     to: Vec<u8>,
     page: std::vec::IntoIter<(Bytes, Bytes)>,
@@ -92,7 +92,7 @@ impl<D: Database> Layered<D> {
         let mut sources = Vec::new();
         view.overlay.add_sources(from, &mut sources);
         let mut layered = Layered {
-            upper: Merged::new(sources, to, true),
+            upper: MergeIterator::new(sources, to, true),
             next_upper: None,
             lower: Pages {
                 table: view.table?,

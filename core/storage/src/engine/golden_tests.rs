@@ -17,16 +17,16 @@ use minikv_sim::{self as sim, SimDisk};
 use super::block::RunId;
 use super::block_cache::BlockCache;
 use super::budget::OverlayBudget;
-use super::manifest::{Current, Manifest, StoreKind};
+use super::location_index::LocationIndex;
+use super::location_key::LocationKey;
+use super::location_ledger::LocationLedger;
+use super::manifest::{CurrentFile, EngineManifest, StoreKind};
 use super::merge::Merger;
 use super::native::Native;
-use super::place_key::PlaceKey;
-use super::place_ledger::PlaceLedger;
-use super::places::Places;
 use super::run_store::{IfMissing, StoreOptions};
 use super::run_writer::RunWriter;
 use super::{Engine, View, digest};
-use crate::log::{CompleteUpTo, Item, Place, Position, Stream};
+use crate::log::{CompleteUpTo, LogItem, LogLocation, Position, Stream};
 
 type Rows = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
@@ -76,9 +76,9 @@ fn rows() -> Rows {
     rows
 }
 
-fn places() -> Vec<(Item, Place)> {
+fn places() -> Vec<(LogItem, LogLocation)> {
     let payload = |index| {
-        Item::Payload(PayloadId {
+        LogItem::Payload(PayloadId {
             group: GroupId(2),
             index,
             term: 7,
@@ -89,7 +89,7 @@ fn places() -> Vec<(Item, Place)> {
         incarnation: 1,
         index: 99,
     };
-    let frame = |ordinal, frame| Item::Frame {
+    let frame = |ordinal, frame| LogItem::Frame {
         chunk: ChunkId {
             vshard: VShard(31),
             stage,
@@ -97,7 +97,7 @@ fn places() -> Vec<(Item, Place)> {
         },
         frame,
     };
-    let place = |stream, segment, offset, len| Place {
+    let place = |stream, segment, offset, len| LogLocation {
         stream,
         position: Position::new(segment, offset),
         len,
@@ -138,18 +138,18 @@ fn written() -> Files {
     let hash = |sum: u128, (key, row): &(Vec<u8>, Option<Vec<u8>>)| {
         sum.wrapping_add(digest::delta(key, None, row.as_deref()))
     };
-    let manifest = Manifest {
+    let manifest = EngineManifest {
         generation: 3,
         next_run: 2,
         applied: Some(Bytes::from_static(b"applied mark")),
         digest: rows.iter().fold(0, hash),
         runs: vec![meta.clone()],
-        ..Manifest::empty(StoreKind::Rows)
+        ..EngineManifest::empty(StoreKind::Rows)
     };
     let mut files = vec![(meta.file_name(false), bytes)];
     files.extend(manifest_files(&manifest, ""));
 
-    let mut ledger = PlaceLedger::default();
+    let mut ledger = LocationLedger::default();
     places().iter().for_each(|(_, place)| ledger.add(*place));
     ledger.advance(CompleteUpTo {
         meta: Position::new(1, 8192),
@@ -159,7 +159,7 @@ fn written() -> Files {
         .iter()
         .map(|(item, place)| {
             (
-                PlaceKey::of(item).bytes().to_vec(),
+                LocationKey::of(item).bytes().to_vec(),
                 Some(place.encode().to_vec()),
             )
         })
@@ -171,24 +171,24 @@ fn written() -> Files {
         },
         &rows,
     );
-    let manifest = Manifest {
+    let manifest = EngineManifest {
         generation: 4,
         next_run: 3,
         extra: ledger.encode(),
         runs: vec![meta.clone()],
-        ..Manifest::empty(StoreKind::Places)
+        ..EngineManifest::empty(StoreKind::Places)
     };
     files.push((meta.file_name(false), bytes));
     files.extend(manifest_files(&manifest, "-of-places"));
     files
 }
 
-fn manifest_files(manifest: &Manifest, suffix: &str) -> Files {
+fn manifest_files(manifest: &EngineManifest, suffix: &str) -> Files {
     let bytes = manifest.encode();
-    let current = Current::of(manifest.generation, &bytes).encode();
+    let current = CurrentFile::of(manifest.generation, &bytes).encode();
     vec![
         (
-            Manifest::file_name(manifest.generation, false),
+            EngineManifest::file_name(manifest.generation, false),
             bytes.to_vec(),
         ),
         (format!("CURRENT{suffix}"), current.to_vec()),
@@ -245,7 +245,7 @@ fn reader_reads_the_golden_bytes() {
         }
         assert_eq!(digest::recompute(&engine).unwrap(), engine.digest());
 
-        let table = Places::open(options(&GOLDEN[3..]), budget, merger)
+        let table = LocationIndex::open(options(&GOLDEN[3..]), budget, merger)
             .await
             .unwrap();
         for (item, place) in places() {

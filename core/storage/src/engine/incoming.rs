@@ -17,7 +17,7 @@ use super::EngineError;
 use super::block_cache::BlockCache;
 use super::damage::{DamageList, damaged};
 use super::export::Export;
-use super::manifest::{Manifest, StoreKind};
+use super::manifest::{EngineManifest, StoreKind};
 use super::run::Run;
 use super::run_set::RunSet;
 use super::run_store::{RunStore, io_error};
@@ -26,7 +26,7 @@ use super::run_store::{RunStore, io_error};
 pub struct IncomingCheckpoint {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    manifest: Manifest,
+    manifest: EngineManifest,
     files: Vec<Arc<dyn File>>,
 }
 
@@ -34,7 +34,7 @@ pub struct IncomingCheckpoint {
 pub struct ReceivedCheckpoint {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    manifest: Manifest,
+    manifest: EngineManifest,
     /// Whether every file has a mirror copy.
     twins: bool,
 }
@@ -47,7 +47,7 @@ impl IncomingCheckpoint {
         dir: PathBuf,
         manifest: &Bytes,
     ) -> Result<IncomingCheckpoint, EngineError> {
-        let manifest = Manifest::decode("received manifest", manifest)?;
+        let manifest = EngineManifest::decode("received manifest", manifest)?;
         if manifest.kind != StoreKind::Rows {
             return Err(damaged("received manifest", "does not hold a group's rows"));
         }
@@ -223,7 +223,7 @@ impl RunStore {
             }
         }
         self.sync_dir().await?;
-        let change = |own: &mut Manifest| {
+        let change = |own: &mut EngineManifest| {
             let newest = manifest
                 .runs
                 .iter()

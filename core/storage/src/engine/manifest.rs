@@ -43,7 +43,7 @@ pub enum StoreKind {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Manifest {
+pub struct EngineManifest {
     pub kind: StoreKind,
     /// Increases with every switch.
     pub generation: u64,
@@ -58,9 +58,9 @@ pub struct Manifest {
     pub runs: Vec<RunMeta>,
 }
 
-impl Manifest {
-    pub fn empty(kind: StoreKind) -> Manifest {
-        Manifest {
+impl EngineManifest {
+    pub fn empty(kind: StoreKind) -> EngineManifest {
+        EngineManifest {
             kind,
             generation: 0,
             next_run: 1,
@@ -120,7 +120,7 @@ impl Manifest {
     }
 
     /// `file` is the name to use in errors.
-    pub fn decode(file: &str, bytes: &Bytes) -> Result<Manifest, EngineError> {
+    pub fn decode(file: &str, bytes: &Bytes) -> Result<EngineManifest, EngineError> {
         check(file, bytes, MANIFEST_MAGIC, 56)?;
         let kind = match bytes[16] {
             1 => StoreKind::Rows,
@@ -157,7 +157,7 @@ impl Manifest {
         };
         let (extra, applied, runs) = rest()
             .ok_or_else(|| damaged(file, "its field lengths do not match the file length"))?;
-        Ok(Manifest {
+        Ok(EngineManifest {
             kind,
             generation: u64_at(bytes, 24),
             next_run: u64_at(bytes, 32),
@@ -222,15 +222,15 @@ impl Reader<'_> {
 
 /// The content of CURRENT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Current {
+pub struct CurrentFile {
     pub generation: u64,
     /// CRC-32C of the manifest's whole file.
     pub manifest_crc: u32,
 }
 
-impl Current {
-    pub fn of(generation: u64, manifest: &[u8]) -> Current {
-        Current {
+impl CurrentFile {
+    pub fn of(generation: u64, manifest: &[u8]) -> CurrentFile {
+        CurrentFile {
             generation,
             manifest_crc: crc32c(manifest),
         }
@@ -250,7 +250,7 @@ impl Current {
     }
 
     /// `file` is the name to use in errors.
-    pub fn decode(file: &str, bytes: &[u8]) -> Result<Current, EngineError> {
+    pub fn decode(file: &str, bytes: &[u8]) -> Result<CurrentFile, EngineError> {
         check(file, bytes, CURRENT_MAGIC, CURRENT_LEN)?;
         if bytes.len() != CURRENT_LEN {
             return Err(damaged(
@@ -258,7 +258,7 @@ impl Current {
                 format!("unexpected length of {} bytes", bytes.len()),
             ));
         }
-        Ok(Current {
+        Ok(CurrentFile {
             generation: u64_at(bytes, 16),
             manifest_crc: u32_at(bytes, 24),
         })
@@ -270,7 +270,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn manifest() -> Manifest {
+    fn manifest() -> EngineManifest {
         let run = |number| RunMeta {
             id: RunId { number, nonce: 9 },
             len: 1000,
@@ -280,41 +280,41 @@ mod tests {
             min: Bytes::from_static(b""),
             max: Bytes::from_static(b"zebra"),
         };
-        Manifest {
+        EngineManifest {
             generation: 12,
             next_run: 4,
             applied: Some(Bytes::from_static(b"at 99")),
             digest: u128::MAX - 5,
             extra: Bytes::from_static(b"more"),
             runs: vec![run(3), run(1)],
-            ..Manifest::empty(StoreKind::Places)
+            ..EngineManifest::empty(StoreKind::Places)
         }
     }
 
     #[test]
     fn manifest_round_trips_and_every_flipped_bit_is_detected() {
-        for manifest in [manifest(), Manifest::empty(StoreKind::Rows)] {
+        for manifest in [manifest(), EngineManifest::empty(StoreKind::Rows)] {
             let bytes = manifest.encode();
-            assert_eq!(Manifest::decode("m", &bytes).unwrap(), manifest);
+            assert_eq!(EngineManifest::decode("m", &bytes).unwrap(), manifest);
             for bit in 0..bytes.len() * 8 {
                 let mut bad = bytes.to_vec();
                 bad[bit / 8] ^= 1 << (bit % 8);
                 assert!(
-                    Manifest::decode("m", &Bytes::from(bad)).is_err(),
+                    EngineManifest::decode("m", &Bytes::from(bad)).is_err(),
                     "bit {bit}"
                 );
             }
             for cut in 0..bytes.len() {
-                assert!(Manifest::decode("m", &bytes.slice(..cut)).is_err());
+                assert!(EngineManifest::decode("m", &bytes.slice(..cut)).is_err());
             }
         }
-        let current = Current::of(12, b"manifest");
+        let current = CurrentFile::of(12, b"manifest");
         let bytes = current.encode();
-        assert_eq!(Current::decode("CURRENT", &bytes).unwrap(), current);
+        assert_eq!(CurrentFile::decode("CURRENT", &bytes).unwrap(), current);
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.to_vec();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(Current::decode("CURRENT", &bad).is_err(), "bit {bit}");
+            assert!(CurrentFile::decode("CURRENT", &bad).is_err(), "bit {bit}");
         }
     }
 
@@ -325,7 +325,7 @@ mod tests {
         bytes[12] = 2;
         let crc = crc32c(&bytes[12..]);
         bytes[8..12].copy_from_slice(&crc.to_le_bytes());
-        let error = Manifest::decode("m", &Bytes::from(bytes)).unwrap_err();
+        let error = EngineManifest::decode("m", &Bytes::from(bytes)).unwrap_err();
         assert!(
             matches!(
                 error,

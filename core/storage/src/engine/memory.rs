@@ -14,17 +14,17 @@ use super::damage::{DamagedFile, RepairedFile};
 use super::digest::delta;
 use super::export::Export;
 use super::incoming::ReceivedCheckpoint;
-use super::manifest::{Manifest, StoreKind};
+use super::manifest::{EngineManifest, StoreKind};
 use super::merge::merged;
-use super::merged::{Merged, Source};
+use super::merge_iterator::{MergeIterator, MergeSource};
 use super::repair::ScrubPosition;
-use super::row::Row;
+use super::row::MemtableRow;
 use super::run_set::RunSet;
 use super::run_store::{RunStore, StoreOptions};
 use super::run_writer::RowSource;
 use super::tree::Tree;
 use super::{
-    Batch, BeforeDurable, CheckpointInfo, Engine, EngineError, RowIter, View, on_env_thread,
+    BeforeDurable, CheckpointInfo, Engine, EngineBatch, EngineError, RowIter, View, on_env_thread,
 };
 
 /// One group's rows.
@@ -61,7 +61,7 @@ fn load(set: &RunSet) -> Result<State, EngineError> {
     while source.advance()? {
         state
             .rows
-            .insert(Row::new(source.key(), source.row(), &mut scratch));
+            .insert(MemtableRow::new(source.key(), source.row(), &mut scratch));
     }
     Ok(state)
 }
@@ -104,11 +104,11 @@ impl Inner {
             let run = self
                 .store
                 .write_run(
-                    &mut Merged::new(vec![Source::Tree(at.rows.seek(&[]))], &[], false),
+                    &mut MergeIterator::new(vec![MergeSource::Tree(at.rows.seek(&[]))], &[], false),
                     None,
                 )
                 .await?;
-            let change = |manifest: &mut Manifest| {
+            let change = |manifest: &mut EngineManifest| {
                 manifest.runs = run.into_iter().collect();
                 manifest.applied = at.applied;
                 manifest.digest = at.digest;
@@ -141,21 +141,21 @@ impl View for MemoryView {
         Ok(self
             .0
             .get(key)
-            .and_then(Row::value)
+            .and_then(MemtableRow::value)
             .map(Bytes::copy_from_slice))
     }
 
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a> {
-        Box::new(Merged::new(
-            vec![Source::Tree(self.0.seek(from))],
+        Box::new(MergeIterator::new(
+            vec![MergeSource::Tree(self.0.seek(from))],
             to,
             false,
         ))
     }
 
-    fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<Merged, EngineError>> {
-        let rows = vec![Source::Tree(self.0.seek(from))];
-        Some(Ok(Merged::new(rows, to, false)))
+    fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<MergeIterator, EngineError>> {
+        let rows = vec![MergeSource::Tree(self.0.seek(from))];
+        Some(Ok(MergeIterator::new(rows, to, false)))
     }
 }
 
@@ -167,13 +167,17 @@ impl View for Memory {
             .read()
             .rows
             .get(key)
-            .and_then(Row::value)
+            .and_then(MemtableRow::value)
             .map(Bytes::copy_from_slice))
     }
 
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a> {
         let rows = self.0.state.read().rows.clone();
-        Box::new(Merged::new(vec![Source::Tree(rows.seek(from))], to, false))
+        Box::new(MergeIterator::new(
+            vec![MergeSource::Tree(rows.seek(from))],
+            to,
+            false,
+        ))
     }
 }
 
@@ -182,17 +186,19 @@ impl Engine for Memory {
         Box::new(MemoryView(self.0.state.read().rows.clone()))
     }
 
-    fn write(&self, batch: Batch) -> Result<(), EngineError> {
+    fn write(&self, batch: EngineBatch) -> Result<(), EngineError> {
         let (mut state, mut scratch) = (self.0.state.write(), Vec::new());
         let mut moved = 0u128;
         for (key, new) in &batch.changes {
             let old = match new {
-                Some(new) => state.rows.insert(Row::new(key, Some(new), &mut scratch)),
+                Some(new) => state
+                    .rows
+                    .insert(MemtableRow::new(key, Some(new), &mut scratch)),
                 None => state.rows.remove(key),
             };
             moved = moved.wrapping_add(delta(
                 key,
-                old.as_ref().and_then(Row::value),
+                old.as_ref().and_then(MemtableRow::value),
                 new.as_deref(),
             ));
             state.changed += key.len() + new.as_ref().map_or(0, Bytes::len);

@@ -15,13 +15,13 @@
 //! * a merge is abandoned for an install or a repair, and starts only if it fits into half of the
 //!   free space.
 //!
-//! Elsewhere: when merges run (`merger`), which task may replace which SSTables (`rewriting`).
+//! Elsewhere: when merges run (`merger`), which task may replace which SSTables (`rewrite_lock`).
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::EngineError;
-use super::merged::{Merged, Source};
+use super::merge_iterator::{MergeIterator, MergeSource};
 pub use super::merger::{Merger, RateLimit};
 use super::run::{Run, RunMeta};
 use super::run_cursor::RunCursor;
@@ -36,16 +36,16 @@ const MAX_RUNS: usize = 8;
 const MIN_SIZE: u64 = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Size {
+pub struct RunSize {
     pub len: u64,
     /// Without tombstones.
     pub rows: u64,
     pub tombstones: u64,
 }
 
-impl Size {
-    fn of(meta: &RunMeta) -> Size {
-        Size {
+impl RunSize {
+    fn of(meta: &RunMeta) -> RunSize {
+        RunSize {
             len: meta.len,
             rows: meta.rows,
             tombstones: meta.tombstones,
@@ -54,7 +54,7 @@ impl Size {
 }
 
 /// Chooses the SSTables to merge next, if any. `runs` is ordered newest first.
-pub fn choose(runs: &[Size]) -> Option<Range<usize>> {
+pub fn choose(runs: &[RunSize]) -> Option<Range<usize>> {
     let tombstones: u64 = runs.iter().map(|run| run.tombstones).sum();
     let rows: u64 = runs.iter().map(|run| run.rows).sum();
     if runs.len() > 1 && tombstones > 1000 && tombstones > rows / 4 {
@@ -63,7 +63,7 @@ pub fn choose(runs: &[Size]) -> Option<Range<usize>> {
     choose_by_size(runs)
 }
 
-fn choose_by_size(runs: &[Size]) -> Option<Range<usize>> {
+fn choose_by_size(runs: &[RunSize]) -> Option<Range<usize>> {
     for from in 0..runs.len() {
         let mut sum = runs[from].len.max(MIN_SIZE);
         let mut to = from + 1;
@@ -86,7 +86,7 @@ fn choose_by_size(runs: &[Size]) -> Option<Range<usize>> {
 }
 
 /// Like `choose`, but merges only among the first `idle` SSTables, into at most `space` bytes.
-fn choose_within(runs: &[Size], idle: usize, space: u64) -> Option<Range<usize>> {
+fn choose_within(runs: &[RunSize], idle: usize, space: u64) -> Option<Range<usize>> {
     (0..=idle).rev().find_map(|count| {
         // Tombstones are dropped only if the oldest SSTable is included, so their number is no
         // reason to merge here.
@@ -101,8 +101,8 @@ fn choose_within(runs: &[Size], idle: usize, space: u64) -> Option<Range<usize>>
 }
 
 /// Estimates the output size, assuming that each dropped tombstone removes one row.
-fn output_len(inputs: &[Size], drops_tombstones: bool) -> u64 {
-    let sum = |of: fn(&Size) -> u64| inputs.iter().map(of).sum::<u64>();
+fn output_len(inputs: &[RunSize], drops_tombstones: bool) -> u64 {
+    let sum = |of: fn(&RunSize) -> u64| inputs.iter().map(of).sum::<u64>();
     let (len, rows) = (sum(|run| run.len), sum(|run| run.rows));
     if !drops_tombstones {
         return len;
@@ -112,14 +112,14 @@ fn output_len(inputs: &[Size], drops_tombstones: bool) -> u64 {
 }
 
 /// All rows of these SSTables, merged by key.
-pub fn merged(inputs: &[Arc<Run>], tombstones: bool) -> Result<Merged, EngineError> {
+pub fn merged(inputs: &[Arc<Run>], tombstones: bool) -> Result<MergeIterator, EngineError> {
     let mut sources = Vec::with_capacity(inputs.len());
     for run in inputs {
         let mut cursor = RunCursor::new(run.clone(), false);
         cursor.seek(&[])?;
-        sources.push(Source::Run(Box::new(cursor)));
+        sources.push(MergeSource::Run(Box::new(cursor)));
     }
-    Ok(Merged::new(sources, &[], tombstones))
+    Ok(MergeIterator::new(sources, &[], tombstones))
 }
 
 impl RunStore {
@@ -135,7 +135,11 @@ impl RunStore {
         let free = space.map_err(io_error("measure the free space"))?.free;
         let copies = 1 + u64::from(self.twins);
         let set = self.set();
-        let sizes: Vec<Size> = set.runs().iter().map(|run| Size::of(run.meta())).collect();
+        let sizes: Vec<RunSize> = set
+            .runs()
+            .iter()
+            .map(|run| RunSize::of(run.meta()))
+            .collect();
         let choose = |idle| choose_within(&sizes, idle, free / 2 / copies);
         let Some(range) = claim.take(set.runs(), choose) else {
             return Ok(false);
@@ -169,7 +173,7 @@ impl RunStore {
     ) -> Result<(), EngineError> {
         let output = self.write_run(rows, Some(&mut limit)).await?;
         let gone: Vec<_> = inputs.iter().map(|run| run.meta().id).collect();
-        let replace = |manifest: &mut super::manifest::Manifest| {
+        let replace = |manifest: &mut super::manifest::EngineManifest| {
             // Checkpoints and merges may have changed the newer SSTables, but the inputs are still
             // adjacent.
             let at = manifest.runs.iter().position(|run| run.id == gone[0]);
@@ -187,9 +191,9 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn sizes(lens: &[u64]) -> Vec<Size> {
+    fn sizes(lens: &[u64]) -> Vec<RunSize> {
         lens.iter()
-            .map(|len| Size {
+            .map(|len| RunSize {
                 len: len << 20,
                 rows: len * 1000,
                 tombstones: 0,
@@ -233,7 +237,7 @@ mod tests {
         for _ in 0..10_000 {
             runs.insert(
                 0,
-                Size {
+                RunSize {
                     len: 7 << 20,
                     rows: 50_000,
                     tombstones: 0,
@@ -244,7 +248,7 @@ mod tests {
                 rewritten += len;
                 runs.splice(
                     range,
-                    [Size {
+                    [RunSize {
                         len,
                         rows: len / 150,
                         tombstones: 0,

@@ -185,7 +185,7 @@ mod tests {
     use super::super::budget::OverlayBudget;
     use super::super::native::Native;
     use super::super::run_store::{IfMissing, StoreOptions};
-    use super::super::{Batch, Engine, View, digest};
+    use super::super::{Engine, EngineBatch, View, digest};
     use super::*;
 
     /// The long merge of these tests takes 16 seconds at this rate.
@@ -207,9 +207,9 @@ mod tests {
 
     async fn add_run(engine: &Native, keys: std::ops::Range<u32>, row: Option<Bytes>) {
         let change = |key: u32| (Bytes::copy_from_slice(&key.to_be_bytes()), row.clone());
-        let batch = Batch {
+        let batch = EngineBatch {
             changes: keys.map(change).collect(),
-            ..Batch::default()
+            ..EngineBatch::default()
         };
         engine.write(batch).unwrap();
         engine.checkpoint(None).await.unwrap();

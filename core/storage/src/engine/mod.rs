@@ -3,11 +3,11 @@
 //!
 //! The log is the source of truth: an engine can be rebuilt from a checkpoint and the log at any
 //! time. There are three engines, which share one checkpoint format:
-//! * `native`, the default: immutable SSTables (`run` in the code) under a memtable (`overlay`);
+//! * `native`, the default: immutable SSTables (`run` in the code) under a memtable (`memtable`);
 //! * `memory`: all rows in memory;
 //! * `database_engine`: reads go to sled or RocksDB instead of the SSTables.
 //!
-//! `places` uses the same SSTables for the location index, an unreplicated table of where data is
+//! `location_index` uses the same SSTables for the location index, an unreplicated table of where data is
 //! stored on this node.
 //!
 //! ```text
@@ -38,25 +38,25 @@ pub mod filter;
 #[cfg(test)]
 mod golden_tests;
 pub mod incoming;
+pub mod location_index;
+#[cfg(test)]
+mod location_index_tests;
+pub mod location_key;
+pub mod location_ledger;
+mod location_scan;
 pub mod manifest;
 pub mod memory;
+pub mod memtable;
 pub mod merge;
-pub mod merged;
+pub mod merge_iterator;
 mod merger;
 pub mod native;
-pub mod overlay;
-pub mod place_key;
-pub mod place_ledger;
-pub mod places;
-mod places_scan;
-#[cfg(test)]
-mod places_tests;
 pub mod repair;
-mod rewriting;
+mod rewrite_lock;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb_table;
 pub mod row;
-pub mod rows;
+pub mod row_block;
 pub mod run;
 pub mod run_cursor;
 mod run_index;
@@ -137,14 +137,18 @@ pub trait View: Send + Sync {
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a>;
     /// The same rows as a merge iterator, which can skip ahead ([`skip_scan::SkipScan`]). Returns
     /// `None` if this view does not support that.
-    fn merged(&self, _from: &[u8], _to: &[u8]) -> Option<Result<merged::Merged, EngineError>> {
+    fn merged(
+        &self,
+        _from: &[u8],
+        _to: &[u8],
+    ) -> Option<Result<merge_iterator::MergeIterator, EngineError>> {
         None
     }
 }
 
 /// Changes that become visible together, and the applied mark that goes with them.
 #[derive(Clone, Default, Debug)]
-pub struct Batch {
+pub struct EngineBatch {
     /// Key and new row; `None` deletes. Applied sequentially, so a later change of the same key
     /// wins.
     pub changes: Vec<(Bytes, Option<Bytes>)>,
@@ -185,7 +189,7 @@ pub trait Engine: View + 'static {
     fn view(&self) -> Box<dyn View>;
     /// Applies a batch atomically. It becomes durable with the next checkpoint; until then the log has it. One caller
     /// at a time.
-    fn write(&self, batch: Batch) -> Result<(), EngineError>;
+    fn write(&self, batch: EngineBatch) -> Result<(), EngineError>;
     /// The mark of the newest batch that carried one.
     fn applied(&self) -> Option<Bytes>;
     fn digest(&self) -> u128;

@@ -22,15 +22,15 @@ use super::digest::{delta, row_hash};
 use super::export::Export;
 use super::incoming::ReceivedCheckpoint;
 use super::manifest::StoreKind;
+use super::memtable::{FreezePoint, Overlay};
 use super::merge::Merger;
-use super::merged::{Merged, Source};
-use super::overlay::{Moment, Overlay};
+use super::merge_iterator::{MergeIterator, MergeSource};
 use super::repair::ScrubPosition;
-use super::row::Row;
+use super::row::MemtableRow;
 use super::run_set::{RunSet, failed};
 use super::run_store::{BytesWritten, RunStore, StoreOptions};
 use super::{
-    Batch, BeforeDurable, CheckpointInfo, Engine, EngineError, RowIter, View, on_env_thread,
+    BeforeDurable, CheckpointInfo, Engine, EngineBatch, EngineError, RowIter, View, on_env_thread,
 };
 
 /// One group's rows.
@@ -80,7 +80,7 @@ impl Native {
 impl Inner {
     /// Hashes of the rows that the changes replace, in their order. 0 for keys of the newest tree: inserting there
     /// returns the old row.
-    fn old_hashes(&self, batch: &Batch) -> Result<Vec<u128>, EngineError> {
+    fn old_hashes(&self, batch: &EngineBatch) -> Result<Vec<u128>, EngineError> {
         let mut hashes = vec![0; batch.changes.len()];
         let mut unknown = Vec::new();
         let overlay = self.overlay.read();
@@ -105,7 +105,7 @@ impl Inner {
         Ok(hashes)
     }
 
-    fn write(&self, batch: Batch) -> Result<(), EngineError> {
+    fn write(&self, batch: EngineBatch) -> Result<(), EngineError> {
         let _guard = self.writing.lock();
         // Debug builds verify the digest delta that the caller supplied.
         let compute = batch.digest_delta.is_none() || cfg!(debug_assertions);
@@ -115,10 +115,10 @@ impl Inner {
             Vec::new()
         };
         let mut scratch = Vec::new();
-        let rows: Vec<Row> = batch
+        let rows: Vec<MemtableRow> = batch
             .changes
             .iter()
-            .map(|(key, row)| Row::new(key, row.as_deref(), &mut scratch))
+            .map(|(key, row)| MemtableRow::new(key, row.as_deref(), &mut scratch))
             .collect();
         let mut overlay = self.overlay.write();
         let mut moved = 0u128;
@@ -148,14 +148,14 @@ impl Inner {
         Ok(())
     }
 
-    fn freeze(&self) -> Moment {
+    fn freeze(&self) -> FreezePoint {
         let _guard = self.writing.lock();
         self.overlay.write().freeze()
     }
 
     async fn checkpoint(
         &self,
-        moment: Moment,
+        moment: FreezePoint,
         before: Option<BeforeDurable>,
     ) -> Result<CheckpointInfo, EngineError> {
         let mut covered = self.covered.lock().await;
@@ -168,18 +168,18 @@ impl Inner {
         let layers = self.overlay.read().layers_up_to(moment.number);
         let sources = layers
             .iter()
-            .map(|layer| Source::Tree(layer.tree.seek(&[])))
+            .map(|layer| MergeSource::Tree(layer.tree.seek(&[])))
             .collect();
         // There are no rows below the first SSTable, so it needs no tombstones.
         let below = !self.store.set().runs().is_empty();
         let run = self
             .store
-            .write_run(&mut Merged::new(sources, &[], below), None)
+            .write_run(&mut MergeIterator::new(sources, &[], below), None)
             .await?;
         let set = self.store.set();
         let known = set.manifest();
         if run.is_some() || known.applied != moment.applied || known.digest != moment.digest {
-            let change = |manifest: &mut super::manifest::Manifest| {
+            let change = |manifest: &mut super::manifest::EngineManifest| {
                 manifest.runs.splice(0..0, run);
                 manifest.applied = moment.applied;
                 manifest.digest = moment.digest;
@@ -193,7 +193,7 @@ impl Inner {
         Ok(self.store.set().info())
     }
 
-    fn drop_layers(&self, moment: u64) -> Vec<Arc<super::overlay::Layer>> {
+    fn drop_layers(&self, moment: u64) -> Vec<Arc<super::memtable::Layer>> {
         let mut overlay = self.overlay.write();
         let gone = overlay.drop_layers(moment);
         self.budget.set(overlay.bytes());
@@ -230,11 +230,16 @@ fn find(overlay: &Overlay, key: &[u8]) -> Option<Option<Bytes>> {
     overlay.find(key).map(|row| row.map(Bytes::copy_from_slice))
 }
 
-fn merged(overlay: &Overlay, set: &RunSet, from: &[u8], to: &[u8]) -> Result<Merged, EngineError> {
+fn merged(
+    overlay: &Overlay,
+    set: &RunSet,
+    from: &[u8],
+    to: &[u8],
+) -> Result<MergeIterator, EngineError> {
     let mut sources = Vec::with_capacity(2 + set.runs().len());
     overlay.add_sources(from, &mut sources);
     set.add_sources(from, to, true, &mut sources)?;
-    Ok(Merged::new(sources, to, false))
+    Ok(MergeIterator::new(sources, to, false))
 }
 
 fn scan(overlay: &Overlay, set: &RunSet, from: &[u8], to: &[u8]) -> RowIter<'static> {
@@ -257,7 +262,7 @@ impl View for Native {
         scan(&overlay, &set, from, to)
     }
 
-    fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<Merged, EngineError>> {
+    fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<MergeIterator, EngineError>> {
         let (overlay, set) = self.moment();
         Some(merged(&overlay, &set, from, to))
     }
@@ -286,7 +291,7 @@ impl View for NativeView {
         scan(&self.0, &self.1, from, to)
     }
 
-    fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<Merged, EngineError>> {
+    fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<MergeIterator, EngineError>> {
         Some(merged(&self.0, &self.1, from, to))
     }
 }
@@ -297,7 +302,7 @@ impl Engine for Native {
         Box::new(NativeView(overlay, set))
     }
 
-    fn write(&self, batch: Batch) -> Result<(), EngineError> {
+    fn write(&self, batch: EngineBatch) -> Result<(), EngineError> {
         self.0.write(batch)
     }
 
@@ -405,9 +410,9 @@ mod tests {
             for n in 0..20_000u32 {
                 let changes = vec![(key(n), Some(Bytes::from(vec![n as u8; 100])))];
                 engine
-                    .write(Batch {
+                    .write(EngineBatch {
                         changes,
-                        ..Batch::default()
+                        ..EngineBatch::default()
                     })
                     .unwrap();
                 if budget.is_over() {

@@ -16,7 +16,7 @@ use minikv_base::env::disk::Open;
 use super::EngineError;
 use super::block::RunId;
 use super::damage::{RepairedFile, damaged};
-use super::manifest::{Current, Manifest};
+use super::manifest::{CurrentFile, EngineManifest};
 use super::run::Run;
 use super::run_store::{RunStore, current_name, io_error};
 use super::store_open::read_file;
@@ -98,10 +98,10 @@ impl RunStore {
         let set = self.set();
         let manifest = set.manifest.encode();
         let generation = set.manifest.generation;
-        let current = Current::of(generation, &manifest).encode();
+        let current = CurrentFile::of(generation, &manifest).encode();
         for twin in [false, true].into_iter().take(1 + usize::from(self.twins)) {
             let files = [
-                (Manifest::file_name(generation, twin), &manifest),
+                (EngineManifest::file_name(generation, twin), &manifest),
                 (current_name(twin), &current),
             ];
             for (name, wanted) in files {
@@ -218,7 +218,7 @@ mod tests {
     use super::super::merge::Merger;
     use super::super::native::Native;
     use super::super::run_store::{IfMissing, StoreOptions};
-    use super::super::{Batch, Engine, View};
+    use super::super::{Engine, EngineBatch, View};
     use super::*;
 
     /// A reader may still use an SSTable that a merge or a snapshot has replaced. Damage there
@@ -238,9 +238,9 @@ mod tests {
             let (budget, merger) = (OverlayBudget::new(1 << 20), Merger::new(1 << 20));
             let engine = Native::open(options, budget, merger).await.unwrap();
             let row = (Bytes::from("key"), Some(Bytes::from("row")));
-            let batch = Batch {
+            let batch = EngineBatch {
                 changes: vec![row],
-                ..Batch::default()
+                ..EngineBatch::default()
             };
             engine.write(batch).unwrap();
             engine.checkpoint(None).await.unwrap();

@@ -15,7 +15,7 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 
-use super::table::{Change, Database};
+use super::table::{Database, DatabaseChange};
 
 /// A memtable is flushed when it reaches this size, and at the end of a checkpoint.
 const MEMTABLE_BYTES: usize = 8 << 20;
@@ -61,7 +61,7 @@ impl Database for RocksDb {
             .collect()
     }
 
-    fn write(&self, changes: Vec<Change>) -> Result<(), rocksdb::Error> {
+    fn write(&self, changes: Vec<DatabaseChange>) -> Result<(), rocksdb::Error> {
         let mut batch = WriteBatch::default();
         for (key, row) in changes {
             match row {

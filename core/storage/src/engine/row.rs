@@ -11,11 +11,11 @@ const WORD: usize = 4;
 /// Key and value in one dedicated allocation. A slice of a request's buffer would keep the whole
 /// buffer in memory.
 #[derive(Clone)]
-pub struct Row(Arc<[u8]>);
+pub struct MemtableRow(Arc<[u8]>);
 
-impl Row {
+impl MemtableRow {
     /// `value`: `None` for a tombstone. `scratch` saves an allocation when it is reused.
-    pub fn new(key: &[u8], value: Option<&[u8]>, scratch: &mut Vec<u8>) -> Row {
+    pub fn new(key: &[u8], value: Option<&[u8]>, scratch: &mut Vec<u8>) -> MemtableRow {
         assert!(
             key.len() < TOMBSTONE as usize,
             "key too long: {} bytes",
@@ -26,7 +26,7 @@ impl Row {
         scratch.extend_from_slice(&(key.len() as u32 | mark).to_ne_bytes());
         scratch.extend_from_slice(key);
         scratch.extend_from_slice(value.unwrap_or_default());
-        Row(Arc::from(&scratch[..]))
+        MemtableRow(Arc::from(&scratch[..]))
     }
 
     fn word(&self) -> u32 {

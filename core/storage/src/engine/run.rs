@@ -21,11 +21,11 @@ use parking_lot::RwLock;
 
 use super::EngineError;
 use super::block::{BadBlock, BlockKind, HEADER, RunId, peek, u32_at, u64_at, unseal};
-use super::block_cache::{BlockCache, Cached, FileId};
+use super::block_cache::{BlockCache, CachedBlock, FileId};
 use super::damage::{DamageList, damaged};
 use super::filter::{self, KeyHash};
-use super::rows::{Rows, take_varint};
-use super::run_index::{Part, Root};
+use super::row_block::{RowBlock, take_varint};
+use super::run_index::{IndexPartition, Root};
 
 /// The format this version writes, and the newest it reads.
 pub const FORMAT: u32 = 1;
@@ -80,7 +80,8 @@ impl Drop for Run {
     fn drop(&mut self) {
         self.cache.forget(self.file);
         if let Ok(root) = &self.root {
-            self.cache.unpin(root.parts.iter().map(Part::held).sum());
+            self.cache
+                .unpin(root.parts.iter().map(IndexPartition::held).sum());
         }
     }
 }
@@ -293,7 +294,7 @@ impl Run {
         at: u64,
         len: usize,
         keep: bool,
-    ) -> Result<Cached, EngineError> {
+    ) -> Result<CachedBlock, EngineError> {
         if let Some(found) = self.cache.get(self.file, at) {
             return Ok(found);
         }
@@ -302,8 +303,8 @@ impl Run {
         }
         let body = self.read_block(kind, at, len)?;
         let block = match kind {
-            BlockKind::Filter => Cached::Filter(body),
-            _ => Cached::Rows(Rows::parse(body).map_err(|bad| self.bad(bad))?),
+            BlockKind::Filter => CachedBlock::Filter(body),
+            _ => CachedBlock::Rows(RowBlock::parse(body).map_err(|bad| self.bad(bad))?),
         };
         if keep {
             self.cache.put(self.file, at, block.clone());
@@ -317,19 +318,19 @@ impl Run {
         at: u64,
         len: usize,
         keep: bool,
-    ) -> Result<Rows, EngineError> {
+    ) -> Result<RowBlock, EngineError> {
         match self.cached(kind, at, len, keep)? {
-            Cached::Rows(rows) => Ok(rows),
-            Cached::Filter(_) => Err(self.damage(&format!("unexpected filter block at {at}"))),
+            CachedBlock::Rows(rows) => Ok(rows),
+            CachedBlock::Filter(_) => Err(self.damage(&format!("unexpected filter block at {at}"))),
         }
     }
 
-    fn may_hold(&self, part: &Part, hash: KeyHash) -> Result<bool, EngineError> {
+    fn may_hold(&self, part: &IndexPartition, hash: KeyHash) -> Result<bool, EngineError> {
         if let Some(held) = part.held_filter.get() {
             return Ok(filter::may_hold(held, hash));
         }
         let block = self.cached(BlockKind::Filter, part.filter.0, part.filter.1, false)?;
-        let Cached::Filter(body) = &block else {
+        let CachedBlock::Filter(body) = &block else {
             return Ok(true);
         };
         if !self.hold(&part.held_filter, body, body.len()) {
@@ -340,13 +341,13 @@ impl Run {
 
     /// Reads an index block. With `keep`, it stays in memory, either pinned by the SSTable or in
     /// the cache.
-    pub(super) fn index(&self, part: &Part, keep: bool) -> Result<Rows, EngineError> {
+    pub(super) fn index(&self, part: &IndexPartition, keep: bool) -> Result<RowBlock, EngineError> {
         if let Some(held) = part.held_index.get() {
             return Ok(held.clone());
         }
         let rows = self.rows(BlockKind::Index, part.index.0, part.index.1, false)?;
         if keep && !self.hold(&part.held_index, &rows, rows.bytes()) {
-            let block = Cached::Rows(rows.clone());
+            let block = CachedBlock::Rows(rows.clone());
             self.cache.put(self.file, part.index.0, block);
         }
         Ok(rows)

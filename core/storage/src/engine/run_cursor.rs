@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::EngineError;
 use super::block::BlockKind;
-use super::rows::RowsCursor;
+use super::row_block::RowsCursor;
 use super::run::Run;
 
 pub struct RunCursor {

@@ -7,23 +7,23 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 
 use super::block::BadBlock;
-use super::rows::{Rows, take_varint};
+use super::row_block::{RowBlock, take_varint};
 
 /// The rows below one index block.
 #[derive(Default)]
-pub(super) struct Part {
+pub(super) struct IndexPartition {
     /// Offset and length of the index block.
     pub(super) index: (u64, usize),
     /// Offset and length of the filter block; length 0 means no filter.
     pub(super) filter: (u64, usize),
-    pub(super) held_index: OnceLock<Rows>,
+    pub(super) held_index: OnceLock<RowBlock>,
     pub(super) held_filter: OnceLock<Bytes>,
 }
 
-impl Part {
+impl IndexPartition {
     /// Bytes of the pinned blocks.
     pub(super) fn held(&self) -> usize {
-        let index = self.held_index.get().map_or(0, Rows::bytes);
+        let index = self.held_index.get().map_or(0, RowBlock::bytes);
         index + self.held_filter.get().map_or(0, Bytes::len)
     }
 }
@@ -32,13 +32,13 @@ impl Part {
 pub(super) struct Root {
     keys: Vec<u8>,
     ends: Vec<u32>,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<IndexPartition>,
 }
 
 impl Root {
     pub(super) fn parse(body: Bytes) -> Result<Root, BadBlock> {
         let mut root = Root::default();
-        let mut cursor = Rows::parse(body)?.cursor();
+        let mut cursor = RowBlock::parse(body)?.cursor();
         while cursor.advance()? {
             let mut at = 0;
             let mut number = || take_varint(cursor.row().unwrap_or_default(), &mut at);
@@ -54,10 +54,10 @@ impl Root {
             };
             root.keys.extend_from_slice(cursor.key());
             root.ends.push(root.keys.len() as u32);
-            root.parts.push(Part {
+            root.parts.push(IndexPartition {
                 index: (index_at, index_len as usize),
                 filter: (filter_at, filter_len as usize),
-                ..Part::default()
+                ..IndexPartition::default()
             });
         }
         Ok(root)

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::filter::KeyHash;
-use super::manifest::Manifest;
-use super::merged::{Merged, Source};
+use super::manifest::EngineManifest;
+use super::merge_iterator::{MergeIterator, MergeSource};
 use super::run::Run;
 use super::run_cursor::RunCursor;
 use super::{CheckpointInfo, EngineError, RowIter, View};
 
 pub struct RunSet {
-    pub(super) manifest: Manifest,
+    pub(super) manifest: EngineManifest,
     /// Newest first.
     pub(super) runs: Vec<Arc<Run>>,
 }
 
 impl RunSet {
-    pub fn manifest(&self) -> &Manifest {
+    pub fn manifest(&self) -> &EngineManifest {
         &self.manifest
     }
 
@@ -65,7 +65,7 @@ impl RunSet {
         from: &[u8],
         to: &[u8],
         keep: bool,
-        sources: &mut Vec<Source>,
+        sources: &mut Vec<MergeSource>,
     ) -> Result<(), EngineError> {
         for run in &self.runs {
             let meta = run.meta();
@@ -74,7 +74,7 @@ impl RunSet {
             }
             let mut cursor = RunCursor::new(run.clone(), keep);
             cursor.seek(from)?;
-            sources.push(Source::Run(Box::new(cursor)));
+            sources.push(MergeSource::Run(Box::new(cursor)));
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl View for RunSet {
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a> {
         let mut sources = Vec::with_capacity(self.runs.len());
         match self.add_sources(from, to, true, &mut sources) {
-            Ok(()) => Box::new(Merged::new(sources, to, false)),
+            Ok(()) => Box::new(MergeIterator::new(sources, to, false)),
             Err(error) => failed(error),
         }
     }

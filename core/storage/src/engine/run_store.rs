@@ -30,9 +30,9 @@ use super::EngineError;
 use super::block::RunId;
 use super::block_cache::BlockCache;
 use super::damage::{DamageList, DamagedFile, RepairedFile, damaged};
-use super::manifest::{CURRENT, Current, Manifest};
+use super::manifest::{CURRENT, CurrentFile, EngineManifest};
 use super::merge::RateLimit;
-use super::rewriting::Rewriting;
+use super::rewrite_lock::RewriteLock;
 use super::run::{Run, RunMeta};
 use super::run_set::RunSet;
 use super::run_writer::{RowSource, RunWriter};
@@ -93,7 +93,7 @@ pub struct RunStore {
     pub(super) switch: Mutex<Switch>,
     pub(super) next_run: AtomicU64,
     /// Held while current SSTables are being replaced.
-    pub(super) rewriting: Rewriting,
+    pub(super) rewriting: RewriteLock,
     pub(super) by_checkpoints: AtomicU64,
     pub(super) by_merges: AtomicU64,
 }
@@ -120,12 +120,12 @@ impl RunStore {
     }
 
     /// Every file that belongs to a manifest.
-    pub(super) fn files_of(&self, manifest: &Manifest) -> Vec<String> {
+    pub(super) fn files_of(&self, manifest: &EngineManifest) -> Vec<String> {
         let copies: &[bool] = if self.twins { &[false, true] } else { &[false] };
         let mut files = Vec::new();
         for twin in copies {
             files.push(current_name(*twin));
-            files.push(Manifest::file_name(manifest.generation, *twin));
+            files.push(EngineManifest::file_name(manifest.generation, *twin));
             files.extend(manifest.runs.iter().map(|run| run.file_name(*twin)));
         }
         files
@@ -243,7 +243,7 @@ impl RunStore {
     /// the new set. New SSTables must already be written and fsynced.
     pub async fn switch(
         &self,
-        change: impl FnOnce(&mut Manifest),
+        change: impl FnOnce(&mut EngineManifest),
         publish: impl FnOnce(&RwLock<Arc<RunSet>>, Arc<RunSet>),
     ) -> Result<Arc<RunSet>, EngineError> {
         let mut switch = self.switch.lock().await;
@@ -314,11 +314,11 @@ impl RunStore {
         let copies: &[bool] = if self.twins { &[false, true] } else { &[false] };
         let (generation, bytes) = (set.manifest.generation, set.manifest.encode());
         for twin in copies {
-            self.write_file(&Manifest::file_name(generation, *twin), &bytes)
+            self.write_file(&EngineManifest::file_name(generation, *twin), &bytes)
                 .await?;
         }
         self.sync_dir().await?;
-        let current = Current::of(generation, &bytes).encode();
+        let current = CurrentFile::of(generation, &bytes).encode();
         for twin in copies {
             self.write_current(&current_name(*twin), &current).await?;
         }

@@ -24,7 +24,7 @@ use minikv_base::env::disk::File;
 use super::block::{BlockKind, RunId, seal};
 use super::filter::{self, KeyHash};
 use super::row::shared_prefix;
-use super::rows::{RowsBuilder, put_varint};
+use super::row_block::{RowsBuilder, put_varint};
 use super::run::{FOOTER_BODY, FORMAT, RunMeta};
 
 /// Data blocks are closed at this length. Longer blocks would shrink the index, but a listing takes

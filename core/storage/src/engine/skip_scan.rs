@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::merged::Merged;
+use super::merge_iterator::MergeIterator;
 use super::{EngineError, RowIter, View};
 
 pub struct SkipScan<'a> {
@@ -19,7 +19,7 @@ pub struct SkipScan<'a> {
 
 enum Rows<'a> {
     Ended,
-    Merged(Box<Merged>),
+    Merged(Box<MergeIterator>),
     Scan {
         view: &'a dyn View,
         rows: RowIter<'a>,

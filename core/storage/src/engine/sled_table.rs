@@ -11,7 +11,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use super::table::{Change, Database};
+use super::table::{Database, DatabaseChange};
 
 pub struct Sled(sled::Db);
 
@@ -56,7 +56,7 @@ impl Database for Sled {
         .collect()
     }
 
-    fn write(&self, changes: Vec<Change>) -> Result<(), SledError> {
+    fn write(&self, changes: Vec<DatabaseChange>) -> Result<(), SledError> {
         let mut batch = sled::Batch::default();
         for (key, row) in changes {
             match row {

@@ -20,8 +20,8 @@ use tokio::sync::Mutex;
 
 use super::EngineError;
 use super::damage::{DamageList, damaged};
-use super::manifest::{CURRENT, Current, Manifest, StoreKind};
-use super::rewriting::Rewriting;
+use super::manifest::{CURRENT, CurrentFile, EngineManifest, StoreKind};
+use super::rewrite_lock::RewriteLock;
 use super::run_set::RunSet;
 use super::run_store::{CURRENT_NEW, IfMissing, RunStore, StoreOptions, current_name, io_error};
 
@@ -35,9 +35,9 @@ pub(super) fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Bytes> {
 }
 
 /// The current manifest, and the state of the copies that point to it.
-struct Found {
-    manifest: Manifest,
-    current: Current,
+struct CurrentManifest {
+    manifest: EngineManifest,
+    current: CurrentFile,
     /// A copy of CURRENT that names an earlier generation.
     behind: Option<String>,
     /// Every copy of the manifest and of CURRENT is intact and up to date.
@@ -62,7 +62,7 @@ impl RunStore {
         disk.create_dir_all(&dir)
             .map_err(io_error("create the store's directory"))?;
         let empty = RunSet {
-            manifest: Manifest::empty(kind),
+            manifest: EngineManifest::empty(kind),
             runs: Vec::new(),
         };
         let mut store = RunStore {
@@ -74,7 +74,7 @@ impl RunStore {
             set: RwLock::new(Arc::new(empty)),
             switch: Mutex::default(),
             next_run: AtomicU64::new(1),
-            rewriting: Rewriting::default(),
+            rewriting: RewriteLock::default(),
             by_checkpoints: AtomicU64::new(0),
             by_merges: AtomicU64::new(0),
         };
@@ -85,7 +85,7 @@ impl RunStore {
                 store.remove_orphans(&names);
                 store.switch(|_| {}, RunStore::publish).await?;
             }
-            Some(Found {
+            Some(CurrentManifest {
                 manifest,
                 current,
                 behind,
@@ -166,14 +166,14 @@ impl RunStore {
         &self,
         names: &[String],
         if_missing: IfMissing,
-    ) -> Result<Option<Found>, EngineError> {
+    ) -> Result<Option<CurrentManifest>, EngineError> {
         let copies: &[bool] = if self.twins { &[false, true] } else { &[false] };
         if !copies
             .iter()
             .any(|twin| names.contains(&current_name(*twin)))
         {
             // A crash during the creation of the store leaves at most its first, empty manifest.
-            let first = Manifest::file_name(1, false);
+            let first = EngineManifest::file_name(1, false);
             let more =
                 |name: &String| is_ours(name) && !name.starts_with(&first) && name != CURRENT_NEW;
             if if_missing == IfMissing::Fail || names.iter().any(more) {
@@ -185,7 +185,7 @@ impl RunStore {
         for name in copies.iter().map(|twin| current_name(*twin)) {
             let read = read_file(&*self.disk, &self.dir.join(&name))
                 .map_err(|cause| damaged(&name, cause.to_string()));
-            match read.and_then(|bytes| Current::decode(&name, &bytes)) {
+            match read.and_then(|bytes| CurrentFile::decode(&name, &bytes)) {
                 Ok(current) => intact.push((name, current)),
                 Err(error @ EngineError::Newer { .. }) => return Err(error),
                 Err(error) => {
@@ -211,17 +211,16 @@ impl RunStore {
         let mut found = None;
         for name in copies
             .iter()
-            .map(|twin| Manifest::file_name(current.generation, *twin))
+            .map(|twin| EngineManifest::file_name(current.generation, *twin))
         {
             let read = read_file(&*self.disk, &self.dir.join(&name))
                 .map_err(|cause| damaged(&name, cause.to_string()));
-            let checked =
-                read.and_then(
-                    |bytes| match Current::of(current.generation, &bytes) == current {
-                        true => Manifest::decode(&name, &bytes),
-                        false => Err(damaged(&name, "does not match the checksum in CURRENT")),
-                    },
-                );
+            let checked = read.and_then(|bytes| {
+                match CurrentFile::of(current.generation, &bytes) == current {
+                    true => EngineManifest::decode(&name, &bytes),
+                    false => Err(damaged(&name, "does not match the checksum in CURRENT")),
+                }
+            });
             match checked {
                 Ok(manifest) => found = found.or(Some(manifest)),
                 Err(error @ EngineError::Newer { .. }) => return Err(error),
@@ -233,7 +232,7 @@ impl RunStore {
             }
         }
         match found {
-            Some(manifest) => Ok(Some(Found {
+            Some(manifest) => Ok(Some(CurrentManifest {
                 manifest,
                 current,
                 behind,

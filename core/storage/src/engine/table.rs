@@ -27,7 +27,7 @@ use super::run_set::RunSet;
 use super::run_writer::RowSource;
 
 /// A key and its row; `None` removes it.
-pub type Change = (Vec<u8>, Option<Vec<u8>>);
+pub type DatabaseChange = (Vec<u8>, Option<Vec<u8>>);
 
 /// A sorted map on the real disk. It may lose everything at any time, but never returns wrong data.
 pub trait Database: Send + Sync + Sized + 'static {
@@ -45,7 +45,7 @@ pub trait Database: Send + Sync + Sized + 'static {
         limit: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, Self::Error>;
     /// Applies changes atomically, after those of earlier calls.
-    fn write(&self, changes: Vec<Change>) -> Result<(), Self::Error>;
+    fn write(&self, changes: Vec<DatabaseChange>) -> Result<(), Self::Error>;
     /// Makes everything written so far durable.
     fn sync(&self) -> Result<(), Self::Error>;
 }
@@ -121,14 +121,14 @@ fn row_key(key: &[u8]) -> Vec<u8> {
 }
 
 /// A database that holds the rows of one checkpoint.
-pub struct Table<D> {
+pub struct DatabaseTable<D> {
     database: D,
     dir: PathBuf,
     holds: parking_lot::Mutex<Vec<RunId>>,
     rows_loaded: AtomicU64,
 }
 
-impl<D: Database> Table<D> {
+impl<D: Database> DatabaseTable<D> {
     fn failed(&self, step: &str) -> impl FnOnce(D::Error) -> EngineError {
         failed::<D>(step, &self.dir)
     }
@@ -139,7 +139,7 @@ impl<D: Database> Table<D> {
         dir: &Path,
         cache_bytes: usize,
         set: &RunSet,
-    ) -> Result<Option<Table<D>>, EngineError> {
+    ) -> Result<Option<DatabaseTable<D>>, EngineError> {
         let opened = D::open(dir, cache_bytes).and_then(|database| {
             let mark = database.get(MARK)?;
             Ok((database, mark))
@@ -160,7 +160,7 @@ impl<D: Database> Table<D> {
             return Ok(None);
         };
         let is_whole = mark.holds == runs && mark.loading == runs;
-        let table = Table {
+        let table = DatabaseTable {
             database,
             dir: dir.to_owned(),
             holds: parking_lot::Mutex::new(mark.holds),
@@ -174,9 +174,13 @@ impl<D: Database> Table<D> {
     }
 
     /// Creates a table in an empty directory and loads all rows of the set.
-    pub fn create(dir: &Path, cache_bytes: usize, set: &RunSet) -> Result<Table<D>, EngineError> {
+    pub fn create(
+        dir: &Path,
+        cache_bytes: usize,
+        set: &RunSet,
+    ) -> Result<DatabaseTable<D>, EngineError> {
         let database = D::open(dir, cache_bytes).map_err(failed::<D>("create", dir))?;
-        let table = Table {
+        let table = DatabaseTable {
             database,
             dir: dir.to_owned(),
             holds: parking_lot::Mutex::default(),

@@ -10,7 +10,7 @@ use std::path::Path;
 use super::EngineError;
 use super::database_engine::DatabaseOptions;
 use super::run_set::RunSet;
-use super::table::{Database, Table};
+use super::table::{Database, DatabaseTable};
 
 fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
     std::fs::create_dir_all(dir)?;
@@ -34,7 +34,7 @@ fn io_error(database: &DatabaseOptions) -> impl FnOnce(io::Error) -> EngineError
 pub(super) fn open<D: Database>(
     database: &DatabaseOptions,
     set: &RunSet,
-) -> Result<Table<D>, EngineError> {
+) -> Result<DatabaseTable<D>, EngineError> {
     let failed = io_error(database);
     let mut found = numbers(&database.dir).map_err(failed)?;
     let newest = found.pop();
@@ -44,7 +44,7 @@ pub(super) fn open<D: Database>(
     }
     if let Some(number) = newest {
         let dir = database.dir.join(number.to_string());
-        if let Some(table) = Table::open(&dir, database.cache_bytes, set)? {
+        if let Some(table) = DatabaseTable::open(&dir, database.cache_bytes, set)? {
             return Ok(table);
         }
         std::fs::remove_dir_all(&dir).map_err(failed)?;
@@ -56,10 +56,10 @@ pub(super) fn open<D: Database>(
 pub(super) fn create_next<D: Database>(
     database: &DatabaseOptions,
     set: &RunSet,
-) -> Result<Table<D>, EngineError> {
+) -> Result<DatabaseTable<D>, EngineError> {
     let found = numbers(&database.dir).map_err(io_error(database))?;
     let number = found.last().map_or(1, |last| last + 1);
-    Table::create(
+    DatabaseTable::create(
         &database.dir.join(number.to_string()),
         database.cache_bytes,
         set,

@@ -16,7 +16,7 @@
 
 use std::sync::Arc;
 
-use super::row::{Row, shared_prefix};
+use super::row::{MemtableRow, shared_prefix};
 
 /// The maximum number of rows in a leaf and of children of an inner node.
 const FANOUT: usize = 64;
@@ -29,7 +29,7 @@ struct Node {
     skip: usize,
     heads: Vec<u64>,
     /// Rows of a leaf; lower bounds of an inner node's children.
-    rows: Vec<Row>,
+    rows: Vec<MemtableRow>,
     /// Empty in a leaf.
     children: Vec<Arc<Node>>,
 }
@@ -123,7 +123,7 @@ impl Node {
             .extend(self.rows.iter().map(|row| head(row.key(), skip)));
     }
 
-    fn put(&mut self, at: usize, row: Row, child: Option<Arc<Node>>) {
+    fn put(&mut self, at: usize, row: MemtableRow, child: Option<Arc<Node>>) {
         let edge = at == 0 || at == self.rows.len();
         self.rows.insert(at, row);
         if let Some(child) = child {
@@ -139,7 +139,7 @@ impl Node {
         }
     }
 
-    fn take(&mut self, at: usize) -> Row {
+    fn take(&mut self, at: usize) -> MemtableRow {
         self.heads.remove(at);
         if !self.is_leaf() {
             self.children.remove(at);
@@ -184,7 +184,7 @@ impl Default for Tree {
 }
 
 struct Inserted {
-    replaced: Option<Row>,
+    replaced: Option<MemtableRow>,
     split: Option<Arc<Node>>,
     grown: usize,
 }
@@ -204,7 +204,7 @@ impl Tree {
         self.bytes
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<&Row> {
+    pub fn get(&self, key: &[u8]) -> Option<&MemtableRow> {
         let mut node = &self.root;
         while !node.is_leaf() {
             node = &node.children[node.child_of(key)];
@@ -213,7 +213,7 @@ impl Tree {
     }
 
     /// Returns the row or tombstone that this one replaces.
-    pub fn insert(&mut self, row: Row) -> Option<Row> {
+    pub fn insert(&mut self, row: MemtableRow) -> Option<MemtableRow> {
         let cost = row.cost();
         let inserted = Self::insert_below(&mut self.root, row);
         if let Some(right) = inserted.split {
@@ -234,7 +234,7 @@ impl Tree {
         inserted.replaced
     }
 
-    fn insert_below(node: &mut Arc<Node>, row: Row) -> Inserted {
+    fn insert_below(node: &mut Arc<Node>, row: MemtableRow) -> Inserted {
         let node = Arc::make_mut(node);
         let mut result = Inserted {
             replaced: None,
@@ -280,7 +280,7 @@ impl Tree {
     }
 
     /// Removes a row without leaving a tombstone.
-    pub fn remove(&mut self, key: &[u8]) -> Option<Row> {
+    pub fn remove(&mut self, key: &[u8]) -> Option<MemtableRow> {
         self.get(key)?;
         let (row, freed) = Self::remove_below(&mut self.root, key)?;
         self.bytes -= row.cost() + freed;
@@ -297,7 +297,7 @@ impl Tree {
         Some(row)
     }
 
-    fn remove_below(node: &mut Arc<Node>, key: &[u8]) -> Option<(Row, usize)> {
+    fn remove_below(node: &mut Arc<Node>, key: &[u8]) -> Option<(MemtableRow, usize)> {
         let node = Arc::make_mut(node);
         if node.is_leaf() {
             return node.find(key).ok().map(|at| (node.take(at), 0));
@@ -351,7 +351,7 @@ pub struct TreeCursor {
 
 impl TreeCursor {
     /// The current row, or `None` at the end.
-    pub fn row(&self) -> Option<&Row> {
+    pub fn row(&self) -> Option<&MemtableRow> {
         self.leaf.rows.get(self.at)
     }
 
@@ -418,7 +418,7 @@ mod tests {
     }
 
     fn put(tree: &mut Tree, key: &[u8], value: Option<&[u8]>) {
-        tree.insert(Row::new(key, value, &mut Vec::new()));
+        tree.insert(MemtableRow::new(key, value, &mut Vec::new()));
     }
 
     /// Keys that `heads` could confuse: they share long prefixes, are prefixes of each other, and end in zeros.

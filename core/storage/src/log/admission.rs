@@ -23,8 +23,8 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::error::LogError;
+use super::location::Stream;
 use super::options::LogOptions;
-use super::place::Stream;
 
 /// Allows a number of bytes to be queued, until it is dropped.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub struct Permit {
 /// A semaphore over bytes, and its capacity.
 type Window = (Arc<Semaphore>, u32);
 
-pub(super) struct Admission {
+pub(super) struct LogAdmission {
     /// Bytes that are queued.
     streams: [Window; 2],
     /// Bytes of commands whose local callers are waiting for a result, regardless of which node
@@ -43,10 +43,10 @@ pub(super) struct Admission {
     commands: Window,
 }
 
-impl Admission {
-    pub(super) fn new(options: &LogOptions) -> Admission {
+impl LogAdmission {
+    pub(super) fn new(options: &LogOptions) -> LogAdmission {
         let of = |bytes: u32| (Arc::new(Semaphore::new(bytes as usize)), bytes);
-        Admission {
+        LogAdmission {
             streams: [of(options.meta_queue_bytes), of(options.blob_queue_bytes)],
             commands: of(options.meta_queue_bytes),
         }
@@ -54,12 +54,12 @@ impl Admission {
 
     /// Waits until `bytes` more may be queued. First come, first served.
     pub(super) async fn admit(&self, stream: Stream, bytes: usize) -> Result<Permit, LogError> {
-        Admission::take(&self.streams[stream.at()], bytes).await
+        LogAdmission::take(&self.streams[stream.at()], bytes).await
     }
 
     /// Waits until a command of this size may be routed to its leader.
     pub(super) async fn admit_command(&self, bytes: usize) -> Result<Permit, LogError> {
-        Admission::take(&self.commands, bytes).await
+        LogAdmission::take(&self.commands, bytes).await
     }
 
     async fn take((semaphore, all): &Window, bytes: usize) -> Result<Permit, LogError> {
@@ -91,7 +91,7 @@ pub enum WriteKind {
 
 /// Disk space figures, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Room {
+pub struct LogSpace {
     /// The size of the file system.
     pub capacity: u64,
     pub free: u64,
@@ -106,7 +106,7 @@ pub struct Room {
     pub blob_left: u64,
 }
 
-impl Room {
+impl LogSpace {
     /// Whether ordinary writes are admitted.
     pub fn above_soft_mark(&self) -> bool {
         self.ballast_whole && self.free >= self.soft_mark
@@ -161,7 +161,7 @@ mod tests {
             meta_queue_bytes: 100,
             ..LogOptions::default()
         };
-        let admission = Admission::new(&options);
+        let admission = LogAdmission::new(&options);
         let admit = |bytes| admission.admit(Stream::Meta, bytes).now_or_never();
         let first = admit(60).unwrap().unwrap();
         assert!(admit(60).is_none());
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn below_the_soft_mark_only_releasing_writes_are_admitted() {
-        let room = Room {
+        let room = LogSpace {
             capacity: 1000,
             free: 100,
             soft_mark: 50,
@@ -184,10 +184,10 @@ mod tests {
             blob_left: 10,
         };
         use WriteKind::{Ordinary, Releasing, Vital};
-        let admitted = |room: Room| [Ordinary, Releasing, Vital].map(|kind| room.admits(kind));
+        let admitted = |room: LogSpace| [Ordinary, Releasing, Vital].map(|kind| room.admits(kind));
         assert_eq!(admitted(room), [true, true, true]);
-        assert_eq!(admitted(Room { free: 49, ..room }), [false, true, true]);
-        let broken = Room {
+        assert_eq!(admitted(LogSpace { free: 49, ..room }), [false, true, true]);
+        let broken = LogSpace {
             ballast_whole: false,
             ..room
         };
@@ -196,7 +196,7 @@ mod tests {
             [false, true, true],
             "refill the ballast first"
         );
-        let used_up = Room {
+        let used_up = LogSpace {
             meta_left: 0,
             ..broken
         };

@@ -17,8 +17,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::checksum::{Stamp, crc32c};
-use super::place::{Position, Stream};
-use super::record::{self, Draft, Fields, Subject, u32_at, u64_at};
+use super::location::{Position, Stream};
+use super::record::{self, Draft, Fields, RecordSubject, u32_at, u64_at};
 
 pub(super) const HEADER: usize = 64;
 /// Length of a row of the table.
@@ -74,7 +74,7 @@ pub(super) struct BatchSequence {
 
 /// A row of the table, for one record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Row {
+pub(super) struct BatchRow {
     pub kind: u8,
     pub vshard: u8,
     pub group: u16,
@@ -84,10 +84,10 @@ pub(super) struct Row {
     pub node: u64,
 }
 
-impl Row {
+impl BatchRow {
     /// The record's subject. For a truncation it lacks `keep`.
-    pub(super) fn subject(&self) -> Option<Subject> {
-        Subject::of(&Fields {
+    pub(super) fn subject(&self) -> Option<RecordSubject> {
+        RecordSubject::of(&Fields {
             kind: self.kind,
             group: self.group,
             vshard: self.vshard,
@@ -100,11 +100,11 @@ impl Row {
 
     /// Whether row and header describe the same record.
     pub(super) fn agrees(&self, header: &record::RecordHeader) -> bool {
-        *self == Row::new(&header.subject.fields(), header.len())
+        *self == BatchRow::new(&header.subject.fields(), header.len())
     }
 
-    fn new(fields: &Fields, length: usize) -> Row {
-        Row {
+    fn new(fields: &Fields, length: usize) -> BatchRow {
+        BatchRow {
             kind: fields.kind,
             vshard: fields.vshard,
             group: fields.group,
@@ -127,8 +127,8 @@ impl Row {
         out
     }
 
-    fn decode(bytes: &[u8]) -> Row {
-        Row {
+    fn decode(bytes: &[u8]) -> BatchRow {
+        BatchRow {
             kind: bytes[0],
             vshard: bytes[1],
             group: u16::from_le_bytes([bytes[2], bytes[3]]),
@@ -217,9 +217,9 @@ impl BatchHeader {
     }
 
     /// The rows in these bytes, if they are the table of this batch.
-    pub(super) fn table(&self, bytes: &[u8]) -> Option<Vec<Row>> {
+    pub(super) fn table(&self, bytes: &[u8]) -> Option<Vec<BatchRow>> {
         let whole = bytes.len() == ROW * self.count as usize && crc32c(bytes) == self.table_crc;
-        whole.then(|| bytes.chunks_exact(ROW).map(Row::decode).collect())
+        whole.then(|| bytes.chunks_exact(ROW).map(BatchRow::decode).collect())
     }
 }
 
@@ -232,7 +232,7 @@ pub(super) fn could_be_a_batch(bytes: &[u8]) -> bool {
 pub(super) const EMPTY: usize = HEADER;
 
 /// A batch ready to be written.
-pub(super) struct Batch {
+pub(super) struct EncodedBatch {
     /// For one vectored write.
     pub parts: Vec<Bytes>,
     /// Sum of the parts.
@@ -248,7 +248,7 @@ pub(super) fn lay_out<'a>(
     position: Position,
     durable_end: Position,
     drafts: impl ExactSizeIterator<Item = &'a Draft>,
-) -> Batch {
+) -> EncodedBatch {
     let count = drafts.len();
     let table = HEADER + ROW * count;
     // Small parts go into one buffer. `outside` has the long ones, each with its offset in the buffer.
@@ -261,7 +261,7 @@ pub(super) fn lay_out<'a>(
     for draft in drafts {
         let at = position.plus(length as u32);
         let header = draft.header(at, sequence.stamp);
-        rows.extend_from_slice(&Row::new(&draft.subject.fields(), draft.len()).encode());
+        rows.extend_from_slice(&BatchRow::new(&draft.subject.fields(), draft.len()).encode());
         small.extend_from_slice(&header.encode());
         for part in [&draft.payload, &draft.head] {
             if part.len() <= COPY_UP_TO {
@@ -304,7 +304,7 @@ pub(super) fn lay_out<'a>(
     if done < small.len() {
         parts.push(small.slice(done..));
     }
-    Batch {
+    EncodedBatch {
         parts,
         length: length as u32,
         positions,
@@ -337,7 +337,7 @@ mod tests {
             index,
         };
         Draft::new(
-            Subject::Entry {
+            RecordSubject::Entry {
                 group: GroupId(1),
                 id,
             },

@@ -19,8 +19,8 @@ use minikv_base::env::disk::{Disk, Open};
 use parking_lot::RwLock;
 
 use super::growth::SegmentLengths;
+use super::location::Stream;
 use super::loss::SegmentFault;
-use super::place::Stream;
 use super::segment::{Segment, is_out_of_resources, usable_length};
 
 /// Metadata of a segment file that is available without opening it.

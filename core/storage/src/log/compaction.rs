@@ -18,7 +18,7 @@
 //! * a meta segment is deleted only if no group needs a record in it and a later segment begins
 //!   with standing records.
 //!
-//! Elsewhere: which items are live (`engine::places`), when to compact and to checkpoint locations
+//! Elsewhere: which items are live (`engine::location_index`), when to compact and to checkpoint locations
 //! (the node's housekeeping).
 
 use std::sync::Arc;
@@ -28,10 +28,10 @@ use tokio::sync::oneshot;
 
 use super::batch;
 use super::error::{Cause, LogError, ReadError};
-use super::place::{Item, Place, Position, Stream};
+use super::location::{LogItem, LogLocation, Position, Stream};
 use super::queue::{Completion, Job};
 use super::reader;
-use super::record::{self, Draft, Subject};
+use super::record::{self, Draft, RecordSubject};
 use super::segment::{Segment, io_error, usable_length};
 use super::shared::{Shared, WrittenItems};
 
@@ -39,10 +39,14 @@ use super::shared::{Shared, WrittenItems};
 pub trait Liveness: Send + Sync {
     /// Bytes and number of the live items in a segment.
     fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64);
-    fn live_items(&self, stream: Stream, segment: u32) -> Result<Vec<(Item, Place)>, Cause>;
+    fn live_items(
+        &self,
+        stream: Stream,
+        segment: u32,
+    ) -> Result<Vec<(LogItem, LogLocation)>, Cause>;
     /// Changes the location of `item` from `from` to `to`. Returns `false` if it is no longer at
     /// `from`.
-    fn relocate(&self, item: &Item, from: Place, to: Place) -> Result<bool, Cause>;
+    fn relocate(&self, item: &LogItem, from: LogLocation, to: LogLocation) -> Result<bool, Cause>;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,7 +92,7 @@ pub struct Moved {
     /// Bytes of these items.
     pub bytes: u64,
     /// Items that could not be read, each with the reason. They stay where they are.
-    pub damaged: Vec<(Item, String)>,
+    pub damaged: Vec<(LogItem, String)>,
 }
 
 /// Items are moved in steps of about this many bytes, so that other writes do not wait long.
@@ -188,8 +192,8 @@ pub(super) async fn empty(
         let _permit = shared.admission.admit(Stream::Blob, bytes).await?;
         let drafts = step.iter().map(|(item, _, payload)| {
             let subject = match *item {
-                Item::Payload(id) => Subject::MovedPayload { id },
-                Item::Frame { chunk, frame } => Subject::MovedFrame { chunk, frame },
+                LogItem::Payload(id) => RecordSubject::MovedPayload { id },
+                LogItem::Frame { chunk, frame } => RecordSubject::MovedFrame { chunk, frame },
             };
             Draft::new(subject, Default::default(), payload.clone())
         });

@@ -3,14 +3,14 @@
 //! Always true: the list ends at the first batch that fails verification, so it may be incomplete.
 //! The caller knows how many live items to expect.
 
-use super::batch::{self, BatchHeader, Row};
-use super::place::{Item, Position, Stream};
+use super::batch::{self, BatchHeader, BatchRow};
+use super::location::{LogItem, Position, Stream};
 use super::segment::FIRST_BATCH;
 use super::shared::Shared;
 use super::window::Window;
 
 /// See `Log::contents_blocking`.
-pub(super) fn list(shared: &Shared, stream: Stream, number: u32) -> Vec<(Item, Position)> {
+pub(super) fn list(shared: &Shared, stream: Stream, number: u32) -> Vec<(LogItem, Position)> {
     let mut items = Vec::new();
     let Ok(Some(segment)) = (shared.segments).open(&*shared.disk, &shared.dir, stream, number)
     else {
@@ -38,7 +38,7 @@ fn batch_at(
     stream: Stream,
     at: Position,
     log_id: u64,
-) -> Option<(BatchHeader, Vec<Row>)> {
+) -> Option<(BatchHeader, Vec<BatchRow>)> {
     let bytes = window.get(at.offset(), batch::HEADER).ok()??;
     let header = BatchHeader::decode(bytes, stream, at, log_id).ok()?;
     let table = at.offset() + batch::HEADER as u32;

@@ -9,8 +9,8 @@ use std::fmt;
 use minikv_base::ids::GroupId;
 
 use super::entry::LogState;
+use super::location::{LogItem, Position, Stream};
 use super::loss::LostSegment;
-use super::place::{Item, Position, Stream};
 
 /// The scope of a damaged region.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,7 +18,7 @@ pub enum DamageScope {
     /// Nothing: the information is also in other records, or is no longer needed.
     Nobody,
     /// This node's copy of an item.
-    Item(Item),
+    Item(LogItem),
     /// Unknown items of the blob stream. Their chunks will be found missing.
     SomeItems,
     /// An entry of a group, with its payload.
@@ -97,6 +97,6 @@ pub struct Recovered {
 /// An item that recovery found in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FoundItem {
-    pub item: Item,
-    pub place: super::Place,
+    pub item: LogItem,
+    pub place: super::LogLocation,
 }

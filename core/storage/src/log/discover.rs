@@ -18,23 +18,23 @@ use super::checksum::crc32c;
 use super::damage::Damage;
 use super::error::LogError;
 use super::ledger::Standing;
-use super::place::{Position, Stream};
-use super::record::{self, RecordHeader, Subject};
+use super::location::{Position, Stream};
+use super::record::{self, RecordHeader, RecordSubject};
 use super::recovery::{FileLengths, LogDir};
 use super::segment::{FIRST_BATCH, HeaderPage, Segment, SegmentHeader, io_error, usable_length};
 use super::window::Window;
 
 /// The files in a log directory.
 #[derive(Default)]
-pub(super) struct Listing {
+pub(super) struct LogDirListing {
     /// By stream.
     pub segments: [FileLengths; 2],
     /// Segments that were being created or renamed.
     pub drafts: Vec<PathBuf>,
 }
 
-pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Listing, LogError> {
-    let mut listing = Listing::default();
+pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<LogDirListing, LogError> {
+    let mut listing = LogDirListing::default();
     let entries = disk.list(dir);
     for entry in entries.map_err(|error| io_error("listing", dir, error))? {
         if let Some((stream, number)) = Segment::parse(&entry.path) {
@@ -47,7 +47,11 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Listing, LogError> {
 }
 
 /// The id of a log without a manifest, from the newest intact segment header. A log without segments gets a new one.
-pub(super) fn log_id(disk: &dyn Disk, dir: &Path, listing: &Listing) -> Result<u64, LogError> {
+pub(super) fn log_id(
+    disk: &dyn Disk,
+    dir: &Path,
+    listing: &LogDirListing,
+) -> Result<u64, LogError> {
     for stream in Stream::ALL {
         for number in listing.segments[stream.at()].keys().rev() {
             let path = dir.join(Segment::name(stream, *number));
@@ -248,7 +252,8 @@ fn standing_at_start(
         let record = record.map(|bytes| RecordHeader::decode(bytes, at));
         let Some(Ok(record)) = record.filter(|record| {
             record.is_ok_and(|record| {
-                record.stamp == header.stamp && matches!(record.subject, Subject::Standing { .. })
+                record.stamp == header.stamp
+                    && matches!(record.subject, RecordSubject::Standing { .. })
             })
         }) else {
             return Ok(Some(Err(())));

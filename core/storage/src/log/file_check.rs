@@ -23,9 +23,9 @@ use super::catalog::SegmentFile;
 use super::damage::Damage;
 use super::discover::{self, OpenError};
 use super::error::LogError;
+use super::location::{Position, Stream};
 use super::loss::{LostSegment, SegmentFault};
 use super::node_log::Log;
-use super::place::{Position, Stream};
 use super::segment::{Segment, io_error, is_out_of_resources};
 use super::shared::Shared;
 

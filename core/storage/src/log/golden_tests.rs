@@ -16,7 +16,7 @@ use minikv_sim::{self as sim, SimDisk};
 use super::batch::{self, BatchSequence, lay_out};
 use super::checksum::Stamp;
 use super::ledger::Standing;
-use super::record::{Draft, Subject};
+use super::record::{Draft, RecordSubject};
 use super::segment::{FIRST_BATCH, Segment, SegmentHeader};
 use super::*;
 
@@ -41,7 +41,7 @@ fn chunk() -> ChunkId {
     }
 }
 
-fn draft(subject: Subject, head: &'static [u8], payload: &'static [u8]) -> Draft {
+fn draft(subject: RecordSubject, head: &'static [u8], payload: &'static [u8]) -> Draft {
     Draft::new(
         subject,
         Bytes::from_static(head),
@@ -77,7 +77,7 @@ fn segment(stream: Stream, batches: &[(u16, Vec<Draft>)]) -> Vec<u8> {
 
 fn meta() -> Vec<u8> {
     let (g1, g2, g9) = (GroupId(1), GroupId(2), GroupId(9));
-    let entry = |group, id, head, payload| draft(Subject::Entry { group, id }, head, payload);
+    let entry = |group, id, head, payload| draft(RecordSubject::Entry { group, id }, head, payload);
     let standing = Standing {
         vote: Some(Bytes::from_static(b"a vote of group 2")),
         purged: Some(id(1, 8)),
@@ -88,13 +88,13 @@ fn meta() -> Vec<u8> {
         tail_lost: true,
     };
     let standing = Draft::new(
-        Subject::Standing { group: g2 },
+        RecordSubject::Standing { group: g2 },
         standing.encode(),
         Bytes::new(),
     );
     let truncate = |from, keep| {
         draft(
-            Subject::Truncate {
+            RecordSubject::Truncate {
                 group: g1,
                 from,
                 keep,
@@ -109,7 +109,7 @@ fn meta() -> Vec<u8> {
             (batch::OPENING | batch::STANDING, vec![standing]),
             (
                 0,
-                vec![draft(Subject::Vote { group: g1 }, b"first vote", b"")],
+                vec![draft(RecordSubject::Vote { group: g1 }, b"first vote", b"")],
             ),
             (
                 0,
@@ -130,7 +130,7 @@ fn meta() -> Vec<u8> {
             (
                 0,
                 vec![draft(
-                    Subject::Purge {
+                    RecordSubject::Purge {
                         group: g1,
                         id: id(5, 0),
                     },
@@ -138,10 +138,17 @@ fn meta() -> Vec<u8> {
                     b"",
                 )],
             ),
-            (0, vec![draft(Subject::Remove { group: g9 }, b"", b"")]),
             (
                 0,
-                vec![draft(Subject::Vote { group: g1 }, b"second vote", b"")],
+                vec![draft(RecordSubject::Remove { group: g9 }, b"", b"")],
+            ),
+            (
+                0,
+                vec![draft(
+                    RecordSubject::Vote { group: g1 },
+                    b"second vote",
+                    b"",
+                )],
             ),
             (0, vec![]),
         ],
@@ -161,7 +168,7 @@ fn blob() -> Vec<u8> {
             (
                 0,
                 vec![draft(
-                    Subject::Frame {
+                    RecordSubject::Frame {
                         chunk: chunk(),
                         frame: 1,
                     },
@@ -173,12 +180,12 @@ fn blob() -> Vec<u8> {
                 0,
                 vec![
                     draft(
-                        Subject::MovedPayload { id: payload },
+                        RecordSubject::MovedPayload { id: payload },
                         b"",
                         b"a moved payload",
                     ),
                     draft(
-                        Subject::MovedFrame {
+                        RecordSubject::MovedFrame {
                             chunk: chunk(),
                             frame: 2,
                         },
@@ -304,11 +311,11 @@ fn current_reader_reads_the_golden_files() {
             assert!(place.position.offset() > FIRST_BATCH);
             read.push((item, log.read(place, &item).await.unwrap()));
         }
-        let frame = |frame| Item::Frame {
+        let frame = |frame| LogItem::Frame {
             chunk: chunk(),
             frame,
         };
-        let payload = |group, index, term| Item::Payload(PayloadId { group, index, term });
+        let payload = |group, index, term| LogItem::Payload(PayloadId { group, index, term });
         let expected = [
             (payload(GroupId(1), 1, 5), "hello, payload"),
             (frame(1), "bytes of a frame"),

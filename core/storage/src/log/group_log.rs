@@ -22,7 +22,7 @@ use minikv_base::ids::{GroupId, PayloadId};
 
 use super::entry::{GroupDamage, LogEntry, LogState};
 use super::error::LogError;
-use super::place::{Place, Position, Stream};
+use super::location::{LogLocation, Position, Stream};
 use super::record::{LogId, padded};
 
 /// Position of an entry, and the lengths of its parts.
@@ -212,10 +212,10 @@ impl GroupLog {
     }
 
     /// The location of an entry's payload, once it is written.
-    pub(super) fn place(&self, id: PayloadId) -> Option<Place> {
+    pub(super) fn place(&self, id: PayloadId) -> Option<LogLocation> {
         let slot = self.slot(id.index)?;
         let named = self.id(id.index).is_some_and(|found| found.term == id.term);
-        (named && slot.is_placed()).then_some(Place {
+        (named && slot.is_placed()).then_some(LogLocation {
             stream: Stream::Meta,
             position: slot.position,
             len: slot.payload,

@@ -16,11 +16,11 @@ use super::entry::{EntryPart, GroupDamage, LogEntry, LogState};
 use super::error::LogError;
 use super::group_log::{EntrySource, GroupLog};
 use super::ledger::Standing;
+use super::location::{LogLocation, Stream};
 use super::node_log::Log;
-use super::place::{Place, Stream};
 use super::queue::{Ack, Completion, Job};
 use super::reader;
-use super::record::{Draft, LogId, Subject};
+use super::record::{Draft, LogId, RecordSubject};
 use super::shared::Cell;
 
 impl Log {
@@ -73,7 +73,7 @@ impl Log {
         let mut drafts = Vec::with_capacity(entries.len());
         let mut bytes = 0;
         for entry in &entries {
-            let subject = Subject::Entry {
+            let subject = RecordSubject::Entry {
                 group,
                 id: entry.id,
             };
@@ -108,7 +108,7 @@ impl Log {
     /// Queues a vote. It is fsynced regardless of the policy, and overtakes entries of other
     /// groups.
     pub fn save_vote(&self, group: GroupId, vote: Bytes, ack: Ack) -> Result<(), LogError> {
-        let draft = Draft::new(Subject::Vote { group }, vote.clone(), Bytes::new());
+        let draft = Draft::new(RecordSubject::Vote { group }, vote.clone(), Bytes::new());
         self.check_len(draft.len())?;
         self.shared.cell(group).with(|log| {
             let queue = &self.shared.stream(Stream::Meta).queue;
@@ -138,7 +138,7 @@ impl Log {
         minikv_base::planted!("truncation-not-recorded" => return Ok(truncate_in_memory(&cell, from, ack)));
         let keep = cell.with(|log| after.and_then(|after| log.id(after)));
         let draft = Draft::new(
-            Subject::Truncate { group, from, keep },
+            RecordSubject::Truncate { group, from, keep },
             Bytes::new(),
             Bytes::new(),
         );
@@ -150,14 +150,18 @@ impl Log {
     /// installed, the log continues from there.
     pub fn purge(&self, group: GroupId, id: LogId, ack: Ack) -> Result<(), LogError> {
         let cell = self.shared.cell(group);
-        let draft = Draft::new(Subject::Purge { group, id }, Bytes::new(), Bytes::new());
+        let draft = Draft::new(
+            RecordSubject::Purge { group, id },
+            Bytes::new(),
+            Bytes::new(),
+        );
         self.push(&cell, draft, ack, |log| log.purge(id))
     }
 
     /// Forgets a group that has left this node.
     pub fn remove_group(&self, group: GroupId, ack: Ack) -> Result<(), LogError> {
         let cell = self.shared.cell(group);
-        let draft = Draft::new(Subject::Remove { group }, Bytes::new(), Bytes::new());
+        let draft = Draft::new(RecordSubject::Remove { group }, Bytes::new(), Bytes::new());
         self.push(&cell, draft, ack, GroupLog::clear)
     }
 
@@ -181,7 +185,11 @@ impl Log {
             tail_lost,
             ..Standing::default()
         };
-        let draft = Draft::new(Subject::Standing { group }, declared.encode(), Bytes::new());
+        let draft = Draft::new(
+            RecordSubject::Standing { group },
+            declared.encode(),
+            Bytes::new(),
+        );
         self.push(&cell, draft, ack, |log| {
             log.vote_lost &= tail_lost;
             log.tail_lost = tail_lost;
@@ -270,7 +278,7 @@ impl Log {
     }
 
     /// The location of an unpurged entry's payload, once it is durable.
-    pub fn place_of(&self, id: PayloadId) -> Option<Place> {
+    pub fn place_of(&self, id: PayloadId) -> Option<LogLocation> {
         self.shared.find(id.group)?.with(|log| log.place(id))
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::error::LogError;
 use super::queue::{Completion, Job, Queue, Ready, Watermark};
-use super::record::{Draft, Subject};
+use super::record::{Draft, RecordSubject};
 use super::spare::Spare;
 
 /// The number of random schedules, and of schedules that switch threads at only a few points.
@@ -38,7 +38,7 @@ fn job(ticket: u64, name: &'static str, number: u64, acks: &Acks) -> Job {
     Job {
         ticket,
         drafts: vec![Draft::new(
-            Subject::Standing { group: GroupId(1) },
+            RecordSubject::Standing { group: GroupId(1) },
             Bytes::from_static(&[0; 8]),
             Bytes::new(),
         )],

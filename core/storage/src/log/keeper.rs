@@ -20,10 +20,10 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt;
 use minikv_base::env::clock;
 
-use super::admission::Room;
-use super::ballast::{self, BALLAST};
+use super::admission::LogSpace;
 use super::error::LogError;
-use super::place::Stream;
+use super::location::Stream;
+use super::reserved_space::{self, BALLAST};
 use super::segment::{CreateError, Segment, SegmentHeader, io_error};
 use super::shared::Shared;
 
@@ -145,7 +145,7 @@ fn not_made(shared: &Shared, header: SegmentHeader, error: io::Error) -> LogErro
 
 /// `false`: the disk is too full for all of it, or a checkpoint uses it.
 fn reserve_overlay(shared: &Shared) -> Result<bool, LogError> {
-    ballast::reserve(shared).map_err(|error| {
+    reserved_space::reserve(shared).map_err(|error| {
         let error = io_error("reserving", &shared.dir.join(BALLAST), error);
         LogError::Failed(error.to_string().into())
     })
@@ -174,7 +174,7 @@ pub(super) fn update_room(shared: &Shared) -> Result<(), LogError> {
         .disk
         .space(&shared.dir)
         .map_err(|error| io_error("checking free space in", &shared.dir, error))?;
-    let room = Room {
+    let room = LogSpace {
         capacity: space.capacity,
         free: space.free,
         soft_mark: 2 * u64::from(shared.lengths.longest) + 2 * shared.options.overlay_budget,
@@ -183,7 +183,7 @@ pub(super) fn update_room(shared: &Shared) -> Result<(), LogError> {
         blob_left: left_in(shared, Stream::Blob),
     };
     let before = std::mem::replace(&mut *shared.room.lock(), room);
-    if before.above_soft_mark() != room.above_soft_mark() && before != Room::default() {
+    if before.above_soft_mark() != room.above_soft_mark() && before != LogSpace::default() {
         tracing::warn!(
             free = room.free,
             mark = room.soft_mark,

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 use minikv_base::ids::GroupId;
 
-use super::place::Position;
-use super::record::{LogId, Subject, u32_at, u64_at};
+use super::location::Position;
+use super::record::{LogId, RecordSubject, u32_at, u64_at};
 
 const HAS_VOTE: u8 = 1;
 const HAS_PURGED: u8 = 2;
@@ -102,13 +102,13 @@ impl Ledger {
     /// Notes a record of the batch at `batch`. `batch_of` returns a batch at or before the record of an earlier entry.
     pub(super) fn note(
         &mut self,
-        subject: &Subject,
+        subject: &RecordSubject,
         head: &Bytes,
         batch: Position,
         batch_of: impl FnOnce(GroupId, u64) -> Option<Position>,
     ) {
         match *subject {
-            Subject::Entry { group, id } => {
+            RecordSubject::Entry { group, id } => {
                 let standing = self.groups.entry(group).or_default();
                 if standing.last.is_none() {
                     standing.first = id.index;
@@ -116,18 +116,18 @@ impl Ledger {
                 }
                 standing.last = Some(id);
             }
-            Subject::Vote { group } => {
+            RecordSubject::Vote { group } => {
                 let standing = self.groups.entry(group).or_default();
                 standing.vote = Some(head.clone());
                 standing.vote_lost = false;
             }
-            Subject::Truncate { group, from, keep } => {
+            RecordSubject::Truncate { group, from, keep } => {
                 let standing = self.groups.entry(group).or_default();
                 if standing.last.is_some_and(|last| last.index >= from) {
                     standing.last = keep.filter(|_| from > standing.first);
                 }
             }
-            Subject::Purge { group, id } => {
+            RecordSubject::Purge { group, id } => {
                 let standing = self.groups.entry(group).or_default();
                 if standing
                     .purged
@@ -148,10 +148,10 @@ impl Ledger {
                     _ => standing.last = None,
                 }
             }
-            Subject::Remove { group } => {
+            RecordSubject::Remove { group } => {
                 self.groups.remove(&group);
             }
-            Subject::Standing { group } => {
+            RecordSubject::Standing { group } => {
                 // Recovery rejects records of a newer version, so this one can be decoded.
                 if let Some(record) = Standing::decode(head) {
                     let standing = self.groups.entry(group).or_default();
@@ -159,7 +159,9 @@ impl Ledger {
                     standing.tail_lost = record.tail_lost;
                 }
             }
-            Subject::Frame { .. } | Subject::MovedPayload { .. } | Subject::MovedFrame { .. } => {}
+            RecordSubject::Frame { .. }
+            | RecordSubject::MovedPayload { .. }
+            | RecordSubject::MovedFrame { .. } => {}
         }
     }
 
@@ -214,14 +216,14 @@ mod tests {
         let mut ledger = Ledger::default();
         let none = |_, _| None;
         for (index, offset) in [(1, 100), (2, 100), (3, 200), (4, 300)] {
-            let subject = Subject::Entry {
+            let subject = RecordSubject::Entry {
                 group: GROUP,
                 id: id(index),
             };
             ledger.note(&subject, &Bytes::new(), at(offset), none);
         }
         assert_eq!(ledger.floor(), Some(at(100)));
-        let purge = |index| Subject::Purge {
+        let purge = |index| RecordSubject::Purge {
             group: GROUP,
             id: id(index),
         };
@@ -230,7 +232,7 @@ mod tests {
             Some(at(200))
         });
         assert_eq!(ledger.floor(), Some(at(200)));
-        let truncate = Subject::Truncate {
+        let truncate = RecordSubject::Truncate {
             group: GROUP,
             from: 4,
             keep: Some(id(3)),
@@ -240,7 +242,7 @@ mod tests {
         ledger.note(&purge(3), &Bytes::new(), at(400), none);
         assert_eq!(ledger.floor(), None);
         ledger.note(
-            &Subject::Remove { group: GROUP },
+            &RecordSubject::Remove { group: GROUP },
             &Bytes::new(),
             at(400),
             none,

@@ -16,7 +16,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::batch;
-use super::place::{Place, Position, Stream};
+use super::location::{LogLocation, Position, Stream};
 use super::record;
 use super::segment::{FIRST_BATCH, Segment};
 
@@ -34,7 +34,7 @@ pub enum SegmentFault {
 
 impl SegmentFault {
     /// Whether the fault destroyed the record at this location in the segment.
-    pub fn affects(&self, place: Place) -> bool {
+    pub fn affects(&self, place: LogLocation) -> bool {
         match self {
             SegmentFault::Truncated { length } => {
                 let start = u64::from(place.position.offset());

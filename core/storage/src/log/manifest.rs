@@ -19,11 +19,11 @@ use bytes::Bytes;
 use minikv_base::env::disk::{Disk, Open};
 use tokio::sync::Mutex;
 
-use super::ballast::{self, give_up_ballast};
 use super::checksum::crc32c;
 use super::error::LogError;
-use super::place::Stream;
+use super::location::Stream;
 use super::record::{u32_at, u64_at};
+use super::reserved_space::{self, give_up_ballast};
 use super::segment::{io_error, is_full};
 use super::shared::Shared;
 
@@ -34,7 +34,7 @@ const LENGTH: usize = 44;
 const SPACE_FOR_A_COPY: u64 = 64 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Manifest {
+pub(super) struct LogManifest {
     pub log_id: u64,
     /// By stream: the newest segment with a durable batch. 0: unknown.
     pub newest: [u32; 2],
@@ -54,14 +54,14 @@ enum DecodeError {
 /// The result of reading both copies.
 pub(super) struct StoredManifest {
     /// `None`: the log is new, was written by a version without a manifest, or has lost both copies.
-    pub manifest: Option<Manifest>,
+    pub manifest: Option<LogManifest>,
     /// The fault of each bad copy.
     pub faults: Vec<String>,
 }
 
-impl Manifest {
-    pub(super) fn empty(log_id: u64) -> Manifest {
-        Manifest {
+impl LogManifest {
+    pub(super) fn empty(log_id: u64) -> LogManifest {
+        LogManifest {
             log_id,
             newest: [0; 2],
             accounted: 0,
@@ -84,7 +84,7 @@ impl Manifest {
         out
     }
 
-    fn decode(bytes: &[u8]) -> Result<Manifest, DecodeError> {
+    fn decode(bytes: &[u8]) -> Result<LogManifest, DecodeError> {
         if bytes.len() != LENGTH || bytes[..8] != MAGIC || u32_at(bytes, 40) != crc32c(&bytes[..40])
         {
             return Err(DecodeError::Corrupt);
@@ -92,7 +92,7 @@ impl Manifest {
         if bytes[8] != VERSION {
             return Err(DecodeError::Newer { version: bytes[8] });
         }
-        Ok(Manifest {
+        Ok(LogManifest {
             accounted: u32_at(bytes, 12),
             log_id: u64_at(bytes, 16),
             newest: [u32_at(bytes, 24), u32_at(bytes, 28)],
@@ -101,8 +101,8 @@ impl Manifest {
     }
 
     /// The copies differ after a crash between their writes. Every number only grows, so the higher one is right.
-    fn merge(self, other: Manifest) -> Manifest {
-        Manifest {
+    fn merge(self, other: LogManifest) -> LogManifest {
+        LogManifest {
             log_id: self.log_id,
             newest: [0, 1].map(|at| self.newest[at].max(other.newest[at])),
             accounted: self.accounted.max(other.accounted),
@@ -112,7 +112,7 @@ impl Manifest {
 
     /// Reads both copies of the manifest of the log in `dir`. Changes nothing.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<StoredManifest, LogError> {
-        let mut manifest: Option<Manifest> = None;
+        let mut manifest: Option<LogManifest> = None;
         let (mut corrupt, mut missing, mut unreadable) = (Vec::new(), Vec::new(), None);
         for path in paths(dir) {
             let bytes = match read_copy(disk, &path) {
@@ -127,7 +127,7 @@ impl Manifest {
                     continue;
                 }
             };
-            match (Manifest::decode(&bytes), manifest) {
+            match (LogManifest::decode(&bytes), manifest) {
                 (Ok(copy), None) => manifest = Some(copy),
                 (Ok(copy), Some(first)) if copy.log_id == first.log_id => {
                     manifest = Some(first.merge(copy));
@@ -249,11 +249,11 @@ async fn create_copy(disk: &dyn Disk, path: &Path, bytes: &Bytes) -> io::Result<
 }
 
 /// The manifest of an open log, which both writers update.
-pub(super) struct OpenManifest(Mutex<Manifest>);
+pub(super) struct OpenManifest(Mutex<LogManifest>);
 
 impl OpenManifest {
     /// `manifest` is durable.
-    pub(super) fn new(manifest: Manifest) -> OpenManifest {
+    pub(super) fn new(manifest: LogManifest) -> OpenManifest {
         OpenManifest(Mutex::new(manifest))
     }
 
@@ -267,7 +267,7 @@ impl OpenManifest {
         let mut manifest = self.0.lock().await;
         manifest.newest[stream.at()] = number;
         // If the loan fails, the caller gets the error of the write.
-        let borrow = || ballast::lend(shared, SPACE_FOR_A_COPY).ok();
+        let borrow = || reserved_space::lend(shared, SPACE_FOR_A_COPY).ok();
         manifest
             .write_with(&*shared.disk, &shared.dir, borrow)
             .await
@@ -297,7 +297,7 @@ impl OpenManifest {
 mod tests {
     use super::*;
 
-    const EXAMPLE: Manifest = Manifest {
+    const EXAMPLE: LogManifest = LogManifest {
         log_id: 0x0123_4567_89AB_CDEF,
         newest: [7, 300],
         accounted: 2,
@@ -310,7 +310,7 @@ mod tests {
         let bytes = EXAMPLE.encode();
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, include_str!("golden/manifest_v1.hex").trim());
-        assert_eq!(Manifest::decode(&bytes), Ok(EXAMPLE));
+        assert_eq!(LogManifest::decode(&bytes), Ok(EXAMPLE));
     }
 
     #[test]
@@ -319,10 +319,13 @@ mod tests {
         for bit in 0..LENGTH * 8 {
             let mut bad = good;
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(Manifest::decode(&bad), Err(DecodeError::Corrupt));
+            assert_eq!(LogManifest::decode(&bad), Err(DecodeError::Corrupt));
         }
         for length in 0..LENGTH {
-            assert_eq!(Manifest::decode(&good[..length]), Err(DecodeError::Corrupt));
+            assert_eq!(
+                LogManifest::decode(&good[..length]),
+                Err(DecodeError::Corrupt)
+            );
         }
     }
 }

@@ -28,10 +28,9 @@
 //! * a segment is deleted only when nothing needs it, and its readers can finish (`compaction`).
 //!
 //! Elsewhere: the on-disk format ([log.md](../../../../docs/formats/log.md)), the meaning of entries
-//! (`group`), an item's current location (`engine::places`), chunks (`chunk`).
+//! (`group`), an item's current location (`engine::location_index`), chunks (`chunk`).
 
 mod admission;
-mod ballast;
 mod batch;
 mod buffers;
 mod catalog;
@@ -53,17 +52,18 @@ mod growth;
 mod interleaved;
 mod keeper;
 mod ledger;
+mod location;
 mod loss;
 mod manifest;
 mod metrics;
 mod node_log;
 mod options;
-mod place;
 mod queue;
 mod reader;
 mod record;
 mod recovery;
 mod replay;
+mod reserved_space;
 mod resume;
 mod resync;
 mod scan;
@@ -76,21 +76,21 @@ mod tests;
 mod window;
 mod writer;
 
-pub use admission::{Permit, Room, WriteKind};
-pub use ballast::{OverlayLoan, give_up_ballast};
+pub use admission::{LogSpace, Permit, WriteKind};
 pub use compaction::{Liveness, Moved, SegmentInfo};
 pub use compaction::{longest_record, packed_len, usable_len};
 pub use damage::{Damage, DamageScope, FoundItem, Recovered, StreamEnd};
 pub use entry::{EntryPart, GroupDamage, LogEntry, LogState};
 pub use error::{Cause, LogError, ReadError};
 pub use file_check::FileCheck;
+pub use location::{LogItem, LogLocation, Position, Stream};
 pub use loss::{LostSegment, SegmentFault};
 pub use manifest::has_manifest;
 pub use metrics::{FSYNC_BOUNDS, StreamMetrics};
 pub use node_log::{CompleteUpTo, Frame, Log};
 pub use options::{FsyncPolicy, IfRecordsLost, LogOptions};
-pub use place::{Item, Place, Position, Stream};
 pub use queue::Ack;
 pub use record::LogId;
+pub use reserved_space::{OverlayLoan, give_up_ballast};
 pub use scrub::ScrubbedEntries;
 pub use shared::{Hold, WrittenItems};

@@ -15,20 +15,20 @@ use minikv_base::ids::{ChunkId, GroupId, PayloadId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::admission::{Permit, Room};
-use super::ballast::{self, OverlayLoan};
+use super::admission::{LogSpace, Permit};
 use super::catalog::Catalog;
 use super::compaction::{self, Liveness, Moved, SegmentInfo};
 use super::damage::{FoundItem, Recovered};
 use super::error::{LogError, ReadError};
 use super::keeper;
+use super::location::{LogItem, LogLocation, Position, Stream};
 use super::metrics::StreamMetrics;
 use super::options::{LogOptions, MAX_RECORD};
-use super::place::{Item, Place, Position, Stream};
 use super::queue::{Ack, Completion, Job};
 use super::reader;
-use super::record::{Draft, Subject};
+use super::record::{Draft, RecordSubject};
 use super::recovery;
+use super::reserved_space::{self, OverlayLoan};
 use super::segment::{FIRST_BATCH, io_error};
 use super::shared::{Cell, Shared, StreamState, WrittenItems};
 use super::writer::Writer;
@@ -222,7 +222,7 @@ impl Log {
             bytes,
         } in frames
         {
-            let draft = Draft::new(Subject::Frame { chunk, frame }, Bytes::new(), bytes);
+            let draft = Draft::new(RecordSubject::Frame { chunk, frame }, Bytes::new(), bytes);
             self.check_len(draft.len())?;
             drafts.push(draft);
         }
@@ -239,7 +239,7 @@ impl Log {
         let _permit = self.admit(Stream::Blob, bytes).await?;
         let mut drafts = Vec::with_capacity(payloads.len());
         for (id, bytes) in payloads {
-            let draft = Draft::new(Subject::MovedPayload { id }, Bytes::new(), bytes);
+            let draft = Draft::new(RecordSubject::MovedPayload { id }, Bytes::new(), bytes);
             self.check_len(draft.len())?;
             drafts.push(draft);
         }
@@ -248,17 +248,21 @@ impl Log {
     }
 
     /// Reads and verifies an item. It does not block the thread.
-    pub async fn read(&self, place: Place, item: &Item) -> Result<Bytes, ReadError> {
+    pub async fn read(&self, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
         reader::read(&self.shared, place, item).await
     }
 
     /// As `read`, but from the device instead of the page cache.
-    pub async fn read_uncached(&self, place: Place, item: &Item) -> Result<Bytes, ReadError> {
+    pub async fn read_uncached(
+        &self,
+        place: LogLocation,
+        item: &LogItem,
+    ) -> Result<Bytes, ReadError> {
         reader::read_uncached(&self.shared, place, item).await
     }
 
     /// As `read`, but it may block.
-    pub fn read_blocking(&self, place: Place, item: &Item) -> Result<Bytes, ReadError> {
+    pub fn read_blocking(&self, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
         reader::read_blocking(&self.shared, place, item)
     }
 
@@ -341,9 +345,9 @@ impl Log {
     /// Free disk space as of the last check, and current space in the reserved segments. A burst of
     /// deletes can exhaust those between checks, and votes would then wait for space that nothing
     /// can free.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> LogSpace {
         let room = *self.shared.room.lock();
-        Room {
+        LogSpace {
             meta_left: keeper::left_in(&self.shared, Stream::Meta),
             blob_left: keeper::left_in(&self.shared, Stream::Blob),
             ..room
@@ -351,7 +355,7 @@ impl Log {
     }
 
     /// Measures free disk space now.
-    pub fn measure_room(&self) -> Result<Room, LogError> {
+    pub fn measure_room(&self) -> Result<LogSpace, LogError> {
         keeper::update_room(&self.shared)?;
         Ok(self.room())
     }
@@ -365,7 +369,7 @@ impl Log {
 
     /// As `room_for_checkpoint`, for a checkpoint that writes at most `bytes`.
     pub fn space_for_checkpoint(&self, bytes: u64) -> Result<Option<OverlayLoan>, LogError> {
-        ballast::lend(&self.shared, bytes)
+        reserved_space::lend(&self.shared, bytes)
             .map_err(|error| io_error("freeing reserved space in", &self.shared.dir, error))
     }
 
@@ -420,7 +424,7 @@ impl Log {
     }
 
     /// The items that were written to a sealed segment, live or not. Damage may cut the list short.
-    pub fn contents_blocking(&self, stream: Stream, number: u32) -> Vec<(Item, Position)> {
+    pub fn contents_blocking(&self, stream: Stream, number: u32) -> Vec<(LogItem, Position)> {
         super::contents::list(&self.shared, stream, number)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use minikv_base::ids::GroupId;
 
 use super::growth::SegmentLengths;
-use super::place::Stream;
+use super::location::Stream;
 
 /// When written batches are made durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

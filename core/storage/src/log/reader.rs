@@ -18,9 +18,9 @@ use super::checksum::crc32c;
 use super::entry::{EntryPart, LogEntry};
 use super::error::{LogError, ReadError};
 use super::group_log::OnDisk;
+use super::location::{LogItem, LogLocation, Position, Stream};
 use super::loss::SegmentFault;
-use super::place::{Item, Place, Position, Stream};
-use super::record::{HEADER, RecordHeader, Subject};
+use super::record::{HEADER, RecordHeader, RecordSubject};
 use super::segment::{Segment, is_out_of_resources};
 use super::shared::Shared;
 
@@ -84,7 +84,7 @@ async fn bytes_at(shared: &Shared, segment: &Segment, at: u32, len: usize) -> io
 #[cfg(feature = "planted")]
 pub(super) async fn read_unverified(
     shared: &Arc<Shared>,
-    place: Place,
+    place: LogLocation,
 ) -> Result<Bytes, ReadError> {
     let (segment, len) = find(shared, place).await?;
     let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
@@ -95,8 +95,8 @@ pub(super) async fn read_unverified(
 /// See `Log::matches_checksum`.
 pub(super) async fn matches_checksum(
     shared: &Arc<Shared>,
-    place: Place,
-    item: &Item,
+    place: LogLocation,
+    item: &LogItem,
     bytes: &Bytes,
 ) -> Option<bool> {
     let (segment, _) = find(shared, place).await.ok()?;
@@ -110,8 +110,8 @@ pub(super) async fn matches_checksum(
     Some(header.payload_len as usize == bytes.len() && crc32c(bytes) == header.payload_crc)
 }
 
-/// The payload in these bytes, if they are the record of `item` at `place`.
-fn verify(bytes: Bytes, place: Place, item: &Item) -> Result<Bytes, ReadError> {
+/// The payload in these bytes, if they are the record of `item` at `location`.
+fn verify(bytes: Bytes, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
     minikv_base::planted!("misdirected-read-not-noticed" => return verify_without_address(bytes, place));
     let damaged = |what: &str| ReadError::Damaged(format!("{item} at {place}: {what}").into());
     let header = RecordHeader::decode(&bytes, place.position)
@@ -130,7 +130,10 @@ fn verify(bytes: Bytes, place: Place, item: &Item) -> Result<Bytes, ReadError> {
 }
 
 /// The segment that holds a location, and the length of the record.
-async fn find(shared: &Arc<Shared>, place: Place) -> Result<(Arc<Segment>, usize), ReadError> {
+async fn find(
+    shared: &Arc<Shared>,
+    place: LogLocation,
+) -> Result<(Arc<Segment>, usize), ReadError> {
     within(
         open(shared, place.stream, place.position.segment()).await,
         place,
@@ -139,7 +142,7 @@ async fn find(shared: &Arc<Shared>, place: Place) -> Result<(Arc<Segment>, usize
 
 fn within(
     opened: io::Result<Option<Arc<Segment>>>,
-    place: Place,
+    place: LogLocation,
 ) -> Result<(Arc<Segment>, usize), ReadError> {
     let segment = opened.map_err(|error| {
         if is_out_of_resources(&error) {
@@ -174,8 +177,8 @@ fn note_truncation(shared: &Shared, segment: &Segment) {
 
 pub(super) async fn read(
     shared: &Arc<Shared>,
-    place: Place,
-    item: &Item,
+    place: LogLocation,
+    item: &LogItem,
 ) -> Result<Bytes, ReadError> {
     let (segment, len) = find(shared, place).await?;
     let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
@@ -185,8 +188,8 @@ pub(super) async fn read(
 
 pub(super) async fn read_uncached(
     shared: &Arc<Shared>,
-    place: Place,
-    item: &Item,
+    place: LogLocation,
+    item: &LogItem,
 ) -> Result<Bytes, ReadError> {
     let (segment, len) = find(shared, place).await?;
     let bytes = uncached_bytes_at(shared, &segment, place.position.offset(), len).await;
@@ -196,8 +199,8 @@ pub(super) async fn read_uncached(
 
 pub(super) fn read_blocking(
     shared: &Shared,
-    place: Place,
-    item: &Item,
+    place: LogLocation,
+    item: &LogItem,
 ) -> Result<Bytes, ReadError> {
     let (stream, number) = (place.stream, place.position.segment());
     let opened = shared
@@ -344,7 +347,7 @@ fn verify_entry(
 ) -> Result<LogEntry, &'static str> {
     let header =
         RecordHeader::decode(record, one.slot.position).map_err(|_| "its header is corrupt")?;
-    let subject = Subject::Entry { group, id: one.id };
+    let subject = RecordSubject::Entry { group, id: one.id };
     if header.subject != subject
         || (header.payload_len, header.head_len) != (one.slot.payload, one.slot.head)
     {
@@ -368,7 +371,7 @@ fn verify_entry(
 
 /// Planted bug: checksums cover the data, but not its item or position.
 #[cfg(feature = "planted")]
-fn verify_without_address(bytes: Bytes, place: Place) -> Result<Bytes, ReadError> {
+fn verify_without_address(bytes: Bytes, place: LogLocation) -> Result<Bytes, ReadError> {
     let bad = || ReadError::Damaged(format!("{place}: the record is corrupt").into());
     let position = super::record::claimed_position(&bytes).ok_or_else(bad)?;
     let header = RecordHeader::decode(&bytes, position).map_err(|_| bad())?;

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use minikv_base::ids::{ChunkId, GroupId, PayloadId, StageId, VShard};
 
 use super::checksum::{Stamp, crc32c};
-use super::place::{Item, Position};
+use super::location::{LogItem, Position};
 
 pub(super) const HEADER: usize = 72;
 /// The only version that this program writes and reads.
@@ -40,7 +40,7 @@ pub struct LogId {
 
 /// The kind of a record and what it concerns. The numbers are part of the format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Subject {
+pub(super) enum RecordSubject {
     /// 1: an entry of a group. Head: the command. Payload: its inline bytes.
     Entry { group: GroupId, id: LogId },
     /// 2: a group's vote. Head: the vote.
@@ -79,7 +79,7 @@ pub(super) struct Fields {
 
 const KEEPS: u8 = 1;
 
-impl Subject {
+impl RecordSubject {
     pub(super) fn fields(&self) -> Fields {
         let frame = |kind, chunk: &ChunkId, frame: u32| Fields {
             kind,
@@ -96,46 +96,46 @@ impl Subject {
             ..Fields::default()
         };
         match *self {
-            Subject::Entry { group, id } => Fields {
+            RecordSubject::Entry { group, id } => Fields {
                 index: id.index,
                 term: id.term,
                 node: id.node,
                 ..plain(1, group)
             },
-            Subject::Vote { group } => plain(2, group),
-            Subject::Truncate { group, from, keep } => Fields {
+            RecordSubject::Vote { group } => plain(2, group),
+            RecordSubject::Truncate { group, from, keep } => Fields {
                 index: from,
                 flags: if keep.is_some() { KEEPS } else { 0 },
                 term: keep.map_or(0, |id| id.term),
                 node: keep.map_or(0, |id| id.node),
                 ..plain(3, group)
             },
-            Subject::Purge { group, id } => Fields {
+            RecordSubject::Purge { group, id } => Fields {
                 index: id.index,
                 term: id.term,
                 node: id.node,
                 ..plain(4, group)
             },
-            Subject::Standing { group } => plain(5, group),
-            Subject::Frame {
+            RecordSubject::Standing { group } => plain(5, group),
+            RecordSubject::Frame {
                 chunk,
                 frame: number,
             } => frame(6, &chunk, number),
-            Subject::MovedPayload { id } => Fields {
+            RecordSubject::MovedPayload { id } => Fields {
                 index: id.index,
                 term: id.term,
                 ..plain(7, id.group)
             },
-            Subject::MovedFrame {
+            RecordSubject::MovedFrame {
                 chunk,
                 frame: number,
             } => frame(8, &chunk, number),
-            Subject::Remove { group } => plain(9, group),
+            RecordSubject::Remove { group } => plain(9, group),
         }
     }
 
     /// `None`: this version does not know the kind, or a flag of it.
-    pub(super) fn of(fields: &Fields) -> Option<Subject> {
+    pub(super) fn of(fields: &Fields) -> Option<RecordSubject> {
         let known = if fields.kind == 3 { KEEPS } else { 0 };
         if fields.flags & !known != 0 {
             return None;
@@ -156,9 +156,9 @@ impl Subject {
             ordinal: fields.term as u32,
         };
         Some(match fields.kind {
-            1 => Subject::Entry { group, id },
-            2 => Subject::Vote { group },
-            3 => Subject::Truncate {
+            1 => RecordSubject::Entry { group, id },
+            2 => RecordSubject::Vote { group },
+            3 => RecordSubject::Truncate {
                 group,
                 from: fields.index,
                 keep: (fields.flags & KEEPS != 0).then_some(LogId {
@@ -166,39 +166,39 @@ impl Subject {
                     ..id
                 }),
             },
-            4 => Subject::Purge { group, id },
-            5 => Subject::Standing { group },
-            6 => Subject::Frame {
+            4 => RecordSubject::Purge { group, id },
+            5 => RecordSubject::Standing { group },
+            6 => RecordSubject::Frame {
                 chunk,
                 frame: fields.node as u32,
             },
-            7 => Subject::MovedPayload {
+            7 => RecordSubject::MovedPayload {
                 id: PayloadId {
                     group,
                     index: fields.index,
                     term: fields.term,
                 },
             },
-            8 => Subject::MovedFrame {
+            8 => RecordSubject::MovedFrame {
                 chunk,
                 frame: fields.node as u32,
             },
-            9 => Subject::Remove { group },
+            9 => RecordSubject::Remove { group },
             _ => return None,
         })
     }
 
     /// The item whose bytes are the record's payload.
-    pub(super) fn item(&self) -> Option<Item> {
+    pub(super) fn item(&self) -> Option<LogItem> {
         match *self {
-            Subject::Entry { group, id } => Some(Item::Payload(PayloadId {
+            RecordSubject::Entry { group, id } => Some(LogItem::Payload(PayloadId {
                 group,
                 index: id.index,
                 term: id.term,
             })),
-            Subject::MovedPayload { id } => Some(Item::Payload(id)),
-            Subject::Frame { chunk, frame } | Subject::MovedFrame { chunk, frame } => {
-                Some(Item::Frame { chunk, frame })
+            RecordSubject::MovedPayload { id } => Some(LogItem::Payload(id)),
+            RecordSubject::Frame { chunk, frame } | RecordSubject::MovedFrame { chunk, frame } => {
+                Some(LogItem::Frame { chunk, frame })
             }
             _ => None,
         }
@@ -208,7 +208,7 @@ impl Subject {
 /// A queued record. Position and stamp are not known yet.
 #[derive(Clone, Debug)]
 pub(super) struct Draft {
-    pub subject: Subject,
+    pub subject: RecordSubject,
     pub payload: Bytes,
     pub head: Bytes,
     payload_crc: u32,
@@ -217,7 +217,7 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Computes the checksums, so call it outside the writer.
-    pub(super) fn new(subject: Subject, head: Bytes, payload: Bytes) -> Draft {
+    pub(super) fn new(subject: RecordSubject, head: Bytes, payload: Bytes) -> Draft {
         Draft {
             payload_crc: crc32c(&payload),
             head_crc: crc32c(&head),
@@ -252,7 +252,7 @@ pub(super) fn padded(payload: usize, head: usize) -> usize {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RecordHeader {
-    pub subject: Subject,
+    pub subject: RecordSubject,
     pub position: Position,
     pub stamp: Stamp,
     pub payload_len: u32,
@@ -323,7 +323,7 @@ impl RecordHeader {
             return Err(newer);
         }
         Ok(RecordHeader {
-            subject: Subject::of(&fields).ok_or(newer)?,
+            subject: RecordSubject::of(&fields).ok_or(newer)?,
             position,
             stamp: Stamp(u64_at(bytes, 16)),
             payload_len: u32_at(bytes, 48),
@@ -363,7 +363,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn subjects() -> Vec<Subject> {
+    fn subjects() -> Vec<RecordSubject> {
         let group = GroupId(3);
         let id = LogId {
             term: 5,
@@ -380,30 +380,30 @@ mod tests {
             ordinal: 6,
         };
         vec![
-            Subject::Entry { group, id },
-            Subject::Vote { group },
-            Subject::Truncate {
+            RecordSubject::Entry { group, id },
+            RecordSubject::Vote { group },
+            RecordSubject::Truncate {
                 group,
                 from: 78,
                 keep: Some(id),
             },
-            Subject::Truncate {
+            RecordSubject::Truncate {
                 group,
                 from: 0,
                 keep: None,
             },
-            Subject::Purge { group, id },
-            Subject::Standing { group },
-            Subject::Frame { chunk, frame: 3 },
-            Subject::MovedPayload {
+            RecordSubject::Purge { group, id },
+            RecordSubject::Standing { group },
+            RecordSubject::Frame { chunk, frame: 3 },
+            RecordSubject::MovedPayload {
                 id: PayloadId {
                     group,
                     index: 77,
                     term: 5,
                 },
             },
-            Subject::MovedFrame { chunk, frame: 3 },
-            Subject::Remove { group },
+            RecordSubject::MovedFrame { chunk, frame: 3 },
+            RecordSubject::Remove { group },
         ]
     }
 
@@ -447,7 +447,7 @@ mod tests {
     fn unknown_kind_or_version_is_not_damage() {
         let position = Position::new(4, 8192);
         let mut bytes = Draft::new(
-            Subject::Vote { group: GroupId(0) },
+            RecordSubject::Vote { group: GroupId(0) },
             Bytes::new(),
             Bytes::new(),
         )

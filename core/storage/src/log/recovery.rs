@@ -32,15 +32,15 @@ use minikv_base::ids::GroupId;
 
 use super::catalog::SegmentFile;
 use super::damage::{Damage, DamageScope, FoundItem, Recovered};
-use super::discover::{self, InspectedSegment, Listing, first_batch_from, meta_start};
+use super::discover::{self, InspectedSegment, LogDirListing, first_batch_from, meta_start};
 use super::error::LogError;
 use super::group_log::GroupLog;
 use super::growth::SegmentLengths;
 use super::ledger::Ledger;
+use super::location::{Position, Stream};
 use super::loss::{self, Evidence, Losses, SegmentFault};
-use super::manifest::Manifest;
+use super::manifest::LogManifest;
 use super::options::{IfRecordsLost, LogOptions};
-use super::place::{Position, Stream};
 use super::replay::{Replay, ReplayResult};
 use super::resume::{Tail, resume};
 use super::scan::{Scan, ScanEnd};
@@ -50,7 +50,7 @@ use super::writer::standing_set;
 
 pub(super) struct RecoveredLog {
     /// Already durable.
-    pub manifest: Manifest,
+    pub manifest: LogManifest,
     /// Without the spares.
     pub segments: Vec<(Stream, u32, SegmentFile)>,
     /// Blob segments that are still lost, and whose items only a later start can index.
@@ -115,12 +115,12 @@ pub(super) async fn recover(
         synced.map_err(|error| io_error("fsyncing", parent, error))?;
     }
     let listing = discover::list(disk, dir)?;
-    let stored = Manifest::read(disk, dir)?;
+    let stored = LogManifest::read(disk, dir)?;
     let mut manifest = match stored.manifest {
         Some(manifest) => manifest,
         None => infer_manifest(dir, &listing, discover::log_id(disk, dir, &listing)?),
     };
-    let Listing {
+    let LogDirListing {
         segments: [mut meta_files, mut blob_files],
         drafts,
     } = listing;
@@ -197,23 +197,23 @@ pub(super) async fn recover(
 
 /// The manifest of a log that has none. The highest segment of a stream is normally its spare, which is created only after the one
 /// before it. So if that one is absent, and was not being renamed, it is lost.
-fn infer_manifest(dir: &Path, listing: &Listing, log_id: u64) -> Manifest {
+fn infer_manifest(dir: &Path, listing: &LogDirListing, log_id: u64) -> LogManifest {
     let lost_before_spare = |stream: Stream| {
         let files = &listing.segments[stream.at()];
         let before = files.keys().next_back()?.checked_sub(1)?;
         let draft = Segment::draft(&dir.join(Segment::name(stream, before)));
         (!files.contains_key(&before) && !listing.drafts.contains(&draft)).then_some(before)
     };
-    Manifest {
+    LogManifest {
         newest: Stream::ALL.map(|stream| lost_before_spare(stream).unwrap_or(0)),
-        ..Manifest::empty(log_id)
+        ..LogManifest::empty(log_id)
     }
 }
 
 /// Scans and replays a stream, and looks for lost segments.
 fn scan(
     log_dir: &LogDir<'_>,
-    manifest: &Manifest,
+    manifest: &LogManifest,
     stream: Stream,
     files: &FileLengths,
     complete: Position,
@@ -269,7 +269,7 @@ fn scan(
 /// past them. Returns their items, and the segments that are still lost.
 fn scan_unindexed(
     log_dir: &LogDir<'_>,
-    manifest: &Manifest,
+    manifest: &LogManifest,
     files: &FileLengths,
     complete: Position,
 ) -> Result<(Vec<FoundItem>, BTreeSet<u32>), LogError> {

@@ -11,22 +11,22 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use minikv_base::ids::{GroupId, PayloadId};
 
-use super::batch::{self, BatchHeader, Row};
+use super::batch::{self, BatchHeader, BatchRow};
 use super::damage::{Damage, DamageScope, FoundItem};
 use super::error::LogError;
 use super::group_log::{GroupLog, Slot};
 use super::ledger::{Ledger, Standing};
-use super::place::{Item, Place, Position, Stream};
-use super::record::{LogId, RecordHeader, Subject};
-use super::scan::Found;
+use super::location::{LogItem, LogLocation, Position, Stream};
+use super::record::{LogId, RecordHeader, RecordSubject};
+use super::scan::ScanEvent;
 use super::shared::BatchStarts;
 
 struct Replayed {
     log: GroupLog,
     /// Index, term and location of each entry with a payload, sorted by index.
-    payloads: VecDeque<(u64, u64, Place)>,
+    payloads: VecDeque<(u64, u64, LogLocation)>,
     /// The same for truncated entries.
-    truncated: Vec<(u64, u64, Place)>,
+    truncated: Vec<(u64, u64, LogLocation)>,
 }
 
 impl Replayed {
@@ -88,10 +88,10 @@ impl Replay {
     }
 
     /// Processes the scan's next result.
-    pub(super) fn take(&mut self, found: Found) -> Result<(), LogError> {
+    pub(super) fn take(&mut self, found: ScanEvent) -> Result<(), LogError> {
         match found {
-            Found::Batch(header) => self.batch(&header),
-            Found::Record {
+            ScanEvent::Batch(header) => self.batch(&header),
+            ScanEvent::Record {
                 header,
                 head,
                 head_good,
@@ -99,9 +99,9 @@ impl Replay {
             } => {
                 self.record(&header, head, head_good, payload_good)?;
             }
-            Found::BadRecord { position, row } => self.bad_record(position, &row),
-            Found::Unknown { from, to } => self.unknown(from, to),
-            Found::Harmless { at, what } => self.note_damage(at, DamageScope::Nobody, what),
+            ScanEvent::BadRecord { position, row } => self.bad_record(position, &row),
+            ScanEvent::Unknown { from, to } => self.unknown(from, to),
+            ScanEvent::Harmless { at, what } => self.note_damage(at, DamageScope::Nobody, what),
         }
         Ok(())
     }
@@ -172,7 +172,7 @@ impl Replay {
         let at = header.position;
         let behind_unknown = at >= self.unknown_to;
         match header.subject {
-            Subject::Entry { group, id } => {
+            RecordSubject::Entry { group, id } => {
                 let slot = Slot {
                     position: at,
                     head: header.head_len,
@@ -187,15 +187,15 @@ impl Replay {
                     self.note_damage(at, DamageScope::Item(item), "the payload of an entry");
                 }
             }
-            Subject::Vote { group } if head_good => {
+            RecordSubject::Vote { group } if head_good => {
                 let log = &mut self.group(group).log;
                 log.vote = Some(head);
                 log.vote_lost &= !behind_unknown;
             }
-            Subject::Vote { group } => self.bad_vote(group, at),
-            Subject::Truncate { group, from, .. } => self.group(group).truncate(from),
-            Subject::Purge { group, id } => self.group(group).log.purge(id),
-            Subject::Standing { group } if head_good => {
+            RecordSubject::Vote { group } => self.bad_vote(group, at),
+            RecordSubject::Truncate { group, from, .. } => self.group(group).truncate(from),
+            RecordSubject::Purge { group, id } => self.group(group).log.purge(id),
+            RecordSubject::Standing { group } if head_good => {
                 let standing = Standing::decode(&head).ok_or_else(|| LogError::Newer {
                     place: format!("the log at {at}").into(),
                     what: "a standing record of another version".into(),
@@ -203,9 +203,11 @@ impl Replay {
                 self.standing(group, standing, at, behind_unknown);
                 self.found_standing(group);
             }
-            Subject::Standing { group } => self.bad_standing(group, at),
-            Subject::Remove { group } => drop(self.groups.remove(&group)),
-            Subject::Frame { .. } | Subject::MovedPayload { .. } | Subject::MovedFrame { .. } => {
+            RecordSubject::Standing { group } => self.bad_standing(group, at),
+            RecordSubject::Remove { group } => drop(self.groups.remove(&group)),
+            RecordSubject::Frame { .. }
+            | RecordSubject::MovedPayload { .. }
+            | RecordSubject::MovedFrame { .. } => {
                 let Some(item) = header.subject.item() else {
                     return Ok(());
                 };
@@ -218,9 +220,9 @@ impl Replay {
         Ok(())
     }
 
-    fn item(&mut self, item: Item, position: Position, len: u32) {
+    fn item(&mut self, item: LogItem, position: Position, len: u32) {
         if position >= self.complete {
-            let place = Place {
+            let place = LogLocation {
                 stream: self.stream,
                 position,
                 len,
@@ -250,7 +252,7 @@ impl Replay {
         }
         replayed.log.push_found(id, slot);
         if slot.payload > 0 && slot.position >= complete {
-            let place = Place {
+            let place = LogLocation {
                 stream: Stream::Meta,
                 position: slot.position,
                 len: slot.payload,
@@ -325,7 +327,7 @@ impl Replay {
         }
     }
 
-    fn bad_record(&mut self, at: Position, row: &Row) {
+    fn bad_record(&mut self, at: Position, row: &BatchRow) {
         let id = LogId {
             term: row.term,
             node: row.node,
@@ -336,7 +338,7 @@ impl Replay {
             return self.unknown(at, at.plus(row.length));
         };
         match subject {
-            Subject::Entry { group, id } => {
+            RecordSubject::Entry { group, id } => {
                 let slot = Slot {
                     position: at,
                     head: 0,
@@ -345,22 +347,24 @@ impl Replay {
                 self.entry(group, id, slot);
                 self.bad_entry(group, id, at, "the header of an entry");
             }
-            Subject::Vote { group } => self.bad_vote(group, at),
-            Subject::Standing { group } => self.bad_standing(group, at),
+            RecordSubject::Vote { group } => self.bad_vote(group, at),
+            RecordSubject::Standing { group } => self.bad_standing(group, at),
             // The batch table holds all the information in these records.
-            Subject::Truncate { group, from, .. } => {
+            RecordSubject::Truncate { group, from, .. } => {
                 self.group(group).truncate(from);
                 self.note_damage(at, DamageScope::Nobody, "a truncation");
             }
-            Subject::Purge { group, .. } => {
+            RecordSubject::Purge { group, .. } => {
                 self.group(group).log.purge(id);
                 self.note_damage(at, DamageScope::Nobody, "a purge");
             }
-            Subject::Remove { group } => {
+            RecordSubject::Remove { group } => {
                 self.groups.remove(&group);
                 self.note_damage(at, DamageScope::Nobody, "the removal of a group");
             }
-            Subject::Frame { .. } | Subject::MovedPayload { .. } | Subject::MovedFrame { .. } => {
+            RecordSubject::Frame { .. }
+            | RecordSubject::MovedPayload { .. }
+            | RecordSubject::MovedFrame { .. } => {
                 let scope = subject
                     .item()
                     .map_or(DamageScope::SomeItems, DamageScope::Item);
@@ -424,7 +428,7 @@ impl Replay {
             };
             ledger.groups.insert(group, standing);
             let payload = |(index, term, place)| FoundItem {
-                item: Item::Payload(PayloadId { group, index, term }),
+                item: LogItem::Payload(PayloadId { group, index, term }),
                 place,
             };
             items.extend(replayed.payloads.into_iter().map(payload));
@@ -443,8 +447,8 @@ impl Replay {
     }
 }
 
-fn payload_of(group: GroupId, id: LogId) -> Item {
-    Item::Payload(PayloadId {
+fn payload_of(group: GroupId, id: LogId) -> LogItem {
+    LogItem::Payload(PayloadId {
         group,
         index: id.index,
         term: id.term,

@@ -12,15 +12,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::ballast::BALLAST;
 use super::batch::{self, BatchSequence};
 use super::checksum::Stamp;
 use super::damage::{Recovered, StreamEnd};
 use super::discover::repair_header;
 use super::error::LogError;
-use super::place::{Position, Stream};
+use super::location::{Position, Stream};
 use super::record::Draft;
 use super::recovery::{FileLengths, LogDir, ScannedStream};
+use super::reserved_space::BALLAST;
 use super::scan::ScanEnd;
 use super::segment::{CreateError, FIRST_BATCH, Segment, SegmentHeader, copy_range, io_error};
 use super::shared::BatchStarts;
@@ -229,7 +229,7 @@ async fn name_unused_again(
 async fn write(
     segments: &SegmentsByNumber,
     at: Position,
-    batch: &batch::Batch,
+    batch: &batch::EncodedBatch,
 ) -> Result<(), LogError> {
     let Some(segment) = segments.get(&at.segment()) else {
         return Err(LogError::Closed);

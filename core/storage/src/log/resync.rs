@@ -11,9 +11,9 @@
 use super::batch::{self, BatchHeader};
 use super::checksum::Stamp;
 use super::error::LogError;
-use super::place::Position;
+use super::location::Position;
 use super::record::{self, RecordHeader};
-use super::scan::{Found, Scan, window_name};
+use super::scan::{Scan, ScanEvent, window_name};
 use super::segment::Segment;
 use super::window::Window;
 
@@ -61,7 +61,7 @@ impl Scan<'_> {
             whole &= header.position == at;
             at = header.position.plus(header.len() as u32);
             let (head, head_good, payload_good) = self.parts(window, &header, true)?;
-            records.push(Found::Record {
+            records.push(ScanEvent::Record {
                 header,
                 head,
                 head_good,
@@ -78,11 +78,11 @@ impl Scan<'_> {
             n => whole && at == end && lead as usize == batch::HEADER + batch::ROW * n,
         };
         self.hold(match one {
-            true => Found::Harmless {
+            true => ScanEvent::Harmless {
                 at: from,
                 what: "a batch header",
             },
-            false => Found::Unknown { from, to: end },
+            false => ScanEvent::Unknown { from, to: end },
         })?;
         records.into_iter().try_for_each(|record| self.hold(record))
     }

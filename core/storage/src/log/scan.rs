@@ -21,19 +21,19 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::batch::{self, BatchHeader, NotABatch, Row};
+use super::batch::{self, BatchHeader, BatchRow, NotABatch};
 use super::checksum::{Stamp, crc32c};
 use super::error::LogError;
+use super::location::{Position, Stream};
 use super::loss::ScannedSegment;
-use super::place::{Position, Stream};
-use super::record::{self, NotARecord, RecordHeader, Subject};
+use super::record::{self, NotARecord, RecordHeader, RecordSubject};
 use super::recovery::{FileLengths, LogDir};
 use super::segment::{FIRST_BATCH, Segment, io_error};
 use super::window::Window;
 
 /// An event reported by a scan.
 #[derive(Debug)]
-pub(super) enum Found {
+pub(super) enum ScanEvent {
     /// A batch begins.
     Batch(BatchHeader),
     /// A record with a valid header.
@@ -46,33 +46,35 @@ pub(super) enum Found {
         payload_good: bool,
     },
     /// A record with a damaged header, and its row in the batch's table.
-    BadRecord { position: Position, row: Row },
+    BadRecord { position: Position, row: BatchRow },
     /// Damaged bytes that may have held any records.
     Unknown { from: Position, to: Position },
     /// Damaged bytes whose content is known from other records.
     Harmless { at: Position, what: &'static str },
 }
 
-impl Found {
+impl ScanEvent {
     fn position(&self) -> Position {
         match self {
-            Found::Batch(header) => header.position,
-            Found::Record { header, .. } => header.position,
-            Found::BadRecord { position, .. } => *position,
-            Found::Unknown { from, .. } => *from,
-            Found::Harmless { at, .. } => *at,
+            ScanEvent::Batch(header) => header.position,
+            ScanEvent::Record { header, .. } => header.position,
+            ScanEvent::BadRecord { position, .. } => *position,
+            ScanEvent::Unknown { from, .. } => *from,
+            ScanEvent::Harmless { at, .. } => *at,
         }
     }
 
     fn is_bad(&self) -> bool {
         match self {
-            Found::Batch(_) => false,
-            Found::Record {
+            ScanEvent::Batch(_) => false,
+            ScanEvent::Record {
                 head_good,
                 payload_good,
                 ..
             } => !head_good || !payload_good,
-            Found::BadRecord { .. } | Found::Unknown { .. } | Found::Harmless { .. } => true,
+            ScanEvent::BadRecord { .. }
+            | ScanEvent::Unknown { .. }
+            | ScanEvent::Harmless { .. } => true,
         }
     }
 }
@@ -109,7 +111,7 @@ pub(super) struct Scan<'a> {
     pub(super) stream: Stream,
     pub(super) log_id: u64,
     /// Results at or after the highest `durable_end` so far, not reported yet.
-    held: VecDeque<Found>,
+    held: VecDeque<ScanEvent>,
     durable_end: Position,
     number: u64,
     pub(super) incarnation: u32,
@@ -118,7 +120,7 @@ pub(super) struct Scan<'a> {
     unreadable: Vec<Position>,
     /// Where the batches of each segment end.
     ends: Vec<Position>,
-    report: &'a mut dyn FnMut(Found) -> Result<(), LogError>,
+    report: &'a mut dyn FnMut(ScanEvent) -> Result<(), LogError>,
 }
 
 /// The end of the batches in one segment.
@@ -134,7 +136,7 @@ impl<'a> Scan<'a> {
         log_dir: &'a LogDir<'a>,
         files: &'a FileLengths,
         stream: Stream,
-        report: &'a mut dyn FnMut(Found) -> Result<(), LogError>,
+        report: &'a mut dyn FnMut(ScanEvent) -> Result<(), LogError>,
     ) -> Scan<'a> {
         Scan {
             log_dir,
@@ -231,7 +233,7 @@ impl<'a> Scan<'a> {
             };
             if let Some((from, to)) = gap.take() {
                 // A later segment is in use, so the one before had been complete.
-                self.hold(Found::Unknown { from, to })?;
+                self.hold(ScanEvent::Unknown { from, to })?;
             }
             if header.position != here {
                 self.resync(window, here, header)?;
@@ -321,12 +323,12 @@ impl<'a> Scan<'a> {
         let table = bytes.and_then(|bytes| header.table(bytes));
         if table.is_none() {
             // Before the batch itself, so that a torn tail loses the whole batch.
-            self.hold(Found::Harmless {
+            self.hold(ScanEvent::Harmless {
                 at: header.position,
                 what: "the table of a batch",
             })?;
         }
-        self.hold(Found::Batch(header))?;
+        self.hold(ScanEvent::Batch(header))?;
         let stamps = [header.stamp];
         let end = header.end();
         let mut at = header.records();
@@ -345,7 +347,7 @@ impl<'a> Scan<'a> {
                 let deep = self.stream == Stream::Meta;
                 let (head, head_good, payload_good) = self.parts(window, &record, deep)?;
                 at = at.plus(record.len() as u32);
-                self.hold(Found::Record {
+                self.hold(ScanEvent::Record {
                     header: record,
                     head,
                     head_good,
@@ -362,12 +364,12 @@ impl<'a> Scan<'a> {
                 return Ok(newer.position.offset());
             }
             if let Some(row) = row {
-                self.hold(Found::BadRecord { position: at, row })?;
+                self.hold(ScanEvent::BadRecord { position: at, row })?;
                 at = at.plus(row.length);
             } else {
                 let next = self.find_record(window, at.plus(8), end, &stamps)?;
                 let to = next.map_or(end, |next| next.position);
-                self.hold(Found::Unknown { from: at, to })?;
+                self.hold(ScanEvent::Unknown { from: at, to })?;
                 at = to;
             }
         }
@@ -390,7 +392,7 @@ impl<'a> Scan<'a> {
         let mut good = |at, len: u32, crc| -> Result<(bool, Bytes), LogError> {
             let keeps = matches!(
                 record.subject,
-                Subject::Vote { .. } | Subject::Standing { .. }
+                RecordSubject::Vote { .. } | RecordSubject::Standing { .. }
             );
             Ok(match window.get(at, len as usize).map_err(io)? {
                 Some(bytes) if crc32c(bytes) == crc => (
@@ -426,7 +428,7 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    pub(super) fn hold(&mut self, found: Found) -> Result<(), LogError> {
+    pub(super) fn hold(&mut self, found: ScanEvent) -> Result<(), LogError> {
         if self.held.is_empty() && found.position() < self.durable_end {
             return (self.report)(found);
         }
@@ -476,8 +478,12 @@ impl<'a> Scan<'a> {
     }
 
     /// Verifies the payload of a record of the blob stream, which the scan has not read. `open`: the segment of the last call.
-    fn verifies(&mut self, found: &Found, open: &mut Option<Segment>) -> Result<bool, LogError> {
-        let Found::Record { header, .. } = found else {
+    fn verifies(
+        &mut self,
+        found: &ScanEvent,
+        open: &mut Option<Segment>,
+    ) -> Result<bool, LogError> {
+        let ScanEvent::Record { header, .. } = found else {
             return Ok(true);
         };
         if self.stream == Stream::Meta || header.payload_len == 0 {

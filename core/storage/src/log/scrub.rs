@@ -10,8 +10,8 @@
 use bytes::Bytes;
 use minikv_base::ids::GroupId;
 
+use super::location::{LogItem, LogLocation};
 use super::node_log::Log;
-use super::place::{Item, Place};
 use super::reader;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -65,15 +65,20 @@ impl Log {
         seen
     }
 
-    /// Whether `bytes` have the checksum that the record at `place` states for `item`. `None`: that header is
+    /// Whether `bytes` have the checksum that the record at `location` states for `item`. `None`: that header is
     /// damaged, too.
-    pub async fn matches_checksum(&self, place: Place, item: &Item, bytes: &Bytes) -> Option<bool> {
+    pub async fn matches_checksum(
+        &self,
+        place: LogLocation,
+        item: &LogItem,
+        bytes: &Bytes,
+    ) -> Option<bool> {
         reader::matches_checksum(&self.shared, place, item, bytes).await
     }
 
     /// For planted bugs: the unverified bytes at a location.
     #[cfg(feature = "planted")]
-    pub async fn read_unverified(&self, place: Place) -> Result<Bytes, super::ReadError> {
+    pub async fn read_unverified(&self, place: LogLocation) -> Result<Bytes, super::ReadError> {
         reader::read_unverified(&self.shared, place).await
     }
 }

@@ -26,7 +26,7 @@ use rustix::io::Errno;
 
 use super::checksum::crc32c;
 use super::error::LogError;
-use super::place::Stream;
+use super::location::Stream;
 use super::record::{u32_at, u64_at};
 
 /// Offset of the first batch, after the header page.

@@ -19,8 +19,7 @@ use minikv_base::ids::GroupId;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
-use super::admission::{Admission, Room};
-use super::ballast::Ballast;
+use super::admission::{LogAdmission, LogSpace};
 use super::buffers::Buffers;
 use super::catalog::Catalog;
 use super::damage::Damage;
@@ -28,11 +27,12 @@ use super::error::LogError;
 use super::fsync_times::FsyncTimes;
 use super::group_log::GroupLog;
 use super::growth::SegmentLengths;
-use super::manifest::{Manifest, OpenManifest};
+use super::location::{LogLocation, Position, Stream};
+use super::manifest::{LogManifest, OpenManifest};
 use super::metrics::Counters;
 use super::options::LogOptions;
-use super::place::{Place, Position, Stream};
 use super::queue::{Queue, Watermark};
+use super::reserved_space::Ballast;
 use super::segment::{FIRST_BATCH, Segment};
 use super::spare::Spare;
 
@@ -150,7 +150,7 @@ impl std::fmt::Debug for Hold {
 #[derive(Debug)]
 pub struct WrittenItems {
     /// In the order of the items.
-    pub places: Vec<Place>,
+    pub places: Vec<LogLocation>,
     /// Drop it once the locations are recorded. `None`: nothing was written.
     pub hold: Option<Hold>,
 }
@@ -262,8 +262,8 @@ pub(super) struct Shared {
     pub cached: Arc<AtomicUsize>,
     /// Meta segments before the one of this position are not needed for votes, truncations or unpurged entries.
     pub floor: AtomicU64,
-    pub admission: Admission,
-    pub room: Mutex<Room>,
+    pub admission: LogAdmission,
+    pub room: Mutex<LogSpace>,
     /// Some of the reserved space could not be allocated.
     pub ballast_short: AtomicBool,
     pub ballast: Ballast,
@@ -280,12 +280,12 @@ impl Shared {
         dir: PathBuf,
         options: LogOptions,
         lengths: SegmentLengths,
-        manifest: Manifest,
+        manifest: LogManifest,
         segments: Catalog,
         streams: [StreamState; 2],
     ) -> Shared {
         Shared {
-            admission: Admission::new(&options),
+            admission: LogAdmission::new(&options),
             disk,
             dir,
             options,

@@ -11,7 +11,7 @@
 
 use std::io;
 
-use super::place::{Position, Stream};
+use super::location::{Position, Stream};
 use super::segment::Segment;
 
 const PAGE: usize = 4096;

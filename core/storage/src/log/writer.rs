@@ -32,10 +32,10 @@ use super::batch::{self, BatchSequence};
 use super::error::LogError;
 use super::file_check;
 use super::ledger::{Ledger, Standing};
+use super::location::{Position, Stream};
 use super::options::FsyncPolicy;
-use super::place::{Position, Stream};
 use super::queue::{Completion, Job, Ready};
-use super::record::{Draft, Subject};
+use super::record::{Draft, RecordSubject};
 use super::segment::{FIRST_BATCH, Segment, io_error};
 use super::shared::{Cell, Hold, Shared, WrittenItems};
 
@@ -292,7 +292,7 @@ impl Writer {
             let from = pending.positions.len();
             let mut count = 0;
             for draft in &mut pending.job.drafts[from..] {
-                if let Subject::Standing { group } = draft.subject {
+                if let RecordSubject::Standing { group } = draft.subject {
                     // From `declare_repaired` or `declare_tail_lost`. The rest of the record is known only now.
                     let tail_lost = Standing::decode(&draft.head).is_some_and(|it| it.tail_lost);
                     *draft = standing(&self.ledger, group, Some(tail_lost));
@@ -321,7 +321,7 @@ impl Writer {
     }
 
     /// Appends a batch, and fsyncs it if `sync` is set.
-    async fn write(&mut self, batch: batch::Batch, sync: bool) -> Result<(), LogError> {
+    async fn write(&mut self, batch: batch::EncodedBatch, sync: bool) -> Result<(), LogError> {
         let state = self.shared.stream(self.stream);
         let file = &self.segment.file;
         let began = clock::now();
@@ -425,7 +425,7 @@ impl Writer {
         self.write(batch, true).await
     }
 
-    fn empty_batch(&self, flags: u16) -> batch::Batch {
+    fn empty_batch(&self, flags: u16) -> batch::EncodedBatch {
         let durable_end = self.shared.stream(self.stream).durable_end();
         batch::lay_out(
             &self.sequence,
@@ -610,7 +610,7 @@ fn standing(ledger: &Ledger, group: minikv_base::ids::GroupId, tail_lost: Option
         standing.tail_lost = tail_lost;
     }
     Draft::new(
-        Subject::Standing { group },
+        RecordSubject::Standing { group },
         standing.encode(),
         Default::default(),
     )
@@ -624,10 +624,10 @@ pub(super) fn standing_set(ledger: &Ledger) -> Vec<Draft> {
         .collect()
 }
 
-fn places(stream: Stream, drafts: &[Draft], positions: &[Position]) -> Vec<super::Place> {
+fn places(stream: Stream, drafts: &[Draft], positions: &[Position]) -> Vec<super::LogLocation> {
     let drafts = drafts.iter().zip(positions);
     drafts
-        .map(|(draft, position)| super::Place {
+        .map(|(draft, position)| super::LogLocation {
             stream,
             position: *position,
             len: draft.payload.len() as u32,

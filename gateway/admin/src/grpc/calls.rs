@@ -7,13 +7,13 @@ use minikv_proto::kv::{
     GetRequest, GetResponse, Item, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RenewRequest, RenewResponse, TransactRequest, TransactResponse, renew_request::Lasts,
 };
-use minikv_service::kv::{self, KeyName, Refused, Why};
+use minikv_service::kv::{self, KeyName, KvCallError, KvErrorKind};
 use minikv_service::ops;
 
 use super::Call;
 use super::message::{checks, headers, outcome, replaces, revision, ttl, writes};
-use crate::http::kv::Refusal;
-use crate::http::kv::told::Touched;
+use crate::http::kv::KvErrorResponse;
+use crate::http::kv::call_record::KvKeyRecord;
 
 /// The largest value that fits in a message. Writes of larger values are rejected by the message
 /// size limit.
@@ -21,7 +21,7 @@ const MAX_VALUE: u64 = 16 << 20;
 /// Total value size of a multi-key read. With 1000 key names, the message is 4 MiB.
 const MAX_READ: u64 = 11 << 18;
 
-type Done<T> = Result<T, Refusal>;
+type Done<T> = Result<T, KvErrorResponse>;
 
 pub async fn get(call: Call, asked: GetRequest) -> Done<GetResponse> {
     let name = call.about(&asked.key)?;
@@ -39,7 +39,7 @@ pub async fn get(call: Call, asked: GetRequest) -> Done<GetResponse> {
                 let what = format!(
                     "{name} has {size} bytes, which exceeds the message limit of {MAX_VALUE}"
                 );
-                let refused = Refused::new(Why::TooLarge, what);
+                let refused = KvCallError::new(KvErrorKind::TooLarge, what);
                 return Err(refused.fix(format!("GET /kv/v1/{name} over HTTP")).into());
             }
             (found.head.clone(), found.collect(&name).await?)
@@ -59,7 +59,7 @@ pub async fn get_many(call: Call, asked: GetManyRequest) -> Done<GetManyResponse
     let names = names.collect::<Result<Vec<_>, _>>()?;
     let read = kv::several(call.ops(), &call.caller, names, MAX_READ).await;
     let read = read.map_err(|unread| {
-        call.touched(Touched::by_reads(&unread));
+        call.touched(KvKeyRecord::by_reads(&unread));
         unread.refused
     })?;
     let absent = |key| Item {
@@ -114,7 +114,9 @@ pub async fn renew(call: Call, asked: RenewRequest) -> Done<RenewResponse> {
         Some(Lasts::ForEver(true)) => None,
         _ => {
             let what = "a renewal must specify a duration";
-            return Err(Refused::invalid(what).fix("set ttl_ms or for_ever").into());
+            return Err(KvCallError::invalid(what)
+                .fix("set ttl_ms or for_ever")
+                .into());
         }
     };
     let replaces = replaces(asked.condition)?;
@@ -143,7 +145,7 @@ pub async fn delete(call: Call, asked: DeleteRequest) -> Done<DeleteResponse> {
 pub async fn batch(call: Call, asked: BatchRequest) -> Done<BatchResponse> {
     let writes = writes(asked.writes)?;
     let outcomes = kv::batch(call.ops(), &call.caller, &writes).await?;
-    call.touched(Touched::by_batch(&writes, &outcomes));
+    call.touched(KvKeyRecord::by_batch(&writes, &outcomes));
     let outcomes = outcomes.into_iter();
     let outcomes = outcomes.map(|made| outcome(made, call.is_known()));
     Ok(BatchResponse {
@@ -154,17 +156,17 @@ pub async fn batch(call: Call, asked: BatchRequest) -> Done<BatchResponse> {
 pub async fn transact(call: Call, asked: TransactRequest) -> Done<TransactResponse> {
     let (checks, writes) = (checks(asked.checks)?, writes(asked.writes)?);
     let done = kv::transact(call.ops(), &call.caller, &checks, &writes).await;
-    call.touched(Touched::by_transaction(
+    call.touched(KvKeyRecord::by_transaction(
         &checks,
         &writes,
         done.as_ref().err(),
     ));
     let revisions = done.map_err(|failed| {
-        let refusal = Refusal::from(failed.refused);
+        let refusal = KvErrorResponse::from(failed.refused);
         match failed.item {
             None => refusal,
-            Some(ops::Item::Check(number)) => refusal.at(format!("checks[{number}]")),
-            Some(ops::Item::Write(number)) => refusal.at(format!("writes[{number}]")),
+            Some(ops::TransactItem::Check(number)) => refusal.at(format!("checks[{number}]")),
+            Some(ops::TransactItem::Write(number)) => refusal.at(format!("writes[{number}]")),
         }
     })?;
     Ok(TransactResponse {

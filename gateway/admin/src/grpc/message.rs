@@ -9,41 +9,43 @@ use minikv_model::object::record::ContentHeaders;
 use minikv_proto::kv as wire;
 use minikv_proto::kv::condition::Must;
 use minikv_proto::kv::write::{self, Change};
-use minikv_service::kv::{self, KeyName, Refused, Replaces, Revision};
+use minikv_service::kv::{self, KeyName, KvCallError, Revision, WritePrecondition};
 use minikv_service::ops::KeyMust;
 
 use super::status::{code_of, words};
-use crate::http::kv::Refusal;
+use crate::http::kv::KvErrorResponse;
 
 pub fn revision(revision: Option<Revision>) -> String {
     revision.map_or_else(String::new, |revision| revision.to_string())
 }
 
-fn must(condition: wire::Condition) -> Result<KeyMust, Refused> {
+fn must(condition: wire::Condition) -> Result<KeyMust, KvCallError> {
     match condition.must {
         Some(Must::HaveRevision(text)) => {
             let revision = Revision::parse(&text).ok_or_else(|| {
-                Refused::invalid("`have_revision` must be 16 hex digits, as returned in responses")
+                KvCallError::invalid(
+                    "`have_revision` must be 16 hex digits, as returned in responses",
+                )
             })?;
             Ok(KeyMust::HaveRevision(revision))
         }
         Some(Must::BePresent(true)) => Ok(KeyMust::BePresent),
         Some(Must::BePresent(false)) => Ok(KeyMust::BeAbsent),
-        None => Err(Refused::invalid(
+        None => Err(KvCallError::invalid(
             "a condition must have `have_revision` or `be_present`",
         )),
     }
 }
 
 /// The condition of a write.
-pub fn replaces(condition: Option<wire::Condition>) -> Result<Replaces, Refused> {
+pub fn replaces(condition: Option<wire::Condition>) -> Result<WritePrecondition, KvCallError> {
     let Some(condition) = condition else {
-        return Ok(Replaces::Anything);
+        return Ok(WritePrecondition::Anything);
     };
     Ok(match must(condition)? {
-        KeyMust::HaveRevision(revision) => Replaces::Revision(revision),
-        KeyMust::BePresent => Replaces::Something,
-        KeyMust::BeAbsent => Replaces::Nothing,
+        KeyMust::HaveRevision(revision) => WritePrecondition::Revision(revision),
+        KeyMust::BePresent => WritePrecondition::Something,
+        KeyMust::BeAbsent => WritePrecondition::Nothing,
     })
 }
 
@@ -54,11 +56,11 @@ pub fn headers(content_type: String) -> ContentHeaders {
     }
 }
 
-pub fn ttl(ms: Option<u64>) -> Result<Option<Duration>, Refused> {
+pub fn ttl(ms: Option<u64>) -> Result<Option<Duration>, KvCallError> {
     ms.map(kv::ttl_of_ms).transpose()
 }
 
-pub fn checks(checks: Vec<wire::Check>) -> Result<Vec<kv::Check>, Refusal> {
+pub fn checks(checks: Vec<wire::Check>) -> Result<Vec<kv::Check>, KvErrorResponse> {
     let check = |check: wire::Check| {
         Ok(kv::Check {
             name: KeyName::parse(&check.key)?,
@@ -68,11 +70,11 @@ pub fn checks(checks: Vec<wire::Check>) -> Result<Vec<kv::Check>, Refusal> {
     each("checks", checks, check)
 }
 
-pub fn writes(writes: Vec<wire::Write>) -> Result<Vec<kv::Write>, Refusal> {
+pub fn writes(writes: Vec<wire::Write>) -> Result<Vec<kv::Write>, KvErrorResponse> {
     let write = |write: wire::Write| match write.change {
         Some(Change::Put(put)) => Ok(kv::Write {
             name: KeyName::parse(&put.key)?,
-            change: kv::Change::Put {
+            change: kv::KvMutation::Put {
                 value: put.value,
                 headers: headers(put.content_type),
                 ttl: ttl(put.ttl_ms)?,
@@ -80,9 +82,9 @@ pub fn writes(writes: Vec<wire::Write>) -> Result<Vec<kv::Write>, Refusal> {
         }),
         Some(Change::Delete(write::Delete { key })) => Ok(kv::Write {
             name: KeyName::parse(&key)?,
-            change: kv::Change::Delete,
+            change: kv::KvMutation::Delete,
         }),
-        None => Err(Refused::invalid("a write must have `put` or `delete`")),
+        None => Err(KvCallError::invalid("a write must have `put` or `delete`")),
     };
     each("writes", writes, write)
 }
@@ -91,17 +93,18 @@ pub fn writes(writes: Vec<wire::Write>) -> Result<Vec<kv::Write>, Refusal> {
 fn each<T, U>(
     list: &str,
     items: Vec<T>,
-    read: impl Fn(T) -> Result<U, Refused>,
-) -> Result<Vec<U>, Refusal> {
+    read: impl Fn(T) -> Result<U, KvCallError>,
+) -> Result<Vec<U>, KvErrorResponse> {
     let items = items.into_iter().enumerate();
     items
         .map(|(number, item)| {
-            read(item).map_err(|refused| Refusal::from(refused).at(format!("{list}[{number}]")))
+            read(item)
+                .map_err(|refused| KvErrorResponse::from(refused).at(format!("{list}[{number}]")))
         })
         .collect()
 }
 
-pub fn item(item: kv::Item) -> wire::Item {
+pub fn item(item: kv::KvItem) -> wire::Item {
     wire::Item {
         key: item.name.to_string(),
         revision: item.revision.to_string(),
@@ -111,14 +114,14 @@ pub fn item(item: kv::Item) -> wire::Item {
 }
 
 /// `is_known`: whether the caller is authenticated.
-pub fn outcome(outcome: kv::Outcome, is_known: bool) -> wire::Outcome {
+pub fn outcome(outcome: kv::KvWriteResult, is_known: bool) -> wire::Outcome {
     match outcome {
         Ok(made) => wire::Outcome {
             revision: revision(made),
             failure: None,
         },
         Err(refused) => {
-            let refusal = Refusal::from(refused);
+            let refusal = KvErrorResponse::from(refused);
             let status = code_of(&refusal, is_known) as i32;
             let said = refusal.said();
             let failure = wire::Failure {
@@ -145,13 +148,21 @@ mod tests {
         let revision = "00000000002a1000";
         assert_eq!(
             of(Some(Must::HaveRevision(revision.to_owned()))),
-            Ok(Replaces::Revision(Revision::parse(revision).unwrap()))
+            Ok(WritePrecondition::Revision(
+                Revision::parse(revision).unwrap()
+            ))
         );
-        assert_eq!(of(Some(Must::BePresent(true))), Ok(Replaces::Something));
-        assert_eq!(of(Some(Must::BePresent(false))), Ok(Replaces::Nothing));
+        assert_eq!(
+            of(Some(Must::BePresent(true))),
+            Ok(WritePrecondition::Something)
+        );
+        assert_eq!(
+            of(Some(Must::BePresent(false))),
+            Ok(WritePrecondition::Nothing)
+        );
         assert!(of(Some(Must::HaveRevision(String::new()))).is_err());
         assert!(of(None).is_err());
-        assert_eq!(replaces(None), Ok(Replaces::Anything));
+        assert_eq!(replaces(None), Ok(WritePrecondition::Anything));
         let check = wire::Check {
             key: "kv/a".to_owned(),
             condition: None,

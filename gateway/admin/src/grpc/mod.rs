@@ -15,7 +15,7 @@
 //! Elsewhere: HTTP/2 (`serve/http2`); admission, metrics and the audit trail (`serve/kv_port`).
 
 mod calls;
-mod counted;
+mod field_limit;
 mod health;
 mod message;
 mod status;
@@ -28,13 +28,13 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Request, Response, StatusCode};
-use counted::Counted;
+use field_limit::FieldLimitDecoder;
 use futures::{Stream, stream};
 use health::Readiness;
 use minikv_model::auth::caller::Caller;
-use minikv_model::auth::principal::Role;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_proto::kv::DESCRIPTORS;
-use minikv_service::kv::{KeyName, Refused, Why};
+use minikv_service::kv::{KeyName, KvCallError, KvErrorKind};
 use minikv_service::ops::OpContext;
 use parking_lot::Mutex;
 use prost::Message;
@@ -47,9 +47,9 @@ use tonic_prost::ProstEncoder;
 use tower::ServiceExt;
 
 use crate::http::HttpState;
-use crate::http::kv::told::{Told, Touched};
+use crate::http::kv::call_record::{KvCallRecord, KvKeyRecord};
 use crate::http::kv::transact::MAX_VALUES;
-use crate::http::kv::{Refusal, ask, most_for};
+use crate::http::kv::{KvErrorResponse, ask, most_for};
 
 /// The path prefix of the key-value RPCs.
 const KEYS: &str = "/minikv.kv.v1.KeyValue/";
@@ -139,7 +139,7 @@ fn no_such_call(path: &str) -> Response<Body> {
 
 /// Builds an error response with its equivalent HTTP status. `is_known`: whether the caller is
 /// authenticated.
-pub fn refused(refusal: Refusal, is_known: bool) -> Response<Body> {
+pub fn refused(refusal: KvErrorResponse, is_known: bool) -> Response<Body> {
     let over_http = refusal.status;
     let status = status_of(refusal, is_known);
     let mut response = status.into_http();
@@ -157,7 +157,7 @@ pub fn sent(mut response: Response<Body>) -> Response<Body> {
 struct Call {
     state: Arc<HttpState>,
     caller: Caller,
-    told: Arc<Mutex<Told>>,
+    told: Arc<Mutex<KvCallRecord>>,
 }
 
 impl Call {
@@ -166,7 +166,7 @@ impl Call {
     }
 
     /// Parses and records the key that the call addresses.
-    fn about(&self, key: &str) -> Result<KeyName, Refused> {
+    fn about(&self, key: &str) -> Result<KeyName, KvCallError> {
         let name = KeyName::parse(key)?;
         self.told.lock().name = Some(name.clone());
         Ok(name)
@@ -174,7 +174,7 @@ impl Call {
 
     /// Whether the caller is authenticated.
     fn is_known(&self) -> bool {
-        self.caller.role != Role::Nobody
+        self.caller.role != PrincipalRole::Nobody
     }
 
     /// Records the bucket that the call addresses.
@@ -186,7 +186,7 @@ impl Call {
     }
 
     /// Records the keys that the call changed or was denied access to.
-    fn touched(&self, each: Vec<Touched>) {
+    fn touched(&self, each: Vec<KvKeyRecord>) {
         self.told.lock().each = each;
     }
 }
@@ -201,7 +201,7 @@ async fn with_one<Asked, Answer, F>(
 where
     Asked: Message + Default + 'static,
     Answer: Message + 'static,
-    F: Future<Output = Result<Answer, Refusal>>,
+    F: Future<Output = Result<Answer, KvErrorResponse>>,
 {
     let answered = answered(state, request, api, |call, asked| async move {
         let answer = work(call, asked).await?;
@@ -219,10 +219,10 @@ async fn answered<Asked, F>(
 ) -> Response<Body>
 where
     Asked: Message + Default + 'static,
-    F: Future<Output = Result<Response<Body>, Refusal>>,
+    F: Future<Output = Result<Response<Body>, KvErrorResponse>>,
 {
     let (parts, body) = request.into_parts();
-    let told = Arc::new(Mutex::new(Told::new(api, None)));
+    let told = Arc::new(Mutex::new(KvCallRecord::new(api, None)));
     let mut is_known = false;
     let worked = match ask(&state, &parts, None).await {
         Err(refusal) => Err(refusal),
@@ -256,29 +256,32 @@ async fn received<M: Message + Default + 'static>(
     parts: &Parts,
     body: Body,
     most: usize,
-) -> Result<M, Refusal> {
+) -> Result<M, KvErrorResponse> {
     let encoding = parts.headers.get("grpc-encoding");
     if encoding.is_some_and(|encoding| encoding != "identity") {
         let status = StatusCode::NOT_IMPLEMENTED;
         let what = "compressed messages are not supported; disable compression in the client";
-        return Err(Refusal::new(status, "NotImplemented", what));
+        return Err(KvErrorResponse::new(status, "NotImplemented", what));
     }
-    let mut messages = Streaming::<M>::new_request(Counted::default(), body, None, Some(most));
+    let mut messages =
+        Streaming::<M>::new_request(FieldLimitDecoder::default(), body, None, Some(most));
     let unread = |status: Status| match status.code() {
         tonic::Code::OutOfRange => {
             let what = format!("the message is longer than {} KiB", most >> 10);
-            Refused::new(Why::TooLarge, what).fix("PUT large values over HTTP")
+            KvCallError::new(KvErrorKind::TooLarge, what).fix("PUT large values over HTTP")
         }
         _ => {
             let what = format!("cannot read the message: {}", status.message());
-            Refused::new(Why::Incomplete, what)
+            KvCallError::new(KvErrorKind::Incomplete, what)
         }
     };
     let message = messages.message().await.map_err(unread)?;
     let another = messages.message().await.map_err(unread)?;
     match (message, another) {
         (Some(message), None) => Ok(message),
-        _ => Err(Refusal::invalid("this method expects exactly one message")),
+        _ => Err(KvErrorResponse::invalid(
+            "this method expects exactly one message",
+        )),
     }
 }
 

@@ -6,11 +6,11 @@
 //!   that may have been applied is UNKNOWN.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use minikv_service::kv::Why;
+use minikv_service::kv::KvErrorKind;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use crate::http::kv::Refusal;
+use crate::http::kv::KvErrorResponse;
 
 /// Machine-readable metadata, documented in proto/minikv/kv.proto.
 const CODE: HeaderName = HeaderName::from_static("minikv-code");
@@ -20,7 +20,7 @@ const AT: HeaderName = HeaderName::from_static("minikv-at");
 const RETRY: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 
 /// `is_known`: whether the caller is authenticated.
-pub fn code_of(refusal: &Refusal, is_known: bool) -> Code {
+pub fn code_of(refusal: &KvErrorResponse, is_known: bool) -> Code {
     match refusal.status {
         StatusCode::FORBIDDEN if !is_known => Code::Unauthenticated,
         StatusCode::FORBIDDEN => Code::PermissionDenied,
@@ -30,9 +30,11 @@ pub fn code_of(refusal: &Refusal, is_known: bool) -> Code {
         StatusCode::PAYLOAD_TOO_LARGE | StatusCode::INSUFFICIENT_STORAGE => Code::ResourceExhausted,
         StatusCode::RANGE_NOT_SATISFIABLE | StatusCode::GONE => Code::OutOfRange,
         StatusCode::NOT_IMPLEMENTED => Code::Unimplemented,
-        StatusCode::SERVICE_UNAVAILABLE if refusal.code == Why::Unknown.code() => Code::Unknown,
+        StatusCode::SERVICE_UNAVAILABLE if refusal.code == KvErrorKind::Unknown.code() => {
+            Code::Unknown
+        }
         StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
-        _ if refusal.code == Why::Damaged.code() => Code::DataLoss,
+        _ if refusal.code == KvErrorKind::Damaged.code() => Code::DataLoss,
         _ => Code::Internal,
     }
 }
@@ -45,7 +47,7 @@ pub fn words(message: &str, fix: Option<&str>) -> String {
     }
 }
 
-pub fn status_of(refusal: Refusal, is_known: bool) -> Status {
+pub fn status_of(refusal: KvErrorResponse, is_known: bool) -> Status {
     let code = code_of(&refusal, is_known);
     let wait = refusal.wait().map(|seconds| (seconds * 1_000).to_string());
     let said = refusal.said();
@@ -68,18 +70,18 @@ pub fn status_of(refusal: Refusal, is_known: bool) -> Status {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use minikv_service::kv::{Current, Refused, Revision};
+    use minikv_service::kv::{CurrentKeyState, KvCallError, Revision};
 
     use super::*;
 
-    fn status(why: Why) -> Status {
-        status_of(Refused::new(why, "what").fix("ä").into(), true)
+    fn status(why: KvErrorKind) -> Status {
+        status_of(KvCallError::new(why, "what").fix("ä").into(), true)
     }
 
     /// Clients retry on UNAVAILABLE, so it must mean that nothing was changed.
     #[test]
     fn unavailable_is_used_only_when_nothing_was_changed() {
-        for why in [Why::NotDone, Why::SlowDown] {
+        for why in [KvErrorKind::NotDone, KvErrorKind::SlowDown] {
             let status = status(why);
             assert_eq!(status.code(), Code::Unavailable);
             assert_eq!(
@@ -88,12 +90,12 @@ mod tests {
             );
         }
         for (why, code) in [
-            (Why::Unknown, Code::Unknown),
-            (Why::Damaged, Code::DataLoss),
-            (Why::Quota, Code::ResourceExhausted),
-            (Why::NoRoom, Code::ResourceExhausted),
-            (Why::NoSuchKey, Code::NotFound),
-            (Why::Denied, Code::PermissionDenied),
+            (KvErrorKind::Unknown, Code::Unknown),
+            (KvErrorKind::Damaged, Code::DataLoss),
+            (KvErrorKind::Quota, Code::ResourceExhausted),
+            (KvErrorKind::NoRoom, Code::ResourceExhausted),
+            (KvErrorKind::NoSuchKey, Code::NotFound),
+            (KvErrorKind::Denied, Code::PermissionDenied),
         ] {
             let status = status(why);
             assert_eq!(status.code(), code);
@@ -107,11 +109,14 @@ mod tests {
     fn failed_condition_reports_the_current_revision() {
         let revision = Revision::parse("00000000002a1000").unwrap();
         for (current, said) in [
-            (Current::Revision(revision), Some("00000000002a1000")),
-            (Current::Absent, Some("")),
-            (Current::NotTold, None),
+            (
+                CurrentKeyState::Revision(revision),
+                Some("00000000002a1000"),
+            ),
+            (CurrentKeyState::Absent, Some("")),
+            (CurrentKeyState::NotTold, None),
         ] {
-            let status = status(Why::Condition(current));
+            let status = status(KvErrorKind::Condition(current));
             assert_eq!(status.code(), Code::FailedPrecondition);
             let revision = status.metadata().get("minikv-revision");
             assert_eq!(revision.map(|text| text.to_str().unwrap()), said);

@@ -8,15 +8,15 @@ use futures::stream;
 use minikv_proto::kv::event::Kind;
 use minikv_proto::kv::{self as wire, WatchRequest, WatchResponse};
 use minikv_service::kv::{Event, EventKind, Events, Watch};
-use minikv_service::ops::Endless;
+use minikv_service::ops::UnboundedResponse;
 
 use super::message::revision;
 use super::status::status_of;
 use super::{Call, streamed};
-use crate::http::kv::Refusal;
+use crate::http::kv::KvErrorResponse;
 
 /// Responds immediately. The stream continues until the client cancels it or the watch ends.
-pub async fn watch(call: Call, asked: WatchRequest) -> Result<Response<Body>, Refusal> {
+pub async fn watch(call: Call, asked: WatchRequest) -> Result<Response<Body>, KvErrorResponse> {
     call.in_bucket(&asked.bucket);
     let ops = call.ops().clone();
     let WatchRequest {
@@ -37,7 +37,7 @@ pub async fn watch(call: Call, asked: WatchRequest) -> Result<Response<Body>, Re
         }
     });
     let mut response = streamed(pages);
-    response.extensions_mut().insert(Endless);
+    response.extensions_mut().insert(UnboundedResponse);
     Ok(response)
 }
 

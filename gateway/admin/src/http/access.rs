@@ -21,16 +21,18 @@ use axum::http::{Extensions, HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use minikv_base::ids::TenantId;
-use minikv_model::auth::access_key::{KeyStore, Keys};
+use minikv_model::auth::access_key::{KeyLookup, KeyStore};
 use minikv_model::auth::action::Action;
-use minikv_model::auth::authenticate::{AuthError, Expected, Head, Payload, authenticate_whole};
+use minikv_model::auth::authenticate::{
+    AuthError, ExpectedScope, Payload, RequestHead, authenticate_whole,
+};
 use minikv_model::auth::bearer::{self, Audience};
 use minikv_model::auth::caller::{self as auth, ClientAddress, RequestFacts, Transport};
 use minikv_model::auth::canonical;
 use minikv_model::auth::claim;
-use minikv_model::auth::facts::SaidTags;
-use minikv_model::auth::permit::{Target, permit};
-use minikv_model::auth::principal::{Principal, Role};
+use minikv_model::auth::condition_values::ObjectContext;
+use minikv_model::auth::permit::{AccessTarget, permit};
+use minikv_model::auth::principal::{Principal, PrincipalRole};
 use minikv_service::tenancy::identity::rights::Rights;
 use minikv_service::tenancy::identity::{Identities, NotConfirmed};
 use sha2::{Digest, Sha256};
@@ -102,7 +104,7 @@ pub struct Gate {
 }
 
 /// An error code and a message.
-pub(super) type Refused = (&'static str, String);
+pub(super) type AccessError = (&'static str, String);
 
 impl Gate {
     pub fn new(keys: Arc<KeyStore>, tokens: Tokens) -> Gate {
@@ -128,10 +130,15 @@ impl Gate {
     }
 
     /// The error is an S3 error code and a message.
-    async fn check(&self, parts: &Parts, body: &[u8], now: u64) -> Result<Administrator, Refused> {
+    async fn check(
+        &self,
+        parts: &Parts,
+        body: &[u8],
+        now: u64,
+    ) -> Result<Administrator, AccessError> {
         let query = canonical::query_pairs(parts.uri.query().unwrap_or_default())
             .map_err(|cause| ("InvalidURI", cause.to_string()))?;
-        let head = Head {
+        let head = RequestHead {
             method: &parts.method,
             path: parts.uri.path(),
             query: &query,
@@ -168,11 +175,11 @@ impl Gate {
         let is_allowed = match action {
             Some(Action::ReadUsage | Action::ReadAudit) if all_tenants => true,
             Some(action) => may(action),
-            None => is_of_all || who.role == Role::Root,
+            None => is_of_all || who.role == PrincipalRole::Root,
         };
         if !is_allowed {
             return Err(match action {
-                Some(action) if who.role == Role::Member => denied(&format!(
+                Some(action) if who.role == PrincipalRole::Member => denied(&format!(
                     "your policies do not allow {}; minikv policy ls shows which do",
                     action.name()
                 )),
@@ -183,7 +190,10 @@ impl Gate {
     }
 
     /// Returns the current state of an authenticated principal.
-    pub(super) async fn confirm(&self, who: &Arc<Principal>) -> Result<Arc<Principal>, Refused> {
+    pub(super) async fn confirm(
+        &self,
+        who: &Arc<Principal>,
+    ) -> Result<Arc<Principal>, AccessError> {
         let confirmed = match &self.identities {
             Some(identities) => identities.confirm_now(who).await,
             None => Ok(who.clone()),
@@ -219,11 +229,11 @@ impl Gate {
 
     async fn check_signature(
         &self,
-        head: Head<'_>,
+        head: RequestHead<'_>,
         body: &[u8],
         now: u64,
-    ) -> Result<Arc<Principal>, Refused> {
-        let expected = Expected {
+    ) -> Result<Arc<Principal>, AccessError> {
+        let expected = ExpectedScope {
             service: "minikv",
             region: None,
         };
@@ -262,7 +272,7 @@ impl Gate {
         query: &[(String, String)],
         (audience, token): (Audience, &str),
         now: u64,
-    ) -> Result<Arc<Principal>, Refused> {
+    ) -> Result<Arc<Principal>, AccessError> {
         if !self.is_private(parts) {
             return Err(denied(
                 "tokens are accepted only over HTTPS or from this machine, because they could be intercepted; start the server with --tls auto or sign the request instead, and rotate this token's key",
@@ -288,7 +298,7 @@ impl Gate {
 
     async fn verify<T>(
         &self,
-        check: impl Fn(&dyn Keys) -> Result<T, AuthError>,
+        check: impl Fn(&dyn KeyLookup) -> Result<T, AuthError>,
     ) -> Result<T, AuthError> {
         match &self.identities {
             Some(identities) => identities.verify(check).await,
@@ -300,20 +310,20 @@ impl Gate {
 /// Whether the caller may perform this action on the server itself.
 pub(super) fn may(caller: &auth::Caller, action: Action) -> bool {
     match caller.role {
-        Role::Root => true,
-        Role::Member => {
-            let target = Target::Service { bucket: None };
-            permit(caller, action, &target, SaidTags::default()).is_ok()
+        PrincipalRole::Root => true,
+        PrincipalRole::Member => {
+            let target = AccessTarget::Service { bucket: None };
+            permit(caller, action, &target, ObjectContext::default()).is_ok()
         }
         _ => false,
     }
 }
 
-fn denied(words: &str) -> Refused {
+fn denied(words: &str) -> AccessError {
     ("AccessDenied", words.to_owned())
 }
 
-pub(super) fn refused(cause: &AuthError) -> Refused {
+pub(super) fn refused(cause: &AuthError) -> AccessError {
     let code = match cause {
         AuthError::UnknownKey(_) => "InvalidAccessKeyId",
         AuthError::Signature => "SignatureDoesNotMatch",

@@ -15,7 +15,7 @@ use minikv_service::tenancy::audit::search::{MAX_LAST, Search};
 use super::access::{Administrator, client_address};
 use super::audit_target::AuditTarget;
 use super::console::session;
-use super::identity::By;
+use super::identity::AdminContext;
 use super::wire::Query;
 use super::{HttpState, actions, answer, refusal};
 
@@ -34,7 +34,7 @@ fn turned_off() -> Response {
     refusal(StatusCode::CONFLICT, "NoAudit", why)
 }
 
-pub async fn search(by: By, Query(search): Query<Search>) -> Response {
+pub async fn search(by: AdminContext, Query(search): Query<Search>) -> Response {
     if search.last.is_some_and(|last| last > MAX_LAST) {
         let why = format!(
             "at most the newest {MAX_LAST} records can be requested; use minikv audit search --since 7d to get all records"
@@ -82,7 +82,10 @@ pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next:
     let target = response.extensions_mut().remove::<AuditTarget>();
     let target = target.unwrap_or(named);
     let who = response.extensions().get::<Administrator>().cloned();
-    let signing_in = response.extensions().get::<session::Claimed>().cloned();
+    let signing_in = response
+        .extensions()
+        .get::<session::ClaimedAccessKey>()
+        .cloned();
     let of_console = of_console.or(signing_in.map(|claimed| claimed.0));
     let names = state.clone();
     audit.note(move |lines| {

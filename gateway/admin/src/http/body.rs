@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use minikv_service::store::payload::{PayloadError, Source};
+use minikv_service::store::payload::{PayloadError, PayloadSource};
 use parking_lot::Mutex;
 
 /// Maximum number of bytes to drain from a rejected body.
@@ -99,7 +99,7 @@ pub struct Incoming {
     body: Option<Body>,
 }
 
-impl Source for Incoming {
+impl PayloadSource for Incoming {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
         if self.body.is_none() {
             self.body = self.upload.0.lock().take().map(|unread| unread.body);

@@ -47,7 +47,7 @@ pub struct Compression {
 
 #[derive(Clone, PartialEq, Debug, Deserialize, JsonSchema)]
 #[schemars(rename = "CompressionChange")]
-pub struct Change {
+pub struct BucketChange {
     /// `lz4`, `zstd` or `off`.
     #[schemars(extend("enum" = ["lz4", "zstd", "off"]))]
     pub to: String,
@@ -100,7 +100,7 @@ pub async fn compression(
 pub async fn set_compression(
     State(state): State<Arc<HttpState>>,
     Path(bucket): Path<String>,
-    Query(asked): Query<Change>,
+    Query(asked): Query<BucketChange>,
 ) -> Response {
     let codec = match asked.to.as_str() {
         "off" => Ok(None),

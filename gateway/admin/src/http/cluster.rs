@@ -9,13 +9,13 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures::future::BoxFuture;
-use minikv_net::Network;
+use minikv_net::ClusterNetwork;
 use minikv_node::{ClusterError, ClusterVersion};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use super::cluster_status::{ClusterStatus, GroupLine, NodeLine};
-use super::gateways::GatewayDesk;
+use super::gateways::GatewayTokenService;
 use super::wire::{Json, Path, Query};
 use super::{HttpState, answer, refusal};
 
@@ -32,8 +32,8 @@ pub struct ClusterView {
     pub invite: Invite,
     /// Returns a sealed response to a new node's challenge.
     pub introduce: Introduce,
-    pub gateways: Arc<dyn GatewayDesk>,
-    pub network: Arc<Network>,
+    pub gateways: Arc<dyn GatewayTokenService>,
+    pub network: Arc<ClusterNetwork>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]

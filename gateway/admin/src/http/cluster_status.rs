@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use minikv_base::ids::GroupId;
-use minikv_net::Link;
+use minikv_net::PeerLink;
 use minikv_node::{GroupOverview, MemberRole, Node, NodeOverview, NodeState, Overview};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -133,7 +133,7 @@ fn role_word(role: MemberRole) -> &'static str {
 
 impl ClusterStatus {
     /// `links`: this node's connections.
-    pub fn of(node: &Node, links: &[Link], overview: Overview) -> ClusterStatus {
+    pub fn of(node: &Node, links: &[PeerLink], overview: Overview) -> ClusterStatus {
         let this = node.id();
         let addresses: BTreeMap<u64, String> = node.addresses().into_iter().collect();
         let clock_errors = node.clock_errors();

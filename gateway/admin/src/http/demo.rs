@@ -23,7 +23,7 @@ use minikv_model::auth::principal::Principal;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::Claims;
 use minikv_model::object::dates;
-use minikv_model::object::encryption::Asked;
+use minikv_model::object::encryption::RequestedEncryption;
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
 use minikv_model::object::record::ContentHeaders;
@@ -33,7 +33,7 @@ use minikv_service::ops::{
     PutObject,
 };
 use minikv_service::store::payload::{Payload, PayloadError};
-use minikv_service::store::{Conditions, Content, Lock};
+use minikv_service::store::{Conditions, ContentBytes, Lock};
 use minikv_service::tenancy::bucket::BucketRef;
 
 use super::access::names_this_machine;
@@ -123,9 +123,9 @@ impl Demo {
             metadata: UserMetadata::default(),
             labels: Labels::default(),
             tags: Tags::default(),
-            acl: acl::Asked::Nothing,
+            acl: acl::RequestedAcl::Nothing,
             lock: Lock::default(),
-            encryption: Asked::Nothing,
+            encryption: RequestedEncryption::Nothing,
             conditions: Conditions::default(),
             ttl: None,
             payload: Payload::new(body, len, Claims::default()),
@@ -167,8 +167,8 @@ impl Demo {
         };
         let reply = ops::get_object(&self.ops, &self.who, get).await?;
         let body = match reply.content {
-            Content::Bytes(bytes) => Body::from(bytes),
-            Content::Stream { first, rest, .. } => {
+            ContentBytes::Bytes(bytes) => Body::from(bytes),
+            ContentBytes::Stream { first, rest, .. } => {
                 let first = stream::once(async { Ok(first) });
                 // An error resets the connection, so that a short body does not look complete.
                 Body::from_stream(

@@ -10,20 +10,20 @@ use std::sync::Arc;
 
 use axum::response::{IntoResponse, Response};
 use http::HeaderMap;
-use minikv_model::auth::action::Scope;
-use minikv_model::auth::caller::{Caller, RequestFacts, Signature};
+use minikv_model::auth::action::ActionScope;
+use minikv_model::auth::caller::{Caller, RequestFacts, SignatureInfo};
 use minikv_model::auth::claim::Version;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::nearest::nearest;
-use minikv_service::ops::{self, Asked, Explained};
+use minikv_service::ops::{self, ExplainQuery, Explained};
 use minikv_service::tenancy::identity::change::{ChangeError, UserRef};
-use minikv_service::tenancy::identity::subject::Subject;
+use minikv_service::tenancy::identity::subject::ExplainSubject;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::change_error::ChangeErrorResponse;
-use super::identity::By;
+use super::identity::AdminContext;
 use super::quotas;
 use super::wire::{Json, Query};
 
@@ -53,8 +53,8 @@ pub struct Question {
     pub source_ip: Option<IpAddr>,
 }
 
-pub async fn explain(by: By, Query(question): Query<Question>) -> Response {
-    let asked = match What::read(&question) {
+pub async fn explain(by: AdminContext, Query(question): Query<Question>) -> Response {
+    let asked = match ExplainTarget::read(&question) {
         Ok(asked) => asked,
         Err(words) => {
             return ChangeErrorResponse::from(ChangeError::Invalid(words)).into_response();
@@ -79,7 +79,7 @@ pub async fn explain(by: By, Query(question): Query<Question>) -> Response {
             tls_version: None,
             region: ctx.region_name(),
             now,
-            signature: is_signed.then_some(Signature {
+            signature: is_signed.then_some(SignatureInfo {
                 version: Version::V4,
                 kind: "REST-HEADER",
                 signed_at: Some(now),
@@ -88,7 +88,7 @@ pub async fn explain(by: By, Query(question): Query<Question>) -> Response {
     };
     let caller = Caller::new(subject.who, facts(!question.anyone));
     let asking = Caller::new(by.who.who.clone(), facts(true));
-    let request = Asked {
+    let request = ExplainQuery {
         caller: &caller,
         named: &subject.named,
         by: &asking,
@@ -103,7 +103,10 @@ pub async fn explain(by: By, Query(question): Query<Question>) -> Response {
 }
 
 /// Resolves the principal to evaluate, or the reason why none of its requests are accepted.
-async fn find(by: &By, question: &Question) -> Result<Result<Subject, String>, ChangeError> {
+async fn find(
+    by: &AdminContext,
+    question: &Question,
+) -> Result<Result<ExplainSubject, String>, ChangeError> {
     let directory = by.directory();
     match (&question.user, &question.key, question.anyone) {
         (Some(name), None, false) => {
@@ -113,11 +116,11 @@ async fn find(by: &By, question: &Question) -> Result<Result<Subject, String>, C
                 .await
         }
         (None, Some(key), false) => directory.subject_with_key(by.rights(), key).await,
-        (None, None, true) => Ok(Ok(Subject {
+        (None, None, true) => Ok(Ok(ExplainSubject {
             who: Arc::clone(Principal::nobody()),
             named: String::new(),
         })),
-        (None, None, false) => Ok(Ok(Subject {
+        (None, None, false) => Ok(Ok(ExplainSubject {
             who: by.who.who.clone(),
             named: format!("--user {}", by.who.who.user_name()),
         })),
@@ -129,7 +132,7 @@ async fn find(by: &By, question: &Question) -> Result<Result<Subject, String>, C
 }
 
 /// The action and resource to evaluate.
-struct What<'a> {
+struct ExplainTarget<'a> {
     action: Action,
     bucket: Option<&'a str>,
     key: Option<&'a str>,
@@ -137,9 +140,9 @@ struct What<'a> {
     prefix: Option<&'a str>,
 }
 
-impl What<'_> {
+impl ExplainTarget<'_> {
     /// The error explains the expected input.
-    fn read(question: &Question) -> Result<What<'_>, String> {
+    fn read(question: &Question) -> Result<ExplainTarget<'_>, String> {
         let resource = question.resource.as_deref().map(without_scheme);
         let (bucket, rest) = match resource.map(|text| text.split_once('/')) {
             None => (None, None),
@@ -159,24 +162,26 @@ impl What<'_> {
         let name = action.name();
         let lists = name.starts_with("s3:ListBucket");
         match (action.scope(), bucket, key) {
-            (Scope::Service, None, _)
-            | (Scope::Bucket, Some(_), None)
-            | (Scope::Object, Some(_), Some(_)) => {}
-            (Scope::Bucket, Some(_), Some(_)) if lists => {}
-            (Scope::Service, Some(_), _) => {
+            (ActionScope::Service, None, _)
+            | (ActionScope::Bucket, Some(_), None)
+            | (ActionScope::Object, Some(_), Some(_)) => {}
+            (ActionScope::Bucket, Some(_), Some(_)) if lists => {}
+            (ActionScope::Service, Some(_), _) => {
                 return Err(format!(
                     "{name} does not apply to a bucket; omit the resource"
                 ));
             }
-            (Scope::Bucket, Some(_), Some(_)) => {
+            (ActionScope::Bucket, Some(_), Some(_)) => {
                 return Err(format!("{name} applies to a bucket; omit the key"));
             }
-            (Scope::Bucket, None, _) => return Err(format!("specify the bucket: {name} BUCKET")),
-            (Scope::Object, ..) => {
+            (ActionScope::Bucket, None, _) => {
+                return Err(format!("specify the bucket: {name} BUCKET"));
+            }
+            (ActionScope::Object, ..) => {
                 return Err(format!("specify the object: {name} BUCKET/KEY"));
             }
         }
-        Ok(What {
+        Ok(ExplainTarget {
             action,
             bucket,
             key: key.filter(|_| !lists),
@@ -263,7 +268,7 @@ mod tests {
             resource: Some(resource.to_owned()).filter(|resource| !resource.is_empty()),
             ..Question::default()
         };
-        let what = What::read(&question)?;
+        let what = ExplainTarget::read(&question)?;
         let parts = [what.bucket, what.key, what.prefix].map(|part| part.unwrap_or("-"));
         Ok((what.action.name(), parts.join(" ")))
     }

@@ -58,23 +58,25 @@ pub struct Revoked {
 }
 
 /// Why a token could not be created, listed or revoked.
-pub enum NotDone {
+pub enum GatewayTokenError {
     NoSuchToken(String),
     Other(String),
 }
 
 /// Creates, lists and revokes gateway join tokens. Implemented by the server.
-pub trait GatewayDesk: Send + Sync {
-    fn invite(&self) -> BoxFuture<'_, Result<Invitation, NotDone>>;
-    fn tokens(&self) -> BoxFuture<'_, Result<GatewayTokenList, NotDone>>;
-    fn revoke(&self, number: u32) -> BoxFuture<'_, Result<(), NotDone>>;
+pub trait GatewayTokenService: Send + Sync {
+    fn invite(&self) -> BoxFuture<'_, Result<Invitation, GatewayTokenError>>;
+    fn tokens(&self) -> BoxFuture<'_, Result<GatewayTokenList, GatewayTokenError>>;
+    fn revoke(&self, number: u32) -> BoxFuture<'_, Result<(), GatewayTokenError>>;
 }
 
-fn answered<T: Serialize>(done: Result<T, NotDone>) -> Response {
+fn answered<T: Serialize>(done: Result<T, GatewayTokenError>) -> Response {
     match done {
         Ok(value) => answer(&value),
-        Err(NotDone::NoSuchToken(why)) => refusal(StatusCode::NOT_FOUND, "NoSuchToken", &why),
-        Err(NotDone::Other(why)) => {
+        Err(GatewayTokenError::NoSuchToken(why)) => {
+            refusal(StatusCode::NOT_FOUND, "NoSuchToken", &why)
+        }
+        Err(GatewayTokenError::Other(why)) => {
             refusal(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", &why)
         }
     }

@@ -22,8 +22,8 @@ use bytes::Bytes;
 use minikv_model::auth::caller::Transport;
 use minikv_model::auth::policy::Dialect;
 use minikv_service::tenancy::identity::Identities;
-use minikv_service::tenancy::identity::access_keys::{KeyChange, MadeKey, NewKey};
-use minikv_service::tenancy::identity::change::{ChangeError, Life, UserRef};
+use minikv_service::tenancy::identity::access_keys::{CreatedKey, KeyChange, NewKey};
+use minikv_service::tenancy::identity::change::{ChangeError, StatusChange, UserRef};
 use minikv_service::tenancy::identity::list::{
     KeyLine, PolicyDocument, PolicyLine, TenantLine, UserLine,
 };
@@ -160,11 +160,11 @@ pub enum Give {
     Detach,
 }
 
-impl From<Turn> for Life {
-    fn from(turn: Turn) -> Life {
+impl From<Turn> for StatusChange {
+    fn from(turn: Turn) -> StatusChange {
         match turn {
-            Turn::Enable => Life::Enable,
-            Turn::Disable => Life::Disable,
+            Turn::Enable => StatusChange::Enable,
+            Turn::Disable => StatusChange::Disable,
         }
     }
 }
@@ -198,8 +198,8 @@ pub struct KeyAnswer {
     pub secret_key: String,
 }
 
-impl From<MadeKey> for KeyAnswer {
-    fn from(made: MadeKey) -> KeyAnswer {
+impl From<CreatedKey> for KeyAnswer {
+    fn from(made: CreatedKey) -> KeyAnswer {
         KeyAnswer {
             access_key: made.access_key,
             secret_key: made.secret_key.expose_secret().to_owned(),
@@ -254,7 +254,7 @@ impl Done {
 type Answer<T> = Result<Json<T>, ChangeErrorResponse>;
 
 /// The authenticated caller, with access to the directory.
-pub struct By {
+pub struct AdminContext {
     pub(super) state: Arc<HttpState>,
     pub(super) who: Administrator,
     pub(super) address: Option<IpAddr>,
@@ -262,7 +262,7 @@ pub struct By {
     pub(super) is_secure: bool,
 }
 
-impl By {
+impl AdminContext {
     pub(super) fn directory(&self) -> &Identities {
         self.state.identities()
     }
@@ -272,16 +272,19 @@ impl By {
     }
 }
 
-impl FromRequestParts<Arc<HttpState>> for By {
+impl FromRequestParts<Arc<HttpState>> for AdminContext {
     type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, state: &Arc<HttpState>) -> Result<By, Response> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        state: &Arc<HttpState>,
+    ) -> Result<AdminContext, Response> {
         let who = parts.extensions.get::<Administrator>().cloned();
         let who = who.ok_or_else(|| {
             let why = "this request must be signed";
             refusal(StatusCode::FORBIDDEN, "AccessDenied", why)
         })?;
-        Ok(By {
+        Ok(AdminContext {
             state: state.clone(),
             who,
             address: client_address(&parts.extensions),
@@ -292,12 +295,12 @@ impl FromRequestParts<Arc<HttpState>> for By {
 
 // ---- tenants ----
 
-pub async fn tenants(by: By) -> Answer<Tenants> {
+pub async fn tenants(by: AdminContext) -> Answer<Tenants> {
     let tenants = by.directory().tenants(by.rights()).await?;
     Ok(Json(Tenants { tenants }))
 }
 
-pub async fn create_tenant(by: By, Json(new): Json<TenantRequest>) -> Answer<Done> {
+pub async fn create_tenant(by: AdminContext, Json(new): Json<TenantRequest>) -> Answer<Done> {
     let settings = TenantSettings {
         own_names: new.own_names,
     };
@@ -308,21 +311,21 @@ pub async fn create_tenant(by: By, Json(new): Json<TenantRequest>) -> Answer<Don
     Done::new("created").with_tenant(new.name)
 }
 
-pub async fn delete_tenant(by: By, Path(name): Path<String>) -> Answer<Done> {
+pub async fn delete_tenant(by: AdminContext, Path(name): Path<String>) -> Answer<Done> {
     by.directory().delete_tenant(by.rights(), &name).await?;
     Done::new("deleted").with_tenant(name)
 }
 
 // ---- users ----
 
-pub async fn users(by: By, Query(of): Query<OfTenant>) -> Answer<Users> {
+pub async fn users(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<Users> {
     let users = by.directory().users(by.rights(), of.tenant.as_deref());
     Ok(Json(Users {
         users: users.await?,
     }))
 }
 
-pub async fn create_user(by: By, Json(new): Json<UserRequest>) -> Answer<Done> {
+pub async fn create_user(by: AdminContext, Json(new): Json<UserRequest>) -> Answer<Done> {
     let user = NewUser {
         tenant: new.tenant.as_deref(),
         name: &new.name,
@@ -332,7 +335,12 @@ pub async fn create_user(by: By, Json(new): Json<UserRequest>) -> Answer<Done> {
     Done::new("created").with_user(new.name)
 }
 
-async fn turn_user(by: By, of: OfTenant, name: String, life: Life) -> Answer<Done> {
+async fn turn_user(
+    by: AdminContext,
+    of: OfTenant,
+    name: String,
+    life: StatusChange,
+) -> Answer<Done> {
     let who = UserRef {
         tenant: of.tenant.as_deref(),
         name: &name,
@@ -342,15 +350,15 @@ async fn turn_user(by: By, of: OfTenant, name: String, life: Life) -> Answer<Don
 }
 
 pub async fn delete_user(
-    by: By,
+    by: AdminContext,
     Path(name): Path<String>,
     Query(of): Query<OfTenant>,
 ) -> Answer<Done> {
-    turn_user(by, of, name, Life::Delete).await
+    turn_user(by, of, name, StatusChange::Delete).await
 }
 
 pub async fn change_user(
-    by: By,
+    by: AdminContext,
     Path((name, turn)): Path<(String, Turn)>,
     Query(of): Query<OfTenant>,
 ) -> Answer<Done> {
@@ -359,7 +367,7 @@ pub async fn change_user(
 
 // ---- access keys ----
 
-pub async fn access_keys(by: By, Query(of): Query<OfUser>) -> Answer<AccessKeys> {
+pub async fn access_keys(by: AdminContext, Query(of): Query<OfUser>) -> Answer<AccessKeys> {
     let (tenant, user) = (of.tenant.as_deref(), of.user.as_deref());
     let listed = by.directory().access_keys(by.rights(), tenant, user);
     let mut access_keys = listed.await?;
@@ -370,7 +378,7 @@ pub async fn access_keys(by: By, Query(of): Query<OfUser>) -> Answer<AccessKeys>
     Ok(Json(AccessKeys { access_keys }))
 }
 
-pub async fn create_access_key(by: By, Json(new): Json<KeyRequest>) -> Answer<KeyAnswer> {
+pub async fn create_access_key(by: AdminContext, Json(new): Json<KeyRequest>) -> Answer<KeyAnswer> {
     let own = by.who.who.member.as_ref().map(|member| &*member.user);
     let Some(name) = new.user.as_deref().or(own) else {
         let words = "specify the user for the new key: minikv access-key create --user NAME (minikv user create adds a user)";
@@ -392,27 +400,30 @@ pub async fn create_access_key(by: By, Json(new): Json<KeyRequest>) -> Answer<Ke
     Ok(Json(made.into()))
 }
 
-async fn turn_key(by: By, access_key: String, life: Life) -> Answer<Done> {
+async fn turn_key(by: AdminContext, access_key: String, life: StatusChange) -> Answer<Done> {
     let done = by.directory().change_key(by.rights(), &access_key, life);
     done.await?;
     Done::new(life.word()).with_key(access_key)
 }
 
-pub async fn delete_access_key(by: By, Path(key): Path<String>) -> Answer<Done> {
-    turn_key(by, key, Life::Delete).await
+pub async fn delete_access_key(by: AdminContext, Path(key): Path<String>) -> Answer<Done> {
+    turn_key(by, key, StatusChange::Delete).await
 }
 
-pub async fn change_access_key(by: By, Path((key, turn)): Path<(String, Turn)>) -> Answer<Done> {
+pub async fn change_access_key(
+    by: AdminContext,
+    Path((key, turn)): Path<(String, Turn)>,
+) -> Answer<Done> {
     turn_key(by, key, turn.into()).await
 }
 
-pub async fn rotate_access_key(by: By, Path(key): Path<String>) -> Answer<KeyAnswer> {
+pub async fn rotate_access_key(by: AdminContext, Path(key): Path<String>) -> Answer<KeyAnswer> {
     let made = by.directory().rotate_key(by.rights(), &key).await?;
     Ok(Json(made.into()))
 }
 
 pub async fn edit_access_key(
-    by: By,
+    by: AdminContext,
     Path(key): Path<String>,
     Json(edit): Json<KeyEdit>,
 ) -> Answer<Done> {
@@ -429,7 +440,7 @@ pub async fn edit_access_key(
 
 // ---- policies ----
 
-pub async fn policies(by: By, Query(of): Query<OfTenant>) -> Answer<Policies> {
+pub async fn policies(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<Policies> {
     let policies = by.directory().policies(by.rights(), of.tenant.as_deref());
     Ok(Json(Policies {
         policies: policies.await?,
@@ -437,7 +448,7 @@ pub async fn policies(by: By, Query(of): Query<OfTenant>) -> Answer<Policies> {
 }
 
 pub async fn policy(
-    by: By,
+    by: AdminContext,
     Path(name): Path<String>,
     Query(of): Query<OfTenant>,
 ) -> Answer<PolicyDocument> {
@@ -447,7 +458,7 @@ pub async fn policy(
 }
 
 pub async fn put_policy(
-    by: By,
+    by: AdminContext,
     Path(name): Path<String>,
     Query(of): Query<PolicyOptions>,
     body: Bytes,
@@ -461,7 +472,7 @@ pub async fn put_policy(
 }
 
 pub async fn delete_policy(
-    by: By,
+    by: AdminContext,
     Path(name): Path<String>,
     Query(of): Query<OfTenant>,
 ) -> Answer<Done> {
@@ -472,7 +483,7 @@ pub async fn delete_policy(
 }
 
 pub async fn change_policy(
-    by: By,
+    by: AdminContext,
     Path((name, give)): Path<(String, Give)>,
     Query(of): Query<ToUser>,
 ) -> Answer<Done> {

@@ -18,7 +18,7 @@ use minikv_model::auth::principal::Principal;
 use minikv_service::ops::replication::Replicated;
 use minikv_service::ops::usage_of_tenants;
 use minikv_service::outbound::Delivered;
-use minikv_service::trace::Counts;
+use minikv_service::trace::ExportCounts;
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
@@ -321,7 +321,7 @@ impl Metrics {
     }
 
     /// Totals since startup.
-    pub fn traces(&self, counts: Counts) {
+    pub fn traces(&self, counts: ExportCounts) {
         self.traced.inner().store(counts.sent, Ordering::Relaxed);
         let lost = self.trace_lost.inner();
         lost.store(counts.lost, Ordering::Relaxed);

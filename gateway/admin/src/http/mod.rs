@@ -16,7 +16,6 @@
 
 pub mod access;
 pub mod actions;
-pub mod admin;
 pub mod audit;
 mod audit_target;
 pub mod backups;
@@ -35,6 +34,7 @@ pub mod gateways;
 pub mod health;
 pub mod identity;
 pub mod kv;
+pub mod maintenance;
 pub mod metrics;
 pub mod node_metrics;
 pub mod openapi;
@@ -45,9 +45,9 @@ pub mod recover;
 pub mod replication;
 pub mod requests;
 pub mod sites;
+pub mod status;
 pub mod targets;
 pub mod traced;
-pub mod upkeep;
 pub mod wire;
 
 use std::sync::Arc;
@@ -126,10 +126,10 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
         .method_not_allowed_fallback(other_methods);
     let signed = Router::new()
         .route("/admin/v1/openapi.json", get(openapi::answer))
-        .route("/admin/v1/status", get(admin::status))
+        .route("/admin/v1/status", get(status::status))
         .route(
             "/admin/v1/upkeep/{task}",
-            get(upkeep::report).post(upkeep::begin),
+            get(maintenance::report).post(maintenance::begin),
         )
         .route("/admin/v1/backups", post(backups::begin))
         .route(

@@ -15,14 +15,14 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
-use minikv_service::ops::{self, OpError, Quotaed};
+use minikv_service::ops::{self, OpError, QuotaSubject};
 use minikv_service::store::{Limit, TenantUsage, Usage};
-use minikv_service::tenancy::history::Whose;
+use minikv_service::tenancy::history::HistoryScope;
 use minikv_service::tenancy::tenant::own_name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::identity::By;
+use super::identity::AdminContext;
 use super::wire::{Path, Query};
 use super::{HttpState, answer, refusal};
 
@@ -64,7 +64,8 @@ pub struct AllUsage {
 /// A new limit.
 #[derive(Clone, PartialEq, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Change {
+#[schemars(rename = "Change")]
+pub struct QuotaChange {
     bytes: Option<u64>,
     objects: Option<u64>,
 }
@@ -106,16 +107,16 @@ pub enum Kind {
 }
 
 impl Kind {
-    fn named(self, name: String) -> Quotaed {
+    fn named(self, name: String) -> QuotaSubject {
         match self {
-            Kind::Tenants => Quotaed::Tenant(name),
-            Kind::Buckets => Quotaed::Bucket(name),
+            Kind::Tenants => QuotaSubject::Tenant(name),
+            Kind::Buckets => QuotaSubject::Bucket(name),
         }
     }
 }
 
 /// The usage visible to a caller: all tenants, or its own tenant with tenant-local bucket names.
-async fn seen(by: &By) -> Result<Vec<TenantUsage>, OpError> {
+async fn seen(by: &AdminContext) -> Result<Vec<TenantUsage>, OpError> {
     let mut tenants = ops::usage(&by.state.operations, &root()).await?;
     if let Some(own) = by.who.only() {
         tenants.retain(|tenant| tenant.id == own);
@@ -126,7 +127,7 @@ async fn seen(by: &By) -> Result<Vec<TenantUsage>, OpError> {
     Ok(tenants)
 }
 
-pub async fn usage(by: By) -> Response {
+pub async fn usage(by: AdminContext) -> Response {
     match seen(&by).await {
         Ok(tenants) => answer(&AllUsage {
             tenants: tenants.into_iter().map(Tenant::from).collect(),
@@ -163,21 +164,21 @@ pub struct UsagePoint {
     pub since: Option<u64>,
 }
 
-pub async fn history(by: By, Query(of): Query<HistoryOf>) -> Response {
+pub async fn history(by: AdminContext, Query(of): Query<HistoryOf>) -> Response {
     let tenants = match seen(&by).await {
         Ok(tenants) => tenants,
         Err(error) => return refused(&error),
     };
     let whose = match (&of.tenant, &of.bucket) {
-        (None, None) => Whose::Tenants(tenants.iter().map(|tenant| tenant.id).collect()),
+        (None, None) => HistoryScope::Tenants(tenants.iter().map(|tenant| tenant.id).collect()),
         (Some(name), None) => match tenants.iter().find(|tenant| tenant.name == *name) {
-            Some(tenant) => Whose::Tenants(vec![tenant.id]),
+            Some(tenant) => HistoryScope::Tenants(vec![tenant.id]),
             None => return unknown(Kind::Tenants),
         },
         (None, Some(name)) => {
             let mut buckets = tenants.iter().flat_map(|tenant| &tenant.buckets);
             match buckets.find(|bucket| bucket.name == *name) {
-                Some(bucket) => Whose::Bucket(bucket.id),
+                Some(bucket) => HistoryScope::Bucket(bucket.id),
                 None => return unknown(Kind::Buckets),
             }
         }
@@ -200,7 +201,7 @@ pub async fn history(by: By, Query(of): Query<HistoryOf>) -> Response {
     })
 }
 
-pub async fn get(by: By, Path((kind, name)): Path<(Kind, String)>) -> Response {
+pub async fn get(by: AdminContext, Path((kind, name)): Path<(Kind, String)>) -> Response {
     let tenants = match seen(&by).await {
         Ok(tenants) => tenants.into_iter().map(Tenant::from),
         Err(error) => return refused(&error),
@@ -224,7 +225,7 @@ pub async fn get(by: By, Path((kind, name)): Path<(Kind, String)>) -> Response {
 pub async fn set(
     State(state): State<Arc<HttpState>>,
     Path((kind, name)): Path<(Kind, String)>,
-    Query(change): Query<Change>,
+    Query(change): Query<QuotaChange>,
 ) -> Response {
     let limit = Limit {
         bytes: change.bytes,

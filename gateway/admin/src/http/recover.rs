@@ -26,12 +26,12 @@ pub struct Recovery {
     pub lost: Vec<u64>,
     /// The surviving nodes.
     pub survivors: Vec<u64>,
-    pub groups: Vec<Group>,
+    pub groups: Vec<GroupToRecover>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "GroupRecovery")]
-pub struct Group {
+pub struct GroupToRecover {
     pub group: u16,
     /// The node that leads it into the new incarnation.
     pub node: u64,
@@ -45,7 +45,7 @@ pub struct Group {
 
 impl From<RecoveryPlan> for Recovery {
     fn from(plan: RecoveryPlan) -> Recovery {
-        let groups = plan.groups.into_iter().map(|one| Group {
+        let groups = plan.groups.into_iter().map(|one| GroupToRecover {
             group: one.group,
             node: one.node,
             members: one.members,

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::change_error::ChangeErrorResponse;
-use super::identity::By;
+use super::identity::AdminContext;
 use super::wire::{Json, Path};
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -27,19 +27,19 @@ pub struct Begun {
     pub destinations: usize,
 }
 
-impl By {
+impl AdminContext {
     pub(super) fn operations(&self) -> &OpContext {
         &self.state.operations
     }
 }
 
-pub async fn status(by: By) -> Result<Json<Links>, ChangeErrorResponse> {
+pub async fn status(by: AdminContext) -> Result<Json<Links>, ChangeErrorResponse> {
     let replication = links(by.operations()).await?;
     Ok(Json(Links { replication }))
 }
 
 pub async fn resync(
-    by: By,
+    by: AdminContext,
     Path(bucket): Path<String>,
 ) -> Result<Json<Begun>, ChangeErrorResponse> {
     let destinations = start_resync(by.operations(), &bucket).await?;

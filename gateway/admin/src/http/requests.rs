@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use minikv_base::steps::Line;
+use minikv_base::steps::StepTiming;
 use minikv_model::auth::permit::{REFUSED_ACTION, REFUSED_BECAUSE};
 use minikv_model::auth::principal::account_number;
 use minikv_model::object::redact::redact;
 use minikv_model::object::span;
 use minikv_service::tenancy::audit::record::{Identity, Lines, Parameters, Record, cut, is_read};
 use minikv_service::tenancy::audit::search::seen_by;
-use minikv_service::trace::{Handled, KEPT, MESSAGE, Memory};
+use minikv_service::trace::{KEPT, MESSAGE, RecentCoverage, RequestRecord};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::identity::By;
+use super::identity::AdminContext;
 use super::refusal;
 use super::wire::{Json, Path};
 
@@ -65,8 +65,8 @@ fn ms(time: Duration) -> f64 {
     time.as_micros() as f64 / 1_000.0
 }
 
-impl From<Line> for RequestStep {
-    fn from(line: Line) -> RequestStep {
+impl From<StepTiming> for RequestStep {
+    fn from(line: StepTiming) -> RequestStep {
         RequestStep {
             step: line.step.name().to_owned(),
             group: line.group.map(|group| group.0),
@@ -77,7 +77,7 @@ impl From<Line> for RequestStep {
     }
 }
 
-pub async fn explain(by: By, Path(request): Path<String>) -> Response {
+pub async fn explain(by: AdminContext, Path(request): Path<String>) -> Response {
     let number = match read_id(&request) {
         Some(number) => number,
         None => {
@@ -102,7 +102,7 @@ fn read_id(text: &str) -> Option<u64> {
     number.filter(|number| is_id && *number != 0)
 }
 
-fn not_known(memory: Memory, is_alone: bool) -> String {
+fn not_known(memory: RecentCoverage, is_alone: bool) -> String {
     let mut words = format!(
         "this server does not know the request: it keeps the last {KEPT} failed or slow requests (currently going back {}) and the last {KEPT} others (going back {})",
         span::text(memory.notable),
@@ -117,7 +117,7 @@ fn not_known(memory: Memory, is_alone: bool) -> String {
 }
 
 /// `None` if this administrator may not see the request.
-fn explained(by: &By, handled: &Handled) -> Option<RequestExplained> {
+fn explained(by: &AdminContext, handled: &RequestRecord) -> Option<RequestExplained> {
     let requests = &by.state.requests;
     let (bucket, key) = requests.names(handled);
     let key = redact(&key);

@@ -13,7 +13,7 @@ use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
 use super::change_error::ChangeErrorResponse;
-use super::identity::By;
+use super::identity::AdminContext;
 use super::wire::{Json, Path, Query};
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -37,7 +37,7 @@ pub struct SiteRequest {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "DeletingSite")]
-pub struct Deleting {
+pub struct DeleteSiteQuery {
     /// Delete the site even if bucket rules refer to it.
     #[serde(default)]
     force: bool,
@@ -56,13 +56,13 @@ pub struct SiteDone {
     site: String,
 }
 
-pub async fn all(by: By) -> Result<Json<Sites>, ChangeErrorResponse> {
+pub async fn all(by: AdminContext) -> Result<Json<Sites>, ChangeErrorResponse> {
     let sites = by.outbound().sites().await?;
     Ok(Json(Sites { sites }))
 }
 
 pub async fn define(
-    by: By,
+    by: AdminContext,
     Path(site): Path<String>,
     Json(new): Json<SiteRequest>,
 ) -> Result<Json<SiteDone>, ChangeErrorResponse> {
@@ -83,9 +83,9 @@ pub async fn define(
 }
 
 pub async fn delete(
-    by: By,
+    by: AdminContext,
     Path(site): Path<String>,
-    Query(how): Query<Deleting>,
+    Query(how): Query<DeleteSiteQuery>,
 ) -> Result<Json<SiteDone>, ChangeErrorResponse> {
     by.outbound().delete_site(&site, how.force).await?;
     by.operations().replications().look();
@@ -93,7 +93,10 @@ pub async fn delete(
     Ok(Json(SiteDone { done, site }))
 }
 
-pub async fn test(by: By, Path(site): Path<String>) -> Result<Json<SiteDone>, ChangeErrorResponse> {
+pub async fn test(
+    by: AdminContext,
+    Path(site): Path<String>,
+) -> Result<Json<SiteDone>, ChangeErrorResponse> {
     by.outbound().test_site(&site).await?;
     let done = "tested";
     Ok(Json(SiteDone { done, site }))

@@ -13,7 +13,7 @@ use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
 use super::change_error::ChangeErrorResponse;
-use super::identity::By;
+use super::identity::AdminContext;
 use super::wire::{Json, Path, Query};
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -32,7 +32,8 @@ pub struct TargetRequest {
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Deleting {
+#[schemars(rename = "Deleting")]
+pub struct DeleteTargetQuery {
     /// Delete the target even if bucket rules refer to it.
     #[serde(default)]
     force: bool,
@@ -51,19 +52,19 @@ pub struct TargetDone {
     target: String,
 }
 
-impl By {
+impl AdminContext {
     pub(super) fn outbound(&self) -> &Outbound {
         self.state.operations.outbound()
     }
 }
 
-pub async fn all(by: By) -> Result<Json<Targets>, ChangeErrorResponse> {
+pub async fn all(by: AdminContext) -> Result<Json<Targets>, ChangeErrorResponse> {
     let targets = by.outbound().targets().await?;
     Ok(Json(Targets { targets }))
 }
 
 pub async fn define(
-    by: By,
+    by: AdminContext,
     Path(target): Path<String>,
     Json(new): Json<TargetRequest>,
 ) -> Result<Json<TargetDone>, ChangeErrorResponse> {
@@ -79,9 +80,9 @@ pub async fn define(
 }
 
 pub async fn delete(
-    by: By,
+    by: AdminContext,
     Path(target): Path<String>,
-    Query(how): Query<Deleting>,
+    Query(how): Query<DeleteTargetQuery>,
 ) -> Result<Json<TargetDone>, ChangeErrorResponse> {
     by.outbound().delete(&target, how.force).await?;
     let done = "deleted";
@@ -89,7 +90,7 @@ pub async fn delete(
 }
 
 pub async fn test(
-    by: By,
+    by: AdminContext,
     Path(target): Path<String>,
 ) -> Result<Json<TargetDone>, ChangeErrorResponse> {
     by.outbound().test(&target).await?;

@@ -15,13 +15,13 @@ use md5::{Digest, Md5};
 use minikv_model::config::Environment;
 use minikv_model::config::Secret;
 
-use super::place::{Files, MAX_FILE_BYTES};
-use crate::client::body::Content;
+use super::destination::{Files, MAX_FILE_BYTES};
+use crate::client::body::CallBody;
 use crate::client::endpoint::Endpoint;
-use crate::client::{Call, Client, Side};
+use crate::client::{CliClient, ClientCall, Side};
+use crate::connection::{ClientCredentials, ServerConnection};
 use crate::exit::{Exit, Failure};
 use crate::profile::Profile;
-use crate::target::{Keys, Target};
 
 const ENDPOINT: &str = "MINIKV_BACKUP_ENDPOINT";
 const ACCESS_KEY: &str = "MINIKV_BACKUP_ACCESS_KEY";
@@ -29,7 +29,7 @@ const SECRET_KEY: &str = "MINIKV_BACKUP_SECRET_KEY";
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "For s3://")]
-pub struct BucketArgs {
+pub struct BackupBucketArgs {
     /// Endpoint of the S3 store that holds the backups [env: MINIKV_BACKUP_ENDPOINT]
     #[arg(long, value_name = "URL")]
     store_endpoint: Option<String>,
@@ -44,9 +44,12 @@ pub struct BucketArgs {
     store_ca_cert: Option<PathBuf>,
 }
 
-impl BucketArgs {
+impl BackupBucketArgs {
     /// Also returns the profile's region.
-    fn keys(&self, environment: &Environment) -> Result<(Keys, Option<String>), Failure> {
+    fn keys(
+        &self,
+        environment: &Environment,
+    ) -> Result<(ClientCredentials, Option<String>), Failure> {
         if let Some(name) = &self.store_profile {
             let profile = Profile::read(name, environment)?;
             return Ok((profile.keys()?, profile.region()));
@@ -60,7 +63,7 @@ impl BucketArgs {
                 "pass an AWS profile with --store-profile NAME, or set {ACCESS_KEY} and {SECRET_KEY}"
             )));
         };
-        let keys = Keys {
+        let keys = ClientCredentials {
             access_key,
             secret_key: Secret::new(secret_key),
             session_token: None,
@@ -70,21 +73,21 @@ impl BucketArgs {
     }
 }
 
-pub struct Bucket {
-    client: Client,
+pub struct BackupBucket {
+    client: CliClient,
     pub endpoint: Endpoint,
     pub name: String,
     /// Empty, or ends with a slash.
     pub prefix: String,
 }
 
-impl Bucket {
+impl BackupBucket {
     /// `path`: BUCKET or BUCKET/PREFIX.
     pub fn find(
         path: &str,
-        args: &BucketArgs,
+        args: &BackupBucketArgs,
         environment: &Environment,
-    ) -> Result<Bucket, Failure> {
+    ) -> Result<BackupBucket, Failure> {
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
         let endpoint = args.store_endpoint.as_deref().or(environment.get(ENDPOINT));
         let Some(endpoint) = endpoint.filter(|_| !name.is_empty()) else {
@@ -96,26 +99,26 @@ impl Bucket {
         let (keys, region) = args.keys(environment)?;
         let region = args.store_region.clone().or(region);
         let ca_cert = args.store_ca_cert.as_deref();
-        let target = Target::other(endpoint.clone(), keys, region, ca_cert, environment);
+        let target = ServerConnection::other(endpoint.clone(), keys, region, ca_cert, environment);
         let parts = prefix.split('/').filter(|part| !part.is_empty());
-        Ok(Bucket {
-            client: Client::other(Side::Backups, target)?,
+        Ok(BackupBucket {
+            client: CliClient::other(Side::Backups, target)?,
             endpoint,
             name: name.to_owned(),
             prefix: parts.flat_map(|part| [part, "/"]).collect(),
         })
     }
 
-    fn call(&self, method: Method, file: &str) -> Call {
+    fn call(&self, method: Method, file: &str) -> ClientCall {
         let key = format!("{}{file}", self.prefix);
-        Call::new(method).bucket(&self.name).key(&key)
+        ClientCall::new(method).bucket(&self.name).key(&key)
     }
 
     /// Sends Content-MD5, which every store checks.
     pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
         let md5 = BASE64.encode(Md5::digest(&bytes));
         let call = self.call(Method::PUT, file).header("content-md5", md5);
-        let sent = self.client.send(call.content(Content::Bytes(bytes), None));
+        let sent = self.client.send(call.content(CallBody::Bytes(bytes), None));
         sent.await.map(drop)
     }
 
@@ -133,7 +136,7 @@ impl Bucket {
     }
 
     pub async fn list(&self, folder: &str) -> Result<Files, Failure> {
-        let first = Call::new(Method::GET)
+        let first = ClientCall::new(Method::GET)
             .bucket(&self.name)
             .query("list-type", "2")
             .query("prefix", &format!("{}{folder}/", self.prefix));

@@ -10,7 +10,7 @@ use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
 use serde::{Deserialize, Serialize};
 
-use super::place::{MAX_FILE_BYTES, Place, damaged};
+use super::destination::{BackupDestination, MAX_FILE_BYTES, damaged};
 use crate::exit::{Exit, Failure};
 
 const FORMAT: u32 = 1;
@@ -99,7 +99,7 @@ impl Manifest {
         })
     }
 
-    pub async fn write(&self, place: &Place, folder: &str) -> Result<(), Failure> {
+    pub async fn write(&self, place: &BackupDestination, folder: &str) -> Result<(), Failure> {
         let cannot = |cause: serde_json::Error| Failure::new(Exit::Failure, cause.to_string());
         let json = serde_json::to_vec(self).map_err(cannot)?;
         place
@@ -107,7 +107,11 @@ impl Manifest {
             .await
     }
 
-    pub async fn read(place: &Place, folder: &str, name: &str) -> Result<Manifest, Failure> {
+    pub async fn read(
+        place: &BackupDestination,
+        folder: &str,
+        name: &str,
+    ) -> Result<Manifest, Failure> {
         #[derive(Deserialize)]
         struct Head {
             format: u32,
@@ -131,7 +135,10 @@ impl Manifest {
     }
 
     /// The newest finished backup whose name has this prefix.
-    pub async fn chosen(place: &Place, name: Option<&str>) -> Result<Manifest, Failure> {
+    pub async fn chosen(
+        place: &BackupDestination,
+        name: Option<&str>,
+    ) -> Result<Manifest, Failure> {
         let (names, wanted) = (finished(place).await?, name.unwrap_or_default());
         let Some(name) = names.iter().rfind(|name| name.starts_with(wanted)) else {
             let what = format!("{place} has no backup {wanted}");
@@ -147,14 +154,17 @@ pub fn file(folder: &str, name: &str) -> String {
 }
 
 /// Oldest first.
-pub async fn names(place: &Place, folder: &'static str) -> Result<Vec<String>, Failure> {
+pub async fn names(
+    place: &BackupDestination,
+    folder: &'static str,
+) -> Result<Vec<String>, Failure> {
     let files = place.list(folder).await?.into_keys();
     let name = |file: String| Some(file.split_once('/')?.1.strip_suffix(ENDING)?.to_owned());
     Ok(files.filter_map(name).collect())
 }
 
 /// Like `names`, but fails if there is no finished backup.
-pub async fn finished(place: &Place) -> Result<Vec<String>, Failure> {
+pub async fn finished(place: &BackupDestination) -> Result<Vec<String>, Failure> {
     let names = names(place, FINISHED).await?;
     if names.is_empty() {
         let what = format!("{place} has no finished backup");

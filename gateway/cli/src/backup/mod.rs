@@ -13,9 +13,9 @@
 //! directory (`minikv_node::backup`).
 
 mod bucket;
+mod destination;
 mod manifest;
 mod page;
-mod place;
 mod prune;
 pub mod restore;
 mod source;
@@ -29,13 +29,13 @@ use clap::Args;
 use indicatif::BinaryBytes;
 use minikv_model::config::Environment;
 
-use self::bucket::BucketArgs;
+use self::bucket::BackupBucketArgs;
+use self::destination::BackupDestination;
 use self::manifest::{FINISHED, Manifest};
-use self::place::Place;
-use super::client::Client;
+use super::client::CliClient;
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::Output;
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -65,26 +65,26 @@ pub struct BackupArgs {
     #[arg(long, value_name = "NAME", requires = "verify")]
     name: Option<String>,
     #[command(flatten)]
-    bucket: BucketArgs,
+    bucket: BackupBucketArgs,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     let environment = Environment::of_process();
-    let place = Place::find(&args.place, &args.bucket, &environment)?;
+    let place = BackupDestination::find(&args.place, &args.bucket, &environment)?;
     if args.list {
         return list(&place, output).await;
     }
     if args.verify {
         return verify::run(&place, args.name.as_deref(), output).await;
     }
-    let target = Target::find(&args.target, &environment, Prefer::Environment)?;
+    let target = ServerConnection::find(&args.target, &environment, Prefer::Environment)?;
     if place.is_in(&target) {
         let what = format!("{place} is inside the store being backed up");
         return Err(Failure::new(Exit::Usage, what).fix("choose a different disk or store"));
     }
-    let taken = take::run(Client::admin(target)?, &place, args.full, output).await?;
+    let taken = take::run(CliClient::admin(target)?, &place, args.full, output).await?;
     let backup = &taken.manifest;
     // Older backups may contain the data that this one is missing.
     let keep = args.keep.filter(|_| backup.lost() == 0);
@@ -115,7 +115,7 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-async fn list(place: &Place, output: Output) -> Result<(), Failure> {
+async fn list(place: &BackupDestination, output: Output) -> Result<(), Failure> {
     let (mut lines, mut json) = (Vec::new(), Vec::new());
     for name in manifest::finished(place).await? {
         match Manifest::read(place, FINISHED, &name).await {
@@ -128,7 +128,7 @@ async fn list(place: &Place, output: Output) -> Result<(), Failure> {
                 ));
                 json.push(backup.json());
             }
-            Err(failure) if place::is_damage(&failure) => output.warn(&failure),
+            Err(failure) if destination::is_damage(&failure) => output.warn(&failure),
             Err(failure) => return Err(failure),
         }
     }

@@ -12,8 +12,8 @@ use minikv_storage::engine::digest::row_hash;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
+use super::destination::{BackupDestination, damaged, is_damage};
 use super::manifest::{PageFile, decompress, is_data};
-use super::place::{Place, damaged, is_damage};
 use crate::exit::Failure;
 
 /// Number of files read concurrently.
@@ -29,7 +29,7 @@ pub fn digest(rows: &[Row]) -> u128 {
     hashes.fold(0, u128::wrapping_add)
 }
 
-pub async fn read(place: &Place, named: &PageFile) -> Result<Page, Failure> {
+pub async fn read(place: &BackupDestination, named: &PageFile) -> Result<Page, Failure> {
     let file = &named.file;
     let bytes = place.read(file, None).await?;
     if sha256(&bytes) != named.sha256 {
@@ -45,7 +45,7 @@ pub async fn read(place: &Place, named: &PageFile) -> Result<Page, Failure> {
 }
 
 pub fn read_all<'a>(
-    place: &'a Place,
+    place: &'a BackupDestination,
     pages: &'a [PageFile],
 ) -> impl Stream<Item = (&'a PageFile, Result<Page, Failure>)> {
     let pages = stream::iter(pages).map(async |named| (named, read(place, named).await));
@@ -68,7 +68,7 @@ impl Unpacked {
 }
 
 pub fn items<'a>(
-    place: &'a Place,
+    place: &'a BackupDestination,
     page: &'a Page,
 ) -> impl Stream<Item = Result<Unpacked, Failure>> {
     let mut by_pack = vec![Vec::new(); page.packs.len()];
@@ -80,7 +80,11 @@ pub fn items<'a>(
     packs.buffered(READ_AHEAD)
 }
 
-async fn unpack(place: &Place, file: &str, items: Vec<&Packed>) -> Result<Unpacked, Failure> {
+async fn unpack(
+    place: &BackupDestination,
+    file: &str,
+    items: Vec<&Packed>,
+) -> Result<Unpacked, Failure> {
     let end_of = |item: &&Packed| u64::from(item.offset) + u64::from(item.len);
     let start = items.iter().map(|item| item.offset).min().unwrap_or(0);
     let end = items.iter().map(end_of).max().unwrap_or(0);

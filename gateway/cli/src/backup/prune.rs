@@ -15,8 +15,8 @@ use std::num::NonZeroUsize;
 use futures::{StreamExt, TryStreamExt, stream};
 use minikv_base::env::clock;
 
+use super::destination::{BackupDestination, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, UNFINISHED, is_data};
-use super::place::{Place, is_damage};
 use crate::exit::Failure;
 use crate::output::Output;
 
@@ -26,7 +26,7 @@ const PARALLEL: usize = 8;
 
 /// Returns the names of the deleted backups. Without `keep` nothing is deleted.
 pub async fn run(
-    place: &Place,
+    place: &BackupDestination,
     newest: &Manifest,
     keep: Option<NonZeroUsize>,
     output: Output,
@@ -74,7 +74,7 @@ pub async fn run(
     Ok(old)
 }
 
-async fn read(place: &Place, name: &str) -> Result<Manifest, Failure> {
+async fn read(place: &BackupDestination, name: &str) -> Result<Manifest, Failure> {
     let read = Manifest::read(place, FINISHED, name).await;
     read.map_err(|failure| match is_damage(&failure) {
         true => failure.fix("delete that file; until then, --keep cannot free any space"),

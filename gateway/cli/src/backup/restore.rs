@@ -19,10 +19,10 @@ use minikv_node::{ClusterVersion, NodeOptions, StartError};
 use minikv_proto::backup::GroupAt;
 use minikv_server::keyring;
 
-use super::bucket::BucketArgs;
+use super::bucket::BackupBucketArgs;
+use super::destination::BackupDestination;
 use super::manifest::Manifest;
 use super::page;
-use super::place::Place;
 use crate::exit::{Exit, Failure, chain};
 use crate::interrupt::until_stopped;
 use crate::output::Output;
@@ -51,7 +51,7 @@ pub struct RestoreArgs {
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
-    bucket: BucketArgs,
+    bucket: BackupBucketArgs,
 }
 
 impl From<RestoreError> for Failure {
@@ -69,7 +69,7 @@ impl From<RestoreError> for Failure {
 pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     let environment = Environment::of_process();
     let dir = sources::data_dir(args.data_dir.as_deref(), &environment)?;
-    let place = Place::find(&args.place, &args.bucket, &environment)?;
+    let place = BackupDestination::find(&args.place, &args.bucket, &environment)?;
     let backup = Manifest::chosen(&place, args.name.as_deref()).await?;
     let name = &backup.name;
     if backup.lost() > 0 && !args.accept_loss {
@@ -135,7 +135,7 @@ fn write_keyring(backup: &Manifest, dir: &Path) -> Result<(), Failure> {
 /// Returns whether all packs were intact.
 async fn fill(
     restore: &mut Restore,
-    place: &Place,
+    place: &BackupDestination,
     backup: &Manifest,
     accept_loss: bool,
     output: Output,

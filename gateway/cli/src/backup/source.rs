@@ -7,17 +7,17 @@ use minikv_proto::backup::{Answer, Item, Read};
 use minikv_state::entry::crc64;
 use prost::Message;
 
-use crate::client::body::Content;
-use crate::client::{Call, Client};
+use crate::client::body::CallBody;
+use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
-pub struct Source {
-    client: Client,
+pub struct BackupSource {
+    client: CliClient,
     pub begun: BackupBegun,
 }
 
-fn call(method: Method) -> Call {
-    Call::new(method).service("minikv").path(ROUTE)
+fn call(method: Method) -> ClientCall {
+    ClientCall::new(method).service("minikv").path(ROUTE)
 }
 
 fn changed_on_its_way() -> Failure {
@@ -27,13 +27,13 @@ fn changed_on_its_way() -> Failure {
     )
 }
 
-impl Source {
-    pub async fn begin(client: Client) -> Result<Source, Failure> {
+impl BackupSource {
+    pub async fn begin(client: CliClient) -> Result<BackupSource, Failure> {
         let begun = client.send_json(call(Method::POST)).await?;
         // Switch retry policy only now: each attempt to begin pauses writes, so that request must
         // not be retried for long.
         let client = client.for_transfers()?;
-        Ok(Source { client, begun })
+        Ok(BackupSource { client, begun })
     }
 
     pub async fn keep(&self) -> Result<(), Failure> {
@@ -79,7 +79,7 @@ impl Source {
 
     async fn read(&self, of: &BackedUpGroup, mut read: Read) -> Result<Answer, Failure> {
         (read.group, read.node) = (of.group, of.node);
-        let body = Content::Bytes(read.encode_to_vec().into());
+        let body = CallBody::Bytes(read.encode_to_vec().into());
         let call = call(Method::POST).part(&self.begun.id).part("read");
         let (_, answer) = self.client.send(call.content(body, None)).await?;
         Answer::decode(answer).map_err(|_| changed_on_its_way())

@@ -11,15 +11,15 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use minikv_admin::http::backups::BackedUpGroup;
-use minikv_node::backup::{Needed, needed_by};
+use minikv_node::backup::{BackupItemRef, needed_by};
 use minikv_proto::backup::{Pack, Packed, Page, Row};
 use minikv_state::keys::just_after;
 use prost::Message;
 
+use super::destination::is_damage;
 use super::manifest::{PageFile, compress};
 use super::page;
-use super::place::is_damage;
-use super::take::{Earlier, Taking};
+use super::take::{EarlierBackups, RunningBackup};
 use crate::exit::{Exit, Failure};
 
 const PACK_BYTES: usize = 16 << 20;
@@ -37,19 +37,19 @@ struct Extent {
 }
 
 struct Space<'a> {
-    taking: &'a Taking<'a>,
+    taking: &'a RunningBackup<'a>,
     of: &'a BackedUpGroup,
     space: u16,
     /// The items already in the destination.
-    items: BTreeMap<Needed, (Rc<Pack>, Extent)>,
+    items: BTreeMap<BackupItemRef, (Rc<Pack>, Extent)>,
     /// Files of intact pages, by their checksum.
     pages: BTreeMap<&'a str, &'a str>,
 }
 
 /// Returns the contribution of the space's rows to the group's digest.
 pub async fn copy(
-    taking: &Taking<'_>,
-    earlier: &Earlier,
+    taking: &RunningBackup<'_>,
+    earlier: &EarlierBackups,
     of: &BackedUpGroup,
     space: u16,
 ) -> Result<u128, Failure> {
@@ -76,7 +76,7 @@ pub async fn copy(
 }
 
 impl<'a> Space<'a> {
-    async fn learn(&mut self, earlier: &'a Earlier) -> Result<(), Failure> {
+    async fn learn(&mut self, earlier: &'a EarlierBackups) -> Result<(), Failure> {
         let own = (self.of.group, self.space);
         for named in earlier
             .pages
@@ -93,7 +93,7 @@ impl<'a> Space<'a> {
             self.pages.insert(&named.sha256, &named.file);
             let packs: Vec<Rc<Pack>> = page.packs.into_iter().map(Rc::new).collect();
             for item in page.items {
-                let needed = Needed {
+                let needed = BackupItemRef {
                     name: Bytes::copy_from_slice(&item.name),
                     stamp: item.stamp,
                 };
@@ -129,9 +129,9 @@ impl<'a> Space<'a> {
     }
 
     /// Writes the items that the destination does not have yet into packs.
-    async fn fetch(&mut self, needed: &BTreeSet<Needed>) -> Result<(), Failure> {
+    async fn fetch(&mut self, needed: &BTreeSet<BackupItemRef>) -> Result<(), Failure> {
         let new = needed.iter().filter(|one| !self.items.contains_key(one));
-        let new: Vec<&Needed> = new.collect();
+        let new: Vec<&BackupItemRef> = new.collect();
         let (mut rest, mut asked) = (&new[..], NAMES_ASKED);
         while !rest.is_empty() {
             let (mut pieces, mut extents, mut offset) = (Vec::new(), Vec::new(), 0);
@@ -163,7 +163,11 @@ impl<'a> Space<'a> {
         Ok(())
     }
 
-    async fn write_page(&self, mut page: Page, needed: BTreeSet<Needed>) -> Result<(), Failure> {
+    async fn write_page(
+        &self,
+        mut page: Page,
+        needed: BTreeSet<BackupItemRef>,
+    ) -> Result<(), Failure> {
         let (mut numbers, wanted) = (BTreeMap::new(), needed.len());
         for needed in needed {
             let Some((pack, extent)) = self.items.get(&needed) else {

@@ -19,11 +19,11 @@ use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_node::backup::spaces_of;
 
+use super::destination::{BackupDestination, Files, damaged, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, PageFile, UNFINISHED};
-use super::place::{Files, Place, damaged, is_damage};
-use super::source::Source;
+use super::source::BackupSource;
 use super::space;
-use crate::client::Client;
+use crate::client::CliClient;
 use crate::exit::Failure;
 use crate::interrupt::until_stopped;
 use crate::output::Output;
@@ -36,16 +36,16 @@ const ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_RESUMED: usize = 3;
 const GO_ON: &str = "run the same command again to resume";
 
-pub struct Taken {
+pub struct FinishedBackup {
     pub manifest: Manifest,
     pub written: u64,
     pub paused_ms: u64,
 }
 
 /// State shared by all spaces of a backup.
-pub struct Taking<'a> {
-    pub source: Source,
-    pub place: &'a Place,
+pub struct RunningBackup<'a> {
+    pub source: BackupSource,
+    pub place: &'a BackupDestination,
     pub manifest: RefCell<Manifest>,
     pub output: Output,
     files: Cell<u64>,
@@ -55,20 +55,20 @@ pub struct Taking<'a> {
 
 /// The existing contents of the destination.
 #[derive(Default)]
-pub struct Earlier {
+pub struct EarlierBackups {
     /// Oldest first.
     pub pages: Vec<PageFile>,
     pub files: Files,
 }
 
 pub async fn run(
-    client: Client,
-    place: &Place,
+    client: CliClient,
+    place: &BackupDestination,
     full: bool,
     output: Output,
-) -> Result<Taken, Failure> {
-    let source = Source::begin(client).await?;
-    let taking = Taking {
+) -> Result<FinishedBackup, Failure> {
+    let source = BackupSource::begin(client).await?;
+    let taking = RunningBackup {
         manifest: RefCell::new(Manifest::new(source.begun.store.clone())),
         source,
         place,
@@ -97,14 +97,14 @@ pub async fn run(
     {
         output.warn(&failure);
     }
-    Ok(Taken {
+    Ok(FinishedBackup {
         manifest,
         written: taking.written.get(),
         paused_ms: taking.source.begun.paused_ms,
     })
 }
 
-impl Taking<'_> {
+impl RunningBackup<'_> {
     async fn while_alive(&self, full: bool) -> Result<(), Failure> {
         self.note_progress().await?;
         let server = pin!(regularly(async || self.source.keep().await));
@@ -123,7 +123,7 @@ impl Taking<'_> {
 
     async fn copy(&self, full: bool) -> Result<(), Failure> {
         let earlier = match full {
-            true => Earlier::default(),
+            true => EarlierBackups::default(),
             false => self.earlier().await?,
         };
         let groups = &self.source.begun.store.groups;
@@ -151,7 +151,7 @@ impl Taking<'_> {
     }
 
     /// Loads the newest finished backup, and the unfinished ones that began after it.
-    async fn earlier(&self) -> Result<Earlier, Failure> {
+    async fn earlier(&self) -> Result<EarlierBackups, Failure> {
         let newest = manifest::names(self.place, FINISHED).await?.pop();
         let mut begun = manifest::names(self.place, UNFINISHED).await?;
         begun.retain(|name| Some(name) > newest.as_ref() && *name != self.manifest.borrow().name);
@@ -166,7 +166,7 @@ impl Taking<'_> {
             }
         }
         let files = self.place.list(DATA).await?;
-        Ok(Earlier { pages, files })
+        Ok(EarlierBackups { pages, files })
     }
 
     /// Writes a new page or pack, and returns its path.

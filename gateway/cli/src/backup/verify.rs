@@ -6,13 +6,17 @@ use std::pin::pin;
 use futures::{StreamExt, TryStreamExt};
 use indicatif::BinaryBytes;
 
+use super::destination::{BackupDestination, is_damage};
 use super::manifest::Manifest;
 use super::page;
-use super::place::{Place, is_damage};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
-pub async fn run(place: &Place, name: Option<&str>, output: Output) -> Result<(), Failure> {
+pub async fn run(
+    place: &BackupDestination,
+    name: Option<&str>,
+    output: Output,
+) -> Result<(), Failure> {
     let backup = Manifest::chosen(place, name).await?;
     let bar = output.progress_bar(backup.bytes());
     let (mut damage, mut digests) = (Vec::new(), Vec::new());

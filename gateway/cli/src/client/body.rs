@@ -24,10 +24,10 @@ const BLOCK: usize = 256 * 1024;
 const READ_ONCE: &str = "a response body can be read only once";
 
 /// Called with the number of bytes that were sent.
-pub type Progress = Arc<dyn Fn(u64) + Send + Sync>;
+pub type ProgressCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
 #[derive(Clone, Default)]
-pub enum Content {
+pub enum CallBody {
     #[default]
     Empty,
     Bytes(Bytes),
@@ -43,9 +43,9 @@ pub enum Content {
     },
 }
 
-impl Content {
-    pub fn response(body: ResponseBody, len: u64) -> Content {
-        Content::Answer {
+impl CallBody {
+    pub fn response(body: ResponseBody, len: u64) -> CallBody {
+        CallBody::Answer {
             body: Arc::new(Mutex::new(Some(body))),
             len,
         }
@@ -53,14 +53,14 @@ impl Content {
 
     /// Whether it can be sent again.
     pub fn is_repeatable(&self) -> bool {
-        !matches!(self, Content::Answer { .. })
+        !matches!(self, CallBody::Answer { .. })
     }
 
     pub fn len(&self) -> u64 {
         match self {
-            Content::Empty => 0,
-            Content::Bytes(bytes) => bytes.len() as u64,
-            Content::Range { len, .. } | Content::Answer { len, .. } => *len,
+            CallBody::Empty => 0,
+            CallBody::Bytes(bytes) => bytes.len() as u64,
+            CallBody::Range { len, .. } | CallBody::Answer { len, .. } => *len,
         }
     }
 
@@ -74,9 +74,9 @@ impl Content {
         let sum = tokio::task::spawn_blocking(move || {
             let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
             match &content {
-                Content::Empty => {}
-                Content::Bytes(bytes) => digest.update(bytes),
-                Content::Range { file, offset, len } => {
+                CallBody::Empty => {}
+                CallBody::Bytes(bytes) => digest.update(bytes),
+                CallBody::Range { file, offset, len } => {
                     let mut block = vec![0; BLOCK];
                     let mut done = 0;
                     while done < *len {
@@ -86,7 +86,7 @@ impl Content {
                         done += want as u64;
                     }
                 }
-                Content::Answer { .. } => return Err(io::Error::other(READ_ONCE)),
+                CallBody::Answer { .. } => return Err(io::Error::other(READ_ONCE)),
             }
             Ok::<u64, io::Error>(digest.finalize())
         });
@@ -94,10 +94,10 @@ impl Content {
         Ok(base64::engine::general_purpose::STANDARD.encode(sum.to_be_bytes()))
     }
 
-    pub fn body(&self, progress: Option<Progress>) -> Outgoing {
+    pub fn body(&self, progress: Option<ProgressCallback>) -> Outgoing {
         match self {
-            Content::Empty => Empty::new().map_err(|never| match never {}).boxed_unsync(),
-            Content::Bytes(bytes) => {
+            CallBody::Empty => Empty::new().map_err(|never| match never {}).boxed_unsync(),
+            CallBody::Bytes(bytes) => {
                 if let Some(progress) = progress {
                     progress(bytes.len() as u64);
                 }
@@ -105,7 +105,7 @@ impl Content {
                     .map_err(|never| match never {})
                     .boxed_unsync()
             }
-            Content::Range { file, offset, len } => {
+            CallBody::Range { file, offset, len } => {
                 let (file, end) = (file.clone(), offset + len);
                 let blocks = stream::try_unfold(*offset, move |at| {
                     let (file, progress) = (file.clone(), progress.clone());
@@ -128,7 +128,7 @@ impl Content {
                 });
                 StreamBody::new(blocks.map_ok(Frame::data)).boxed_unsync()
             }
-            Content::Answer { body, .. } => match body.lock().take() {
+            CallBody::Answer { body, .. } => match body.lock().take() {
                 None => stream_of_error(io::Error::other(READ_ONCE)),
                 Some(body) => body
                     .forward()

@@ -3,34 +3,34 @@
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use minikv_model::auth::canonical::encode;
 use minikv_model::object::etag::hex;
-use minikv_service::outbound::store::Ask;
+use minikv_service::outbound::store::StoreRequest;
 use sha2::{Digest, Sha256};
 
-use super::body::{Content, Progress};
+use super::body::{CallBody, ProgressCallback};
 use crate::exit::{Exit, Failure};
 
 #[derive(Clone)]
-pub struct Call {
+pub struct ClientCall {
     method: Method,
     path: String,
     query: Vec<(String, String)>,
     headers: Vec<(&'static str, String)>,
     copied: HeaderMap,
-    content: Content,
-    progress: Option<Progress>,
+    content: CallBody,
+    progress: Option<ProgressCallback>,
     repeatable: bool,
     service: &'static str,
 }
 
-impl Call {
-    pub fn new(method: Method) -> Call {
-        Call {
+impl ClientCall {
+    pub fn new(method: Method) -> ClientCall {
+        ClientCall {
             method,
             path: "/".to_owned(),
             query: Vec::new(),
             headers: Vec::new(),
             copied: HeaderMap::new(),
-            content: Content::Empty,
+            content: CallBody::Empty,
             progress: None,
             repeatable: true,
             service: "s3",
@@ -38,42 +38,42 @@ impl Call {
     }
 
     /// The path must need no escaping.
-    pub fn path(mut self, path: &str) -> Call {
+    pub fn path(mut self, path: &str) -> ClientCall {
         self.path = path.to_owned();
         self
     }
 
-    pub fn bucket(mut self, bucket: &str) -> Call {
+    pub fn bucket(mut self, bucket: &str) -> ClientCall {
         self.path = format!("/{}", encode(bucket, false));
         self
     }
 
-    pub fn key(mut self, key: &str) -> Call {
+    pub fn key(mut self, key: &str) -> ClientCall {
         self.path.push('/');
         self.path.push_str(&encode(key, true));
         self
     }
 
     /// Appends a path segment, escaping it as needed.
-    pub fn part(mut self, name: &str) -> Call {
+    pub fn part(mut self, name: &str) -> ClientCall {
         self.path.push('/');
         self.path.push_str(&encode(name, false));
         self
     }
 
-    pub fn query(mut self, name: &str, value: &str) -> Call {
+    pub fn query(mut self, name: &str, value: &str) -> ClientCall {
         self.query.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Call {
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> ClientCall {
         self.headers.push((name, value.into()));
         self
     }
 
     /// Adds a condition header, if given. The request is then sent only once, because the first
     /// attempt may have changed the result of the condition.
-    pub fn header_if(mut self, name: &'static str, value: Option<&str>) -> Call {
+    pub fn header_if(mut self, name: &'static str, value: Option<&str>) -> ClientCall {
         if let Some(value) = value {
             self.headers.push((name, value.to_owned()));
             self.repeatable = false;
@@ -82,30 +82,30 @@ impl Call {
     }
 
     /// Adds existing headers, such as those of another server's response.
-    pub fn copied(mut self, headers: HeaderMap) -> Call {
+    pub fn copied(mut self, headers: HeaderMap) -> ClientCall {
         self.copied = headers;
         self
     }
 
     /// Disables retries, for a request that is not idempotent.
-    pub fn once(mut self) -> Call {
+    pub fn once(mut self) -> ClientCall {
         self.repeatable = false;
         self
     }
 
-    pub fn content(mut self, content: Content, progress: Option<Progress>) -> Call {
+    pub fn content(mut self, content: CallBody, progress: Option<ProgressCallback>) -> ClientCall {
         self.content = content;
         self.progress = progress;
         self
     }
 
     /// The service to sign for; by default `s3`.
-    pub fn service(mut self, service: &'static str) -> Call {
+    pub fn service(mut self, service: &'static str) -> ClientCall {
         self.service = service;
         self
     }
 
-    pub(super) fn request(&self) -> Result<Ask, Failure> {
+    pub(super) fn request(&self) -> Result<StoreRequest, Failure> {
         let mut headers = HeaderMap::new();
         for (name, text) in &self.headers {
             let invalid =
@@ -119,10 +119,10 @@ impl Call {
         // Object bodies use a CRC64NVME instead of a SHA-256. It is much cheaper, and the server
         // checks it too.
         let sha256 = match &self.content {
-            Content::Bytes(bytes) if self.service == "minikv" => Some(hex(&Sha256::digest(bytes))),
+            CallBody::Bytes(bytes) if self.service == "minikv" => Some(hex(&Sha256::digest(bytes))),
             _ => None,
         };
-        let request = Ask::new(self.method.clone(), self.uri())
+        let request = StoreRequest::new(self.method.clone(), self.uri())
             .headers(headers)
             .signed_for(self.service, sha256);
         let (content, progress, len) = (

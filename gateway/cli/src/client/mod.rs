@@ -6,12 +6,12 @@
 //! * an error of the server keeps its S3 code, and decides the exit code (`error_response`);
 //! * only requests to other stores use a proxy.
 //!
-//! Elsewhere: finding the server and the keys (`target`), signing, retries and redirects (`outbound::store`).
+//! Elsewhere: finding the server and the keys (`connection`), signing, retries and redirects (`outbound::store`).
 
 pub mod body;
 mod call;
 pub mod endpoint;
-mod refusal;
+mod error_response;
 pub mod trust;
 
 #[cfg(test)]
@@ -20,8 +20,10 @@ mod tests;
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use call::Call;
+pub use call::ClientCall;
 use endpoint::Endpoint;
+use error_response::ServerErrorResponse;
+pub use error_response::Side;
 use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Incoming;
 use minikv_model::config::Environment;
@@ -29,71 +31,73 @@ use minikv_service::outbound::client::{self as connections, Connector, SendError
 use minikv_service::outbound::proxy::Proxies;
 use minikv_service::outbound::retry::{Backoff, RetryPolicy, Transient};
 use minikv_service::outbound::stall::ResponseBody;
-use minikv_service::outbound::store::{self, Ask, Store, StoreError};
+use minikv_service::outbound::store::{self, RemoteStore, StoreError, StoreRequest};
 use minikv_service::outbound::xml::Element;
-use refusal::Refusal;
-pub use refusal::Side;
 use rustls::CertificateError;
 use secrecy::SecretString;
 use serde::de::DeserializeOwned;
 use trust::Trust;
 
+use super::connection::{ClientCredentials, ServerConnection};
 use super::exit::{Exit, Failure, chain};
-use super::target::{Keys, Target};
 
-/// The code of the failure when a response exceeds the limit of `Client::download`.
+/// The code of the failure when a response exceeds the limit of `CliClient::download`.
 pub const TOO_LARGE: &str = "ResponseTooLarge";
 
-pub struct Client {
+pub struct CliClient {
     side: Side,
     endpoint: Endpoint,
     trust: Trust,
-    keys: Option<Keys>,
-    store: Store,
+    keys: Option<ClientCredentials>,
+    store: RemoteStore,
 }
 
-impl Client {
+impl CliClient {
     /// For the S3 port. Fails without keys.
-    pub fn new(target: Target) -> Result<Client, Failure> {
+    pub fn new(target: ServerConnection) -> Result<CliClient, Failure> {
         let keys = target.keys()?.clone();
         let endpoint = target.s3.clone();
-        Ok(Client::direct(target, endpoint, Some(keys)))
+        Ok(CliClient::direct(target, endpoint, Some(keys)))
     }
 
     /// For the S3 port of another store, with the retry policy for transfers and the proxies of the environment. Fails without keys.
-    pub fn other(side: Side, target: Target) -> Result<Client, Failure> {
+    pub fn other(side: Side, target: ServerConnection) -> Result<CliClient, Failure> {
         let keys = target.keys()?.clone();
         let endpoint = target.s3.clone();
         let proxies = Proxies::of(&Environment::of_process());
-        Client::with(side, target, endpoint, Some(keys), proxies).for_transfers()
+        CliClient::with(side, target, endpoint, Some(keys), proxies).for_transfers()
     }
 
     /// For signed requests to the HTTP port. Fails without keys.
-    pub fn admin(target: Target) -> Result<Client, Failure> {
+    pub fn admin(target: ServerConnection) -> Result<CliClient, Failure> {
         let endpoint = target.http()?.clone();
         let keys = target.keys()?.clone();
-        Ok(Client::direct(target, endpoint, Some(keys)))
+        Ok(CliClient::direct(target, endpoint, Some(keys)))
     }
 
     /// For the health probes on the HTTP port, which need no signature.
-    pub fn unsigned(target: Target) -> Result<Client, Failure> {
+    pub fn unsigned(target: ServerConnection) -> Result<CliClient, Failure> {
         let endpoint = target.http()?.clone();
-        Ok(Client::direct(target, endpoint, None))
+        Ok(CliClient::direct(target, endpoint, None))
     }
 
-    fn direct(target: Target, endpoint: Endpoint, keys: Option<Keys>) -> Client {
-        Client::with(Side::Ours, target, endpoint, keys, Proxies::default())
+    fn direct(
+        target: ServerConnection,
+        endpoint: Endpoint,
+        keys: Option<ClientCredentials>,
+    ) -> CliClient {
+        CliClient::with(Side::Ours, target, endpoint, keys, Proxies::default())
     }
 
     fn with(
         side: Side,
-        target: Target,
+        target: ServerConnection,
         endpoint: Endpoint,
-        keys: Option<Keys>,
+        keys: Option<ClientCredentials>,
         proxies: Proxies,
-    ) -> Client {
+    ) -> CliClient {
         let connections = connections(&endpoint, &target.trust, Duration::ZERO, proxies);
-        let signing = keys.as_ref().map(|keys| store::Credentials {
+        let signing = keys.as_ref().map(|keys| store::StoreCredentials {
             access_key: keys.access_key.clone(),
             secret_key: SecretString::from(keys.secret_key.expose()),
             session_token: keys
@@ -101,8 +105,8 @@ impl Client {
                 .as_ref()
                 .map(|token| SecretString::from(token.expose())),
         });
-        Client {
-            store: Store::with(
+        CliClient {
+            store: RemoteStore::with(
                 connections,
                 signing,
                 target.region,
@@ -116,7 +120,7 @@ impl Client {
     }
 
     /// The same client with the timeouts and retries used by import and backup.
-    pub fn for_transfers(mut self) -> Result<Client, Failure> {
+    pub fn for_transfers(mut self) -> Result<CliClient, Failure> {
         let policy = RetryPolicy::for_transfers(&Environment::of_process());
         self.store = self
             .store
@@ -130,23 +134,23 @@ impl Client {
     }
 
     /// Returns headers and body. Any status other than success is an error.
-    pub async fn send(&self, call: Call) -> Result<(HeaderMap, Bytes), Failure> {
+    pub async fn send(&self, call: ClientCall) -> Result<(HeaderMap, Bytes), Failure> {
         self.ask(call.request()?).await
     }
 
     /// Like `send`, for an object of up to `limit` bytes.
-    pub async fn download(&self, call: Call, limit: usize) -> Result<Bytes, Failure> {
+    pub async fn download(&self, call: ClientCall, limit: usize) -> Result<Bytes, Failure> {
         Ok(self.ask(call.request()?.response_limit(limit)).await?.1)
     }
 
-    async fn ask(&self, request: Ask) -> Result<(HeaderMap, Bytes), Failure> {
+    async fn ask(&self, request: StoreRequest) -> Result<(HeaderMap, Bytes), Failure> {
         let was_retried = request.is_retried();
         let answer = Box::pin(self.store.call(request)).await;
         let answer = answer.map_err(|error| self.failure(&error, was_retried))?;
         Ok((answer.headers, answer.body))
     }
 
-    pub async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+    pub async fn send_json<T: DeserializeOwned>(&self, call: ClientCall) -> Result<T, Failure> {
         let (_, bytes) = self.send(call).await?;
         serde_json::from_slice(&bytes).map_err(|cause| {
             Failure::new(
@@ -157,7 +161,7 @@ impl Client {
         })
     }
 
-    pub async fn send_xml(&self, call: Call) -> Result<Element, Failure> {
+    pub async fn send_xml(&self, call: ClientCall) -> Result<Element, Failure> {
         let (_, bytes) = self.send(call).await?;
         std::str::from_utf8(&bytes)
             .ok()
@@ -175,7 +179,7 @@ impl Client {
 
     /// Returns the response once its head has arrived; the caller reads the body. Any status other
     /// than success is an error.
-    pub async fn open(&self, call: Call) -> Result<Response<Incoming>, Failure> {
+    pub async fn open(&self, call: ClientCall) -> Result<Response<Incoming>, Failure> {
         let request = call.request()?;
         let was_retried = request.is_retried();
         let response = Box::pin(self.store.open(request)).await;
@@ -183,7 +187,7 @@ impl Client {
     }
 
     /// Like `open`, with a body that times out if the server stalls.
-    pub async fn stream(&self, call: Call) -> Result<(HeaderMap, ResponseBody), Failure> {
+    pub async fn stream(&self, call: ClientCall) -> Result<(HeaderMap, ResponseBody), Failure> {
         let (head, body) = self.open(call).await?.into_parts();
         Ok((
             head.headers,
@@ -198,7 +202,7 @@ impl Client {
     }
 
     /// Sends the request once. Any status is a response.
-    pub async fn try_once(&self, call: &Call) -> Result<(StatusCode, Bytes), Failure> {
+    pub async fn try_once(&self, call: &ClientCall) -> Result<(StatusCode, Bytes), Failure> {
         let response = self.store.try_once(call.request()?).await;
         let (status, answer) = response.map_err(|error| self.not_sent(&error))?;
         Ok((status, answer.body))
@@ -232,7 +236,7 @@ impl Client {
                 headers,
                 body,
                 ..
-            } => Refusal::read(*status, headers, body).failure(
+            } => ServerErrorResponse::read(*status, headers, body).failure(
                 self.side,
                 &self.endpoint.to_string(),
                 self.keys.as_ref(),
@@ -309,7 +313,7 @@ fn connections(
     trust: &Trust,
     ahead: Duration,
     proxies: Proxies,
-) -> connections::Client {
+) -> connections::OutboundClient {
     let trust = trust.clone();
     let connector = Connector {
         // The files are read for each connection, because a server may create or renew them while a command waits for it.
@@ -317,7 +321,7 @@ fn connections(
         proxies,
         is_guarded: false,
     };
-    connections::Client::with(endpoint.url(), connector)
+    connections::OutboundClient::with(endpoint.url(), connector)
 }
 
 fn certificate_error(cause: &std::io::Error) -> Option<&CertificateError> {

@@ -43,7 +43,7 @@ impl Handler for Scripted {
     }
 }
 
-async fn server(answers: &[(u16, &'static str)]) -> (Client, Scripted, Stopper) {
+async fn server(answers: &[(u16, &'static str)]) -> (CliClient, Scripted, Stopper) {
     let script = Scripted::default();
     script.0.lock().0.extend(answers);
     let listener = listener::bind("127.0.0.1:0".parse().unwrap())
@@ -61,15 +61,15 @@ async fn server(answers: &[(u16, &'static str)]) -> (Client, Scripted, Stopper) 
     (client, script, stopper)
 }
 
-fn client(endpoint: &str) -> Client {
-    let keys = Keys {
+fn client(endpoint: &str) -> CliClient {
+    let keys = ClientCredentials {
         access_key: "AK".into(),
         secret_key: Secret::new("secret"),
         session_token: None,
         from: "the environment (AWS_ACCESS_KEY_ID)".into(),
     };
     let endpoint: Endpoint = endpoint.parse().unwrap();
-    let target = Target {
+    let target = ServerConnection {
         s3: endpoint.clone(),
         http: endpoint,
         misses_http: false,
@@ -78,7 +78,7 @@ fn client(endpoint: &str) -> Client {
         data_dir: PathBuf::from("/nonexistent"),
         region: "us-east-1".to_owned(),
     };
-    Client::new(target).unwrap()
+    CliClient::new(target).unwrap()
 }
 
 const NO_KEY: &str =
@@ -122,7 +122,7 @@ async fn server_errors_become_exit_codes() {
     let (client, _, _stopper) = server(&script).await;
     for (status, body, exit) in answers {
         let failure = client
-            .send(Call::new(Method::GET).bucket("b").key("k"))
+            .send(ClientCall::new(Method::GET).bucket("b").key("k"))
             .await
             .unwrap_err();
         assert_eq!(failure.exit, exit, "{status} {body}: {}", failure.text());
@@ -140,13 +140,13 @@ async fn server_errors_become_exit_codes() {
 async fn request_is_retried_when_the_server_is_unavailable() {
     let (client, script, _stopper) = server(&[(503, ""), (503, ""), (200, "")]).await;
     client
-        .send(Call::new(Method::PUT).bucket("b").key("k"))
+        .send(ClientCall::new(Method::PUT).bucket("b").key("k"))
         .await
         .unwrap();
     assert_eq!(script.0.lock().1, 3);
 
     let (client, script, _stopper) = server(&[(503, ""), (200, "")]).await;
-    let conditional = Call::new(Method::PUT)
+    let conditional = ClientCall::new(Method::PUT)
         .bucket("b")
         .key("k")
         .header_if("if-none-match", Some("*"));
@@ -161,7 +161,7 @@ async fn request_is_retried_when_the_server_is_unavailable() {
 #[tokio::test]
 async fn unreachable_server_is_reported_with_a_suggested_fix() {
     let failure = client("http://127.0.0.1:1")
-        .send(Call::new(Method::PUT).header_if("x-a", Some("b")))
+        .send(ClientCall::new(Method::PUT).header_if("x-a", Some("b")))
         .await
         .unwrap_err();
     assert_eq!(failure.exit, Exit::Unavailable);
@@ -176,7 +176,7 @@ async fn unreachable_server_is_reported_with_a_suggested_fix() {
 #[tokio::test]
 async fn closed_connection_is_replaced() {
     let (first, _, stopper) = server(&[]).await;
-    first.send(Call::new(Method::GET)).await.unwrap();
+    first.send(ClientCall::new(Method::GET)).await.unwrap();
     let addr: SocketAddr = first.endpoint.authority().parse().unwrap();
     assert!(stopper.stop(Duration::from_secs(5)).await);
     let (_stopper, stop) = stopper_pair();
@@ -189,7 +189,7 @@ async fn closed_connection_is_replaced() {
         stop,
     ));
     first
-        .send(Call::new(Method::GET).header_if("if-match", Some("x")))
+        .send(ClientCall::new(Method::GET).header_if("if-match", Some("x")))
         .await
         .unwrap();
 }
@@ -200,7 +200,7 @@ fn stopper_pair() -> (Stopper, minikv_server::shutdown::Stop) {
 
 #[test]
 fn any_key_can_be_encoded_in_a_uri() {
-    let call = Call::new(Method::GET)
+    let call = ClientCall::new(Method::GET)
         .bucket("b")
         .key("a b/ä+%?#")
         .query("prefix", "x y&z")

@@ -3,18 +3,18 @@
 use minikv_admin::http::cluster::ClusterStatus;
 
 use super::Finding;
-use crate::client::Client;
+use crate::client::CliClient;
 use crate::cluster::status_call;
 use crate::cluster_status::no_quorum;
+use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure};
-use crate::target::Target;
 
 const NAME: &str = "cluster";
 const DETAILS: &str = "minikv cluster status";
 
 /// Finds nothing for a single node, or with keys that may not read the status.
-pub async fn look(target: &Target) -> Vec<Finding> {
-    let Ok(client) = Client::admin(target.clone()) else {
+pub async fn look(target: &ServerConnection) -> Vec<Finding> {
+    let Ok(client) = CliClient::admin(target.clone()) else {
         return Vec::new();
     };
     let call = status_call().service("minikv");

@@ -13,9 +13,9 @@ use clap::Args;
 use minikv_model::config::Environment;
 use serde::Serialize;
 
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
-use super::target::{Prefer, Target, TargetArgs};
 
 #[derive(Args, Debug)]
 #[command(
@@ -23,7 +23,7 @@ use super::target::{Prefer, Target, TargetArgs};
 )]
 pub struct DoctorArgs {
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -91,7 +91,7 @@ impl Finding {
 }
 
 pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
-    let target = Target::find(
+    let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
@@ -119,7 +119,7 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn is_here(target: &Target) -> bool {
+fn is_here(target: &ServerConnection) -> bool {
     let host = target.s3.host();
     let ip = host.parse::<std::net::IpAddr>();
     host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())

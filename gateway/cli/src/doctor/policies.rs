@@ -6,15 +6,15 @@ use minikv_model::auth::policy::Dialect;
 use minikv_service::tenancy::identity::list::PolicyLine;
 
 use super::Finding;
-use crate::client::{Call, Client};
+use crate::client::{CliClient, ClientCall};
+use crate::connection::ServerConnection;
 use crate::exit::Failure;
-use crate::target::Target;
 
 /// Reports nothing if the key may not list policies or the server is unreachable, which other checks report.
-pub async fn look(target: &Target) -> Vec<Finding> {
+pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     let listed: Result<Policies, Failure> = async {
-        let call = Call::new(Method::GET).path("/admin/v1/policies");
-        let client = Client::admin(target.clone())?;
+        let call = ClientCall::new(Method::GET).path("/admin/v1/policies");
+        let client = CliClient::admin(target.clone())?;
         client.send_json(call.service("minikv")).await
     }
     .await;

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant, SystemTime};
 
 use http::header::DATE;
 use http::{Method, StatusCode};
-use minikv_admin::http::admin::Status;
+use minikv_admin::http::status::Status;
 use minikv_base::env::random;
 use minikv_model::object::dates;
 
 use super::Finding;
-use crate::client::body::Content;
-use crate::client::{Call, Client};
+use crate::client::body::CallBody;
+use crate::client::{CliClient, ClientCall};
+use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure};
-use crate::target::Target;
 
 /// Servers reject signatures that are more than 15 minutes old.
 const REFUSED_FROM: u64 = 15 * 60;
@@ -22,7 +22,7 @@ const RENEWED_BEFORE: Duration = Duration::from_secs(14 * 86_400);
 const OBJECT: &str = "there-and-back";
 const OBJECT_BYTES: usize = 4_096;
 
-pub async fn look(target: &Target) -> Vec<Finding> {
+pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     let mut found = Vec::new();
     match of_http_port(target).await {
         Ok(more) => found.extend(more),
@@ -38,10 +38,12 @@ pub async fn look(target: &Target) -> Vec<Finding> {
     found
 }
 
-async fn of_http_port(target: &Target) -> Result<Vec<Finding>, Failure> {
-    let client = Client::unsigned(target.clone())?;
+async fn of_http_port(target: &ServerConnection) -> Result<Vec<Finding>, Failure> {
+    let client = CliClient::unsigned(target.clone())?;
     let mut found = ready(&client).await?;
-    let (headers, _) = client.send(Call::new(Method::GET).path("/livez")).await?;
+    let (headers, _) = client
+        .send(ClientCall::new(Method::GET).path("/livez"))
+        .await?;
     let date = headers.get(DATE).and_then(|date| date.to_str().ok());
     if let Some(theirs) = date.and_then(dates::parse_http_date) {
         let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -51,8 +53,10 @@ async fn of_http_port(target: &Target) -> Result<Vec<Finding>, Failure> {
     Ok(found)
 }
 
-async fn ready(client: &Client) -> Result<Vec<Finding>, Failure> {
-    let call = Call::new(Method::GET).path("/readyz").query("verbose", "");
+async fn ready(client: &CliClient) -> Result<Vec<Finding>, Failure> {
+    let call = ClientCall::new(Method::GET)
+        .path("/readyz")
+        .query("verbose", "");
     let (status, text) = client.try_once(&call).await?;
     let text = String::from_utf8_lossy(&text);
     let mut found = failed_checks(&text);
@@ -93,11 +97,11 @@ fn clocks(ours: u64, theirs: u64) -> Finding {
 }
 
 /// Only root may read this. Reports nothing for other users.
-async fn damage(target: &Target) -> Vec<Finding> {
-    let Ok(client) = Client::admin(target.clone()) else {
+async fn damage(target: &ServerConnection) -> Vec<Finding> {
+    let Ok(client) = CliClient::admin(target.clone()) else {
         return Vec::new();
     };
-    let call = Call::new(Method::GET).path("/admin/v1/status");
+    let call = ClientCall::new(Method::GET).path("/admin/v1/status");
     let status: Result<Status, Failure> = client.send_json(call.service("minikv")).await;
     let damage = status.map_or_else(|_| Vec::new(), |status| status.damage);
     let found = damage
@@ -106,9 +110,9 @@ async fn damage(target: &Target) -> Vec<Finding> {
     found.map(|finding| finding.fix("minikv verify")).collect()
 }
 
-async fn of_certificate(target: &Target) -> Finding {
+async fn of_certificate(target: &ServerConnection) -> Finding {
     let ends = async {
-        let client = Client::new(target.clone())?;
+        let client = CliClient::new(target.clone())?;
         client.certificate_ends_within(RENEWED_BEFORE).await
     };
     match ends.await {
@@ -126,24 +130,26 @@ async fn of_certificate(target: &Target) -> Finding {
 }
 
 /// Writes, reads and deletes an object in a temporary bucket.
-async fn there_and_back(target: &Target) -> Result<String, Failure> {
-    let client = Client::new(target.clone())?;
+async fn there_and_back(target: &ServerConnection) -> Result<String, Failure> {
+    let client = CliClient::new(target.clone())?;
     let bucket = format!("minikv-doctor-{:016x}", random::u64());
-    let made = client.send(Call::new(Method::PUT).bucket(&bucket)).await;
+    let made = client
+        .send(ClientCall::new(Method::PUT).bucket(&bucket))
+        .await;
     match made {
         Ok(_) => {}
         Err(denied)
             if denied.exit == Exit::Denied && denied.code.as_deref() == Some("AccessDenied") =>
         {
-            client.send(Call::new(Method::GET)).await?;
+            client.send(ClientCall::new(Method::GET)).await?;
             return Ok("skipped: this key is not allowed to create buckets".to_owned());
         }
         Err(failure) => return Err(failure),
     }
-    let object = |method| Call::new(method).bucket(&bucket).key(OBJECT);
+    let object = |method| ClientCall::new(method).bucket(&bucket).key(OBJECT);
     let times = async {
         let body: Vec<u8> = (0..OBJECT_BYTES).map(|at| at as u8).collect();
-        let content = Content::Bytes(body.clone().into());
+        let content = CallBody::Bytes(body.clone().into());
         let begun = Instant::now();
         client
             .send(object(Method::PUT).content(content, None))
@@ -164,7 +170,9 @@ async fn there_and_back(target: &Target) -> Result<String, Failure> {
     let times = times.await;
     // Always clean up, and report the first failure.
     let deleted = client.send(object(Method::DELETE)).await;
-    let unmade = client.send(Call::new(Method::DELETE).bucket(&bucket)).await;
+    let unmade = client
+        .send(ClientCall::new(Method::DELETE).bucket(&bucket))
+        .await;
     let (put, get) = times?;
     deleted.and(unmade)?;
     let ms = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1_000.0);

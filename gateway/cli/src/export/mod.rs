@@ -6,9 +6,9 @@
 //! * an existing file with the same size and time is skipped, so an interrupted export resumes;
 //! * nothing is deleted; an unreadable object is reported, and the export continues.
 //!
-//! Elsewhere: file names (`names`), reading the data directory of a stopped server (`stopped`).
+//! Elsewhere: file names (`file_names`), reading the data directory of a stopped server (`stopped`).
 
-mod names;
+mod file_names;
 mod stopped;
 
 use std::fs::{self, File};
@@ -24,11 +24,11 @@ use minikv_model::config::Environment;
 use minikv_model::object::dates;
 use minikv_service::outbound::xml::{Element, url_decoded};
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::get::into_file;
 use super::output::{Output, visible};
-use super::target::{Prefer, Target, TargetArgs};
 
 const PARALLEL: usize = 8;
 
@@ -50,7 +50,7 @@ pub struct ExportArgs {
     #[arg(long)]
     stopped: bool,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 struct Object {
@@ -60,7 +60,7 @@ struct Object {
 }
 
 #[derive(Default)]
-struct Done {
+struct ExportSummary {
     written: u64,
     bytes: u64,
     there: u64,
@@ -75,11 +75,11 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
             (target, Some(stopped))
         }
         false => {
-            let target = Target::find(&args.target, &environment, Prefer::Environment)?;
+            let target = ServerConnection::find(&args.target, &environment, Prefer::Environment)?;
             (target, None)
         }
     };
-    let client = Client::new(target)?;
+    let client = CliClient::new(target)?;
     let from = args.from.strip_prefix("s3://").unwrap_or(&args.from);
     let (bucket, prefix) = from.split_once('/').unwrap_or((from, ""));
     let cannot = |cause| Failure::io(format!("cannot create {}", args.dir.display()), &cause);
@@ -108,17 +108,17 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn all(
-    client: &Client,
+    client: &CliClient,
     bucket: &str,
     prefix: &str,
     dir: &Path,
     output: Output,
-) -> Result<Done, Failure> {
-    let mut done = Done::default();
+) -> Result<ExportSummary, Failure> {
+    let mut done = ExportSummary::default();
     let mut token = String::new();
     let bar = output.progress_bar(0);
     loop {
-        let mut call = Call::new(Method::GET)
+        let mut call = ClientCall::new(Method::GET)
             .bucket(bucket)
             .query("list-type", "2")
             .query("encoding-type", "url")
@@ -170,15 +170,15 @@ fn object(line: &Element) -> Option<Object> {
 
 /// Returns false if the file is already up to date.
 async fn write(
-    client: &Client,
+    client: &CliClient,
     bucket: &str,
     object: &Object,
     dir: &Path,
     bar: &ProgressBar,
 ) -> Result<bool, Failure> {
     let cannot = |cause| Failure::io("cannot write its file", &cause);
-    let path = names::path(&object.key);
-    let place = names::make_place(dir, &path).map_err(cannot)?;
+    let path = file_names::path(&object.key);
+    let place = file_names::make_place(dir, &path).map_err(cannot)?;
     let is_there = fs::metadata(place).is_ok_and(|there| {
         there.len() == object.size && there.modified().is_ok_and(|time| time == object.modified)
     });
@@ -186,7 +186,7 @@ async fn write(
         bar.inc(object.size);
         return Ok(false);
     }
-    let call = Call::new(Method::GET)
+    let call = ClientCall::new(Method::GET)
         .bucket(bucket)
         .key(&object.key)
         .header("x-amz-checksum-mode", "ENABLED");
@@ -198,7 +198,7 @@ async fn write(
     let moved = || {
         let written = File::options().write(true).open(&part)?;
         written.set_modified(object.modified)?;
-        fs::rename(&part, names::make_place(dir, &path)?)
+        fs::rename(&part, file_names::make_place(dir, &path)?)
     };
     if let Err(cause) = moved() {
         // The failure itself is reported to the user.

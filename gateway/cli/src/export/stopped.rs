@@ -3,25 +3,25 @@
 //!
 //! Elsewhere: reading it without modifying it (`serve::stopped`).
 
-use minikv_model::config::sources::Given;
+use minikv_model::config::sources::ConfigArguments;
 use minikv_model::config::{Environment, Secret, load};
-use minikv_server::stopped::{self, Stopped, StoppedError};
+use minikv_server::offline::{self, OfflineServer, OfflineServerError};
 
+use crate::connection::{ClientCredentials, ConnectionArgs, ServerConnection};
 use crate::exit::{Exit, Failure, chain};
 use crate::output::Output;
-use crate::target::{Keys, Target, TargetArgs};
 
 /// The address and keys come from the data directory, regardless of the environment.
 pub async fn open(
-    args: &TargetArgs,
+    args: &ConnectionArgs,
     environment: &Environment,
     output: Output,
-) -> Result<(Target, Stopped), Failure> {
-    let mut loaded = load(&Given::default(), environment)?;
+) -> Result<(ServerConnection, OfflineServer), Failure> {
+    let mut loaded = load(&ConfigArguments::default(), environment)?;
     if let Some(dir) = &args.data_dir {
         loaded.config.data_dir.clone_from(dir);
     }
-    let stopped = stopped::serve(&loaded).await.map_err(failure)?;
+    let stopped = offline::serve(&loaded).await.map_err(failure)?;
     if stopped.has_peers {
         output.hint(
             "this node is part of a cluster: the export does not include data written since it stopped",
@@ -37,27 +37,27 @@ pub async fn open(
         let what = format!("{}: {why}{}", loss.group, lost.collect::<String>());
         output.warn(&Failure::new(Exit::Failure, what));
     }
-    let keys = Keys {
+    let keys = ClientCredentials {
         access_key: stopped.root.access_key.clone(),
         secret_key: Secret::new(&stopped.root.secret_key),
         session_token: None,
         from: loaded.config.data_dir.display().to_string(),
     };
     let endpoint = format!("http://{}", stopped.address).parse()?;
-    let target = Target::other(endpoint, keys, None, None, environment);
+    let target = ServerConnection::other(endpoint, keys, None, None, environment);
     Ok((target, stopped))
 }
 
-fn failure(error: StoppedError) -> Failure {
+fn failure(error: OfflineServerError) -> Failure {
     let failed = |exit| Failure::new(exit, chain(&error));
     match error {
-        StoppedError::NoStore(_) => {
+        OfflineServerError::NoStore(_) => {
             failed(Exit::NotFound).fix("specify the server's data directory: --data-dir DIR")
         }
-        StoppedError::Running { .. } => failed(Exit::Precondition).fix("omit --stopped"),
-        StoppedError::Partial(_) | StoppedError::NeedsOthers(_) => failed(Exit::Unavailable).fix(
+        OfflineServerError::Running { .. } => failed(Exit::Precondition).fix("omit --stopped"),
+        OfflineServerError::Partial(_) | OfflineServerError::NeedsOthers(_) => failed(Exit::Unavailable).fix(
             "start the remaining nodes and export from one of them; if they are not a majority, first run: minikv cluster recover --lost NODE,...",
         ),
-        StoppedError::Recover(_) | StoppedError::Serve(_) => failed(Exit::Failure),
+        OfflineServerError::Recover(_) | OfflineServerError::Serve(_) => failed(Exit::Failure),
     }
 }

@@ -19,7 +19,7 @@ use super::headers::{self, LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL, TAG_COUNT};
 use super::report::Report;
 use super::settings::{is_denied, is_not_offered};
 use super::transfer::at_source;
-use crate::client::{Call, Client, TOO_LARGE};
+use crate::client::{CliClient, ClientCall, TOO_LARGE};
 use crate::exit::{Exit, Failure};
 
 const MAX_DOCUMENT_BYTES: usize = 64 << 10;
@@ -156,14 +156,14 @@ pub fn tag_set(tagging: &Element) -> TagSet {
 
 /// Reads the attributes of versions in one bucket of the source.
 pub struct SourceAttributes<'a> {
-    source: &'a Client,
+    source: &'a CliClient,
     report: &'a Report,
     /// Indexed by `Attribute`: whether the bucket may have it. If not, it is never requested.
     possible: [Cell<bool>; 3],
 }
 
 impl<'a> SourceAttributes<'a> {
-    pub fn new(source: &'a Client, report: &'a Report, may_have_lock: bool) -> Self {
+    pub fn new(source: &'a CliClient, report: &'a Report, may_have_lock: bool) -> Self {
         SourceAttributes {
             source,
             report,
@@ -175,7 +175,7 @@ impl<'a> SourceAttributes<'a> {
     pub async fn read(
         &self,
         key: &str,
-        version: impl Fn(Method) -> Call,
+        version: impl Fn(Method) -> ClientCall,
         head: &HeaderMap,
         now_ms: u64,
     ) -> Result<Attributes, Failure> {
@@ -218,7 +218,7 @@ impl<'a> SourceAttributes<'a> {
         &self,
         attribute: Attribute,
         key: &str,
-        call: Call,
+        call: ClientCall,
     ) -> Result<Option<Element>, Failure> {
         let possible = &self.possible[attribute as usize];
         if !possible.get() {

@@ -12,7 +12,7 @@ use http::Method;
 
 use super::headers;
 use super::parts::MAX_PARTS;
-use super::transfer::{Place, Transfer, at_source, is_passing, length};
+use super::transfer::{ImportedVersion, Transfer, at_source, is_passing, length};
 use crate::exit::Failure;
 
 const PARALLEL_PROBES: usize = 8;
@@ -56,7 +56,7 @@ impl Transfer<'_> {
     /// `None`: the source does not reveal them.
     pub async fn part_sizes(
         &self,
-        place: Place<'_>,
+        place: ImportedVersion<'_>,
         count: u64,
         total: u64,
     ) -> Result<Option<Vec<u64>>, Failure> {
@@ -81,7 +81,7 @@ impl Transfer<'_> {
     /// Sends HEAD for these part numbers until the layout is full. Returns `false` if the source ignores or rejects part numbers.
     async fn probe(
         &self,
-        place: Place<'_>,
+        place: ImportedVersion<'_>,
         numbers: RangeInclusive<u64>,
         layout: &mut Layout,
     ) -> Result<bool, Failure> {
@@ -112,7 +112,7 @@ impl Transfer<'_> {
     /// Uses GetObjectAttributes, which not every store supports and not every key may call.
     async fn listed_sizes(
         &self,
-        place: Place<'_>,
+        place: ImportedVersion<'_>,
         mut layout: Layout,
     ) -> Result<Option<Vec<u64>>, Failure> {
         let mut marker = "0".to_owned();

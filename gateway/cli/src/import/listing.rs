@@ -14,7 +14,7 @@ use minikv_model::object::etag::unquoted;
 use minikv_service::outbound::xml::{Element, url_decoded};
 
 use super::transfer::expect;
-use crate::client::{Call, Client};
+use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
 /// A version or a delete marker.
@@ -50,27 +50,27 @@ struct Page {
 }
 
 #[derive(Clone)]
-pub struct Listing<'a> {
-    pub client: &'a Client,
+pub struct BucketListing<'a> {
+    pub client: &'a CliClient,
     pub bucket: &'a str,
     pub prefix: &'a str,
     /// Some stores cannot list versions. Their objects are listed instead.
     pub has_versions: bool,
 }
 
-impl<'a> Listing<'a> {
-    pub fn keys(self) -> Keys<'a> {
-        Keys {
+impl<'a> BucketListing<'a> {
+    pub fn keys(self) -> KeyIterator<'a> {
+        KeyIterator {
             listing: self,
             lines: VecDeque::new(),
             next: None,
             began: false,
-            circle: Circle::default(),
+            circle: CycleDetector::default(),
         }
     }
 
     async fn page(&self, from: Option<&Next>) -> Result<Page, Failure> {
-        let mut call = Call::new(Method::GET)
+        let mut call = ClientCall::new(Method::GET)
             .bucket(self.bucket)
             .query("encoding-type", "url")
             .query("prefix", self.prefix);
@@ -162,12 +162,12 @@ fn in_order(mut lines: Vec<(String, Version)>) -> Vec<(String, Version)> {
 
 /// Detects a cycle of any length in a listing while storing only one entry (Brent's algorithm).
 #[derive(Default)]
-struct Circle {
+struct CycleDetector {
     remembered: Option<(String, String)>,
     pages: u64,
 }
 
-impl Circle {
+impl CycleDetector {
     /// Takes the first line of each page.
     fn closes(&mut self, first: &(String, Version)) -> bool {
         let first = (first.0.clone(), first.1.id.clone());
@@ -183,15 +183,15 @@ impl Circle {
 }
 
 /// Reads a listing from its beginning to its end.
-pub struct Keys<'a> {
-    listing: Listing<'a>,
+pub struct KeyIterator<'a> {
+    listing: BucketListing<'a>,
     lines: VecDeque<(String, Version)>,
     next: Option<Next>,
     began: bool,
-    circle: Circle,
+    circle: CycleDetector,
 }
 
-impl Keys<'_> {
+impl KeyIterator<'_> {
     pub async fn next(&mut self) -> Result<Option<Key>, Failure> {
         loop {
             let has_more = !self.began || self.next.is_some();
@@ -233,17 +233,17 @@ impl Keys<'_> {
 
 /// Looks up keys in a listing. One page serves all keys that it covers, so keys should be requested
 /// in sorted order.
-pub struct LookUp<'a> {
-    listing: Listing<'a>,
+pub struct VersionLookup<'a> {
+    listing: BucketListing<'a>,
     keys: BTreeMap<String, Vec<Version>>,
     /// The first and last key of the range that `keys` covers. `None` if no page was read. An inner
     /// `None` means the end of the listing.
     covers: Option<(String, Option<String>)>,
 }
 
-impl<'a> LookUp<'a> {
-    pub fn new(listing: Listing<'a>) -> LookUp<'a> {
-        LookUp {
+impl<'a> VersionLookup<'a> {
+    pub fn new(listing: BucketListing<'a>) -> VersionLookup<'a> {
+        VersionLookup {
             listing,
             keys: BTreeMap::new(),
             covers: None,
@@ -373,12 +373,12 @@ mod tests {
     #[test]
     fn listing_cycle_is_detected() {
         for (before, length) in [(0, 1), (1, 2), (7, 5)] {
-            let mut circle = Circle::default();
+            let mut circle = CycleDetector::default();
             let mut pages = (0..before + length).chain((0..100).map(|at| before + at % length));
             let found = pages.position(|page| circle.closes(&line(&page.to_string(), "", 0, true)));
             assert!(found.is_some(), "{before} {length}");
         }
-        let mut circle = Circle::default();
+        let mut circle = CycleDetector::default();
         assert!(!(0..1_000).any(|page| circle.closes(&line(&page.to_string(), "", 0, true))));
     }
 

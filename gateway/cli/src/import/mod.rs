@@ -32,23 +32,23 @@ use attributes::{Attribute, SourceAttributes};
 use clap::Args;
 use futures::stream::{self, TryStreamExt};
 use http::Method;
-use listing::{Key, Listing, LookUp, Version};
+use listing::{BucketListing, Key, Version, VersionLookup};
 use minikv_model::config::Environment;
 use minikv_service::outbound::retry::Transient;
 use parts::OpenUploads;
-use plan::{ByDate, Dated, Plan};
+use plan::{ByDate, Dated, ImportPlan};
 use refresh::Refresh;
-use report::{Left, Report, add};
+use report::{NotCopied, Report, add};
 use settings::{Buckets, Prepared};
 use source::{Servers, SourceArgs};
 use tokio::sync::Semaphore;
 use transfer::{Copied, Current, Transfer, at_source, expect, is_passing};
 
-use super::client::{Call, Client};
+use super::client::{CliClient, ClientCall};
+use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::interrupt::until_stopped;
 use super::output::Output;
-use super::target::TargetArgs;
 
 /// Maximum attempts for a key that another client keeps writing.
 const MAX_CONFLICTS: u32 = 4;
@@ -87,7 +87,7 @@ pub struct ImportArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     parallel: u16,
     #[command(flatten)]
-    target: TargetArgs,
+    target: ConnectionArgs,
 }
 
 pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
@@ -113,8 +113,8 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
 }
 
 struct Import<'a> {
-    source: &'a Client,
-    here: &'a Client,
+    source: &'a CliClient,
+    here: &'a CliClient,
     uploads: &'a OpenUploads,
     permits: Semaphore,
     args: &'a ImportArgs,
@@ -127,7 +127,7 @@ impl Import<'_> {
             true => self.buckets().await?,
             false => self.args.bucket.clone(),
         };
-        let (left, mut refused) = (Left::default(), None);
+        let (left, mut refused) = (NotCopied::default(), None);
         for bucket in &buckets {
             let into = self.args.into.as_ref().unwrap_or(bucket);
             let report = Report::new(self.output, bucket, into, self.args.dry_run);
@@ -153,7 +153,7 @@ impl Import<'_> {
 
     /// All buckets of the source that the key may see.
     async fn buckets(&self) -> Result<Vec<String>, Failure> {
-        let answer = self.source.send_xml(Call::new(Method::GET)).await;
+        let answer = self.source.send_xml(ClientCall::new(Method::GET)).await;
         let answer = answer.map_err(|failure| match failure.exit {
             Exit::Denied if failure.fix.is_none() => {
                 at_source(failure).fix("specify the buckets: --bucket NAME")
@@ -195,7 +195,7 @@ impl Import<'_> {
         prepared: &Prepared,
         report: &Report,
     ) -> Result<(), Failure> {
-        let listing = |client, bucket, has_versions| Listing {
+        let listing = |client, bucket, has_versions| BucketListing {
             client,
             bucket,
             prefix: buckets.prefix,
@@ -218,7 +218,7 @@ impl Import<'_> {
             args: self.args,
         };
         let theirs = listing(self.source, buckets.from, prepared.source_has_versions).keys();
-        let ours = prepared.exists.then(|| LookUp::new(here));
+        let ours = prepared.exists.then(|| VersionLookup::new(here));
         let both = stream::try_unfold((theirs, ours), |(mut theirs, mut ours)| async move {
             let Some(key) = theirs.next().await.map_err(at_source)? else {
                 return Ok(None);
@@ -239,7 +239,7 @@ impl Import<'_> {
 /// Copies the keys of one bucket.
 struct OneBucket<'a> {
     transfer: Transfer<'a>,
-    here: Listing<'a>,
+    here: BucketListing<'a>,
     report: &'a Report,
     args: &'a ImportArgs,
 }
@@ -275,7 +275,7 @@ impl OneBucket<'_> {
             // The last write may have succeeded even though its response was lost.
             let mut again = self.here.clone();
             again.prefix = &key.name;
-            here = LookUp::new(again).versions(&key.name).await?;
+            here = VersionLookup::new(again).versions(&key.name).await?;
         }
         self.report.show_progress();
         Ok(())
@@ -291,7 +291,7 @@ impl OneBucket<'_> {
             ..
         } = &self.transfer;
         for (client, bucket) in [(source, from), (here, into)] {
-            let call = Call::new(Method::HEAD).bucket(bucket);
+            let call = ClientCall::new(Method::HEAD).bucket(bucket);
             let answer = client.send(call).await;
             if answer.is_err_and(|failure| is_passing(&failure)) {
                 return false;
@@ -381,9 +381,9 @@ impl OneBucket<'_> {
     async fn missing(&self, key: &Key, here: &[Version]) -> Result<Option<usize>, Failure> {
         let all = key.versions.len();
         let found = match plan::plan(&key.versions, here) {
-            Plan::Complete => return Ok(Some(all)),
-            Plan::CopyFrom(first) => return Ok(Some(first)),
-            Plan::Ask { found } => found,
+            ImportPlan::Complete => return Ok(Some(all)),
+            ImportPlan::CopyFrom(first) => return Ok(Some(first)),
+            ImportPlan::Ask { found } => found,
         };
         let newest = (
             self.dated(
@@ -414,7 +414,7 @@ impl OneBucket<'_> {
 
     async fn dated(
         &self,
-        client: &Client,
+        client: &CliClient,
         bucket: &str,
         key: &str,
         version: Option<&Version>,
@@ -422,7 +422,7 @@ impl OneBucket<'_> {
         let Some(version) = version.filter(|version| !version.is_marker) else {
             return Ok(Dated::default());
         };
-        let mut call = Call::new(Method::HEAD).bucket(bucket).key(key);
+        let mut call = ClientCall::new(Method::HEAD).bucket(bucket).key(key);
         if !version.id.is_empty() {
             call = call.query("versionId", &version.id);
         }

@@ -22,11 +22,11 @@ use minikv_service::outbound::xml::{Element, escaped};
 
 use super::headers;
 use super::transfer::{
-    BAD_DIGEST, Copied, Current, Place, Seen, Transfer, Tried, Way, at_source, conditions, etag_of,
-    expect, length,
+    BAD_DIGEST, Copied, CopyAttempt, Current, EtagStrategy, ImportedVersion, SourceObjectInfo,
+    Transfer, at_source, conditions, etag_of, expect, length,
 };
-use crate::client::body::Content;
-use crate::client::{Call, Client};
+use crate::client::body::CallBody;
+use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
 /// S3's limit.
@@ -45,7 +45,7 @@ pub struct OpenUploads(RefCell<BTreeSet<(String, String, String)>>);
 
 impl OpenUploads {
     /// Aborts all open uploads, at the end of an interrupted import.
-    pub async fn abort(&self, client: &Client) {
+    pub async fn abort(&self, client: &CliClient) {
         for (bucket, key, id) in self.0.take() {
             // The server removes any leftover uploads after a few days.
             let _ = client.send(abort(&bucket, &key, &id).once()).await;
@@ -53,8 +53,8 @@ impl OpenUploads {
     }
 }
 
-fn abort(bucket: &str, key: &str, id: &str) -> Call {
-    let call = Call::new(Method::DELETE).bucket(bucket).key(key);
+fn abort(bucket: &str, key: &str, id: &str) -> ClientCall {
+    let call = ClientCall::new(Method::DELETE).bucket(bucket).key(key);
     call.query("uploadId", id)
 }
 
@@ -66,18 +66,18 @@ pub fn parts_of(etag: &str) -> Option<u64> {
 
 /// How an object is split into parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Cut {
+enum ImportPartSplit {
     /// The sizes of the source's parts.
     Sizes(Vec<u64>),
     /// All parts except the last have this length.
     Every { bytes: u64 },
 }
 
-impl Cut {
+impl ImportPartSplit {
     /// For an object whose parts are unknown, or cannot be used.
-    fn guess(seen: &Seen, way: Way) -> Cut {
-        let told =
-            parts_of(&seen.etag).filter(|count| way != Way::OwnParts && *count <= seen.bytes);
+    fn guess(seen: &SourceObjectInfo, way: EtagStrategy) -> ImportPartSplit {
+        let told = parts_of(&seen.etag)
+            .filter(|count| way != EtagStrategy::OwnParts && *count <= seen.bytes);
         match told {
             // Clients use the same size for all parts except the last.
             Some(count) => {
@@ -85,11 +85,11 @@ impl Cut {
                 let usual = usual
                     .into_iter()
                     .find(|part| seen.bytes.div_ceil(*part) == count);
-                Cut::Every {
+                ImportPartSplit::Every {
                     bytes: usual.unwrap_or(seen.bytes.div_ceil(count)),
                 }
             }
-            None => Cut::Every {
+            None => ImportPartSplit::Every {
                 bytes: seen.bytes.div_ceil(MAX_PARTS).max(OWN_PART),
             },
         }
@@ -98,8 +98,10 @@ impl Cut {
     /// The bytes of each part. An empty object has one part.
     fn ranges(&self, total: u64) -> Vec<Range<u64>> {
         let sizes = match self {
-            Cut::Sizes(sizes) => sizes.clone(),
-            Cut::Every { bytes } => vec![*bytes; total.div_ceil(*bytes).max(1) as usize],
+            ImportPartSplit::Sizes(sizes) => sizes.clone(),
+            ImportPartSplit::Every { bytes } => {
+                vec![*bytes; total.div_ceil(*bytes).max(1) as usize]
+            }
         };
         let mut end = 0;
         let range = |size: u64| {
@@ -114,8 +116,8 @@ impl Cut {
 struct Upload<'a> {
     /// The upload ID at the destination.
     id: &'a str,
-    seen: &'a Seen,
-    cut: Cut,
+    seen: &'a SourceObjectInfo,
+    cut: ImportPartSplit,
     /// Whether the ETags of the copied parts must combine to the source's ETag.
     is_md5: bool,
 }
@@ -123,29 +125,29 @@ struct Upload<'a> {
 impl Transfer<'_> {
     pub async fn in_parts(
         &self,
-        place: Place<'_>,
-        listed: &Seen,
+        place: ImportedVersion<'_>,
+        listed: &SourceObjectInfo,
         current: &Current,
-        way: Way,
-    ) -> Result<Tried, Failure> {
+        way: EtagStrategy,
+    ) -> Result<CopyAttempt, Failure> {
         let call = self.read(Method::HEAD, place);
         let call = call.header("x-amz-checksum-mode", "ENABLED");
         let head = match self.source.send(call).await {
             Err(failure) if failure.exit == Exit::NotFound => {
-                return Ok(Tried::Copied(Copied::Gone));
+                return Ok(CopyAttempt::Copied(Copied::Gone));
             }
             answer => answer.map_err(at_source)?.0,
         };
-        let seen = Seen::of(&head, listed.bytes);
+        let seen = SourceObjectInfo::of(&head, listed.bytes);
         if seen != *listed {
-            return Ok(Tried::Changed(seen));
+            return Ok(CopyAttempt::Changed(seen));
         }
-        let sizes = match parts_of(&seen.etag).filter(|_| way != Way::OwnParts) {
+        let sizes = match parts_of(&seen.etag).filter(|_| way != EtagStrategy::OwnParts) {
             Some(count) => Box::pin(self.part_sizes(place, count, seen.bytes)).await?,
             None => None,
         };
 
-        let mut create = Call::new(Method::POST)
+        let mut create = ClientCall::new(Method::POST)
             .bucket(self.into)
             .key(place.key)
             .query("uploads", "")
@@ -167,8 +169,11 @@ impl Transfer<'_> {
         let upload = Upload {
             id: &id,
             seen: &seen,
-            cut: sizes.map_or_else(|| Cut::guess(&seen, way), Cut::Sizes),
-            is_md5: way == Way::SameEtag && !is_opaque && parts_of(&seen.etag).is_some(),
+            cut: sizes.map_or_else(
+                || ImportPartSplit::guess(&seen, way),
+                ImportPartSplit::Sizes,
+            ),
+            is_md5: way == EtagStrategy::SameEtag && !is_opaque && parts_of(&seen.etag).is_some(),
         };
         let done = self.send_parts(place, &upload, current).await;
         if done.is_err() {
@@ -176,16 +181,16 @@ impl Transfer<'_> {
             let _ = self.here.send(abort(self.into, place.key, &id)).await;
         }
         self.uploads.0.borrow_mut().remove(&open);
-        done.map(Tried::Copied)
+        done.map(CopyAttempt::Copied)
     }
 
     async fn send_parts(
         &self,
-        place: Place<'_>,
+        place: ImportedVersion<'_>,
         upload: &Upload<'_>,
         current: &Current,
     ) -> Result<Copied, Failure> {
-        let Seen { etag, bytes } = upload.seen;
+        let SourceObjectInfo { etag, bytes } = upload.seen;
         let parts = (1..).zip(upload.cut.ranges(*bytes));
         let sending = parts.map(|(number, range)| self.part(place, upload, number, range));
         let sent: Vec<(String, u64)> = stream::iter(sending)
@@ -212,12 +217,12 @@ impl Transfer<'_> {
             ));
         }
         list.push_str("</CompleteMultipartUpload>");
-        let complete = Call::new(Method::POST)
+        let complete = ClientCall::new(Method::POST)
             .bucket(self.into)
             .key(place.key)
             .query("uploadId", upload.id)
             .header("content-type", "application/xml")
-            .content(Content::Bytes(Bytes::from(list)), None);
+            .content(CallBody::Bytes(Bytes::from(list)), None);
         let answer = self.here.send_xml(conditions(complete, current)).await?;
         expect(&answer, "CompleteMultipartUploadResult")?;
         Ok(Copied::Object {
@@ -229,7 +234,7 @@ impl Transfer<'_> {
     /// Returns the ETag and length of the copied part.
     async fn part(
         &self,
-        place: Place<'_>,
+        place: ImportedVersion<'_>,
         upload: &Upload<'_>,
         number: u64,
         range: Range<u64>,
@@ -249,13 +254,13 @@ impl Transfer<'_> {
 
     async fn try_part(
         &self,
-        place: Place<'_>,
+        place: ImportedVersion<'_>,
         upload: &Upload<'_>,
         number: u64,
         range: Range<u64>,
     ) -> Result<String, Failure> {
         let _permit = self.permits.acquire().await;
-        let mut put = Call::new(Method::PUT)
+        let mut put = ClientCall::new(Method::PUT)
             .bucket(self.into)
             .key(place.key)
             .query("partNumber", &number.to_string())
@@ -274,7 +279,7 @@ impl Transfer<'_> {
                 let what = format!("the source did not return exactly the range of part {number}");
                 return Err(Failure::new(Exit::Failure, what));
             }
-            put = put.content(Content::response(body, bytes), Some(self.progress.clone()));
+            put = put.content(CallBody::response(body, bytes), Some(self.progress.clone()));
         }
         Ok(etag_of(&self.here.send(put).await?.0))
     }
@@ -286,8 +291,8 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn seen(parts: &str, bytes: u64) -> Seen {
-        Seen {
+    fn seen(parts: &str, bytes: u64) -> SourceObjectInfo {
+        SourceObjectInfo {
             etag: format!("9b2cf535f27731c974343645a3985328{parts}"),
             bytes,
         }
@@ -303,27 +308,36 @@ mod tests {
     #[test]
     fn parts_match_those_of_the_source() {
         let large = seen("-3", 20 * MIB + 1);
-        assert_eq!(Cut::Sizes(vec![5, 7, 0]).ranges(12), [0..5, 5..12, 12..12]);
+        assert_eq!(
+            ImportPartSplit::Sizes(vec![5, 7, 0]).ranges(12),
+            [0..5, 5..12, 12..12]
+        );
         // If the source does not reveal the part sizes, assume a common client's size or equal
         // parts.
-        let usual = Cut::guess(&large, Way::SameEtag);
-        assert_eq!(usual, Cut::Every { bytes: 8 * MIB });
+        let usual = ImportPartSplit::guess(&large, EtagStrategy::SameEtag);
+        assert_eq!(usual, ImportPartSplit::Every { bytes: 8 * MIB });
         assert_eq!(usual.ranges(large.bytes).len(), 3);
         assert_eq!(
-            Cut::guess(&seen("-2", 5), Way::SameEtag),
-            Cut::Every { bytes: 3 }
+            ImportPartSplit::guess(&seen("-2", 5), EtagStrategy::SameEtag),
+            ImportPartSplit::Every { bytes: 3 }
         );
     }
 
     #[test]
     fn parts_that_s3_does_not_allow_are_resplit() {
-        let own = Cut::Every { bytes: 16 * MIB };
-        assert_eq!(Cut::guess(&seen("-3", 3 * MIB), Way::OwnParts), own);
-        assert_eq!(Cut::guess(&seen("-3", 2), Way::SameEtag), own);
+        let own = ImportPartSplit::Every { bytes: 16 * MIB };
+        assert_eq!(
+            ImportPartSplit::guess(&seen("-3", 3 * MIB), EtagStrategy::OwnParts),
+            own
+        );
+        assert_eq!(
+            ImportPartSplit::guess(&seen("-3", 2), EtagStrategy::SameEtag),
+            own
+        );
         assert_eq!(own.ranges(0).len(), 1);
         // One PUT of 1 TiB, as some stores allow.
         let huge = seen("", 1 << 40);
-        let cut = Cut::guess(&huge, Way::SameEtag);
+        let cut = ImportPartSplit::guess(&huge, EtagStrategy::SameEtag);
         assert!(
             (9_990..=10_000).contains(&cut.ranges(huge.bytes).len()),
             "{cut:?}"

@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 use super::listing::Version;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Plan {
+pub enum ImportPlan {
     Complete,
     /// Copy the source's versions from this one on, counted from the oldest.
     CopyFrom(usize),
@@ -29,9 +29,9 @@ pub enum Plan {
 }
 
 /// Both lists begin with the newest version, as S3 lists them.
-pub fn plan(source: &[Version], here: &[Version]) -> Plan {
+pub fn plan(source: &[Version], here: &[Version]) -> ImportPlan {
     if here.is_empty() {
-        return Plan::CopyFrom(0);
+        return ImportPlan::CopyFrom(0);
     }
     // For each destination version, how many of the source's oldest versions match up to it
     // (Knuth-Morris-Pratt).
@@ -46,9 +46,9 @@ pub fn plan(source: &[Version], here: &[Version]) -> Plan {
         found = found.max(at_end);
     }
     match at_end {
-        0 => Plan::Ask { found },
-        all if all == wanted.len() => Plan::Complete,
-        some => Plan::CopyFrom(some),
+        0 => ImportPlan::Ask { found },
+        all if all == wanted.len() => ImportPlan::Complete,
+        some => ImportPlan::CopyFrom(some),
     }
 }
 
@@ -149,27 +149,27 @@ mod tests {
         versions
     }
 
-    fn planned(source: &str, here: &str) -> Plan {
+    fn planned(source: &str, here: &str) -> ImportPlan {
         plan(&versions(source), &versions(here))
     }
 
     #[test]
     fn import_resumes_where_the_last_one_stopped() {
-        assert_eq!(planned("1234", ""), Plan::CopyFrom(0));
-        assert_eq!(planned("1234", "12"), Plan::CopyFrom(2));
-        assert_eq!(planned("1234", "1234"), Plan::Complete);
-        assert_eq!(planned("1-2-", "1-"), Plan::CopyFrom(2));
-        assert_eq!(planned("11", "1"), Plan::CopyFrom(1));
-        assert_eq!(planned("1121", "112"), Plan::CopyFrom(3));
+        assert_eq!(planned("1234", ""), ImportPlan::CopyFrom(0));
+        assert_eq!(planned("1234", "12"), ImportPlan::CopyFrom(2));
+        assert_eq!(planned("1234", "1234"), ImportPlan::Complete);
+        assert_eq!(planned("1-2-", "1-"), ImportPlan::CopyFrom(2));
+        assert_eq!(planned("11", "1"), ImportPlan::CopyFrom(1));
+        assert_eq!(planned("1121", "112"), ImportPlan::CopyFrom(3));
         // The source has dropped its oldest versions.
-        assert_eq!(planned("34", "123"), Plan::CopyFrom(1));
-        assert_eq!(planned("34", "1234"), Plan::Complete);
+        assert_eq!(planned("34", "123"), ImportPlan::CopyFrom(1));
+        assert_eq!(planned("34", "1234"), ImportPlan::Complete);
     }
 
     /// `mtime` is the date of the newest destination version, in seconds.
     fn asked(source: &str, here: &str, mtime: Option<u64>) -> ByDate {
         let (source, here) = (versions(source), versions(here));
-        let Plan::Ask { found } = plan(&source, &here) else {
+        let ImportPlan::Ask { found } = plan(&source, &here) else {
             panic!("needs no date");
         };
         let ours = Dated {

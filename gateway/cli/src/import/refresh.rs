@@ -18,8 +18,8 @@ use super::headers::TAG_COUNT;
 use super::listing::{Key, Version};
 use super::report::{Report, add};
 use super::settings::with_document;
-use super::transfer::{Place, Transfer, at_source, is_passing};
-use crate::client::{Call, Client};
+use super::transfer::{ImportedVersion, Transfer, at_source, is_passing};
+use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
 /// Versions of one key that are compared at the same time.
@@ -97,8 +97,8 @@ impl Refresh<'_> {
         }
     }
 
-    fn of_copy(&self, method: Method, key: &str, copy: &Version) -> Call {
-        let call = Call::new(method).bucket(self.transfer.into).key(key);
+    fn of_copy(&self, method: Method, key: &str, copy: &Version) -> ClientCall {
+        let call = ClientCall::new(method).bucket(self.transfer.into).key(key);
         call.query("versionId", &copy.id)
     }
 
@@ -137,7 +137,7 @@ impl Refresh<'_> {
     ) -> Result<Outcome, Failure> {
         let transfer = self.transfer;
         let _permit = transfer.permits.acquire().await;
-        let place = Place { key, version };
+        let place = ImportedVersion { key, version };
         let theirs = head(transfer.source, transfer.read(Method::HEAD, place)).await;
         let Some(theirs) = theirs.map_err(at_source)? else {
             return Ok(Outcome::Done);
@@ -206,7 +206,7 @@ fn newest_pair<'a>(
 }
 
 /// `None`: the version was deleted after it was listed.
-async fn head(client: &Client, call: Call) -> Result<Option<HeaderMap>, Failure> {
+async fn head(client: &CliClient, call: ClientCall) -> Result<Option<HeaderMap>, Failure> {
     match client.send(call).await {
         Ok((headers, _)) => Ok(Some(headers)),
         Err(failure) if failure.exit == Exit::NotFound => Ok(None),
@@ -214,7 +214,7 @@ async fn head(client: &Client, call: Call) -> Result<Option<HeaderMap>, Failure>
     }
 }
 
-fn request(mut put: Call, update: &Update) -> Call {
+fn request(mut put: ClientCall, update: &Update) -> ClientCall {
     let (attribute, document) = match update {
         Update::Tags(tags) => {
             let tag = |(key, value): &(String, String)| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
 use super::attributes::Attribute;
-use crate::client::body::Progress;
+use crate::client::body::ProgressCallback;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 
@@ -39,12 +39,12 @@ pub struct Report {
     /// first such key.
     unreadable: RefCell<[(u64, String); 3]>,
     warnings: RefCell<Vec<String>>,
-    left: Left,
+    left: NotCopied,
 }
 
 /// The items that were not copied.
 #[derive(Default)]
-pub struct Left {
+pub struct NotCopied {
     /// Settings of buckets.
     settings: Cell<u64>,
     /// Keys that were changed at the destination and are left unchanged.
@@ -60,7 +60,7 @@ pub fn add(count: &Cell<u64>, more: u64) {
     count.set(count.get() + more);
 }
 
-impl Left {
+impl NotCopied {
     fn add(&self, count: &Cell<u64>, what: String, why: String) {
         add(count, 1);
         let mut named = self.named.borrow_mut();
@@ -69,7 +69,7 @@ impl Left {
         }
     }
 
-    pub fn add_all(&self, other: &Left) {
+    pub fn add_all(&self, other: &NotCopied) {
         add(&self.settings, other.settings.get());
         add(&self.kept, other.kept.get());
         add(&self.failed, other.failed.get());
@@ -149,12 +149,12 @@ impl Report {
             warnings: RefCell::default(),
             older_missing: Cell::default(),
             gone: Cell::default(),
-            left: Left::default(),
+            left: NotCopied::default(),
         }
     }
 
     /// A callback that counts bytes in transit.
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> ProgressCallback {
         let bar = self.bar.clone();
         Arc::new(move |bytes| bar.inc(bytes))
     }
@@ -241,7 +241,7 @@ impl Report {
     }
 
     /// Prints the result for a finished bucket.
-    pub fn print(&self) -> Result<&Left, Failure> {
+    pub fn print(&self) -> Result<&NotCopied, Failure> {
         self.bar.finish_and_clear();
         self.output.answer(|| self.text(), || self.json())?;
         Ok(&self.left)

@@ -21,12 +21,12 @@ use http::Method;
 use md5::{Digest, Md5};
 use minikv_service::outbound::xml::Element;
 
-use super::listing::Listing;
+use super::listing::BucketListing;
 use super::policy;
 use super::report::Report;
 use super::transfer::{at_source, expect, is_passing};
-use crate::client::body::Content;
-use crate::client::{Call, Client};
+use crate::client::body::CallBody;
+use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
 /// Name, and sub-resource of the bucket.
@@ -66,8 +66,8 @@ pub enum Versioning {
 }
 
 impl Versioning {
-    async fn read(client: &Client, bucket: &str) -> Result<Versioning, Failure> {
-        let call = Call::new(Method::GET).bucket(bucket);
+    async fn read(client: &CliClient, bucket: &str) -> Result<Versioning, Failure> {
+        let call = ClientCall::new(Method::GET).bucket(bucket);
         let answer = client.send_xml(call.query("versioning", "")).await?;
         expect(&answer, "VersioningConfiguration")?;
         Ok(match answer.text_of("Status") {
@@ -77,7 +77,7 @@ impl Versioning {
         })
     }
 
-    async fn write(self, client: &Client, bucket: &str) -> Result<(), Failure> {
+    async fn write(self, client: &CliClient, bucket: &str) -> Result<(), Failure> {
         let status = match self {
             Versioning::Suspended => "Suspended",
             Versioning::Enabled | Versioning::Off => "Enabled",
@@ -90,8 +90,8 @@ impl Versioning {
 
 /// Both buckets of a copy.
 pub struct Buckets<'a> {
-    pub source: &'a Client,
-    pub here: &'a Client,
+    pub source: &'a CliClient,
+    pub here: &'a CliClient,
     pub from: &'a str,
     pub into: &'a str,
     pub is_dry_run: bool,
@@ -203,7 +203,7 @@ impl Buckets<'_> {
 
     /// For an access key without `s3:GetBucketVersioning`: lists until a version has an id. Suspended versioning looks like enabled.
     async fn infer_versioning(&self, report: &Report) -> Result<Versioning, Failure> {
-        let listing = |has_versions| Listing {
+        let listing = |has_versions| BucketListing {
             client: self.source,
             bucket: self.from,
             prefix: self.prefix,
@@ -247,7 +247,7 @@ impl Buckets<'_> {
     }
 
     async fn create(&self, versioning: Versioning, has_lock: bool) -> Result<(), Failure> {
-        let create = Call::new(Method::PUT).bucket(self.into);
+        let create = ClientCall::new(Method::PUT).bucket(self.into);
         let create = match has_lock {
             true => create.header("x-amz-bucket-object-lock-enabled", "true"),
             false => create,
@@ -332,7 +332,7 @@ impl Buckets<'_> {
             return Ok(());
         }
         if here == Versioning::Off || needs_lock {
-            let call = Call::new(Method::GET).bucket(self.into);
+            let call = ClientCall::new(Method::GET).bucket(self.into);
             let call = call.query("versions", "").query("max-keys", "1");
             let first = self.here.send_xml(call).await?;
             let is_empty = !["Version", "DeleteMarker"]
@@ -429,26 +429,30 @@ fn document_of(
     }
 }
 
-async fn get(client: &Client, bucket: &str, resource: &str) -> Result<Bytes, Failure> {
-    let call = Call::new(Method::GET).bucket(bucket).query(resource, "");
+async fn get(client: &CliClient, bucket: &str, resource: &str) -> Result<Bytes, Failure> {
+    let call = ClientCall::new(Method::GET)
+        .bucket(bucket)
+        .query(resource, "");
     Ok(client.send(call).await?.1)
 }
 
 async fn put(
-    client: &Client,
+    client: &CliClient,
     bucket: &str,
     resource: &str,
     document: Bytes,
 ) -> Result<(), Failure> {
-    let call = Call::new(Method::PUT).bucket(bucket).query(resource, "");
+    let call = ClientCall::new(Method::PUT)
+        .bucket(bucket)
+        .query(resource, "");
     client.send(with_document(call, document)).await.map(drop)
 }
 
 /// Adds a document as the body, with the checksum that S3 requires for it.
-pub fn with_document(call: Call, document: Bytes) -> Call {
+pub fn with_document(call: ClientCall, document: Bytes) -> ClientCall {
     call.header("content-md5", BASE64.encode(Md5::digest(&document)))
         .header("content-type", "application/xml")
-        .content(Content::Bytes(document), None)
+        .content(CallBody::Bytes(document), None)
 }
 
 /// The access key is valid, but lacks a permission.

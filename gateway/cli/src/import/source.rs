@@ -15,10 +15,10 @@ use clap::Args;
 use minikv_model::config::{Environment, Secret};
 
 use crate::client::endpoint::Endpoint;
-use crate::client::{Client, Side};
+use crate::client::{CliClient, Side};
+use crate::connection::{ClientCredentials, ConnectionArgs, Prefer, ServerConnection};
 use crate::exit::{Exit, Failure};
 use crate::profile::Profile;
-use crate::target::{Keys, Prefer, Target, TargetArgs};
 
 const ACCESS_KEY: &str = "MINIKV_FROM_ACCESS_KEY";
 const SECRET_KEY: &str = "MINIKV_FROM_SECRET_KEY";
@@ -67,14 +67,14 @@ impl SourceArgs {
 /// Both servers of an import.
 #[derive(Debug)]
 pub struct Servers {
-    pub source: Target,
-    pub ours: Target,
+    pub source: ServerConnection,
+    pub ours: ServerConnection,
 }
 
 impl Servers {
     pub fn find(
         args: &SourceArgs,
-        ours: &TargetArgs,
+        ours: &ConnectionArgs,
         environment: &Environment,
     ) -> Result<Servers, Failure> {
         let endpoint: Endpoint = args.from.parse()?;
@@ -85,10 +85,10 @@ impl Servers {
             true => Prefer::OwnEnvironment,
             false => Prefer::Environment,
         };
-        let mut target = Target::find(ours, environment, prefer)?;
+        let mut target = ServerConnection::find(ours, environment, prefer)?;
         if target.keys.is_none() && args.has_keys(environment) {
             // The source does not need the AWS variables, so use them for the destination.
-            target.keys = Target::find(ours, environment, Prefer::Environment)?.keys;
+            target.keys = ServerConnection::find(ours, environment, Prefer::Environment)?.keys;
         }
         let ours = target;
         if ours.s3 == endpoint {
@@ -99,14 +99,14 @@ impl Servers {
         }
         let (keys, region) = find_keys(args, environment, aws_is_source)?;
         let ca_cert = args.from_ca_cert.as_deref();
-        let source = Target::other(endpoint, keys, Some(region), ca_cert, environment);
+        let source = ServerConnection::other(endpoint, keys, Some(region), ca_cert, environment);
         Ok(Servers { source, ours })
     }
 
-    pub fn connect(self) -> Result<(Client, Client), Failure> {
+    pub fn connect(self) -> Result<(CliClient, CliClient), Failure> {
         Ok((
-            Client::other(Side::Source, self.source)?,
-            Client::new(self.ours)?.for_transfers()?,
+            CliClient::other(Side::Source, self.source)?,
+            CliClient::new(self.ours)?.for_transfers()?,
         ))
     }
 }
@@ -116,13 +116,13 @@ fn find_keys(
     args: &SourceArgs,
     environment: &Environment,
     aws_is_source: bool,
-) -> Result<(Keys, String), Failure> {
+) -> Result<(ClientCredentials, String), Failure> {
     let aws = |name: &str| environment.get(name).filter(|_| aws_is_source);
     let region = args.from_region.clone();
     let region = region.or_else(|| Some(aws("AWS_REGION").or(aws("AWS_DEFAULT_REGION"))?.into()));
     let or_first = |region: Option<String>| region.unwrap_or_else(|| "us-east-1".to_owned());
     let filed = |name| Ok::<_, Failure>(environment.get_or_file(name)?.map(|(value, _)| value));
-    let keys = |access_key: &str, secret_key: &str, from: &str| Keys {
+    let keys = |access_key: &str, secret_key: &str, from: &str| ClientCredentials {
         access_key: access_key.to_owned(),
         secret_key: Secret::new(secret_key),
         session_token: None,
@@ -199,8 +199,9 @@ mod tests {
         let mut variables = variables.to_vec();
         variables.push(("MINIKV_DATA_DIR", "/nonexistent"));
         let environment = Environment::of(&variables);
-        let servers = Servers::find(args, &TargetArgs::default(), &environment)?;
-        let key = |keys: Option<Keys>| keys.map(|keys| keys.access_key).unwrap_or_default();
+        let servers = Servers::find(args, &ConnectionArgs::default(), &environment)?;
+        let key =
+            |keys: Option<ClientCredentials>| keys.map(|keys| keys.access_key).unwrap_or_default();
         Ok((key(servers.source.keys), key(servers.ours.keys)))
     }
 

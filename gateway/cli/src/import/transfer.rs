@@ -25,8 +25,8 @@ use super::attributes::{Attributes, SourceAttributes};
 use super::headers;
 use super::listing::Version;
 use super::parts::{OpenUploads, parts_of};
-use crate::client::body::{Content, Progress};
-use crate::client::{Call, Client};
+use crate::client::body::{CallBody, ProgressCallback};
+use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
 /// S3's code for data that does not match its checksum.
@@ -59,23 +59,23 @@ pub enum Copied {
 }
 
 /// The result of one attempt.
-pub enum Tried {
+pub enum CopyAttempt {
     Copied(Copied),
     /// The object at the source differs from the listed one.
-    Changed(Seen),
+    Changed(SourceObjectInfo),
 }
 
 /// The properties that determine how an object is copied.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Seen {
+pub struct SourceObjectInfo {
     pub etag: String,
     pub bytes: u64,
 }
 
-impl Seen {
+impl SourceObjectInfo {
     /// `listed` is the length to use if the response does not include one.
-    pub fn of(headers: &HeaderMap, listed: u64) -> Seen {
-        Seen {
+    pub fn of(headers: &HeaderMap, listed: u64) -> SourceObjectInfo {
+        SourceObjectInfo {
             etag: etag_of(headers),
             bytes: length(headers).unwrap_or(listed),
         }
@@ -88,7 +88,7 @@ impl Seen {
 
 /// How closely the copy can match the source's ETag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Way {
+pub enum EtagStrategy {
     /// The copy has the same ETag.
     SameEtag,
     /// The ETag is not an MD5. A multipart object keeps the same parts.
@@ -99,14 +99,14 @@ pub enum Way {
 
 /// Identifies a version at the source.
 #[derive(Clone, Copy)]
-pub struct Place<'a> {
+pub struct ImportedVersion<'a> {
     pub key: &'a str,
     pub version: &'a Version,
 }
 
 pub struct Transfer<'a> {
-    pub source: &'a Client,
-    pub here: &'a Client,
+    pub source: &'a CliClient,
+    pub here: &'a CliClient,
     /// The bucket at the source.
     pub from: &'a str,
     /// The destination bucket.
@@ -114,7 +114,7 @@ pub struct Transfer<'a> {
     /// One permit for each object or part in transit.
     pub permits: &'a Semaphore,
     pub uploads: &'a OpenUploads,
-    pub progress: Progress,
+    pub progress: ProgressCallback,
     pub attributes: SourceAttributes<'a>,
 }
 
@@ -125,15 +125,18 @@ impl Transfer<'_> {
         version: &Version,
         current: &Current,
     ) -> Result<Copied, Failure> {
-        let place = Place { key, version };
+        let place = ImportedVersion { key, version };
         if version.is_marker {
             // A repeated delete would add a second marker, and a marker over an object newly
             // written at the destination would hide it.
-            let call = Call::new(Method::DELETE).bucket(self.into).key(key).once();
+            let call = ClientCall::new(Method::DELETE)
+                .bucket(self.into)
+                .key(key)
+                .once();
             let call = match current {
                 Current::Object { etag } => call.header("if-match", format!("\"{etag}\"")),
                 Current::Nothing => {
-                    let look = Call::new(Method::HEAD).bucket(self.into).key(key);
+                    let look = ClientCall::new(Method::HEAD).bucket(self.into).key(key);
                     match self.here.send(look).await {
                         Err(failure) if failure.exit == Exit::NotFound => call,
                         Err(failure) => return Err(failure),
@@ -147,23 +150,27 @@ impl Transfer<'_> {
             self.here.send(call).await?;
             return Ok(Copied::Marker);
         }
-        let mut seen = Seen {
+        let mut seen = SourceObjectInfo {
             etag: version.etag.clone(),
             bytes: version.size,
         };
-        let mut way = Way::SameEtag;
+        let mut way = EtagStrategy::SameEtag;
         for _ in 0..MAX_TRIES {
             let tried = match seen.is_in_parts() {
                 false => self.whole(place, current, way).await,
                 true => self.in_parts(place, &seen, current, way).await,
             };
             match tried {
-                Ok(Tried::Copied(copied)) => return Ok(copied),
-                Ok(Tried::Changed(now)) => seen = now,
+                Ok(CopyAttempt::Copied(copied)) => return Ok(copied),
+                Ok(CopyAttempt::Changed(now)) => seen = now,
                 Err(failure) => match failure.code.as_deref() {
                     // Corruption in transit, or an ETag that is not an MD5.
-                    Some(BAD_DIGEST) if way == Way::SameEtag => way = Way::OtherEtag,
-                    Some(SMALL_PART) if way != Way::OwnParts => way = Way::OwnParts,
+                    Some(BAD_DIGEST) if way == EtagStrategy::SameEtag => {
+                        way = EtagStrategy::OtherEtag
+                    }
+                    Some(SMALL_PART) if way != EtagStrategy::OwnParts => {
+                        way = EtagStrategy::OwnParts
+                    }
                     _ => return Err(failure),
                 },
             }
@@ -172,35 +179,40 @@ impl Transfer<'_> {
         Err(Failure::new(Exit::Failure, what))
     }
 
-    pub fn read(&self, method: Method, place: Place<'_>) -> Call {
-        let call = Call::new(method).bucket(self.from).key(place.key);
+    pub fn read(&self, method: Method, place: ImportedVersion<'_>) -> ClientCall {
+        let call = ClientCall::new(method).bucket(self.from).key(place.key);
         match place.version.id.as_str() {
             "" => call,
             id => call.query("versionId", id),
         }
     }
 
-    async fn whole(&self, place: Place<'_>, current: &Current, way: Way) -> Result<Tried, Failure> {
+    async fn whole(
+        &self,
+        place: ImportedVersion<'_>,
+        current: &Current,
+        way: EtagStrategy,
+    ) -> Result<CopyAttempt, Failure> {
         let _permit = self.permits.acquire().await;
         let call = self
             .read(Method::GET, place)
             .header("x-amz-checksum-mode", "ENABLED");
         let (head, mut body) = match self.source.stream(call.clone()).await {
             Err(failure) if failure.exit == Exit::NotFound => {
-                return Ok(Tried::Copied(Copied::Gone));
+                return Ok(CopyAttempt::Copied(Copied::Gone));
             }
             answer => answer.map_err(at_source)?,
         };
-        let seen = Seen::of(&head, place.version.size);
+        let seen = SourceObjectInfo::of(&head, place.version.size);
         if seen.is_in_parts() {
-            return Ok(Tried::Changed(seen));
+            return Ok(CopyAttempt::Changed(seen));
         }
         let mut wanted = self.headers(place, &head).await?;
         let known = headers::checksum(&head).filter(|(name, _)| is_known_checksum(name));
         let has_checksum = known.is_some();
         wanted.extend(known);
         let of_etag = unhex::<16>(&seen.etag)
-            .filter(|_| way == Way::SameEtag && !headers::has_opaque_etag(&head));
+            .filter(|_| way == EtagStrategy::SameEtag && !headers::has_opaque_etag(&head));
         let md5 = match of_etag {
             None if !has_checksum => {
                 // An unread response would time out in the meantime.
@@ -212,23 +224,25 @@ impl Transfer<'_> {
             }
             of_etag => of_etag,
         };
-        let mut put = Call::new(Method::PUT).bucket(self.into).key(place.key);
+        let mut put = ClientCall::new(Method::PUT)
+            .bucket(self.into)
+            .key(place.key);
         if let Some(md5) = md5 {
             put = put.header("content-md5", BASE64.encode(md5));
         }
-        let content = Content::response(body, seen.bytes);
+        let content = CallBody::response(body, seen.bytes);
         let put = conditions(put, current)
             .copied(wanted)
             .content(content, Some(self.progress.clone()));
         let (answer, _) = self.here.send(put).await?;
-        Ok(Tried::Copied(Copied::Object {
+        Ok(CopyAttempt::Copied(Copied::Object {
             etag: etag_of(&answer),
             bytes: seen.bytes,
         }))
     }
 
     /// The MD5 of what the source sends.
-    pub async fn md5(&self, call: Call) -> Result<[u8; 16], Failure> {
+    pub async fn md5(&self, call: ClientCall) -> Result<[u8; 16], Failure> {
         let (_, mut body) = self.source.stream(call).await.map_err(at_source)?;
         let mut digest = Md5::new();
         while let Some(data) = self.source.read(&mut body).await.map_err(at_source)? {
@@ -240,7 +254,7 @@ impl Transfer<'_> {
     /// Headers of the write that stores an object with these headers.
     pub async fn headers(
         &self,
-        place: Place<'_>,
+        place: ImportedVersion<'_>,
         source: &HeaderMap,
     ) -> Result<HeaderMap, Failure> {
         let modified = headers::modified_ms(source, place.version.modified_ms);
@@ -252,7 +266,7 @@ impl Transfer<'_> {
     /// Tags and lock of the version with these headers.
     pub async fn attributes(
         &self,
-        place: Place<'_>,
+        place: ImportedVersion<'_>,
         source: &HeaderMap,
     ) -> Result<Attributes, Failure> {
         let call = |method| self.read(method, place);
@@ -264,7 +278,7 @@ impl Transfer<'_> {
     }
 }
 
-pub fn conditions(call: Call, current: &Current) -> Call {
+pub fn conditions(call: ClientCall, current: &Current) -> ClientCall {
     match current {
         Current::Nothing => call.header_if("if-none-match", Some("*")),
         Current::Object { etag } => call.header_if("if-match", Some(&format!("\"{etag}\""))),

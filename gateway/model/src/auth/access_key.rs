@@ -26,7 +26,7 @@ use super::body_key::{BodyKey, Derivation};
 use super::principal::Principal;
 use super::session::SessionKey;
 use super::signature_v2;
-use super::signature_v4::{Scope, SignError, Signer, SigningKey};
+use super::signature_v4::{SignError, Signer, SigningKey, SigningScope};
 use crate::object::encryption::keys::MasterKey;
 
 /// Truncates an unauthenticated access key for display, because people paste secrets into the wrong
@@ -46,7 +46,7 @@ struct Secret {
     text: SecretString,
     /// The last derived signing key. It changes once a day, and deriving it costs a tenth of a
     /// small request.
-    derived: Mutex<Option<(Scope, SigningKey)>>,
+    derived: Mutex<Option<(SigningScope, SigningKey)>>,
     /// Whether it has signed a request since the last `KeyStore::take_used`.
     is_used: AtomicBool,
 }
@@ -87,7 +87,7 @@ impl AccessKey {
         self.secret.is_used.swap(false, Ordering::Relaxed)
     }
 
-    pub fn signing_key(&self, scope: &Scope) -> SigningKey {
+    pub fn signing_key(&self, scope: &SigningScope) -> SigningKey {
         let mut derived = self.secret.derived.lock();
         match &*derived {
             Some((for_scope, key)) if for_scope == scope => key.clone(),
@@ -100,8 +100,8 @@ impl AccessKey {
     }
 
     /// Signs with Signature Version 2.
-    pub fn sign_v2(&self, text: &[u8]) -> signature_v2::Signature {
-        signature_v2::Signature::of(self.secret.text.expose_secret(), text)
+    pub fn sign_v2(&self, text: &[u8]) -> signature_v2::V2Signature {
+        signature_v2::V2Signature::of(self.secret.text.expose_secret(), text)
     }
 
     /// Checks in constant time whether a token for the HTTP port was signed with this key.
@@ -175,7 +175,7 @@ impl fmt::Debug for AccessKey {
 }
 
 /// Looks up the key for a signature.
-pub trait Keys {
+pub trait KeyLookup {
     fn get(&self, access_key: &str) -> Option<Arc<AccessKey>>;
 
     /// The key for a session token. Fails where sessions are not accepted.
@@ -187,7 +187,7 @@ pub trait Keys {
 /// Finds the key that a signature refers to. `token` is the request's session token; an empty one
 /// is ignored.
 pub fn find(
-    keys: &dyn Keys,
+    keys: &dyn KeyLookup,
     access_key: &str,
     token: Option<&str>,
 ) -> Result<Arc<AccessKey>, AuthError> {
@@ -290,13 +290,13 @@ impl KeyStore {
     }
 }
 
-impl Keys for KeyStore {
+impl KeyLookup for KeyStore {
     fn get(&self, access_key: &str) -> Option<Arc<AccessKey>> {
         KeyStore::get(self, access_key)
     }
 }
 
-impl Keys for Arc<KeyStore> {
+impl KeyLookup for Arc<KeyStore> {
     fn get(&self, access_key: &str) -> Option<Arc<AccessKey>> {
         KeyStore::get(self, access_key)
     }
@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn new_secret_takes_effect_immediately() {
         let store = KeyStore::new();
-        let scope = |date: &str| Scope {
+        let scope = |date: &str| SigningScope {
             date: date.into(),
             region: "r".into(),
             service: "s3".into(),

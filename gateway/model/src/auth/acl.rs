@@ -14,28 +14,32 @@
 
 use super::action::Action;
 use super::permit::BucketRules;
-use super::principal::{DEFAULT_TENANT, Principal, Role, owner_id};
+use super::principal::{DEFAULT_TENANT, Principal, PrincipalRole, owner_id};
 use crate::object::acl::{Acl, Grantee, ObjectAcl, Owner, Permission};
 
 /// Which ACL governs an action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Of {
+enum AclKind {
     Bucket,
     Object,
 }
 
 /// The permission that allows an action. `None`: no ACL allows it.
-fn needed(action: Action) -> Option<(Of, Permission)> {
+fn needed(action: Action) -> Option<(AclKind, Permission)> {
     Some(match action {
         Action::ListBucket | Action::ListBucketVersions | Action::ListBucketMultipartUploads => {
-            (Of::Bucket, Permission::Read)
+            (AclKind::Bucket, Permission::Read)
         }
-        Action::PutObject => (Of::Bucket, Permission::Write),
-        Action::GetBucketAcl => (Of::Bucket, Permission::ReadAcp),
-        Action::PutBucketAcl => (Of::Bucket, Permission::WriteAcp),
-        Action::GetObject | Action::GetObjectVersion => (Of::Object, Permission::Read),
-        Action::GetObjectAcl | Action::GetObjectVersionAcl => (Of::Object, Permission::ReadAcp),
-        Action::PutObjectAcl | Action::PutObjectVersionAcl => (Of::Object, Permission::WriteAcp),
+        Action::PutObject => (AclKind::Bucket, Permission::Write),
+        Action::GetBucketAcl => (AclKind::Bucket, Permission::ReadAcp),
+        Action::PutBucketAcl => (AclKind::Bucket, Permission::WriteAcp),
+        Action::GetObject | Action::GetObjectVersion => (AclKind::Object, Permission::Read),
+        Action::GetObjectAcl | Action::GetObjectVersionAcl => {
+            (AclKind::Object, Permission::ReadAcp)
+        }
+        Action::PutObjectAcl | Action::PutObjectVersionAcl => {
+            (AclKind::Object, Permission::WriteAcp)
+        }
         _ => return None,
     })
 }
@@ -43,7 +47,7 @@ fn needed(action: Action) -> Option<(Of, Permission)> {
 /// Whether the object's owner and ACL govern this action, so that the object must be looked up
 /// first. The bucket's owner governs all other actions.
 pub fn asks_object(action: Action) -> bool {
-    matches!(needed(action), Some((Of::Object, _)))
+    matches!(needed(action), Some((AclKind::Object, _)))
         || matches!(
             action,
             Action::GetObjectAttributes | Action::GetObjectVersionAttributes
@@ -84,8 +88,8 @@ pub fn granted(
         return Granted::Nothing;
     };
     let acl = match of {
-        Of::Bucket => rules.acl.as_ref(),
-        Of::Object => object.and_then(|object| object.acl.as_ref()),
+        AclKind::Bucket => rules.acl.as_ref(),
+        AclKind::Object => object.and_then(|object| object.acl.as_ref()),
     };
     let ignores_public = rules.block.is_some_and(|block| block.ignore_public_acls);
     acl.map_or(Granted::Nothing, |acl| {
@@ -94,14 +98,14 @@ pub fn granted(
 }
 
 fn of_acl(acl: &Acl, who: &Principal, needed: Permission, ignores_public: bool) -> Granted {
-    let has_key = who.role != Role::Nobody;
+    let has_key = who.role != PrincipalRole::Nobody;
     let to = |grantee: &Grantee| match grantee {
         Grantee::AllUsers if !ignores_public => Granted::ToCaller,
         Grantee::AuthenticatedUsers if !ignores_public && has_key => Granted::ToCaller,
         Grantee::Id(id) if has_key && who.is_owner(id) => Granted::ToCaller,
         // Root has the ID of the default tenant. Its grants do not extend to that tenant's other
         // users.
-        Grantee::Id(_) if who.role == Role::User && who.tenant == DEFAULT_TENANT => {
+        Grantee::Id(_) if who.role == PrincipalRole::User && who.tenant == DEFAULT_TENANT => {
             Granted::Nothing
         }
         Grantee::Id(id) if has_key && *id == owner_id(who.tenant) => Granted::ToTenant,
@@ -119,7 +123,7 @@ mod tests {
     use minikv_base::ids::TenantId;
 
     use super::*;
-    use crate::object::acl::{Asked, Canned, Grant, Ownership};
+    use crate::object::acl::{Canned, Grant, Ownership, RequestedAcl};
     use crate::object::public_access::PublicAccessBlock;
 
     fn rules(ownership: Ownership, acl: Option<Acl>) -> BucketRules {
@@ -225,7 +229,7 @@ mod tests {
     /// ACLs are disabled on new buckets, and can be disabled again later.
     #[test]
     fn disabled_or_blocked_acls_grant_nothing() {
-        let public = Asked::Canned(Canned::PublicRead).acl("owner", "owner");
+        let public = RequestedAcl::Canned(Canned::PublicRead).acl("owner", "owner");
         let mut rules = rules(Ownership::ObjectWriter, public);
         let nobody = &**Principal::nobody();
         let may = |rules: &BucketRules| granted(rules, None, nobody, Action::ListBucket);

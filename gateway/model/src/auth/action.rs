@@ -124,7 +124,7 @@ actions! {
 
 /// The kind of resource that an action applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Scope {
+pub enum ActionScope {
     /// No bucket.
     Service,
     Bucket,
@@ -132,7 +132,7 @@ pub enum Scope {
 }
 
 impl Action {
-    pub const fn scope(self) -> Scope {
+    pub const fn scope(self) -> ActionScope {
         match self {
             Action::ListAllMyBuckets
             | Action::ReadStatus
@@ -142,7 +142,7 @@ impl Action {
             | Action::ManagePolicies
             | Action::ManageQuotas
             | Action::ReadUsage
-            | Action::ReadAudit => Scope::Service,
+            | Action::ReadAudit => ActionScope::Service,
             Action::GetObject
             | Action::GetObjectVersion
             | Action::PutObject
@@ -167,8 +167,8 @@ impl Action {
             | Action::PutObjectLegalHold
             | Action::BypassGovernanceRetention
             | Action::AbortMultipartUpload
-            | Action::ListMultipartUploadParts => Scope::Object,
-            _ => Scope::Bucket,
+            | Action::ListMultipartUploadParts => ActionScope::Object,
+            _ => ActionScope::Bucket,
         }
     }
 }

@@ -12,7 +12,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use zeroize::Zeroizing;
 
-use super::access_key::Keys;
+use super::access_key::KeyLookup;
 use super::authenticate::AuthError;
 use super::principal::Principal;
 
@@ -25,7 +25,7 @@ pub fn of_headers(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Returns the principal for these credentials, or `AuthError::Signature` if the secret is wrong.
-pub fn authenticate(credentials: &str, keys: &dyn Keys) -> Result<Arc<Principal>, AuthError> {
+pub fn authenticate(credentials: &str, keys: &dyn KeyLookup) -> Result<Arc<Principal>, AuthError> {
     let decoded = BASE64
         .decode(credentials)
         .map_err(|_| AuthError::Signature)?;
@@ -36,7 +36,11 @@ pub fn authenticate(credentials: &str, keys: &dyn Keys) -> Result<Arc<Principal>
 }
 
 /// Returns the key's principal if the secret is correct.
-pub fn check(access_key: &str, secret: &str, keys: &dyn Keys) -> Result<Arc<Principal>, AuthError> {
+pub fn check(
+    access_key: &str,
+    secret: &str,
+    keys: &dyn KeyLookup,
+) -> Result<Arc<Principal>, AuthError> {
     let key = keys.get(access_key);
     let key = key.ok_or_else(|| AuthError::UnknownKey(access_key.to_owned()))?;
     match key.has_secret(secret) {

@@ -23,7 +23,7 @@ use ring::hmac;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::access_key::Keys;
+use super::access_key::KeyLookup;
 use super::authenticate::AuthError;
 use super::principal::Principal;
 use super::session::Session;
@@ -122,7 +122,7 @@ pub fn claimed_key(token: &str) -> Option<String> {
 pub fn authenticate(
     audience: Audience,
     token: &str,
-    keys: &dyn Keys,
+    keys: &dyn KeyLookup,
     now: u64,
 ) -> Result<Arc<Principal>, AuthError> {
     let invalid = || AuthError::Token;

@@ -9,8 +9,8 @@ use http::HeaderMap;
 
 use super::canonical;
 use super::claim::Version;
-use super::logged::FoundBuckets;
-use super::principal::{Principal, Role};
+use super::principal::{Principal, PrincipalRole};
+use super::request_buckets::RequestBuckets;
 use crate::object::requester::{Requester, WriteMethod};
 
 /// An authenticated caller with its request. Cheap to clone.
@@ -18,7 +18,7 @@ use crate::object::requester::{Requester, WriteMethod};
 pub struct Caller {
     principal: Arc<Principal>,
     request: Arc<CallerRequest>,
-    said: Option<Arc<Said>>,
+    said: Option<Arc<CallParams>>,
     overrides: Option<Arc<[Override]>>,
     method: WriteMethod,
     has_ended_upload: bool,
@@ -32,7 +32,7 @@ pub type Override = (&'static str, Option<String>);
 /// document. Policies evaluate these instead of the request's headers and query, which have no
 /// effect on the call.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Said {
+pub struct CallParams {
     /// Parameters, under their S3 names.
     pub query: Vec<(&'static str, String)>,
     pub headers: Vec<(&'static str, String)>,
@@ -44,7 +44,7 @@ const OF_SENDER: [&str; 2] = ["referer", "user-agent"];
 #[derive(Debug)]
 struct CallerRequest {
     facts: RequestFacts,
-    buckets: FoundBuckets,
+    buckets: RequestBuckets,
 }
 
 /// The attributes of a request whose signature has been verified.
@@ -65,11 +65,11 @@ pub struct RequestFacts {
     /// In seconds since 1970.
     pub now: u64,
     /// `None` for an anonymous request.
-    pub signature: Option<Signature>,
+    pub signature: Option<SignatureInfo>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Signature {
+pub struct SignatureInfo {
     pub version: Version,
     /// `REST-HEADER`, `REST-QUERY-STRING` or `POST`.
     pub kind: &'static str,
@@ -125,7 +125,7 @@ impl Caller {
             principal,
             request: Arc::new(CallerRequest {
                 facts: request,
-                buckets: FoundBuckets::default(),
+                buckets: RequestBuckets::default(),
             }),
             said: None,
             overrides: None,
@@ -145,7 +145,7 @@ impl Caller {
     }
 
     /// The same caller and request, for a call with these parameters.
-    pub fn saying(&self, said: Said) -> Caller {
+    pub fn saying(&self, said: CallParams) -> Caller {
         Caller {
             said: Some(Arc::new(said)),
             ..self.clone()
@@ -189,7 +189,7 @@ impl Caller {
     /// The origin that the change feed records with this caller's writes.
     pub fn origin(&self) -> bytes::Bytes {
         let principal = match self.role {
-            Role::Nobody => "Anonymous",
+            PrincipalRole::Nobody => "Anonymous",
             _ => self.user_name(),
         };
         Requester::encode(principal, self.request().address, self.method)
@@ -215,7 +215,7 @@ impl Caller {
                     now: 0,
                     signature: None,
                 },
-                buckets: FoundBuckets::nobodys(),
+                buckets: RequestBuckets::nobodys(),
             })
         });
         Caller {
@@ -298,7 +298,7 @@ impl Caller {
     }
 
     /// The buckets that the request has resolved.
-    pub fn buckets(&self) -> &FoundBuckets {
+    pub fn buckets(&self) -> &RequestBuckets {
         &self.request.buckets
     }
 }

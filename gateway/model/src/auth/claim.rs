@@ -8,16 +8,16 @@
 use http::header::{AUTHORIZATION, ToStrError};
 use http::{HeaderMap, HeaderValue};
 
-use super::signature_v4::{ALGORITHM, MAX_EXPIRES, Scope};
+use super::signature_v4::{ALGORITHM, MAX_EXPIRES, SigningScope};
 use super::{bearer, canonical, session};
 use crate::object::dates;
 
 /// A signature and what it covers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Claim {
+pub struct V4Claim {
     pub access_key: String,
     /// Day, region, service.
-    pub scope: Scope,
+    pub scope: SigningScope,
     /// Lower-case, sorted, separated by semicolons.
     pub signed_headers: String,
     /// Hex digits.
@@ -167,7 +167,10 @@ pub fn version(
 }
 
 /// Reads a signature of Version 4. `None`: the request is anonymous. `query`: its decoded pairs.
-pub fn read(headers: &HeaderMap, query: &[(String, String)]) -> Result<Option<Claim>, ClaimError> {
+pub fn read(
+    headers: &HeaderMap,
+    query: &[(String, String)],
+) -> Result<Option<V4Claim>, ClaimError> {
     match version(headers, query)? {
         None => return Ok(None),
         Some(Version::V2) => return Err(ClaimError::SignatureV2),
@@ -185,7 +188,7 @@ pub fn read(headers: &HeaderMap, query: &[(String, String)]) -> Result<Option<Cl
 }
 
 /// `key/date/region/service/aws4_request`. The key may contain slashes.
-pub(super) fn parse_credential(text: &str) -> Option<(String, Scope)> {
+pub(super) fn parse_credential(text: &str) -> Option<(String, SigningScope)> {
     let mut parts = text.rsplitn(5, '/');
     let end = parts.next()?;
     let (service, region, date) = (parts.next()?, parts.next()?, parts.next()?);
@@ -197,7 +200,7 @@ pub(super) fn parse_credential(text: &str) -> Option<(String, Scope)> {
     {
         return None;
     }
-    let scope = Scope {
+    let scope = SigningScope {
         date: date.to_owned(),
         region: region.to_owned(),
         service: service.to_owned(),
@@ -238,7 +241,7 @@ fn check_signature(text: &str) -> Result<(), &'static str> {
     }
 }
 
-fn from_header(text: &str, headers: &HeaderMap) -> Result<Claim, ClaimError> {
+fn from_header(text: &str, headers: &HeaderMap) -> Result<V4Claim, ClaimError> {
     let Some(fields) = text
         .strip_prefix(ALGORITHM)
         .filter(|rest| rest.starts_with([' ', '\t']))
@@ -280,7 +283,7 @@ fn from_header(text: &str, headers: &HeaderMap) -> Result<Claim, ClaimError> {
             &amz_date[..8]
         )));
     }
-    Ok(Claim {
+    Ok(V4Claim {
         access_key,
         scope,
         signed_headers: signed_headers.to_owned(),
@@ -311,7 +314,7 @@ fn date_of(headers: &HeaderMap) -> Result<(String, u64), ClaimError> {
     }
 }
 
-fn from_query(query: &[(String, String)]) -> Result<Claim, ClaimError> {
+fn from_query(query: &[(String, String)]) -> Result<V4Claim, ClaimError> {
     let one = |wanted: &str| {
         let mut values = query
             .iter()
@@ -361,7 +364,7 @@ fn from_query(query: &[(String, String)]) -> Result<Claim, ClaimError> {
     check_signed_headers(signed_headers).map_err(query_error)?;
     let signature = one("X-Amz-Signature")?;
     check_signature(signature).map_err(query_error)?;
-    Ok(Claim {
+    Ok(V4Claim {
         access_key,
         scope,
         signed_headers: signed_headers.to_owned(),

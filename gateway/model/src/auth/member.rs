@@ -9,25 +9,25 @@
 //!   the key has a policy     it must allow it, too                    it must allow it, too
 //! ```
 //! Always true: these values are immutable. When users, keys or policies change, requests get a new
-//! `Member` (`tenancy::identity`).
+//! `DirectoryUser` (`tenancy::identity`).
 
 use std::sync::Arc;
 
 use super::acl::{self, Granted};
 use super::action::Action;
 use super::caller::Caller;
-use super::facts::{CallFacts, SaidTags};
-use super::permit::{Decision, Reason, Target};
-use super::policy::{Policy, Question, Resource, Verdict, Who};
+use super::condition_values::{CallFacts, ObjectContext};
+use super::permit::{AccessTarget, Decision, Reason};
+use super::policy::{Policy, PolicyCaller, PolicyQuery, PolicyVerdict, Resource};
 use super::principal::account_number;
 
 /// See the module documentation.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Member {
+pub struct DirectoryUser {
     /// The user's name, unique in its tenant.
     pub user: Arc<str>,
     /// The user's permissions.
-    pub policies: Vec<Attached>,
+    pub policies: Vec<AttachedPolicy>,
     /// The key's own policy, if it restricts the user's permissions.
     pub narrowed_by: Option<Arc<Policy>>,
     /// When the key expires, in ms since 1970.
@@ -40,25 +40,25 @@ pub struct Member {
 
 /// A policy under the name with which it was attached.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Attached {
+pub struct AttachedPolicy {
     pub name: Arc<str>,
     pub policy: Arc<Policy>,
 }
 
-impl Member {
+impl DirectoryUser {
     /// The combined decision of the user's policies and the key's policy.
-    pub fn says(&self, question: &Question<'_>) -> Option<Decision> {
+    pub fn says(&self, question: &PolicyQuery<'_>) -> Option<Decision> {
         let narrowed = self.narrowed_by.as_ref();
         match narrowed.map(|policy| policy.says(question)) {
-            None | Some(Verdict::Allow(_)) => {}
+            None | Some(PolicyVerdict::Allow(_)) => {}
             Some(_) => return Some(Decision::Denied(Reason::KeyPolicy)),
         }
         let mut allowed = None;
-        for Attached { name, policy } in &self.policies {
+        for AttachedPolicy { name, policy } in &self.policies {
             let reason = |statement| Reason::UserPolicy(name.clone(), statement);
             match policy.says(question) {
-                Verdict::Deny(statement) => return Some(Decision::Denied(reason(statement))),
-                Verdict::Allow(statement) if allowed.is_none() => {
+                PolicyVerdict::Deny(statement) => return Some(Decision::Denied(reason(statement))),
+                PolicyVerdict::Allow(statement) if allowed.is_none() => {
                     allowed = Some(Decision::Allowed(reason(statement)));
                 }
                 _ => {}
@@ -70,17 +70,17 @@ impl Member {
 
 pub(super) fn decide(
     caller: &Caller,
-    member: &Member,
+    member: &DirectoryUser,
     action: Action,
-    target: &Target<'_>,
-    tags: SaidTags<'_>,
+    target: &AccessTarget<'_>,
+    tags: ObjectContext<'_>,
 ) -> Decision {
     let (tenant, resource, rules) = match *target {
-        Target::Service { bucket } => {
+        AccessTarget::Service { bucket } => {
             let resource = bucket.map_or(Resource::Service, Resource::Bucket);
             (caller.tenant, resource, None)
         }
-        Target::Bucket {
+        AccessTarget::Bucket {
             name,
             tenant,
             rules,
@@ -96,8 +96,8 @@ pub(super) fn decide(
         }
     };
     let (account, here) = (account_number(caller.tenant), account_number(tenant));
-    let question = Question {
-        who: Who::Somebody {
+    let question = PolicyQuery {
+        who: PolicyCaller::Somebody {
             account: &account,
             user: Some(&member.user),
             canonical_id: caller.canonical_id(),
@@ -115,12 +115,14 @@ pub(super) fn decide(
         return denied;
     }
     let of_bucket = rules.and_then(|rules| rules.policy.as_ref());
-    let said = of_bucket.map_or(Verdict::Nothing, |policy| policy.says(&question));
+    let said = of_bucket.map_or(PolicyVerdict::Nothing, |policy| policy.says(&question));
     let other = rules.and_then(|rules| acl::other_owner(rules, tags.acl, action));
     let is_home = caller.tenant == other.map_or(tenant, |other| other.tenant);
     let said = match said {
         // The bucket owner cannot grant access to an object with a different owner.
-        Verdict::Allow(_) | Verdict::AllowAccount(_) if other.is_some() => Verdict::Nothing,
+        PolicyVerdict::Allow(_) | PolicyVerdict::AllowAccount(_) if other.is_some() => {
+            PolicyVerdict::Nothing
+        }
         said => said,
     };
     let granted = rules.map_or(Granted::Nothing, |rules| {
@@ -128,13 +130,15 @@ pub(super) fn decide(
     });
     let is_blocked = rules.is_some_and(|rules| rules.blocks_public()) && caller.tenant != tenant;
     match (said, of_user) {
-        (Verdict::Deny(statement), _) => Decision::Denied(Reason::BucketPolicy(statement)),
+        (PolicyVerdict::Deny(statement), _) => Decision::Denied(Reason::BucketPolicy(statement)),
         (_, Some(allowed)) if is_home => allowed,
-        (Verdict::Allow(statement), None) if is_home => {
+        (PolicyVerdict::Allow(statement), None) if is_home => {
             Decision::Allowed(Reason::BucketPolicy(statement))
         }
         (_, None) if is_home && granted == Granted::ToCaller => Decision::Allowed(Reason::Acl),
-        (Verdict::Nothing, _) if granted == Granted::Nothing => Decision::Denied(Reason::Nothing),
+        (PolicyVerdict::Nothing, _) if granted == Granted::Nothing => {
+            Decision::Denied(Reason::Nothing)
+        }
         (_, Some(_)) if is_blocked => Decision::Denied(Reason::PublicAccessBlock),
         (_, Some(allowed)) => allowed,
         (_, None) => Decision::Denied(Reason::Nothing),
@@ -148,7 +152,7 @@ mod tests {
 
     use super::*;
     use crate::auth::permit::{BucketRules, permit};
-    use crate::auth::policy::{Kind, builtin};
+    use crate::auth::policy::{PolicyKind, builtin};
     use crate::auth::principal::{Principal, owner_id};
     use crate::object::acl::{Acl, Grant, Grantee, Ownership, Permission};
 
@@ -157,11 +161,11 @@ mod tests {
 
     fn user(policies: &[&str], narrowed_by: Option<&str>) -> Principal {
         let policy = |name: &str| Arc::new(builtin::find(name).unwrap().policy.clone());
-        let attached = policies.iter().map(|name| Attached {
+        let attached = policies.iter().map(|name| AttachedPolicy {
             name: (*name).into(),
             policy: policy(name),
         });
-        let member = Member {
+        let member = DirectoryUser {
             user: "alice".into(),
             policies: attached.collect(),
             narrowed_by: narrowed_by.map(policy),
@@ -173,7 +177,7 @@ mod tests {
     }
 
     fn may(who: &Principal, action: Action, tenant: TenantId, rules: &BucketRules) -> bool {
-        let target = Target::Bucket {
+        let target = AccessTarget::Bucket {
             name: "bucket",
             tenant,
             owner: "bob",
@@ -181,7 +185,7 @@ mod tests {
             key: Some("key"),
         };
         let caller = Caller::alone(who.clone());
-        permit(&caller, action, &target, SaidTags::default()).is_ok()
+        permit(&caller, action, &target, ObjectContext::default()).is_ok()
     }
 
     fn rules(effect: &str) -> BucketRules {
@@ -190,7 +194,7 @@ mod tests {
              \"arn:aws:iam::000000000001:user/alice\"}},\"Action\":\"s3:GetObject\",\"Resource\":\"arn:aws:s3:::bucket/*\"}}}}"
         );
         BucketRules {
-            policy: Some(Policy::parse(text.as_bytes(), Kind::Bucket("bucket")).unwrap()),
+            policy: Some(Policy::parse(text.as_bytes(), PolicyKind::Bucket("bucket")).unwrap()),
             ..BucketRules::default()
         }
     }

@@ -12,11 +12,11 @@ use minikv_base::steps;
 use super::acl::{self, Granted};
 pub use super::action::Action;
 use super::caller::Caller;
-use super::facts::{CallFacts, SaidTags};
-use super::logged::LoggedBucket;
+use super::condition_values::{CallFacts, ObjectContext};
 use super::member;
-use super::policy::{Policy, Question, Resource, Verdict, Who};
-use super::principal::{Role, account_number};
+use super::policy::{Policy, PolicyCaller, PolicyQuery, PolicyVerdict, Resource};
+use super::principal::{PrincipalRole, account_number};
+use super::request_buckets::LoggedBucket;
 use crate::object::acl::{Acl, Ownership};
 use crate::object::public_access::PublicAccessBlock;
 
@@ -26,7 +26,7 @@ pub struct Denied;
 
 /// The resource that an action applies to.
 #[derive(Clone, Copy, Debug)]
-pub enum Target<'a> {
+pub enum AccessTarget<'a> {
     /// No existing bucket: listing all buckets, or creating one with this name.
     Service { bucket: Option<&'a str> },
     Bucket {
@@ -121,8 +121,8 @@ const MENDING: [Action; 4] = [
 pub fn permit(
     caller: &Caller,
     action: Action,
-    target: &Target<'_>,
-    tags: SaidTags<'_>,
+    target: &AccessTarget<'_>,
+    tags: ObjectContext<'_>,
 ) -> Result<(), Denied> {
     match decide(caller, action, target, tags) {
         Decision::Allowed(_) => Ok(()),
@@ -171,8 +171,8 @@ impl Reason {
 pub fn decide(
     caller: &Caller,
     action: Action,
-    target: &Target<'_>,
-    tags: SaidTags<'_>,
+    target: &AccessTarget<'_>,
+    tags: ObjectContext<'_>,
 ) -> Decision {
     // Check this first: nothing below may give a session more than its own policies allow.
     if let Some(session) = &caller.session
@@ -180,10 +180,10 @@ pub fn decide(
     {
         return Decision::Denied(Reason::SessionPolicy);
     }
-    if let Target::Bucket { rules, .. } = target
+    if let AccessTarget::Bucket { rules, .. } = target
         && rules.unreadable.is_some()
     {
-        return match caller.role == Role::Root && MENDING.contains(&action) {
+        return match caller.role == PrincipalRole::Root && MENDING.contains(&action) {
             true => Decision::Allowed(Reason::Root),
             false => Decision::Denied(Reason::Unreadable),
         };
@@ -192,18 +192,18 @@ pub fn decide(
         return member::decide(caller, member, action, target, tags);
     }
     let (name, tenant, owner, rules, key) = match *target {
-        Target::Service { .. } if caller.role == Role::Nobody => {
+        AccessTarget::Service { .. } if caller.role == PrincipalRole::Nobody => {
             return Decision::Denied(Reason::Nothing);
         }
         // Users from the config file have access to their buckets, but not to server
         // administration.
-        Target::Service { .. }
-            if caller.role != Role::Root && !action.name().starts_with("s3:") =>
+        AccessTarget::Service { .. }
+            if caller.role != PrincipalRole::Root && !action.name().starts_with("s3:") =>
         {
             return Decision::Denied(Reason::Nothing);
         }
-        Target::Service { .. } => return Decision::Allowed(Reason::Owner),
-        Target::Bucket {
+        AccessTarget::Service { .. } => return Decision::Allowed(Reason::Owner),
+        AccessTarget::Bucket {
             name,
             tenant,
             owner,
@@ -215,10 +215,10 @@ pub fn decide(
     let (owners_tenant, owner) = other.map_or((tenant, owner), |other| (other.tenant, &other.id));
     let is_home = caller.tenant == owners_tenant;
     let own = match caller.role {
-        Role::Root => Some(Reason::Root),
-        Role::TenantAdmin => is_home.then_some(Reason::Owner),
-        Role::User => (is_home && caller.is_owner(owner)).then_some(Reason::Owner),
-        Role::Member | Role::Nobody => None,
+        PrincipalRole::Root => Some(Reason::Root),
+        PrincipalRole::TenantAdmin => is_home.then_some(Reason::Owner),
+        PrincipalRole::User => (is_home && caller.is_owner(owner)).then_some(Reason::Owner),
+        PrincipalRole::Member | PrincipalRole::Nobody => None,
     };
     let is_blocked = || caller.tenant != tenant && rules.blocks_public();
     let of_acl = || match acl::granted(rules, tags.acl, caller, action) {
@@ -234,19 +234,21 @@ pub fn decide(
         return Decision::Allowed(Reason::Owner);
     }
     let (account, here) = (account_number(caller.tenant), account_number(tenant));
-    let question = Question {
+    let question = PolicyQuery {
         who: match caller.role {
-            Role::Nobody => Who::Nobody,
-            Role::Root => Who::Somebody {
+            PrincipalRole::Nobody => PolicyCaller::Nobody,
+            PrincipalRole::Root => PolicyCaller::Somebody {
                 account: &account,
                 user: None,
                 canonical_id: caller.canonical_id(),
             },
-            Role::TenantAdmin | Role::User | Role::Member => Who::Somebody {
-                account: &account,
-                user: Some(&caller.access_key),
-                canonical_id: caller.canonical_id(),
-            },
+            PrincipalRole::TenantAdmin | PrincipalRole::User | PrincipalRole::Member => {
+                PolicyCaller::Somebody {
+                    account: &account,
+                    user: Some(&caller.access_key),
+                    canonical_id: caller.canonical_id(),
+                }
+            }
         },
         action,
         resource: match key {
@@ -261,17 +263,19 @@ pub fn decide(
     };
     let said = policy.says(&question);
     match (said, own) {
-        (Verdict::Deny(statement), _) => Decision::Denied(Reason::BucketPolicy(statement)),
+        (PolicyVerdict::Deny(statement), _) => Decision::Denied(Reason::BucketPolicy(statement)),
         (_, Some(reason)) => Decision::Allowed(reason),
         // The bucket owner cannot grant access to an object with a different owner.
-        (Verdict::Allow(_) | Verdict::AllowAccount(_), None) if other.is_some() => of_acl(),
-        (Verdict::Allow(_) | Verdict::AllowAccount(_), None) if is_blocked() => {
+        (PolicyVerdict::Allow(_) | PolicyVerdict::AllowAccount(_), None) if other.is_some() => {
+            of_acl()
+        }
+        (PolicyVerdict::Allow(_) | PolicyVerdict::AllowAccount(_), None) if is_blocked() => {
             Decision::Denied(Reason::PublicAccessBlock)
         }
-        (Verdict::Allow(statement) | Verdict::AllowAccount(statement), None) => {
+        (PolicyVerdict::Allow(statement) | PolicyVerdict::AllowAccount(statement), None) => {
             Decision::Allowed(Reason::BucketPolicy(statement))
         }
-        (Verdict::Nothing, None) => of_acl(),
+        (PolicyVerdict::Nothing, None) => of_acl(),
     }
 }
 
@@ -279,15 +283,15 @@ pub fn decide(
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::auth::policy::Kind;
+    use crate::auth::policy::PolicyKind;
     use crate::auth::principal::Principal;
-    use crate::object::acl::{Asked, Canned, ObjectAcl, Owner};
+    use crate::object::acl::{Canned, ObjectAcl, Owner, RequestedAcl};
 
     const HOME: TenantId = TenantId(1);
     const ABROAD: TenantId = TenantId(2);
 
     fn rules(policy: &str) -> BucketRules {
-        let policy = Policy::parse(policy.as_bytes(), Kind::Bucket("bucket")).unwrap();
+        let policy = Policy::parse(policy.as_bytes(), PolicyKind::Bucket("bucket")).unwrap();
         BucketRules {
             policy: Some(policy),
             ..BucketRules::default()
@@ -296,7 +300,7 @@ mod tests {
 
     /// The decision for alice's bucket in the `HOME` tenant.
     fn decided(who: &Principal, action: Action, rules: &BucketRules) -> Decision {
-        let target = Target::Bucket {
+        let target = AccessTarget::Bucket {
             name: "bucket",
             tenant: HOME,
             owner: "alice",
@@ -307,7 +311,7 @@ mod tests {
             &Caller::alone(who.clone()),
             action,
             &target,
-            SaidTags::default(),
+            ObjectContext::default(),
         )
     }
 
@@ -403,7 +407,7 @@ mod tests {
                 tenant: ABROAD,
                 id: "bob".into(),
             });
-            let target = Target::Bucket {
+            let target = AccessTarget::Bucket {
                 name: "bucket",
                 tenant: HOME,
                 owner: "alice",
@@ -411,13 +415,13 @@ mod tests {
                 key: Some("key"),
             };
             let kept = ObjectAcl { owner, acl };
-            let said = SaidTags {
+            let said = ObjectContext {
                 acl: Some(&kept),
-                ..SaidTags::default()
+                ..ObjectContext::default()
             };
             permit(&Caller::alone(who.clone()), action, &target, said).is_ok()
         };
-        let to_owner = Asked::Canned(Canned::BucketOwnerRead).acl("bob", "alice");
+        let to_owner = RequestedAcl::Canned(Canned::BucketOwnerRead).acl("bob", "alice");
         for (ownership, is_his) in [
             (Ownership::ObjectWriter, true),
             (Ownership::BucketOwnerEnforced, false),

@@ -32,14 +32,14 @@ enum Condition {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Policy {
+pub struct PostPolicy {
     expires_at: u64,
     conditions: Vec<Condition>,
 }
 
 /// Why an upload is rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum PolicyError {
+pub enum PostPolicyError {
     #[error("Invalid Policy: {0}")]
     Malformed(&'static str),
     /// Includes the line number.
@@ -62,45 +62,49 @@ pub struct Length {
     pub most: u64,
 }
 
-impl Policy {
+impl PostPolicy {
     /// From the form's field: base64 of JSON.
-    pub fn read(base64: &str) -> Result<Policy, PolicyError> {
+    pub fn read(base64: &str) -> Result<PostPolicy, PostPolicyError> {
         let plain: String = base64.split_ascii_whitespace().collect();
         let json = BASE64
             .decode(plain)
-            .map_err(|_| PolicyError::Malformed("it is not base64"))?;
+            .map_err(|_| PostPolicyError::Malformed("it is not base64"))?;
         let json = text::read(&json, Syntax::Json)?;
-        let json: Value =
-            serde_json::from_str(&json).map_err(|error| PolicyError::Json(error.to_string()))?;
+        let json: Value = serde_json::from_str(&json)
+            .map_err(|error| PostPolicyError::Json(error.to_string()))?;
         let Value::Object(object) = &json else {
-            return Err(PolicyError::Malformed("Invalid JSON: it is not an object"));
+            return Err(PostPolicyError::Malformed(
+                "Invalid JSON: it is not an object",
+            ));
         };
         let (mut expiration, mut conditions) = (None, None);
         for (name, value) in object {
             let slot = match name.to_ascii_lowercase().as_str() {
                 "expiration" => &mut expiration,
                 "conditions" => &mut conditions,
-                _ => return Err(PolicyError::Malformed("it has an unknown member")),
+                _ => return Err(PostPolicyError::Malformed("it has an unknown member")),
             };
             if slot.replace(value).is_some() {
-                return Err(PolicyError::Malformed("a member appears more than once"));
+                return Err(PostPolicyError::Malformed(
+                    "a member appears more than once",
+                ));
             }
         }
         let expires_at = expiration
-            .ok_or(PolicyError::Malformed("Policy missing expiration."))?
+            .ok_or(PostPolicyError::Malformed("Policy missing expiration."))?
             .as_str()
             .and_then(dates::parse_rfc3339)
-            .ok_or(PolicyError::Malformed(
+            .ok_or(PostPolicyError::Malformed(
                 "Invalid 'expiration' value: it must be a time like 2026-12-31T00:00:00Z",
             ))?;
         let listed = conditions
             .and_then(Value::as_array)
-            .ok_or(PolicyError::Malformed("Policy missing conditions."))?;
+            .ok_or(PostPolicyError::Malformed("Policy missing conditions."))?;
         let mut conditions = Vec::with_capacity(listed.len());
         for value in listed {
             read_condition(value, &mut conditions)?;
         }
-        Ok(Policy {
+        Ok(PostPolicy {
             expires_at: expires_at / 1_000,
             conditions,
         })
@@ -112,9 +116,9 @@ impl Policy {
         &self,
         fields: &[(String, String)],
         now: u64,
-    ) -> Result<Option<Length>, PolicyError> {
+    ) -> Result<Option<Length>, PostPolicyError> {
         if self.expires_at < now {
-            return Err(PolicyError::Expired);
+            return Err(PostPolicyError::Expired);
         }
         let value_of = |field: &str| {
             let found = fields.iter().find(|(name, _)| name == field);
@@ -158,13 +162,13 @@ impl Policy {
             .collect();
         match extra.is_empty() {
             true => Ok(length),
-            false => Err(PolicyError::Extra(extra.join(", "))),
+            false => Err(PostPolicyError::Extra(extra.join(", "))),
         }
     }
 }
 
-fn failed(kind: &str, field: &str, value: &str) -> PolicyError {
-    PolicyError::Failed(serde_json::json!([kind, format!("${field}"), value]).to_string())
+fn failed(kind: &str, field: &str, value: &str) -> PostPolicyError {
+    PostPolicyError::Failed(serde_json::json!([kind, format!("${field}"), value]).to_string())
 }
 
 /// A Content-Type with commas is a list, and each type must start with the value.
@@ -176,8 +180,8 @@ fn starts(field: &str, value: &str, with: &str) -> bool {
     }
 }
 
-fn read_condition(value: &Value, out: &mut Vec<Condition>) -> Result<(), PolicyError> {
-    let odd = PolicyError::Malformed("Invalid Condition");
+fn read_condition(value: &Value, out: &mut Vec<Condition>) -> Result<(), PostPolicyError> {
+    let odd = PostPolicyError::Malformed("Invalid Condition");
     match value {
         Value::Object(pairs) if !pairs.is_empty() => {
             for (field, value) in pairs {
@@ -199,7 +203,7 @@ fn read_condition(value: &Value, out: &mut Vec<Condition>) -> Result<(), PolicyE
                 .to_ascii_lowercase();
             if kind == "content-length-range" {
                 let (Some(least), Some(most)) = (number(first), number(second)) else {
-                    return Err(PolicyError::Malformed("Invalid content-length-range"));
+                    return Err(PostPolicyError::Malformed("Invalid content-length-range"));
                 };
                 out.push(Condition::Length { least, most });
                 return Ok(());
@@ -235,10 +239,10 @@ mod tests {
 
     const NOW: u64 = 1_795_000_000; // 2026-11-18
 
-    fn policy(conditions: &str) -> Result<Policy, PolicyError> {
+    fn policy(conditions: &str) -> Result<PostPolicy, PostPolicyError> {
         let json =
             format!("{{\"expiration\":\"2026-12-01T00:00:00.000Z\",\"conditions\":{conditions}}}");
-        Policy::read(&BASE64.encode(json))
+        PostPolicy::read(&BASE64.encode(json))
     }
 
     fn fields(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -296,17 +300,17 @@ mod tests {
         let extra = fields(&[("bucket", "b"), ("key", "k"), ("x-amz-meta-a", "1")]);
         assert_eq!(
             policy.allow(&extra, NOW),
-            Err(PolicyError::Extra("x-amz-meta-a".into()))
+            Err(PostPolicyError::Extra("x-amz-meta-a".into()))
         );
         // A field that the signer required must be present.
         assert!(matches!(
             policy.allow(&fields(&[("bucket", "b")]), NOW),
-            Err(PolicyError::Failed(_))
+            Err(PostPolicyError::Failed(_))
         ));
         let no_bucket = self::policy(r#"[{"key":"k"}]"#).unwrap();
         assert!(matches!(
             no_bucket.allow(&fields(&[("bucket", "b"), ("key", "k")]), NOW),
-            Err(PolicyError::Extra(_))
+            Err(PostPolicyError::Extra(_))
         ));
     }
 
@@ -314,7 +318,10 @@ mod tests {
     fn policy_expires_at_its_expiration_time() {
         let policy = policy("[]").unwrap();
         assert_eq!(policy.allow(&[], 1_796_083_200), Ok(None));
-        assert_eq!(policy.allow(&[], 1_796_083_201), Err(PolicyError::Expired));
+        assert_eq!(
+            policy.allow(&[], 1_796_083_201),
+            Err(PostPolicyError::Expired)
+        );
     }
 
     #[test]
@@ -331,7 +338,7 @@ mod tests {
             "[[\"eq\",\"key\",\"a\"]]",
         ] {
             assert!(
-                matches!(policy(conditions), Err(PolicyError::Malformed(_))),
+                matches!(policy(conditions), Err(PostPolicyError::Malformed(_))),
                 "{conditions}"
             );
         }
@@ -347,31 +354,31 @@ mod tests {
         ] {
             assert!(
                 matches!(
-                    Policy::read(&BASE64.encode(json)),
-                    Err(PolicyError::Malformed(_) | PolicyError::Json(_))
+                    PostPolicy::read(&BASE64.encode(json)),
+                    Err(PostPolicyError::Malformed(_) | PostPolicyError::Json(_))
                 ),
                 "{json}"
             );
         }
-        assert!(Policy::read("%%%").is_err());
+        assert!(PostPolicy::read("%%%").is_err());
         assert!(matches!(
-            Policy::read(&BASE64.encode("{\n\"expiration”: 1}")),
-            Err(PolicyError::Text(TextError::MixedQuotes { line: 2 }))
+            PostPolicy::read(&BASE64.encode("{\n\"expiration”: 1}")),
+            Err(PostPolicyError::Text(TextError::MixedQuotes { line: 2 }))
         ));
-        let comma = Policy::read(&BASE64.encode("{\n\"conditions\": [],\n}"));
+        let comma = PostPolicy::read(&BASE64.encode("{\n\"conditions\": [],\n}"));
         let said = comma.unwrap_err().to_string();
         assert!(said.contains("trailing comma at line 3"), "{said}");
         // Python's isoformat().
         let offset = r#"{"expiration":"2026-12-01T02:00:00+02:00","conditions":[]}"#;
-        let read = Policy::read(&BASE64.encode(offset)).unwrap();
+        let read = PostPolicy::read(&BASE64.encode(offset)).unwrap();
         assert_eq!(read.expires_at, 1_796_083_200);
         // PowerShell's [Text.Encoding]::Unicode.
         let policy = r#"{"expiration":"2026-12-01T00:00:00Z","conditions":[]}"#;
         let wide: Vec<u8> = policy.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert!(Policy::read(&BASE64.encode(wide)).is_ok());
+        assert!(PostPolicy::read(&BASE64.encode(wide)).is_ok());
         let loud = r#"{"EXPIRATION":"2026-12-01T00:00:00Z","CONDITIONS":[]}"#;
         assert!(
-            Policy::read(&BASE64.encode(loud)).is_ok(),
+            PostPolicy::read(&BASE64.encode(loud)).is_ok(),
             "names are not case-sensitive"
         );
     }

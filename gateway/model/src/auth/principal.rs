@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use minikv_base::ids::TenantId;
 
-use super::member::Member;
+use super::member::DirectoryUser;
 use super::policy::Policy;
 use super::session::Session;
 
@@ -12,7 +12,7 @@ use super::session::Session;
 pub const DEFAULT_TENANT: TenantId = TenantId(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Role {
+pub enum PrincipalRole {
     /// The root key: may do everything in every tenant.
     Root,
     /// May do everything within its own tenant.
@@ -32,11 +32,11 @@ pub struct Principal {
     /// Its access key; a name for callers without a key (the demo tenant).
     pub access_key: Arc<str>,
     pub tenant: TenantId,
-    pub role: Role,
+    pub role: PrincipalRole,
     /// Its canonical ID, which owns everything it creates.
     owner: Arc<str>,
-    /// The directory's record of a `Role::Member`. `None` for other roles.
-    pub member: Option<Arc<Member>>,
+    /// The directory's record of a `PrincipalRole::Member`. `None` for other roles.
+    pub member: Option<Arc<DirectoryUser>>,
     /// The name of its tenant, if that tenant has its own bucket namespace (`tenancy::tenant`).
     pub own_names: Option<Arc<str>>,
     /// Set for a caller with temporary credentials or a token. All other fields then describe its
@@ -50,7 +50,7 @@ impl Principal {
         Principal {
             access_key: access_key.into(),
             tenant: DEFAULT_TENANT,
-            role: Role::Root,
+            role: PrincipalRole::Root,
             owner: owner_id(DEFAULT_TENANT).into(),
             member: None,
             own_names: None,
@@ -64,7 +64,7 @@ impl Principal {
             Arc::new(Principal {
                 access_key: "".into(),
                 tenant: TenantId(0),
-                role: Role::Nobody,
+                role: PrincipalRole::Nobody,
                 owner: "anonymous".into(),
                 member: None,
                 own_names: None,
@@ -78,7 +78,7 @@ impl Principal {
         Principal {
             access_key: name.into(),
             tenant,
-            role: Role::TenantAdmin,
+            role: PrincipalRole::TenantAdmin,
             owner: owner_id(tenant).into(),
             member: None,
             own_names: None,
@@ -91,7 +91,7 @@ impl Principal {
         Principal {
             access_key: access_key.into(),
             tenant,
-            role: Role::User,
+            role: PrincipalRole::User,
             owner: canonical_id.into(),
             member: None,
             own_names: None,
@@ -104,12 +104,12 @@ impl Principal {
         access_key: &str,
         tenant: TenantId,
         canonical_id: &str,
-        member: Member,
+        member: DirectoryUser,
     ) -> Principal {
         Principal {
             access_key: access_key.into(),
             tenant,
-            role: Role::Member,
+            role: PrincipalRole::Member,
             owner: canonical_id.into(),
             member: Some(Arc::new(member)),
             own_names: None,

@@ -60,8 +60,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::auth::policy::{Kind, Policy};
-    use crate::object::acl::{Asked, Canned, Ownership};
+    use crate::auth::policy::{Policy, PolicyKind};
+    use crate::object::acl::{Canned, Ownership, RequestedAcl};
     use crate::object::public_access::PublicAccessBlock;
 
     /// A statement for everyone, with `more` replacing its fields.
@@ -80,7 +80,7 @@ mod tests {
     fn with_policy(statements: &[Value]) -> BucketRules {
         let text = json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
         BucketRules {
-            policy: Some(Policy::parse(text.as_bytes(), Kind::Bucket("b")).unwrap()),
+            policy: Some(Policy::parse(text.as_bytes(), PolicyKind::Bucket("b")).unwrap()),
             ..BucketRules::default()
         }
     }
@@ -147,7 +147,7 @@ mod tests {
     fn acl_is_public_unless_it_is_disabled_ignored_or_denied() {
         let with_acl = |canned, rules| BucketRules {
             ownership: Some(Ownership::ObjectWriter),
-            acl: Asked::Canned(canned).acl("owner", "owner"),
+            acl: RequestedAcl::Canned(canned).acl("owner", "owner"),
             ..rules
         };
         let none = BucketRules::default;

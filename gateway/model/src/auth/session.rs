@@ -30,10 +30,10 @@ use super::access_key::AccessKey;
 use super::action::Action;
 use super::authenticate::AuthError;
 use super::caller::Caller;
-use super::facts::{CallFacts, SaidTags};
-use super::permit::Target;
-use super::policy::{Kind, Policy, Question, Resource, Verdict, Who};
-use super::principal::{Role, account_number};
+use super::condition_values::{CallFacts, ObjectContext};
+use super::permit::AccessTarget;
+use super::policy::{Policy, PolicyCaller, PolicyKind, PolicyQuery, PolicyVerdict, Resource};
+use super::principal::{PrincipalRole, account_number};
 use crate::object::encryption::keys::{MasterKey, MasterKeyId};
 use crate::object::encryption::ring::KeyRing;
 
@@ -63,7 +63,7 @@ pub struct Session {
 }
 
 /// The credentials returned to a client.
-pub struct Credentials {
+pub struct TemporaryCredentials {
     pub access_key: String,
     pub secret_key: SecretString,
     pub token: String,
@@ -78,7 +78,7 @@ pub struct Credentials {
 #[error(
     "the policies of this session need {0} bytes in its token, but the limit is {LONGEST_BODY}: use wildcards or fewer statements"
 )]
-pub struct TooLarge(pub usize);
+pub struct TokenTooLarge(pub usize);
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -99,18 +99,18 @@ impl Session {
         &self,
         caller: &Caller,
         action: Action,
-        target: &Target<'_>,
-        tags: SaidTags<'_>,
+        target: &AccessTarget<'_>,
+        tags: ObjectContext<'_>,
     ) -> bool {
         if self.policies.is_empty() {
             return true;
         }
         let (tenant, resource) = match *target {
-            Target::Service { bucket } => {
+            AccessTarget::Service { bucket } => {
                 let resource = bucket.map_or(Resource::Service, Resource::Bucket);
                 (caller.tenant, resource)
             }
-            Target::Bucket {
+            AccessTarget::Bucket {
                 name, tenant, key, ..
             } => {
                 let object = |key| Resource::Object { bucket: name, key };
@@ -118,10 +118,10 @@ impl Session {
             }
         };
         let (account, here) = (account_number(caller.tenant), account_number(tenant));
-        let question = Question {
-            who: Who::Somebody {
+        let question = PolicyQuery {
+            who: PolicyCaller::Somebody {
                 account: &account,
-                user: (caller.role != Role::Root).then(|| caller.user_name()),
+                user: (caller.role != PrincipalRole::Root).then(|| caller.user_name()),
                 canonical_id: caller.canonical_id(),
             },
             action,
@@ -133,7 +133,7 @@ impl Session {
             },
         };
         let mut policies = self.policies.iter();
-        policies.all(|policy| matches!(policy.says(&question), Verdict::Allow(_)))
+        policies.all(|policy| matches!(policy.says(&question), PolicyVerdict::Allow(_)))
     }
 }
 
@@ -178,7 +178,7 @@ pub fn make(
     parent: &AccessKey,
     master: &MasterKey,
     session: &Session,
-) -> Result<Credentials, TooLarge> {
+) -> Result<TemporaryCredentials, TokenTooLarge> {
     let policies = session.policies.iter();
     let body = Body {
         parent: parent.principal().access_key.to_string(),
@@ -190,11 +190,11 @@ pub fn make(
     let body =
         serde_json::to_vec(&body).expect("strings, numbers and lists always serialize to JSON");
     if body.len() > LONGEST_BODY {
-        return Err(TooLarge(body.len()));
+        return Err(TokenTooLarge(body.len()));
     }
     let key = parent.session_key(master);
     let tag = hmac::sign(&key.0, &signed(&session.access_key, &body));
-    Ok(Credentials {
+    Ok(TemporaryCredentials {
         access_key: session.access_key.to_string(),
         secret_key: key.secret(&session.access_key),
         token: BASE64URL.encode([&master.id().0[..], tag.as_ref(), &body].concat()),
@@ -235,7 +235,7 @@ pub fn open(
         return Err(AuthError::TokenExpired);
     }
     let policies = body.policies.iter();
-    let policies = policies.map(|text| Policy::parse(text.as_bytes(), Kind::User));
+    let policies = policies.map(|text| Policy::parse(text.as_bytes(), PolicyKind::User));
     let session = Session {
         access_key: access_key.into(),
         issued: body.issued,
@@ -256,7 +256,7 @@ mod tests {
 
     use super::*;
     use crate::auth::principal::Principal;
-    use crate::auth::signature_v2::Signature;
+    use crate::auth::signature_v2::V2Signature;
 
     const READ: &str = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"s3:Get*","Resource":"*"}}"#;
 
@@ -269,13 +269,13 @@ mod tests {
         Arc::new(AccessKey::new(Principal::root(name), secret))
     }
 
-    fn made(parent: &AccessKey) -> (Session, Credentials) {
+    fn made(parent: &AccessKey) -> (Session, TemporaryCredentials) {
         let session = Session {
             access_key: "ASIA1".into(),
             issued: 1_000,
             expires: 4_600,
             role: Some("reader/ci".into()),
-            policies: vec![Policy::parse(READ.as_bytes(), Kind::User).unwrap()],
+            policies: vec![Policy::parse(READ.as_bytes(), PolicyKind::User).unwrap()],
             of_console: false,
         };
         let ring = ring();
@@ -293,7 +293,7 @@ mod tests {
         };
         let key = open(4_599).unwrap();
         assert_eq!(key.principal().session.as_deref(), Some(&session));
-        let signature = Signature::of(made.secret_key.expose_secret(), b"text");
+        let signature = V2Signature::of(made.secret_key.expose_secret(), b"text");
         assert!(key.sign_v2(b"text").matches(signature.as_str()));
         assert_eq!(open(4_600).unwrap_err(), AuthError::TokenExpired);
         assert_eq!(claimed_parent(&made.token).as_deref(), Some("ALICE"));
@@ -350,7 +350,7 @@ mod tests {
             issued: 0,
             expires: 1,
             role: None,
-            policies: vec![Policy::parse(READ.as_bytes(), Kind::User).unwrap()],
+            policies: vec![Policy::parse(READ.as_bytes(), PolicyKind::User).unwrap()],
             of_console: false,
         };
         let session = Arc::new(session);
@@ -363,16 +363,16 @@ mod tests {
             let of_session = Caller::alone(parent.in_session(session.clone()));
             let parent = Caller::alone(parent);
             for action in Action::ALL {
-                let bucket = Target::Bucket {
+                let bucket = AccessTarget::Bucket {
                     name: "bucket",
                     tenant: home,
                     owner: "alice",
                     rules: &rules,
                     key: Some("key"),
                 };
-                let service = Target::Service { bucket: None };
+                let service = AccessTarget::Service { bucket: None };
                 for target in [bucket, service] {
-                    let may = |who| permit(who, *action, &target, SaidTags::default()).is_ok();
+                    let may = |who| permit(who, *action, &target, ObjectContext::default()).is_ok();
                     let reads = action.name().starts_with("s3:Get");
                     assert_eq!(may(&of_session), may(&parent) && reads, "{action:?}");
                 }

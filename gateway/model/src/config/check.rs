@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::error::ConfigError;
 use super::users::is_access_key;
-use super::{Config, ListenAddr, Network, TlsMode};
+use super::{Config, IpNetwork, ListenAddr, TlsMode};
 use crate::object::origin::is_address;
 
 /// Applies to non-loopback addresses.
@@ -100,7 +100,7 @@ pub fn startable(config: &Config) -> Result<(), ConfigError> {
             return Err(ConfigError::InvalidUrl { key, name });
         }
     }
-    let is_network = |text: &&String| text.parse::<Network>().is_ok();
+    let is_network = |text: &&String| text.parse::<IpNetwork>().is_ok();
     if let Some(other) = config.trusted_proxies.iter().find(|text| !is_network(text)) {
         return Err(ConfigError::InvalidProxy {
             name: other.clone(),

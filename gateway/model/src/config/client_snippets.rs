@@ -7,7 +7,7 @@
 use clap::ValueEnum;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Client {
+pub enum SnippetClient {
     /// AWS CLI: commands that create the profile `minikv`
     Aws,
     /// Python
@@ -70,23 +70,23 @@ pub struct Access<'a> {
     pub region: &'a str,
 }
 
-pub fn snippet(client: Client, to: &Access<'_>) -> String {
+pub fn snippet(client: SnippetClient, to: &Access<'_>) -> String {
     match client {
-        Client::Aws => aws(to),
-        Client::Boto3 => boto3(to),
-        Client::Rclone => rclone(to),
-        Client::Mc => mc(to),
-        Client::S3cmd => s3cmd(to),
-        Client::S5cmd => s5cmd(to),
-        Client::Restic => restic(to),
-        Client::Duckdb => duckdb(to),
-        Client::Pyarrow => pyarrow(to),
-        Client::Spark => spark(to),
-        Client::Delta => delta(to),
-        Client::Terraform => terraform(to),
-        Client::Litestream => litestream(to),
-        Client::Loki => loki(to),
-        Client::Velero => velero(to),
+        SnippetClient::Aws => aws(to),
+        SnippetClient::Boto3 => boto3(to),
+        SnippetClient::Rclone => rclone(to),
+        SnippetClient::Mc => mc(to),
+        SnippetClient::S3cmd => s3cmd(to),
+        SnippetClient::S5cmd => s5cmd(to),
+        SnippetClient::Restic => restic(to),
+        SnippetClient::Duckdb => duckdb(to),
+        SnippetClient::Pyarrow => pyarrow(to),
+        SnippetClient::Spark => spark(to),
+        SnippetClient::Delta => delta(to),
+        SnippetClient::Terraform => terraform(to),
+        SnippetClient::Litestream => litestream(to),
+        SnippetClient::Loki => loki(to),
+        SnippetClient::Velero => velero(to),
     }
 }
 
@@ -513,7 +513,7 @@ mod tests {
 
     fn all(endpoint: &str, ca: Option<&str>) -> String {
         let mut text = String::new();
-        for client in Client::value_variants() {
+        for client in SnippetClient::value_variants() {
             let to = Access {
                 endpoint: Endpoint(endpoint),
                 access: "ACCESSKEY",

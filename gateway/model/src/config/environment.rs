@@ -55,7 +55,7 @@ impl Environment {
     }
 
     /// The value of `name`, or the content of the file that `name_FILE` names.
-    pub fn get_or_file(&self, name: &str) -> Result<Option<(String, Origin)>, ConfigError> {
+    pub fn get_or_file(&self, name: &str) -> Result<Option<(String, SettingOrigin)>, ConfigError> {
         let file_variable = format!("{name}_FILE");
         let file = self.get(&file_variable);
         let file = file.and_then(|value| minio::files::path_of(&file_variable, value));
@@ -64,12 +64,15 @@ impl Environment {
             (Some(_), Some(_)) => Err(ConfigError::BothForms {
                 variable: name.to_owned(),
             }),
-            (Some(value), None) => Ok(Some((value.to_owned(), Origin::Variable(name.to_owned())))),
+            (Some(value), None) => Ok(Some((
+                value.to_owned(),
+                SettingOrigin::Variable(name.to_owned()),
+            ))),
             (None, Some(path)) => match text_file::read(&path, Syntax::Plain) {
                 // Editors and `echo` add a newline that does not belong to the secret.
                 Ok(text) => Ok(Some((
                     text.trim_end_matches(['\r', '\n']).to_owned(),
-                    Origin::Variable(file_variable),
+                    SettingOrigin::Variable(file_variable),
                 ))),
                 Err(cause) => Err(ConfigError::ValueFile {
                     variable: file_variable,
@@ -83,7 +86,7 @@ impl Environment {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Origin {
+pub enum SettingOrigin {
     Default,
     /// Includes the line number, if known.
     File(PathBuf, Option<usize>),
@@ -91,14 +94,14 @@ pub enum Origin {
     Flag(String),
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Origin::Default => write!(f, "default"),
-            Origin::File(path, Some(line)) => write!(f, "{}:{line}", path.display()),
-            Origin::File(path, None) => write!(f, "{}", path.display()),
-            Origin::Variable(name) => write!(f, "{name}"),
-            Origin::Flag(name) => write!(f, "--{name}"),
+            SettingOrigin::Default => write!(f, "default"),
+            SettingOrigin::File(path, Some(line)) => write!(f, "{}:{line}", path.display()),
+            SettingOrigin::File(path, None) => write!(f, "{}", path.display()),
+            SettingOrigin::Variable(name) => write!(f, "{name}"),
+            SettingOrigin::Flag(name) => write!(f, "--{name}"),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use super::environment::Origin;
+use super::environment::SettingOrigin;
 
 /// Ends the process with exit code 78.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +25,7 @@ pub enum ConfigError {
     #[error("{origin}: unknown key `{key}`{}", did_you_mean(nearest))]
     UnknownKey {
         key: String,
-        origin: Origin,
+        origin: SettingOrigin,
         nearest: Option<String>,
     },
     #[error("{origin}: `{key}` cannot be {value}: {what}")]
@@ -33,7 +33,7 @@ pub enum ConfigError {
         key: String,
         /// Redacted if the value is a secret.
         value: String,
-        origin: Origin,
+        origin: SettingOrigin,
         what: String,
     },
     #[error("cannot read {path}, specified by {variable}: {cause}")]

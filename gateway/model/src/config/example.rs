@@ -81,7 +81,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::config::{Config, Environment, ListenAddr, load, sources::Given};
+    use crate::config::{Config, Environment, ListenAddr, load, sources::ConfigArguments};
 
     fn path() -> std::path::PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../config.example.toml")
@@ -100,9 +100,9 @@ mod tests {
     /// The example enables the demo and changes nothing else.
     #[test]
     fn example_file_is_the_demo() {
-        let given = Given {
+        let given = ConfigArguments {
             config: Some(path()),
-            ..Given::default()
+            ..ConfigArguments::default()
         };
         let loaded = load(&given, &Environment::default()).unwrap();
         let expected = Config {

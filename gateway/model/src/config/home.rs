@@ -82,7 +82,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::config::load;
-    use crate::config::sources::{Given, data_dir};
+    use crate::config::sources::{ConfigArguments, data_dir};
 
     #[test]
     fn only_a_leading_home_component_is_expanded() {
@@ -133,7 +133,9 @@ mod tests {
             ("MINIO_CONFIG_ENV_FILE", "~/env"),
             ("MINIO_ROOT_PASSWORD_FILE", "~/secret"),
         ]);
-        let config = load(&Given::default(), &environment).unwrap().config;
+        let config = load(&ConfigArguments::default(), &environment)
+            .unwrap()
+            .config;
         assert_eq!(config.data_dir, home.join("data"));
         assert_eq!(config.keyring, Some(home.join("ring")));
         assert_eq!(config.tls_cert, Some(home.join("public.crt")));
@@ -143,9 +145,9 @@ mod tests {
             ("tls-cert", "~/c".to_owned()),
             ("tls-key", "~/k".to_owned()),
         ];
-        let given = Given {
+        let given = ConfigArguments {
             flags,
-            ..Given::default()
+            ..ConfigArguments::default()
         };
         let environment = variables(&[("MINIO_VOLUMES", "~/volume")]);
         let config = load(&given, &environment).unwrap().config;

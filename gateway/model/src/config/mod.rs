@@ -38,14 +38,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use documented::documented;
-pub use environment::{Environment, Origin};
+pub use environment::{Environment, SettingOrigin};
 pub use error::ConfigError;
-pub use network::Network;
+pub use network::IpNetwork;
 use serde::{Deserialize, Serialize};
-pub use sources::{Loaded, load};
+pub use sources::{LoadedConfig, load};
 pub use telemetry::Telemetry;
 pub use users::User;
-pub use value::{Engine, Fsync, ListenAddr, LogFormat, MinioPolicyDialect, Role, Secret, TlsMode};
+pub use value::{
+    Engine, Fsync, ListenAddr, LogFormat, MinioPolicyDialect, Secret, ServerRole, TlsMode,
+};
 
 use crate::object::acl::Ownership;
 pub use crate::object::nearest;
@@ -61,7 +63,7 @@ documented! {
         /// Role of this server: node (stores data) or gateway (serves clients for a cluster and stores nothing on disk).
         ///
         /// A gateway requires `join`, with a token from `minikv cluster token --role gateway`.
-        pub role: Role,
+        pub role: ServerRole,
         /// Listen address of the S3 port.
         ///
         /// `:9000` listens on all interfaces. An address that other machines can reach requires root credentials that cannot be guessed.
@@ -199,7 +201,7 @@ documented! {
         /// Limits and timeouts for clients.
         pub limits: Limits,
         /// Storage sizes and intervals.
-        pub store: Store,
+        pub store: StoreConfig,
     }
 }
 
@@ -235,7 +237,7 @@ documented! {
 documented! {
     #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-    pub struct Store {
+    pub struct StoreConfig {
         /// Maximum size of a log segment; the first segments are 4 MiB. 0 means 1/64 of the disk, up to 256 MiB.
         pub segment_mib: u32,
         /// Memory for the memtables (overlays), which hold rows that have not been checkpointed yet.
@@ -255,9 +257,9 @@ documented! {
     }
 }
 
-impl Default for Store {
-    fn default() -> Store {
-        Store {
+impl Default for StoreConfig {
+    fn default() -> StoreConfig {
+        StoreConfig {
             segment_mib: 0,
             overlay_mib: 64,
             block_cache_mib: 64,
@@ -273,7 +275,7 @@ impl Default for Config {
     fn default() -> Config {
         Config {
             data_dir: PathBuf::from("./minikv-data"),
-            role: Role::default(),
+            role: ServerRole::default(),
             s3_addr: ListenAddr::loopback(9000),
             http_addr: ListenAddr::loopback(9001),
             kv_addr: None,
@@ -317,7 +319,7 @@ impl Default for Config {
             log_format: LogFormat::default(),
             users: Vec::new(),
             limits: Limits::default(),
-            store: Store::default(),
+            store: StoreConfig::default(),
         }
     }
 }

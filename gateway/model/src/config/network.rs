@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Network {
+pub struct IpNetwork {
     /// IPv4 addresses are stored as IPv4-mapped IPv6 addresses.
     first: Ipv6Addr,
     bits: u32,
@@ -17,10 +17,10 @@ fn wide(address: IpAddr) -> Ipv6Addr {
     }
 }
 
-impl FromStr for Network {
+impl FromStr for IpNetwork {
     type Err = ();
 
-    fn from_str(text: &str) -> Result<Network, ()> {
+    fn from_str(text: &str) -> Result<IpNetwork, ()> {
         let (address, bits) = match text.split_once('/') {
             Some((address, bits)) => (address, Some(bits.parse::<u32>().map_err(|_| ())?)),
             None => (text, None),
@@ -31,7 +31,7 @@ impl FromStr for Network {
             IpAddr::V6(_) => (128, 0),
         };
         match bits.unwrap_or(longest) {
-            bits if bits <= longest => Ok(Network {
+            bits if bits <= longest => Ok(IpNetwork {
                 first: wide(address),
                 bits: before + bits,
             }),
@@ -40,7 +40,7 @@ impl FromStr for Network {
     }
 }
 
-impl Network {
+impl IpNetwork {
     pub fn contains(&self, address: IpAddr) -> bool {
         let differ = self.first.to_bits() ^ wide(address).to_bits();
         differ.leading_zeros() >= self.bits
@@ -65,7 +65,7 @@ mod tests {
             ("2001:db8::/32", "2001:db8:1::1", true),
             ("::/0", "2001:db8::1", true),
         ] {
-            let network: Network = network.parse().unwrap();
+            let network: IpNetwork = network.parse().unwrap();
             assert_eq!(
                 network.contains(address.parse().unwrap()),
                 inside,
@@ -73,7 +73,7 @@ mod tests {
             );
         }
         for bad in ["", "10.0.0.0/33", "10.0.0", "proxy", "10.0.0.0/", "::1/129"] {
-            assert_eq!(bad.parse::<Network>(), Err(()), "{bad}");
+            assert_eq!(bad.parse::<IpNetwork>(), Err(()), "{bad}");
         }
     }
 }

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use super::environment::Origin;
+use super::environment::SettingOrigin;
 use super::error::ConfigError;
-use super::{Config, Role, TlsMode};
+use super::{Config, ServerRole, TlsMode};
 
 /// Settings that apply only to storage nodes.
 const OF_NODES: &[&str] = &[
@@ -27,9 +27,9 @@ const OF_NODES: &[&str] = &[
 /// Returns a warning if any settings are ignored.
 pub fn check(
     config: &Config,
-    origins: &BTreeMap<&'static str, Origin>,
+    origins: &BTreeMap<&'static str, SettingOrigin>,
 ) -> Result<Vec<String>, ConfigError> {
-    if config.role == Role::Node {
+    if config.role == ServerRole::Node {
         return Ok(Vec::new());
     }
     let is_given = |join: &super::Secret| !join.expose().trim().is_empty();
@@ -40,10 +40,10 @@ pub fn check(
         return Err(ConfigError::GatewayTls);
     }
     let given = OF_NODES.iter();
-    let given: Vec<(&str, &Origin)> = given
+    let given: Vec<(&str, &SettingOrigin)> = given
         .filter_map(|setting| Some((*setting, origins.get(setting)?)))
         .collect();
-    let is_flag = |(_, origin): &&(&str, &Origin)| matches!(origin, Origin::Flag(_));
+    let is_flag = |(_, origin): &&(&str, &SettingOrigin)| matches!(origin, SettingOrigin::Flag(_));
     if let Some((setting, _)) = given.iter().find(is_flag) {
         return Err(ConfigError::GatewayFlag {
             setting: (*setting).to_owned(),
@@ -64,14 +64,17 @@ pub fn check(
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::config::sources::Given;
-    use crate::config::{Environment, Loaded, load};
+    use crate::config::sources::ConfigArguments;
+    use crate::config::{Environment, LoadedConfig, load};
 
-    fn start(flags: &[(&'static str, &str)], set: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
+    fn start(
+        flags: &[(&'static str, &str)],
+        set: &[(&str, &str)],
+    ) -> Result<LoadedConfig, ConfigError> {
         let flags = flags.iter().map(|(name, value)| (*name, (*value).into()));
-        let given = Given {
+        let given = ConfigArguments {
             flags: flags.chain([("role", "gateway".into())]).collect(),
-            ..Given::default()
+            ..ConfigArguments::default()
         };
         load(&given, &Environment::of(set))
     }

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use super::documented::Field;
-use super::{Config, Limits, Store, minio};
+use super::{Config, Limits, StoreConfig, minio};
 
 #[derive(Clone, Debug)]
 pub struct Setting {
@@ -15,7 +15,8 @@ pub struct Setting {
 }
 
 /// The tables of the file.
-pub const SECTIONS: &[(&str, &[Field])] = &[("limits", Limits::FIELDS), ("store", Store::FIELDS)];
+pub const SECTIONS: &[(&str, &[Field])] =
+    &[("limits", Limits::FIELDS), ("store", StoreConfig::FIELDS)];
 
 /// Variables that other programs read, too.
 const ALIASES: &[(&str, &str)] = &[

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use toml::{Table, Value};
 
-use super::environment::{Environment, Origin};
+use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
 use super::nearest::nearest;
 use super::settings::{SECTIONS, Setting, settings};
@@ -36,7 +36,7 @@ const OTHER_VARIABLES: &[&str] = &[
 ];
 
 #[derive(Clone, Debug, Default)]
-pub struct Given {
+pub struct ConfigArguments {
     pub config: Option<PathBuf>,
     /// Key and value.
     pub flags: Vec<(&'static str, String)>,
@@ -47,32 +47,38 @@ pub struct Given {
 }
 
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedConfig {
     pub config: Config,
     pub telemetry: Telemetry,
     /// The origin of every setting that does not use its default.
-    pub origins: BTreeMap<&'static str, Origin>,
+    pub origins: BTreeMap<&'static str, SettingOrigin>,
     /// For example, variables that look like typos.
     pub warnings: Vec<String>,
 }
 
-impl Loaded {
-    pub fn origin(&self, path: &str) -> Origin {
-        self.origins.get(path).cloned().unwrap_or(Origin::Default)
+impl LoadedConfig {
+    pub fn origin(&self, path: &str) -> SettingOrigin {
+        self.origins
+            .get(path)
+            .cloned()
+            .unwrap_or(SettingOrigin::Default)
     }
 }
 
 /// Settings with their values and origins.
-type Layer = Vec<(&'static Setting, Value, Origin)>;
+type Layer = Vec<(&'static Setting, Value, SettingOrigin)>;
 
 /// Reads all sources and validates the result.
-pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigError> {
+pub fn load(
+    given: &ConfigArguments,
+    environment: &Environment,
+) -> Result<LoadedConfig, ConfigError> {
     let mut warnings = Vec::new();
     let environment = &minio::files::read_variables(environment, &mut warnings)?;
     warnings.extend(likely_mistakes(environment));
     let mut layers = Layer::new();
     if let Some(path) = default_data_dir(environment) {
-        let origin = Origin::Variable("STATE_DIRECTORY".into());
+        let origin = SettingOrigin::Variable("STATE_DIRECTORY".into());
         layers.extend(found("data-dir").map(|s| (s, Value::String(path), origin)));
     }
     let variable = || environment.get("MINIKV_CONFIG").map(PathBuf::from);
@@ -90,7 +96,7 @@ pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigEr
     stronger.extend(from_flags(given, environment, &mut warnings)?);
 
     let keys = |layer: &Layer| layer.iter().map(|(setting, ..)| setting.path).collect();
-    let ours = minio::Ours {
+    let ours = minio::NativeSettingKeys {
         stronger: keys(&stronger),
         in_file: keys(&layers),
     };
@@ -115,7 +121,7 @@ pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigEr
     let mut config = Config::deserialize(table).map_err(|cause| ConfigError::BadValue {
         key: "config".to_owned(),
         value: "as given".to_owned(),
-        origin: Origin::Default,
+        origin: SettingOrigin::Default,
         what: cause.to_string(),
     })?;
     for (setting, path) in [
@@ -130,10 +136,12 @@ pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigEr
     }
     check::startable(&config)?;
     warnings.extend(role::check(&config, &origins)?);
-    let origin = origins.get("otlp-endpoint").unwrap_or(&Origin::Default);
+    let origin = origins
+        .get("otlp-endpoint")
+        .unwrap_or(&SettingOrigin::Default);
     let endpoint = config.otlp_endpoint.as_deref();
     let telemetry = telemetry::read(endpoint, origin, environment, &mut warnings)?;
-    Ok(Loaded {
+    Ok(LoadedConfig {
         config,
         telemetry,
         origins,
@@ -142,7 +150,7 @@ pub fn load(given: &Given, environment: &Environment) -> Result<Loaded, ConfigEr
 }
 
 fn from_flags(
-    given: &Given,
+    given: &ConfigArguments,
     environment: &Environment,
     warnings: &mut Vec<String>,
 ) -> Result<Layer, ConfigError> {
@@ -163,7 +171,7 @@ fn from_flags(
     let mut layer = Layer::new();
     for (path, text) in flags {
         if let Some(setting) = found(path) {
-            let origin = Origin::Flag(path.to_owned());
+            let origin = SettingOrigin::Flag(path.to_owned());
             let value = typed(setting, &text, &origin)?;
             layer.push((setting, value, origin));
         }
@@ -205,7 +213,7 @@ fn defaults() -> Table {
     Table::try_from(Config::default()).unwrap_or_default()
 }
 
-fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, Origin)>, ConfigError> {
+fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, SettingOrigin)>, ConfigError> {
     let text = text_file::read(path, Syntax::Toml).map_err(|cause| ConfigError::Unreadable {
         path: path.to_owned(),
         cause,
@@ -221,7 +229,7 @@ fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, Origin)>, Conf
     flatten("", table, &mut leaves);
     let mut layer = Vec::new();
     for (key, value) in leaves {
-        let origin = Origin::File(path.to_owned(), line_of(&text, &key));
+        let origin = SettingOrigin::File(path.to_owned(), line_of(&text, &key));
         match found(&key) {
             Some(setting) => {
                 let value = meant(setting, value, &origin)?;
@@ -284,7 +292,7 @@ fn line_of(text: &str, path: &str) -> Option<usize> {
 fn from_environment(
     setting: &Setting,
     environment: &Environment,
-) -> Result<Option<(String, Origin)>, ConfigError> {
+) -> Result<Option<(String, SettingOrigin)>, ConfigError> {
     for variable in setting.own_variables() {
         if let Some(found) = environment.get_or_file(&variable)? {
             return Ok(Some(found));
@@ -294,7 +302,7 @@ fn from_environment(
 }
 
 /// Converts a value from the file to the setting's type: `"2000"` is accepted for a number.
-fn meant(setting: &Setting, value: Value, origin: &Origin) -> Result<Value, ConfigError> {
+fn meant(setting: &Setting, value: Value, origin: &SettingOrigin) -> Result<Value, ConfigError> {
     match (value, &setting.default) {
         (value, _) if setting.is_list_of_tables() => Ok(value),
         (Value::String(text), _) => typed(setting, &text, origin),
@@ -314,7 +322,7 @@ fn meant(setting: &Setting, value: Value, origin: &Origin) -> Result<Value, Conf
 }
 
 /// Turns the text of a variable or flag into the TOML type of the setting.
-fn typed(setting: &Setting, text: &str, origin: &Origin) -> Result<Value, ConfigError> {
+fn typed(setting: &Setting, text: &str, origin: &SettingOrigin) -> Result<Value, ConfigError> {
     let refused = |what: &str| ConfigError::BadValue {
         key: setting.path.to_owned(),
         value: format!("`{text}`"),
@@ -346,7 +354,7 @@ fn typed(setting: &Setting, text: &str, origin: &Origin) -> Result<Value, Config
 }
 
 /// Tries the value in an otherwise default config, so that the error can name the setting.
-fn try_alone(setting: &Setting, value: &Value, origin: &Origin) -> Result<(), ConfigError> {
+fn try_alone(setting: &Setting, value: &Value, origin: &SettingOrigin) -> Result<(), ConfigError> {
     let mut table = defaults();
     put(&mut table, setting.path, value.clone());
     match Config::deserialize(table) {

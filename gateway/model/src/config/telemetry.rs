@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::environment::{Environment, Origin};
+use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
 
 const KEY: &str = "otlp-endpoint";
@@ -66,11 +66,11 @@ impl Default for Telemetry {
 /// `ours` is the value of `otlp-endpoint`, and `origin` is where it was set.
 pub(super) fn read(
     ours: Option<&str>,
-    origin: &Origin,
+    origin: &SettingOrigin,
     environment: &Environment,
     warnings: &mut Vec<String>,
 ) -> Result<Telemetry, ConfigError> {
-    let is_theirs = matches!(origin, Origin::Variable(name) if name.starts_with("OTEL_"));
+    let is_theirs = matches!(origin, SettingOrigin::Variable(name) if name.starts_with("OTEL_"));
     if let Some(why) = ours.filter(|_| !is_theirs).and_then(wrong_url) {
         return Err(ConfigError::BadValue {
             key: KEY.to_owned(),
@@ -86,7 +86,8 @@ pub(super) fn read(
     let mut telemetry = Telemetry::default();
     // The flag and MINIKV_OTLP_ENDPOINT override the OpenTelemetry variables, which override the
     // file.
-    let is_stronger = !is_theirs && matches!(origin, Origin::Flag(_) | Origin::Variable(_));
+    let is_stronger =
+        !is_theirs && matches!(origin, SettingOrigin::Flag(_) | SettingOrigin::Variable(_));
     let of_traces = environment.get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
     let url = match (ours, of_traces) {
         (_, Some(whole)) if !is_stronger => Some(whole.to_owned()),
@@ -311,7 +312,7 @@ mod tests {
     fn read(variables: &[(&str, &str)]) -> (Telemetry, Vec<String>) {
         let environment = Environment::of(variables);
         let mut warnings = Vec::new();
-        let origin = Origin::Variable(COLLECTOR.0.to_owned());
+        let origin = SettingOrigin::Variable(COLLECTOR.0.to_owned());
         let ours = environment.get(COLLECTOR.0);
         let read = super::read(ours, &origin, &environment, &mut warnings);
         (read.unwrap(), warnings)
@@ -395,7 +396,7 @@ mod tests {
 
     #[test]
     fn invalid_otlp_endpoint_setting_is_an_error() {
-        let origin = Origin::Flag(KEY.to_owned());
+        let origin = SettingOrigin::Flag(KEY.to_owned());
         let read = |url| {
             let mut warnings = Vec::new();
             super::read(Some(url), &origin, &Environment::default(), &mut warnings)

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use super::sources::Given;
+use super::sources::ConfigArguments;
 use super::*;
 
 fn file(text: &str) -> (tempfile::TempDir, PathBuf) {
@@ -17,17 +17,17 @@ fn loaded(
     text: &str,
     environment: &[(&str, &str)],
     flags: &[(&'static str, &str)],
-) -> Result<Loaded, ConfigError> {
+) -> Result<LoadedConfig, ConfigError> {
     let (_dir, path) = file(text);
     let flags = flags
         .iter()
         .map(|(name, value)| (*name, (*value).to_owned()))
         .collect();
     load(
-        &Given {
+        &ConfigArguments {
             config: Some(path),
             flags,
-            ..Given::default()
+            ..ConfigArguments::default()
         },
         &Environment::of(environment),
     )
@@ -46,10 +46,13 @@ fn flag_beats_variable_beats_file_beats_default() {
     let ports = [config.s3_addr, config.http_addr, config.rpc_addr].map(|addr| addr.0.port());
     assert_eq!(ports, [21, 12, 3]);
     assert_eq!(config.data_dir, PathBuf::from("./minikv-data"));
-    assert_eq!(loaded.origin("s3-addr"), Origin::Flag("s3-addr".into()));
+    assert_eq!(
+        loaded.origin("s3-addr"),
+        SettingOrigin::Flag("s3-addr".into())
+    );
     assert_eq!(
         loaded.origin("http-addr"),
-        Origin::Variable("MINIKV_HTTP_ADDR".into())
+        SettingOrigin::Variable("MINIKV_HTTP_ADDR".into())
     );
     assert!(
         loaded
@@ -57,7 +60,7 @@ fn flag_beats_variable_beats_file_beats_default() {
             .to_string()
             .ends_with("minikv.toml:3")
     );
-    assert_eq!(loaded.origin("data-dir"), Origin::Default);
+    assert_eq!(loaded.origin("data-dir"), SettingOrigin::Default);
 }
 
 /// A mistyped key must not silently do nothing.
@@ -134,9 +137,9 @@ fn config_file_is_read_regardless_of_the_editor() {
         let (_dir, path) = file("");
         std::fs::write(&path, bytes).unwrap();
         let config = Some(path);
-        let given = Given {
+        let given = ConfigArguments {
             config,
-            ..Given::default()
+            ..ConfigArguments::default()
         };
         load(&given, &Environment::default())
     };
@@ -158,7 +161,7 @@ fn config_file_is_read_regardless_of_the_editor() {
         ("MINIKV_ROOT_ACCESS_KEY", "root"),
         ("MINIKV_ROOT_SECRET_KEY_FILE", secret.to_str().unwrap()),
     ];
-    let config = load(&Given::default(), &Environment::of(&variables))
+    let config = load(&ConfigArguments::default(), &Environment::of(&variables))
         .unwrap()
         .config;
     assert_eq!(
@@ -201,8 +204,9 @@ fn unquoted_text_is_rejected_and_not_shown() {
 fn credentials_come_from_variables_files_and_aliases() {
     let (_dir, path) = file("from-a-file-0123456789\n");
     let path = path.to_str().unwrap();
-    let loaded =
-        |environment: &[(&str, &str)]| load(&Given::default(), &Environment::of(environment));
+    let loaded = |environment: &[(&str, &str)]| {
+        load(&ConfigArguments::default(), &Environment::of(environment))
+    };
     let secret = |environment: &[(&str, &str)]| {
         loaded(environment)
             .unwrap()
@@ -358,7 +362,7 @@ fn mistyped_variable_is_a_warning() {
         ("MINIKV_ROOT_SECRET_KEY_FILE", ""),
         ("MINIKV_CONFIG", ""),
     ];
-    let loaded = load(&Given::default(), &Environment::of(&environment)).unwrap();
+    let loaded = load(&ConfigArguments::default(), &Environment::of(&environment)).unwrap();
     assert_eq!(
         loaded.warnings,
         ["the variable MINIKV_DATADIR is not used; did you mean MINIKV_DATA_DIR?"]
@@ -369,15 +373,15 @@ fn mistyped_variable_is_a_warning() {
 #[test]
 fn systemd_state_directory_is_the_default() {
     let environment = Environment::of(&[("STATE_DIRECTORY", "/var/lib/minikv:/var/lib/other")]);
-    let loaded = load(&Given::default(), &environment).unwrap();
+    let loaded = load(&ConfigArguments::default(), &environment).unwrap();
     assert_eq!(loaded.config.data_dir, PathBuf::from("/var/lib/minikv"));
     assert_eq!(
         sources::data_dir(None, &environment).unwrap(),
         PathBuf::from("/var/lib/minikv")
     );
-    let flag = Given {
+    let flag = ConfigArguments {
         flags: vec![("data-dir", "/x".into())],
-        ..Given::default()
+        ..ConfigArguments::default()
     };
     assert_eq!(
         load(&flag, &environment).unwrap().config.data_dir,

@@ -138,7 +138,7 @@ pub enum Fsync {
 
 /// A server's role in its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Role {
+pub enum ServerRole {
     /// Stores data.
     #[default]
     Node,
@@ -203,7 +203,7 @@ macro_rules! words {
 
 words!(Engine { "native" => Native, "memory" => Memory, "sled" => Sled, "rocksdb" => Rocksdb });
 words!(Fsync { "always" => Always, "interval" => Interval, "never" => Never });
-words!(Role { "node" => Node, "gateway" => Gateway });
+words!(ServerRole { "node" => Node, "gateway" => Gateway });
 words!(MinioPolicyDialect { "auto" => Auto, "minio" => Minio, "aws" => Aws });
 words!(Ownership {
     "BucketOwnerEnforced" => BucketOwnerEnforced,
@@ -236,7 +236,7 @@ as_string!(
     ListenAddr,
     Engine,
     Fsync,
-    Role,
+    ServerRole,
     TlsMode,
     LogFormat,
     MinioPolicyDialect,

@@ -40,7 +40,7 @@ pub struct BucketSettings {
     /// The bucket's own ACL. `None` means the default ACL.
     pub acl: Option<Acl>,
     /// Event notification rules.
-    pub notifications: Vec<notification::Rule>,
+    pub notifications: Vec<notification::NotificationRule>,
     /// Replication to other stores.
     pub replication: Option<Replication>,
 }
@@ -410,7 +410,7 @@ mod tests {
 
     #[test]
     fn notification_encoding_is_stable() {
-        let rule = notification::Rule {
+        let rule = notification::NotificationRule {
             id: "r".into(),
             arn: "a".into(),
             events: vec!["e".into()],
@@ -437,7 +437,7 @@ mod tests {
 
     #[test]
     fn replication_encoding_is_stable() {
-        let rule = replication::Rule {
+        let rule = replication::BucketReplicationRule {
             id: "r".into(),
             priority: 3,
             is_enabled: true,
@@ -448,7 +448,7 @@ mod tests {
             arn: "a".into(),
             storage_class: Some("c".into()),
             store: Some("s".into()),
-            ..replication::Rule::default()
+            ..replication::BucketReplicationRule::default()
         };
         let settings = BucketSettings {
             replication: Some(Replication {
@@ -528,12 +528,14 @@ mod tests {
 
     #[test]
     fn lifecycle_rule_encoding_is_stable() {
-        use crate::object::lifecycle::{Expiration, Filter, Form, Noncurrent, Rule};
-        let rule = Rule {
+        use crate::object::lifecycle::{
+            BucketLifecycleRule, Expiration, Filter, FilterForm, Noncurrent,
+        };
+        let rule = BucketLifecycleRule {
             id: "r".into(),
             enabled: false,
             filter: Filter {
-                form: Form::And,
+                form: FilterForm::And,
                 prefix: Some("p".into()),
                 tags: vec![("a".into(), "b".into())],
                 larger_than: Some(1),
@@ -543,7 +545,7 @@ mod tests {
             noncurrent: Some(Noncurrent { days: 4, keep: 5 }),
             abort_days: Some(6),
         };
-        let with = |form, expiration| Rule {
+        let with = |form, expiration| BucketLifecycleRule {
             id: "s".into(),
             enabled: true,
             filter: Filter {
@@ -551,13 +553,13 @@ mod tests {
                 ..Filter::default()
             },
             expiration: Some(expiration),
-            ..Rule::default()
+            ..BucketLifecycleRule::default()
         };
         let lifecycle = Lifecycle {
             rules: vec![
                 rule,
-                with(Form::One, Expiration::Date(86_400_000)),
-                with(Form::Prefix, Expiration::Marker(true)),
+                with(FilterForm::One, Expiration::Date(86_400_000)),
+                with(FilterForm::Prefix, Expiration::Marker(true)),
             ],
             minimum_varies: true,
         };

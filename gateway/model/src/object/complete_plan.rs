@@ -14,7 +14,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use super::checksum::{self, Algorithm, Checksum, Kind};
+use super::checksum::{self, Algorithm, Checksum, ChecksumKind};
 use super::etag;
 use super::record::PartRecord;
 
@@ -57,7 +57,7 @@ pub struct WholeClaims {
     /// `x-amz-checksum-…` in base64, with `-N` if it is composite.
     pub checksum: Option<(Algorithm, String)>,
     /// `x-amz-checksum-type`.
-    pub kind: Option<Kind>,
+    pub kind: Option<ChecksumKind>,
     /// `x-amz-mp-object-size`.
     pub size: Option<u64>,
 }
@@ -147,7 +147,7 @@ pub fn check_order(listed: &[ListedPart]) -> Result<(), CompleteError> {
 pub fn complete(
     listed: &[ListedPart],
     stored: &[StoredPart],
-    (algorithm, kind): (Algorithm, Kind),
+    (algorithm, kind): (Algorithm, ChecksumKind),
     claims: &WholeClaims,
 ) -> Result<CompletePlan, CompleteError> {
     check_order(listed)?;
@@ -208,7 +208,11 @@ pub fn complete(
     })
 }
 
-fn whole_checksum(parts: &[&StoredPart], algorithm: Algorithm, kind: Kind) -> Option<Checksum> {
+fn whole_checksum(
+    parts: &[&StoredPart],
+    algorithm: Algorithm,
+    kind: ChecksumKind,
+) -> Option<Checksum> {
     let of_part =
         |part: &&StoredPart| Some((part.record.checksum(algorithm)?.value.clone(), part.size()));
     let values: Vec<_> = parts.iter().map(of_part).collect::<Option<_>>()?;
@@ -221,7 +225,7 @@ fn whole_checksum(parts: &[&StoredPart], algorithm: Algorithm, kind: Kind) -> Op
 
 fn check_claims(
     computed: Option<&Checksum>,
-    (algorithm, kind): (Algorithm, Kind),
+    (algorithm, kind): (Algorithm, ChecksumKind),
     claims: &WholeClaims,
 ) -> Result<(), CompleteError> {
     if claims.kind.is_some_and(|claimed| claimed != kind) {
@@ -254,7 +258,7 @@ mod tests {
     use super::*;
     use crate::object::etag::hex;
 
-    const CRC64: (Algorithm, Kind) = (Algorithm::Crc64Nvme, Kind::FullObject);
+    const CRC64: (Algorithm, ChecksumKind) = (Algorithm::Crc64Nvme, ChecksumKind::FullObject);
 
     fn stored(number: u32, size: u64, fill: u8) -> StoredPart {
         let bytes = vec![fill; size as usize];
@@ -404,7 +408,7 @@ mod tests {
             })
         );
         let kind = WholeClaims {
-            kind: Some(Kind::Composite),
+            kind: Some(ChecksumKind::Composite),
             ..Default::default()
         };
         assert_eq!(
@@ -416,7 +420,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(go(CRC64, size), Err(CompleteError::SizeDiffers(good.size)));
-        let composite = (Algorithm::Sha256, Kind::Composite);
+        let composite = (Algorithm::Sha256, ChecksumKind::Composite);
         let text = go(composite, WholeClaims::default())
             .unwrap()
             .checksum

@@ -145,7 +145,7 @@ impl IfRange {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum ConditionResult {
     /// All conditions hold.
     Proceed,
     /// 304: the client has this version.
@@ -161,7 +161,7 @@ impl ReadConditions {
     }
 
     /// Dates on the wire have whole seconds, so the version's date is rounded down.
-    pub fn check(&self, etag: &str, modified_ms: u64) -> Verdict {
+    pub fn check(&self, etag: &str, modified_ms: u64) -> ConditionResult {
         let modified = modified_ms / 1_000;
         let unchanged = match (&self.if_match, self.if_unmodified_since) {
             (Some(tags), _) => tags.matches_strongly(etag),
@@ -169,7 +169,7 @@ impl ReadConditions {
             (None, None) => true,
         };
         if !unchanged {
-            return Verdict::PreconditionFailed;
+            return ConditionResult::PreconditionFailed;
         }
         let changed = match (&self.if_none_match, self.if_modified_since) {
             (Some(tags), _) => !tags.matches_weakly(etag),
@@ -177,9 +177,9 @@ impl ReadConditions {
             (None, None) => true,
         };
         if changed {
-            Verdict::Proceed
+            ConditionResult::Proceed
         } else {
-            Verdict::NotModified
+            ConditionResult::NotModified
         }
     }
 }
@@ -251,34 +251,34 @@ mod tests {
         let (etag, modified_ms) = ("e", 1_000_999);
         let same = 1_000;
         for (conditions, verdict) in [
-            (ReadConditions::default(), Verdict::Proceed),
+            (ReadConditions::default(), ConditionResult::Proceed),
             (
                 ReadConditions {
                     if_match: tags("e"),
                     ..Default::default()
                 },
-                Verdict::Proceed,
+                ConditionResult::Proceed,
             ),
             (
                 ReadConditions {
                     if_match: tags("x"),
                     ..Default::default()
                 },
-                Verdict::PreconditionFailed,
+                ConditionResult::PreconditionFailed,
             ),
             (
                 ReadConditions {
                     if_match: tags("W/\"e\""),
                     ..Default::default()
                 },
-                Verdict::PreconditionFailed,
+                ConditionResult::PreconditionFailed,
             ),
             (
                 ReadConditions {
                     if_match: tags("*"),
                     ..Default::default()
                 },
-                Verdict::Proceed,
+                ConditionResult::Proceed,
             ),
             (
                 ReadConditions {
@@ -286,42 +286,42 @@ mod tests {
                     if_unmodified_since: Some(same - 1),
                     ..Default::default()
                 },
-                Verdict::Proceed,
+                ConditionResult::Proceed,
             ),
             (
                 ReadConditions {
                     if_unmodified_since: Some(same),
                     ..Default::default()
                 },
-                Verdict::Proceed,
+                ConditionResult::Proceed,
             ),
             (
                 ReadConditions {
                     if_unmodified_since: Some(same - 1),
                     ..Default::default()
                 },
-                Verdict::PreconditionFailed,
+                ConditionResult::PreconditionFailed,
             ),
             (
                 ReadConditions {
                     if_none_match: tags("e"),
                     ..Default::default()
                 },
-                Verdict::NotModified,
+                ConditionResult::NotModified,
             ),
             (
                 ReadConditions {
                     if_none_match: tags("W/\"e\""),
                     ..Default::default()
                 },
-                Verdict::NotModified,
+                ConditionResult::NotModified,
             ),
             (
                 ReadConditions {
                     if_none_match: tags("x"),
                     ..Default::default()
                 },
-                Verdict::Proceed,
+                ConditionResult::Proceed,
             ),
             (
                 ReadConditions {
@@ -329,7 +329,7 @@ mod tests {
                     if_modified_since: Some(same - 1),
                     ..Default::default()
                 },
-                Verdict::NotModified,
+                ConditionResult::NotModified,
             ),
             (
                 ReadConditions {
@@ -337,21 +337,21 @@ mod tests {
                     if_modified_since: Some(same),
                     ..Default::default()
                 },
-                Verdict::Proceed,
+                ConditionResult::Proceed,
             ),
             (
                 ReadConditions {
                     if_modified_since: Some(same),
                     ..Default::default()
                 },
-                Verdict::NotModified,
+                ConditionResult::NotModified,
             ),
             (
                 ReadConditions {
                     if_modified_since: Some(same - 1),
                     ..Default::default()
                 },
-                Verdict::Proceed,
+                ConditionResult::Proceed,
             ),
             (
                 ReadConditions {
@@ -359,7 +359,7 @@ mod tests {
                     if_none_match: tags("e"),
                     ..Default::default()
                 },
-                Verdict::PreconditionFailed,
+                ConditionResult::PreconditionFailed,
             ),
         ] {
             assert_eq!(

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// A single range from the header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum AskedRange {
+pub enum RequestedRange {
     /// `bytes=first-last`.
     FromTo(u64, u64),
     /// `bytes=first-`.
@@ -18,15 +18,15 @@ pub enum AskedRange {
     Last(u64),
 }
 
-impl AskedRange {
+impl RequestedRange {
     /// `None`: the header is not one well-formed range, and is ignored.
-    pub fn parse(text: &str) -> Option<AskedRange> {
+    pub fn parse(text: &str) -> Option<RequestedRange> {
         let (first, last) = text.trim().strip_prefix("bytes=")?.split_once('-')?;
         match (number(first.trim()), number(last.trim())) {
             _ if first.is_empty() && last.is_empty() => None,
-            (None, Some(length)) if first.is_empty() => Some(AskedRange::Last(length)),
-            (Some(first), None) if last.is_empty() => Some(AskedRange::From(first)),
-            (Some(first), Some(last)) if first <= last => Some(AskedRange::FromTo(first, last)),
+            (None, Some(length)) if first.is_empty() => Some(RequestedRange::Last(length)),
+            (Some(first), None) if last.is_empty() => Some(RequestedRange::From(first)),
+            (Some(first), Some(last)) if first <= last => Some(RequestedRange::FromTo(first, last)),
             _ => None,
         }
     }
@@ -34,9 +34,11 @@ impl AskedRange {
     /// The requested bytes within an object of `size`, or `None` if the range is unsatisfiable.
     pub fn within(self, size: u64) -> Option<Range<u64>> {
         match self {
-            AskedRange::FromTo(first, last) if first < size => Some(first..last.min(size - 1) + 1),
-            AskedRange::From(first) if first < size => Some(first..size),
-            AskedRange::Last(length) if length > 0 && size > 0 => {
+            RequestedRange::FromTo(first, last) if first < size => {
+                Some(first..last.min(size - 1) + 1)
+            }
+            RequestedRange::From(first) if first < size => Some(first..size),
+            RequestedRange::Last(length) if length > 0 && size > 0 => {
                 Some(size - length.min(size)..size)
             }
             _ => None,
@@ -54,9 +56,9 @@ fn number(text: &str) -> Option<u64> {
 
 /// The range or part that a read requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Ask {
+pub struct ReadSelection {
     /// `Range`, if S3 understands it.
-    pub range: Option<AskedRange>,
+    pub range: Option<RequestedRange>,
     /// `?partNumber=`.
     pub part: Option<u32>,
 }
@@ -90,13 +92,13 @@ pub struct GetPlan {
 impl GetPlan {
     /// Plans a read of an object of `size`. `parts` has the numbers and sizes of a multipart
     /// object's parts and is empty otherwise; it is needed only if a part is requested.
-    pub fn new(ask: Ask, size: u64, parts: &[(u32, u64)]) -> Result<GetPlan, GetError> {
+    pub fn new(ask: ReadSelection, size: u64, parts: &[(u32, u64)]) -> Result<GetPlan, GetError> {
         match ask {
-            Ask {
+            ReadSelection {
                 range: Some(_),
                 part: Some(_),
             } => Err(GetError::RangeAndPart),
-            Ask {
+            ReadSelection {
                 range: None,
                 part: None,
             } => Ok(GetPlan {
@@ -104,7 +106,7 @@ impl GetPlan {
                 partial: false,
                 whole: true,
             }),
-            Ask {
+            ReadSelection {
                 range: Some(range),
                 part: None,
             } => {
@@ -115,12 +117,12 @@ impl GetPlan {
                     partial: true,
                 })
             }
-            Ask {
+            ReadSelection {
                 range: None,
                 part: Some(number),
             } if !(1..=10_000).contains(&number) => Err(GetError::PartNumber),
             // An object that was written in one piece is its own first part.
-            Ask {
+            ReadSelection {
                 range: None,
                 part: Some(1),
             } if parts.is_empty() => Ok(GetPlan {
@@ -128,7 +130,7 @@ impl GetPlan {
                 partial: size > 0,
                 whole: true,
             }),
-            Ask {
+            ReadSelection {
                 range: None,
                 part: Some(number),
             } => {
@@ -176,20 +178,20 @@ mod tests {
     #[test]
     fn ranges_are_parsed_like_s3() {
         for (text, range) in [
-            ("bytes=0-0", Some(AskedRange::FromTo(0, 0))),
-            ("bytes=5-", Some(AskedRange::From(5))),
-            ("bytes=-5", Some(AskedRange::Last(5))),
+            ("bytes=0-0", Some(RequestedRange::FromTo(0, 0))),
+            ("bytes=5-", Some(RequestedRange::From(5))),
+            ("bytes=-5", Some(RequestedRange::Last(5))),
             (
                 "bytes=0-99999999999999999999999",
-                Some(AskedRange::FromTo(0, u64::MAX)),
+                Some(RequestedRange::FromTo(0, u64::MAX)),
             ),
             (
                 "bytes=99999999999999999999999-",
-                Some(AskedRange::From(u64::MAX)),
+                Some(RequestedRange::From(u64::MAX)),
             ),
             (
                 "bytes=-99999999999999999999999",
-                Some(AskedRange::Last(u64::MAX)),
+                Some(RequestedRange::Last(u64::MAX)),
             ),
             ("bytes=0-1,3-4", None),
             ("bytes=5-4", None),
@@ -201,7 +203,7 @@ mod tests {
             ("items=0-1", None),
             ("0-1", None),
         ] {
-            assert_eq!(AskedRange::parse(text), range, "{text}");
+            assert_eq!(RequestedRange::parse(text), range, "{text}");
         }
     }
 
@@ -209,8 +211,8 @@ mod tests {
     fn range_outside_the_object_is_rejected() {
         let plan = |text: &str, size| {
             GetPlan::new(
-                Ask {
-                    range: AskedRange::parse(text),
+                ReadSelection {
+                    range: RequestedRange::parse(text),
                     part: None,
                 },
                 size,
@@ -240,7 +242,7 @@ mod tests {
         let parts = [(1, 5), (3, 7), (9, 1)];
         let plan = |part, size, parts: &[_]| {
             GetPlan::new(
-                Ask {
+                ReadSelection {
                     range: None,
                     part: Some(part),
                 },
@@ -260,8 +262,8 @@ mod tests {
         for number in [0, 10_001, u32::MAX] {
             assert_eq!(plan(number, 13, &parts), Err(GetError::PartNumber));
         }
-        let both = Ask {
-            range: Some(AskedRange::From(0)),
+        let both = ReadSelection {
+            range: Some(RequestedRange::From(0)),
             part: Some(1),
         };
         assert_eq!(GetPlan::new(both, 13, &parts), Err(GetError::RangeAndPart));
@@ -271,7 +273,7 @@ mod tests {
         /// No header can produce a range outside the object.
         #[test]
         fn every_planned_range_is_within_the_object(text in "bytes=[0-9]{0,22}-[0-9]{0,22}", size in any::<u64>()) {
-            let ask = Ask { range: AskedRange::parse(&text), part: None };
+            let ask = ReadSelection { range: RequestedRange::parse(&text), part: None };
             if let Ok(plan) = GetPlan::new(ask, size, &[]) {
                 prop_assert!(plan.range.start <= plan.range.end && plan.range.end <= size);
                 prop_assert!(!plan.partial || !plan.is_empty());

@@ -39,7 +39,7 @@ const ALL: [EventName; 9] = [
 
 /// A subscription of a target to events.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Rule {
+pub struct NotificationRule {
     pub id: String,
     /// The target's ARN, as submitted.
     pub arn: String,
@@ -55,7 +55,7 @@ pub struct Rule {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum RuleError {
+pub enum NotificationRuleError {
     #[error(
         "The ARN {0} does not identify a target: use arn:minikv:sqs::NAME:webhook, where NAME is a target listed by `minikv target ls`"
     )]
@@ -116,9 +116,9 @@ pub fn is_target_name(name: &str) -> bool {
     (1..=64).contains(&name.len()) && name.chars().all(fits)
 }
 
-impl Rule {
+impl NotificationRule {
     /// The name of the target: `arn:minikv:sqs:REGION:NAME:webhook`, or the same with `minio`. The region may be left out.
-    pub fn target(&self) -> Result<&str, RuleError> {
+    pub fn target(&self) -> Result<&str, NotificationRuleError> {
         let mut parts = self.arn.split(':');
         let mut next = || parts.next().unwrap_or_default();
         let (arn, store, kind) = (next(), next(), next());
@@ -126,7 +126,7 @@ impl Rule {
         let is_ours = arn == "arn" && ["minikv", "minio"].contains(&store) && kind == "sqs";
         match parts.next() {
             None if is_ours && form == "webhook" && is_target_name(name) => Ok(name),
-            _ => Err(RuleError::Arn(self.arn.clone())),
+            _ => Err(NotificationRuleError::Arn(self.arn.clone())),
         }
     }
 
@@ -168,20 +168,20 @@ impl Rule {
 
     /// Returns this rule with the feed position of an equivalent rule in `before`, if any. Clients
     /// resubmit all rules to change one, and some omit the IDs.
-    pub fn going_on_from(&self, before: &[Rule]) -> Rule {
-        let told = |rule: &Rule| {
+    pub fn going_on_from(&self, before: &[NotificationRule]) -> NotificationRule {
+        let told = |rule: &NotificationRule| {
             let (prefix, suffix) = (rule.prefix.clone(), rule.suffix.clone());
             (rule.arn.clone(), rule.events.clone(), prefix, suffix)
         };
         let same = before.iter().find(|known| told(known) == told(self));
-        Rule {
+        NotificationRule {
             since: same.unwrap_or(self).since.clone(),
             exact_put: same.unwrap_or(self).exact_put,
             ..self.clone()
         }
     }
 
-    fn overlaps(&self, other: &Rule) -> bool {
+    fn overlaps(&self, other: &NotificationRule) -> bool {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let (prefixes, suffixes) = (
             (text(&self.prefix), text(&other.prefix)),
@@ -195,15 +195,18 @@ impl Rule {
         same_start && same_end && ALL.iter().any(same_event)
     }
 
-    fn check(&self) -> Result<(), RuleError> {
+    fn check(&self) -> Result<(), NotificationRuleError> {
         self.target()?;
         let lengths = [Some(&self.id), self.prefix.as_ref(), self.suffix.as_ref()];
         if lengths.iter().flatten().any(|text| text.len() > MAX_LENGTH) {
-            return Err(RuleError::TooLong);
+            return Err(NotificationRuleError::TooLong);
         }
         for event in &self.events {
             if !ALL.iter().any(|known| known.is(event)) {
-                return Err(RuleError::Event(event.clone(), instead_of(event)));
+                return Err(NotificationRuleError::Event(
+                    event.clone(),
+                    instead_of(event),
+                ));
             }
         }
         Ok(())
@@ -220,7 +223,7 @@ fn instead_of(event: &str) -> &'static str {
 }
 
 /// The rules that replace `before`. An unchanged rule keeps its position in the feed and its meaning.
-pub fn replacing(before: &[Rule], rules: &[Rule]) -> Vec<Rule> {
+pub fn replacing(before: &[NotificationRule], rules: &[NotificationRule]) -> Vec<NotificationRule> {
     rules
         .iter()
         .map(|rule| rule.going_on_from(before))
@@ -228,25 +231,28 @@ pub fn replacing(before: &[Rule], rules: &[Rule]) -> Vec<Rule> {
 }
 
 /// Rejects rules that AWS rejects, and rules that would never report anything.
-pub fn check(rules: &[Rule]) -> Result<(), RuleError> {
+pub fn check(rules: &[NotificationRule]) -> Result<(), NotificationRuleError> {
     if rules.len() > MAX_RULES {
-        return Err(RuleError::TooMany);
+        return Err(NotificationRuleError::TooMany);
     }
     let mut ids = BTreeSet::new();
     for (number, rule) in rules.iter().enumerate() {
         rule.check()?;
         if !ids.insert(&rule.id) {
-            return Err(RuleError::SameId(rule.id.clone()));
+            return Err(NotificationRuleError::SameId(rule.id.clone()));
         }
         if let Some(other) = rules[..number].iter().find(|other| other.overlaps(rule)) {
-            return Err(RuleError::Overlap(other.id.clone(), rule.id.clone()));
+            return Err(NotificationRuleError::Overlap(
+                other.id.clone(),
+                rule.id.clone(),
+            ));
         }
     }
     Ok(())
 }
 
-pub(super) fn to_wire(rules: &[Rule]) -> Option<wire::Rules> {
-    let rule = |rule: &Rule| wire::Rule {
+pub(super) fn to_wire(rules: &[NotificationRule]) -> Option<wire::Rules> {
+    let rule = |rule: &NotificationRule| wire::Rule {
         id: rule.id.clone(),
         arn: rule.arn.clone(),
         events: rule.events.clone(),
@@ -260,10 +266,10 @@ pub(super) fn to_wire(rules: &[Rule]) -> Option<wire::Rules> {
     })
 }
 
-pub(super) fn of_wire(stored: Option<wire::Rules>) -> Result<Vec<Rule>, RecordError> {
+pub(super) fn of_wire(stored: Option<wire::Rules>) -> Result<Vec<NotificationRule>, RecordError> {
     let rule = |rule: wire::Rule| {
         let since = FeedToken::parse(&rule.since).map_err(RecordError::new)?;
-        Ok(Rule {
+        Ok(NotificationRule {
             id: rule.id,
             arn: rule.arn,
             events: rule.events,
@@ -278,7 +284,7 @@ pub(super) fn of_wire(stored: Option<wire::Rules>) -> Result<Vec<Rule>, RecordEr
 }
 
 /// Decodes the rules from a bucket's settings, skipping the other fields.
-pub fn of_settings(settings: &Bytes) -> Result<Vec<Rule>, RecordError> {
+pub fn of_settings(settings: &Bytes) -> Result<Vec<NotificationRule>, RecordError> {
     let stored = wire::Settings::decode(settings.clone()).map_err(RecordError::new)?;
     of_wire(stored.notifications)
 }
@@ -291,9 +297,9 @@ pub(crate) mod tests {
 
     use super::*;
 
-    fn rule(id: &str, events: &[&str], prefix: &str, suffix: &str) -> Rule {
+    fn rule(id: &str, events: &[&str], prefix: &str, suffix: &str) -> NotificationRule {
         let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        Rule {
+        NotificationRule {
             id: id.to_owned(),
             arn: "arn:minikv:sqs::hooks:webhook".to_owned(),
             events: events.iter().map(|event| (*event).to_owned()).collect(),
@@ -335,9 +341,9 @@ pub(crate) mod tests {
     fn target_arn_can_use_the_minio_or_minikv_form() {
         let target = |arn: &str| {
             let arn = arn.to_owned();
-            let rule = Rule {
+            let rule = NotificationRule {
                 arn,
-                ..Rule::default()
+                ..NotificationRule::default()
             };
             rule.target().map(str::to_owned)
         };
@@ -364,7 +370,8 @@ pub(crate) mod tests {
     #[test]
     fn rule_matches_its_events_and_keys_after_its_start_position() {
         let mut rule = rule("a", &["s3:ObjectCreated:*"], "in/", ".jpg");
-        let wants = |rule: &Rule, key, index| rule.wants(EventName::Put, &put(key, index));
+        let wants =
+            |rule: &NotificationRule, key, index| rule.wants(EventName::Put, &put(key, index));
         assert!(wants(&rule, "in/a.jpg", 5));
         assert!(!wants(&rule, "out/a.jpg", 5) && !wants(&rule, "in/a.png", 5));
         assert!(!rule.wants(EventName::Delete, &put("in/a.jpg", 5)));
@@ -388,7 +395,7 @@ pub(crate) mod tests {
     #[test]
     fn put_rule_from_before_version_7_still_fires_for_copies_and_forms() {
         let new = rule("a", &["s3:ObjectCreated:Put"], "", "");
-        let stored = to_wire(&[Rule {
+        let stored = to_wire(&[NotificationRule {
             exact_put: false,
             ..new.clone()
         }]);
@@ -411,14 +418,17 @@ pub(crate) mod tests {
     fn overlapping_rules_are_rejected() {
         let (all, created) = ("s3:ObjectCreated:*", "s3:ObjectCreated:Put");
         let removed = "s3:ObjectRemoved:*";
-        let both = |one: Rule, two: Rule| check(&[one, two]);
+        let both = |one: NotificationRule, two: NotificationRule| check(&[one, two]);
         for other in [
             rule("b", &[created], "", ""),
             rule("b", &[removed, created], "in/deep/", ""),
             rule("b", &[all], "", ".jpg"),
         ] {
             let refused = both(rule("a", &[all], "in/", ""), other).unwrap_err();
-            assert!(matches!(refused, RuleError::Overlap(..)), "{refused}");
+            assert!(
+                matches!(refused, NotificationRuleError::Overlap(..)),
+                "{refused}"
+            );
         }
         for other in [
             rule("b", &[removed], "in/", ""),
@@ -428,7 +438,7 @@ pub(crate) mod tests {
         }
         both(rule("a", &[all], "", ".jpg"), rule("b", &[all], "", ".png")).unwrap();
         let same = both(rule("a", &[all], "", ""), rule("a", &[removed], "", ""));
-        assert_eq!(same, Err(RuleError::SameId("a".to_owned())));
+        assert_eq!(same, Err(NotificationRuleError::SameId("a".to_owned())));
     }
 
     /// Otherwise a user would wait for an event that never arrives.
@@ -441,7 +451,7 @@ pub(crate) mod tests {
             ("", ""),
         ] {
             let refused = check(&[rule("a", &[event], "", "")]).unwrap_err();
-            assert!(matches!(refused, RuleError::Event(..)));
+            assert!(matches!(refused, NotificationRuleError::Event(..)));
             assert!(refused.to_string().contains(instead), "{refused}");
         }
     }

@@ -18,14 +18,14 @@ pub enum PutPlan {
 /// The body is larger than S3 allows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("Your proposed upload exceeds the maximum allowed size")]
-pub struct TooLarge;
+pub struct BodyTooLarge;
 
 impl PutPlan {
     /// `declared`: length in bytes.
-    pub fn new(declared: Option<u64>, inline_limit: usize) -> Result<PutPlan, TooLarge> {
+    pub fn new(declared: Option<u64>, inline_limit: usize) -> Result<PutPlan, BodyTooLarge> {
         match declared {
             None => Ok(PutPlan::Undeclared),
-            Some(len) if len > MAX_BODY => Err(TooLarge),
+            Some(len) if len > MAX_BODY => Err(BodyTooLarge),
             Some(len) if len <= inline_limit as u64 => Ok(PutPlan::Inline { len }),
             Some(len) => Ok(PutPlan::Staged { len }),
         }
@@ -52,8 +52,8 @@ mod tests {
             PutPlan::new(Some(MAX_BODY), limit),
             Ok(PutPlan::Staged { len: MAX_BODY })
         );
-        assert_eq!(PutPlan::new(Some(MAX_BODY + 1), limit), Err(TooLarge));
-        assert_eq!(PutPlan::new(Some(u64::MAX), limit), Err(TooLarge));
+        assert_eq!(PutPlan::new(Some(MAX_BODY + 1), limit), Err(BodyTooLarge));
+        assert_eq!(PutPlan::new(Some(u64::MAX), limit), Err(BodyTooLarge));
         assert_eq!(PutPlan::new(None, limit), Ok(PutPlan::Undeclared));
     }
 }

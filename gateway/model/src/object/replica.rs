@@ -28,12 +28,12 @@ const STORE_DIGITS: usize = 16;
 
 /// A globally unique bucket identifier.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Origin(String);
+pub struct ReplicaSource(String);
 
-impl Origin {
-    pub fn new(store: &str, bucket: BucketId) -> Origin {
+impl ReplicaSource {
+    pub fn new(store: &str, bucket: BucketId) -> ReplicaSource {
         let store = store.get(..STORE_DIGITS).unwrap_or(store);
-        Origin(format!("{store}-{:x}", bucket.0))
+        ReplicaSource(format!("{store}-{:x}", bucket.0))
     }
 
     /// The mark for a version's copy in another bucket.
@@ -100,7 +100,8 @@ mod tests {
     /// Stores keep marks for years.
     #[test]
     fn mark_format_is_stable() {
-        let mark = Origin::new(STORE, BucketId(26)).mark(Revision(0x2a_1000), "photos", "a/ä");
+        let mark =
+            ReplicaSource::new(STORE, BucketId(26)).mark(Revision(0x2a_1000), "photos", "a/ä");
         assert!(
             mark.starts_with("0123456789abcdef-1a-00000000002a1000-"),
             "{mark}"
@@ -112,8 +113,8 @@ mod tests {
     #[test]
     fn mark_is_valid_only_for_its_key_and_source() {
         let (here, other) = (
-            Origin::new(STORE, BucketId(1)),
-            Origin::new(STORE, BucketId(11)),
+            ReplicaSource::new(STORE, BucketId(1)),
+            ReplicaSource::new(STORE, BucketId(11)),
         );
         let mark = here.mark(Revision(5), "photos", "a");
         assert_eq!(here.revision(&mark, "photos", "a"), Some(Revision(5)));

@@ -32,11 +32,11 @@ const MAX_PREFIX: usize = 1024;
 pub struct Replication {
     /// Stored as submitted. minikv does not use the role.
     pub role: String,
-    pub rules: Vec<Rule>,
+    pub rules: Vec<BucketReplicationRule>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Rule {
+pub struct BucketReplicationRule {
     pub id: String,
     pub priority: i32,
     pub is_enabled: bool,
@@ -66,7 +66,7 @@ pub struct Destination {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum RuleError {
+pub enum ReplicationRuleError {
     #[error(
         "The ARN {0} does not identify a bucket at another site: use arn:minikv:replication::SITE:BUCKET, where SITE is listed by `minikv site ls` (or arn:aws:s3:::SITE/BUCKET, for tools that accept only AWS ARNs)"
     )]
@@ -98,9 +98,9 @@ impl Destination {
     }
 }
 
-impl Rule {
-    pub fn destination(&self) -> Result<Destination, RuleError> {
-        Destination::parse(&self.arn).ok_or_else(|| RuleError::Arn(self.arn.clone()))
+impl BucketReplicationRule {
+    pub fn destination(&self) -> Result<Destination, ReplicationRuleError> {
+        Destination::parse(&self.arn).ok_or_else(|| ReplicationRuleError::Arn(self.arn.clone()))
     }
 
     /// Whether the rule can apply to this key. Its tag filter may still exclude the object.
@@ -122,8 +122,8 @@ impl Rule {
     }
 
     /// Whether two rules are equivalent, ignoring their start positions.
-    pub fn is_same(&self, other: &Rule) -> bool {
-        let own = Rule {
+    pub fn is_same(&self, other: &BucketReplicationRule) -> bool {
+        let own = BucketReplicationRule {
             since: other.since.clone(),
             store: other.store.clone(),
             ..self.clone()
@@ -132,11 +132,11 @@ impl Rule {
     }
 }
 
-impl Rule {
+impl BucketReplicationRule {
     /// Whether this is `before` with changed settings, so that its backlog must still be
     /// replicated. A rule that includes existing objects and has a different filter starts over
     /// with a full scan instead.
-    pub fn goes_on_from(&self, before: &Rule) -> bool {
+    pub fn goes_on_from(&self, before: &BucketReplicationRule) -> bool {
         let has_same_filter = self.prefix.as_deref().unwrap_or_default()
             == before.prefix.as_deref().unwrap_or_default()
             && self.tags == before.tags;
@@ -150,33 +150,33 @@ impl Rule {
 /// The rule that applies to a version with this key and these tags. `rules` are the rules of one
 /// destination.
 pub fn rule_for<'a>(
-    rules: impl Iterator<Item = &'a Rule>,
+    rules: impl Iterator<Item = &'a BucketReplicationRule>,
     key: &[u8],
     tags: &Tags,
-) -> Option<&'a Rule> {
+) -> Option<&'a BucketReplicationRule> {
     let matching = rules.filter(|rule| rule.has_key(key) && rule.has_tags(tags));
     matching.max_by_key(|rule| rule.priority)
 }
 
 /// Rejects the rules that AWS rejects.
-pub fn check(rules: &[Rule]) -> Result<(), RuleError> {
+pub fn check(rules: &[BucketReplicationRule]) -> Result<(), ReplicationRuleError> {
     if rules.is_empty() || rules.len() > MAX_RULES {
-        return Err(RuleError::Count);
+        return Err(ReplicationRuleError::Count);
     }
     let (mut ids, mut priorities) = (BTreeSet::new(), BTreeSet::new());
     for rule in rules {
         rule.destination()?;
         if rule.id.len() > MAX_ID || rule.prefix.as_ref().is_some_and(|p| p.len() > MAX_PREFIX) {
-            return Err(RuleError::TooLong);
+            return Err(ReplicationRuleError::TooLong);
         }
         if !ids.insert(&rule.id) {
-            return Err(RuleError::SameId(rule.id.clone()));
+            return Err(ReplicationRuleError::SameId(rule.id.clone()));
         }
         if !priorities.insert(rule.priority) {
-            return Err(RuleError::SamePriority(rule.priority));
+            return Err(ReplicationRuleError::SamePriority(rule.priority));
         }
         if rule.has_markers && !rule.tags.is_empty() {
-            return Err(RuleError::MarkersByTag);
+            return Err(ReplicationRuleError::MarkersByTag);
         }
     }
     Ok(())
@@ -230,7 +230,7 @@ pub mod wire {
 
 impl Replication {
     pub(super) fn to_wire(&self) -> wire::Replication {
-        let rule = |rule: &Rule| wire::Rule {
+        let rule = |rule: &BucketReplicationRule| wire::Rule {
             id: rule.id.clone(),
             priority: rule.priority,
             is_enabled: rule.is_enabled,
@@ -253,7 +253,7 @@ impl Replication {
         let rule = |rule: wire::Rule| {
             let tags = rule.tags.map(Tags::of_wire).unwrap_or_default();
             let pair = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-            Ok(Rule {
+            Ok(BucketReplicationRule {
                 id: rule.id,
                 priority: rule.priority,
                 is_enabled: rule.is_enabled,
@@ -287,16 +287,16 @@ mod tests {
     use super::*;
     use crate::object::tags::Tagged;
 
-    fn rule(id: &str, priority: i32, prefix: &str, tags: &[(&str, &str)]) -> Rule {
+    fn rule(id: &str, priority: i32, prefix: &str, tags: &[(&str, &str)]) -> BucketReplicationRule {
         let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        Rule {
+        BucketReplicationRule {
             id: id.to_owned(),
             priority,
             is_enabled: true,
             prefix: Some(prefix.to_owned()),
             tags: tags.iter().map(pair).collect(),
             arn: "arn:minikv:replication::away:photos".to_owned(),
-            ..Rule::default()
+            ..BucketReplicationRule::default()
         }
     }
 
@@ -331,7 +331,7 @@ mod tests {
     #[test]
     fn changed_rule_keeps_its_position() {
         let before = rule("all", 1, "in/", &[]);
-        let with = |change: fn(&mut Rule)| {
+        let with = |change: fn(&mut BucketReplicationRule)| {
             let mut new = before.clone();
             change(&mut new);
             new.goes_on_from(&before)
@@ -361,7 +361,7 @@ mod tests {
             let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
             Tags::new(Tagged::Object, pairs.iter().map(pair).collect()).unwrap()
         };
-        let decides = |rules: &[Rule], key: &str, of: &[(&str, &str)]| {
+        let decides = |rules: &[BucketReplicationRule], key: &str, of: &[(&str, &str)]| {
             rule_for(rules.iter(), key.as_bytes(), &tags(of)).map(|rule| rule.id.clone())
         };
         let class = &[("b", "c"), ("class", "a")];
@@ -377,23 +377,23 @@ mod tests {
     fn rules_that_aws_rejects_are_rejected() {
         let fine = || vec![rule("a", 1, "", &[]), rule("b", 2, "", &[])];
         assert_eq!(check(&fine()), Ok(()));
-        let refused = |change: fn(&mut Vec<Rule>)| {
+        let refused = |change: fn(&mut Vec<BucketReplicationRule>)| {
             let mut rules = fine();
             change(&mut rules);
             check(&rules).unwrap_err()
         };
-        assert_eq!(refused(Vec::clear), RuleError::Count);
+        assert_eq!(refused(Vec::clear), ReplicationRuleError::Count);
         let same = refused(|rules| rules[1].priority = 1);
-        assert_eq!(same, RuleError::SamePriority(1));
+        assert_eq!(same, ReplicationRuleError::SamePriority(1));
         let same = refused(|rules| rules[1].id = "a".to_owned());
-        assert_eq!(same, RuleError::SameId("a".to_owned()));
+        assert_eq!(same, ReplicationRuleError::SameId("a".to_owned()));
         let by_tag = refused(|rules| {
             rules[0].has_markers = true;
             rules[0].tags = vec![("a".to_owned(), "b".to_owned())];
         });
-        assert_eq!(by_tag, RuleError::MarkersByTag);
+        assert_eq!(by_tag, ReplicationRuleError::MarkersByTag);
         let long = refused(|rules| rules[0].id = "x".repeat(256));
-        assert_eq!(long, RuleError::TooLong);
+        assert_eq!(long, ReplicationRuleError::TooLong);
         let nowhere = refused(|rules| rules[0].arn = "arn:aws:s3:::photos".to_owned());
         assert!(nowhere.to_string().contains("minikv site ls"), "{nowhere}");
     }

@@ -20,7 +20,7 @@ pub struct TokenKey([u8; 32]);
 
 /// The listing that a token belongs to.
 #[derive(Clone, Copy, Debug)]
-pub struct Listing<'a> {
+pub struct ListingScope<'a> {
     /// The kind of listing.
     pub purpose: &'static str,
     pub bucket: u64,
@@ -50,7 +50,7 @@ impl TokenKey {
         TokenKey(mac(secret, &[b"minikv continuation tokens"]))
     }
 
-    fn tag(&self, listing: Listing<'_>, name: &[u8]) -> [u8; 32] {
+    fn tag(&self, listing: ListingScope<'_>, name: &[u8]) -> [u8; 32] {
         let bucket = listing.bucket.to_le_bytes();
         let parts = [
             listing.purpose.as_bytes(),
@@ -63,7 +63,7 @@ impl TokenKey {
     }
 
     /// A token for the page after `name`.
-    pub fn seal(&self, listing: Listing<'_>, name: &[u8]) -> String {
+    pub fn seal(&self, listing: ListingScope<'_>, name: &[u8]) -> String {
         let mut bytes = Vec::with_capacity(1 + MAC_BYTES + name.len());
         bytes.push(VERSION);
         bytes.extend_from_slice(&self.tag(listing, name)[..MAC_BYTES]);
@@ -72,7 +72,7 @@ impl TokenKey {
     }
 
     /// Returns the name after which the next page starts, or `None` if the token is invalid.
-    pub fn open(&self, listing: Listing<'_>, token: &str) -> Option<Vec<u8>> {
+    pub fn open(&self, listing: ListingScope<'_>, token: &str) -> Option<Vec<u8>> {
         let bytes = BASE64URL.decode(token).ok()?;
         let (version, rest) = bytes.split_first()?;
         let (tag, name) = rest.split_at_checked(MAC_BYTES)?;
@@ -86,7 +86,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    const LISTING: Listing<'static> = Listing {
+    const LISTING: ListingScope<'static> = ListingScope {
         purpose: "objects",
         bucket: 7,
         prefix: "a/",
@@ -99,23 +99,23 @@ mod tests {
         let token = key.seal(LISTING, b"a/name");
         assert_eq!(key.open(LISTING, &token).unwrap(), b"a/name");
         for other in [
-            Listing {
+            ListingScope {
                 bucket: 8,
                 ..LISTING
             },
-            Listing {
+            ListingScope {
                 prefix: "a",
                 ..LISTING
             },
-            Listing {
+            ListingScope {
                 delimiter: "",
                 ..LISTING
             },
-            Listing {
+            ListingScope {
                 purpose: "buckets",
                 ..LISTING
             },
-            Listing {
+            ListingScope {
                 prefix: "a",
                 delimiter: "//",
                 ..LISTING

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 use http::{HeaderMap, HeaderValue, Method, Uri};
-use minikv_model::auth::signature_v4::{STREAMING_SIGNED, Scope, Signer, SigningKey};
+use minikv_model::auth::signature_v4::{STREAMING_SIGNED, Signer, SigningKey, SigningScope};
 use proptest::prelude::*;
 
 use super::*;
@@ -207,7 +207,7 @@ fn oversized_lines_and_trailers_are_rejected() {
 
 #[test]
 fn chunks_signed_with_another_days_key_are_rejected() {
-    let scope = Scope {
+    let scope = SigningScope {
         date: "20200101".into(),
         region: "us-east-1".into(),
         service: "s3".into(),

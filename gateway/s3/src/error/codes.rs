@@ -7,7 +7,7 @@ use http::{HeaderName, StatusCode};
 use minikv_model::auth::access_key;
 use minikv_model::auth::authenticate::{AuthError, MAX_SKEW};
 use minikv_model::auth::claim::ClaimError;
-use minikv_model::auth::post_policy::PolicyError;
+use minikv_model::auth::post_policy::PostPolicyError;
 use minikv_model::object::checksum::ChecksumError;
 use minikv_model::object::complete_plan::{CompleteError, MIN_PART};
 use minikv_model::object::copy_plan::CopyError;
@@ -20,7 +20,7 @@ use minikv_model::object::put_plan::MAX_BODY;
 use minikv_model::object::tags::TagError;
 use minikv_service::ops::{Marker, Missing, OpError};
 use minikv_service::store::payload::PayloadError;
-use minikv_service::tenancy::rates::TooFast;
+use minikv_service::tenancy::rates::RateLimited;
 
 use super::WireError;
 
@@ -78,8 +78,8 @@ fn scope_error(presigned: bool, message: &str) -> WireError {
     }
 }
 
-impl From<TooFast> for WireError {
-    fn from(error: TooFast) -> WireError {
+impl From<RateLimited> for WireError {
+    fn from(error: RateLimited) -> WireError {
         let seconds = error.0.as_secs() + 1;
         let status = StatusCode::SERVICE_UNAVAILABLE;
         WireError::new("SlowDown", status, error.to_string())
@@ -123,14 +123,14 @@ impl From<ChecksumError> for WireError {
     }
 }
 
-impl From<PolicyError> for WireError {
-    fn from(error: PolicyError) -> WireError {
+impl From<PostPolicyError> for WireError {
+    fn from(error: PostPolicyError) -> WireError {
         let message = error.to_string();
         match error {
-            PolicyError::Malformed(_) | PolicyError::Json(_) | PolicyError::Text(_) => {
+            PostPolicyError::Malformed(_) | PostPolicyError::Json(_) | PostPolicyError::Text(_) => {
                 WireError::bad("InvalidPolicyDocument", message)
             }
-            PolicyError::Expired | PolicyError::Failed(_) | PolicyError::Extra(_) => {
+            PostPolicyError::Expired | PostPolicyError::Failed(_) | PostPolicyError::Extra(_) => {
                 WireError::new("AccessDenied", StatusCode::FORBIDDEN, message)
             }
         }

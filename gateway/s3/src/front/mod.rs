@@ -20,28 +20,28 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HOST};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
-use minikv_model::auth::access_key::Keys;
+use minikv_model::auth::access_key::KeyLookup;
 use minikv_model::auth::anonymous;
-use minikv_model::auth::authenticate::{Expected, Head, Proof, authenticate};
-use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts, Signature, Transport};
+use minikv_model::auth::authenticate::{ExpectedScope, Proof, RequestHead, authenticate};
+use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts, SignatureInfo, Transport};
 use minikv_model::auth::canonical;
 use minikv_model::auth::claim::{self, ClaimError, Version};
-use minikv_model::auth::signature_v2::{self, Target};
+use minikv_model::auth::signature_v2::{self, V2RequestTarget};
 use minikv_service::ops::OpContext;
 use minikv_service::store::payload::Payload;
 
 use super::bucket_encryption;
-use super::call::Call;
+use super::call::S3Call;
 use super::error::WireError;
 use super::header_rules;
 use super::host::Hosts;
 use super::inputs;
 use super::part_list;
 use super::request_body::{Leftover, RequestBody};
-use super::route::{self, Place};
+use super::route::{self, ResourceLevel};
 
 pub struct Admitted {
-    pub call: Arc<Call>,
+    pub call: Arc<S3Call>,
     /// The request to pass to s3s.
     pub request: s3s::HttpRequest,
 }
@@ -102,13 +102,13 @@ pub async fn admit(
     let body = body_of(&headers, &proof, of_whole)?;
     let mut seen = seen_by_s3s(&headers);
     if query.iter().any(|(name, _)| name == "attributes") {
-        // s3s needs some value. The real one is in `Call`.
+        // s3s needs some value. The real one is in `S3Call`.
         seen.insert("x-amz-object-attributes", HeaderValue::from_static("ETag"));
     }
     strip(&mut headers);
     let to_object = method == Method::PUT && {
         let path = canonical::decode(uri.path(), false).map_err(bad_uri)?;
-        place(hosts, headers.get(HOST), &path) == Place::Object
+        place(hosts, headers.get(HOST), &path) == ResourceLevel::Object
     };
     let carries_object =
         to_object && route::carries_object(&query) && !headers.contains_key("x-amz-copy-source");
@@ -148,7 +148,7 @@ pub async fn admit(
     };
 
     let is_encryption = !xml.is_empty() && query.iter().any(|(name, _)| name == "encryption");
-    let signature = is_signed.then_some(Signature {
+    let signature = is_signed.then_some(SignatureInfo {
         version: proof.version,
         kind: if proof.presigned {
             "REST-QUERY-STRING"
@@ -167,7 +167,7 @@ pub async fn admit(
         now,
         signature,
     };
-    let mut call = Call::new(Caller::new(proof.principal, facts), hosts.scheme(), payload);
+    let mut call = S3Call::new(Caller::new(proof.principal, facts), hosts.scheme(), payload);
     if of_whole {
         let host = call.header("host").unwrap_or_default();
         call.bucket_in_host = hosts.bucket(host).is_some();
@@ -203,7 +203,7 @@ async fn verify(
     v2: bool,
     now: u64,
 ) -> Result<Proof, WireError> {
-    let head = Head {
+    let head = RequestHead {
         method: &parts.method,
         path: parts.uri.path(),
         query,
@@ -216,18 +216,18 @@ async fn verify(
         parameters::refuse_unsigned(query)?;
         let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
         let bucket = host.and_then(|host| hosts.bucket(host));
-        let target = Target {
+        let target = V2RequestTarget {
             query: parts.uri.query().unwrap_or(""),
             bucket: bucket.as_deref(),
         };
-        let check = |keys: &dyn Keys| signature_v2::authenticate(head, target, keys, now);
+        let check = |keys: &dyn KeyLookup| signature_v2::authenticate(head, target, keys, now);
         return Ok(ctx.identities().verify_with_sessions(check).await?);
     }
-    let expected = Expected {
+    let expected = ExpectedScope {
         service: "s3",
         region: ctx.required_region(),
     };
-    let check = |keys: &dyn Keys| authenticate(head, keys, expected, now);
+    let check = |keys: &dyn KeyLookup| authenticate(head, keys, expected, now);
     Ok(ctx.identities().verify_with_sessions(check).await?)
 }
 
@@ -245,7 +245,7 @@ fn seen_by_s3s(headers: &HeaderMap) -> HeaderMap {
         seen.insert(HOST, host.clone());
     }
     if headers.contains_key("x-amz-copy-source") {
-        // s3s needs its presence to find the operation. The real value is in `Call`.
+        // s3s needs its presence to find the operation. The real value is in `S3Call`.
         seen.insert(
             "x-amz-copy-source",
             HeaderValue::from_static("source/of-the-copy"),
@@ -278,18 +278,18 @@ fn strip(headers: &mut HeaderMap) {
     };
 }
 
-pub fn place(hosts: &Hosts, host: Option<&HeaderValue>, path: &str) -> Place {
+pub fn place(hosts: &Hosts, host: Option<&HeaderValue>, path: &str) -> ResourceLevel {
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or("");
     let path = path.strip_prefix('/').unwrap_or(path);
     let key = match hosts.bucket(host) {
         Some(_) => path,
-        None if path.is_empty() => return Place::Service,
+        None if path.is_empty() => return ResourceLevel::Service,
         None => path.split_once('/').map_or("", |(_, key)| key),
     };
     if key.is_empty() {
-        Place::Bucket
+        ResourceLevel::Bucket
     } else {
-        Place::Object
+        ResourceLevel::Object
     }
 }
 
@@ -328,13 +328,13 @@ mod tests {
             place(&hosts, Some(&HeaderValue::from_static(host)), path)
         };
         for (host, path, object) in [
-            ("127.0.0.1", "/", Place::Service),
-            ("127.0.0.1", "/b", Place::Bucket),
-            ("127.0.0.1", "/b/", Place::Bucket),
-            ("127.0.0.1", "/b/k", Place::Object),
-            ("127.0.0.1", "/b//", Place::Object),
-            ("b.localhost", "/", Place::Bucket),
-            ("b.localhost", "/k", Place::Object),
+            ("127.0.0.1", "/", ResourceLevel::Service),
+            ("127.0.0.1", "/b", ResourceLevel::Bucket),
+            ("127.0.0.1", "/b/", ResourceLevel::Bucket),
+            ("127.0.0.1", "/b/k", ResourceLevel::Object),
+            ("127.0.0.1", "/b//", ResourceLevel::Object),
+            ("b.localhost", "/", ResourceLevel::Bucket),
+            ("b.localhost", "/k", ResourceLevel::Object),
         ] {
             assert_eq!(names(host, path), object, "{host}{path}");
         }

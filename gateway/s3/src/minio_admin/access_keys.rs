@@ -8,8 +8,8 @@ use minikv_service::tenancy::identity::list::KeyLine;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::port::{Admin, Path, Refusal};
-use super::{Answer, Asked, read, users};
+use super::port::{Admin, MinioAdminError, Path};
+use super::{AdminQuery, AdminReply, read, users};
 
 const NO_SUCH_KEY: &str = "XMinioAdminNoSuchAccessKey";
 
@@ -19,7 +19,7 @@ const NEVER: &str = "1970-01-01T00:00:00Z";
 /// MinIO's access key fields, for both creation and updates.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Wanted {
+struct AccessKeyFields {
     target_user: String,
     access_key: String,
     #[serde(alias = "newSecretKey")]
@@ -35,11 +35,11 @@ struct Wanted {
     description: String,
 }
 
-impl Wanted {
+impl AccessKeyFields {
     /// The fields that `/admin/v1/` accepts.
-    fn fields(&self, now: u64) -> Result<Map<String, Value>, Refusal> {
+    fn fields(&self, now: u64) -> Result<Map<String, Value>, MinioAdminError> {
         if !self.name.is_empty() || !self.description.is_empty() {
-            return Err(Refusal::not_implemented(
+            return Err(MinioAdminError::not_implemented(
                 "minikv does not store a name or description for an access key: omit --name and --description. Use a descriptive key instead: --access-key backup-laptop",
             ));
         }
@@ -56,7 +56,7 @@ impl Wanted {
                 .and_then(|at| at.checked_sub(now))
                 .filter(|left| *left > 0);
             let seconds = seconds.ok_or_else(|| {
-                Refusal::invalid(format!(
+                MinioAdminError::invalid(format!(
                     "the expiration time {expires} is not a valid time in the future"
                 ))
             })?;
@@ -66,20 +66,20 @@ impl Wanted {
     }
 }
 
-async fn all(admin: &Admin) -> Result<Vec<KeyLine>, Refusal> {
+async fn all(admin: &Admin) -> Result<Vec<KeyLine>, MinioAdminError> {
     admin
         .list(&admin.path(&["access-keys"]), "access_keys")
         .await
 }
 
-async fn find(admin: &Admin, access_key: &str) -> Result<KeyLine, Refusal> {
+async fn find(admin: &Admin, access_key: &str) -> Result<KeyLine, MinioAdminError> {
     let mut keys = all(admin).await?.into_iter();
     keys.find(|key| key.access_key == access_key)
         .ok_or_else(|| {
             let words = format!(
                 "there is no access key {access_key}; list access keys with mc admin accesskey ls"
             );
-            Refusal::new(StatusCode::NOT_FOUND, NO_SUCH_KEY, words)
+            MinioAdminError::new(StatusCode::NOT_FOUND, NO_SUCH_KEY, words)
         })
 }
 
@@ -89,14 +89,14 @@ pub async fn make(
     user: &str,
     access_key: &str,
     secret: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), MinioAdminError> {
     let key = json!({ "user": user, "tenant": admin.tenant, "access_key": access_key, "secret_key": secret });
     let path = Path::of(&["access-keys"]);
     admin.change(Method::POST, &path, &key).await.map(drop)
 }
 
 /// Sets the secret of the key that has the same name as its user, creating the key if needed.
-pub async fn set_secret(admin: &Admin, user: &str, secret: &str) -> Result<(), Refusal> {
+pub async fn set_secret(admin: &Admin, user: &str, secret: &str) -> Result<(), MinioAdminError> {
     let keys = all(admin).await?;
     // If another user has a key with this name, it is left alone and `make` fails.
     let is_own = |key: &KeyLine| key.access_key == user && key.user == user;
@@ -109,8 +109,12 @@ pub async fn set_secret(admin: &Admin, user: &str, secret: &str) -> Result<(), R
 }
 
 /// `dialect` is the dialect of the key's policy.
-pub async fn add(admin: &Admin, text: &[u8], dialect: Dialect) -> Result<Answer, Refusal> {
-    let new: Wanted = read(text)?;
+pub async fn add(
+    admin: &Admin,
+    text: &[u8],
+    dialect: Dialect,
+) -> Result<AdminReply, MinioAdminError> {
+    let new: AccessKeyFields = read(text)?;
     let mut fields = new.fields(admin.now)?;
     if fields.contains_key("policy") {
         fields.insert("policy_dialect".to_owned(), json!(dialect));
@@ -122,7 +126,7 @@ pub async fn add(admin: &Admin, text: &[u8], dialect: Dialect) -> Result<Answer,
         fields.insert("user".to_owned(), json!(new.target_user));
         fields.insert("tenant".to_owned(), json!(admin.tenant));
     } else if admin.key.principal().member.is_none() {
-        return Err(Refusal::invalid(
+        return Err(MinioAdminError::invalid(
             "only users can have additional access keys: specify one, as in mc admin accesskey create ALIAS USER",
         ));
     }
@@ -137,7 +141,7 @@ pub async fn add(admin: &Admin, text: &[u8], dialect: Dialect) -> Result<Answer,
     if let Some(expires) = find(admin, access_key).await?.expires {
         credentials["expiration"] = json!(expires);
     }
-    Ok(Answer::Sealed(json!({ "credentials": credentials })))
+    Ok(AdminReply::Sealed(json!({ "credentials": credentials })))
 }
 
 /// `dialect` applies to the key's first policy. A replacement keeps the existing dialect.
@@ -146,8 +150,8 @@ pub async fn edit(
     access_key: &str,
     text: &[u8],
     dialect: Dialect,
-) -> Result<Answer, Refusal> {
-    let change: Wanted = read(text)?;
+) -> Result<AdminReply, MinioAdminError> {
+    let change: AccessKeyFields = read(text)?;
     let mut fields = change.fields(admin.now)?;
     if fields.contains_key("policy") && find(admin, access_key).await?.policy.is_none() {
         fields.insert("policy_dialect".to_owned(), json!(dialect));
@@ -158,10 +162,10 @@ pub async fn edit(
         "off" | "disabled" => Some("disable"),
         other => {
             let words = format!("the status of an access key must be on or off, not `{other}`");
-            return Err(Refusal::invalid(words));
+            return Err(MinioAdminError::invalid(words));
         }
     };
-    let missing = |refusal: Refusal| refusal.missing(NO_SUCH_KEY);
+    let missing = |refusal: MinioAdminError| refusal.missing(NO_SUCH_KEY);
     if !fields.is_empty() {
         let path = Path::of(&["access-keys", access_key, "edit"]);
         let done = admin
@@ -174,14 +178,14 @@ pub async fn edit(
         let done = admin.ask(Method::POST, &path, Bytes::new()).await;
         done.map_err(missing)?;
     }
-    Ok(Answer::Nothing(StatusCode::NO_CONTENT))
+    Ok(AdminReply::Nothing(StatusCode::NO_CONTENT))
 }
 
-pub async fn remove(admin: &Admin, access_key: &str) -> Result<Answer, Refusal> {
+pub async fn remove(admin: &Admin, access_key: &str) -> Result<AdminReply, MinioAdminError> {
     let path = Path::of(&["access-keys", access_key]);
     let done = admin.ask(Method::DELETE, &path, Bytes::new()).await;
     done.map_err(|refusal| refusal.missing(NO_SUCH_KEY))?;
-    Ok(Answer::Nothing(StatusCode::NO_CONTENT))
+    Ok(AdminReply::Nothing(StatusCode::NO_CONTENT))
 }
 
 fn described(key: &KeyLine) -> Value {
@@ -194,7 +198,7 @@ fn described(key: &KeyLine) -> Value {
     })
 }
 
-pub async fn info(admin: &Admin, access_key: &str) -> Result<Answer, Refusal> {
+pub async fn info(admin: &Admin, access_key: &str) -> Result<AdminReply, MinioAdminError> {
     let key = find(admin, access_key).await?;
     let mut described = described(&key);
     described["expiration"] = json!(key.expires);
@@ -202,7 +206,7 @@ pub async fn info(admin: &Admin, access_key: &str) -> Result<Answer, Refusal> {
     // Clients released since 2025 also expect these.
     described["userType"] = json!("Service Account");
     described["userProvider"] = json!("builtin");
-    Ok(Answer::Sealed(described))
+    Ok(AdminReply::Sealed(described))
 }
 
 /// The caller, if it has keys that can be listed.
@@ -212,7 +216,7 @@ fn caller(admin: &Admin) -> Option<&str> {
 }
 
 /// Lists the keys of one user, by default the caller.
-pub async fn list(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+pub async fn list(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
     let user = match asked.get("user") {
         "" => caller(admin),
         user => Some(user),
@@ -220,11 +224,14 @@ pub async fn list(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
     let keys = all(admin).await?;
     let keys = keys.iter().filter(|key| Some(&*key.user) == user);
     let keys: Vec<Value> = keys.map(described).collect();
-    Ok(Answer::Sealed(json!({ "accounts": keys })))
+    Ok(AdminReply::Sealed(json!({ "accounts": keys })))
 }
 
 /// Lists the keys of the specified users, of all users, or of the caller.
-pub async fn list_by_user(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+pub async fn list_by_user(
+    admin: &Admin,
+    asked: &AdminQuery,
+) -> Result<AdminReply, MinioAdminError> {
     let known = users::all(admin).await?;
     let known = known.iter().map(|user| &*user.name);
     let named = asked.all("users");
@@ -236,7 +243,7 @@ pub async fn list_by_user(admin: &Admin, asked: &Asked) -> Result<Answer, Refusa
         let known: Vec<&str> = known.collect();
         if let Some(unknown) = named.iter().find(|name| !known.contains(name)) {
             let words = format!("there is no user {unknown}; list users with mc admin user ls");
-            return Err(Refusal::new(
+            return Err(MinioAdminError::new(
                 StatusCode::NOT_FOUND,
                 users::NO_SUCH_USER,
                 words,
@@ -259,7 +266,7 @@ pub async fn list_by_user(admin: &Admin, asked: &Asked) -> Result<Answer, Refusa
             json!({ "serviceAccounts": keys, "stsKeys": [] }),
         )
     };
-    Ok(Answer::Sealed(Value::Object(
+    Ok(AdminReply::Sealed(Value::Object(
         wanted.into_iter().map(of).collect(),
     )))
 }

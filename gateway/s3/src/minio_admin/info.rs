@@ -4,11 +4,15 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::Answer;
-use super::port::{Admin, Path, Refusal};
+use super::AdminReply;
+use super::port::{Admin, MinioAdminError, Path};
 
 /// `endpoint` is the address at which the client reaches this server.
-pub async fn info(admin: &Admin, endpoint: &str, region: &str) -> Result<Answer, Refusal> {
+pub async fn info(
+    admin: &Admin,
+    endpoint: &str,
+    region: &str,
+) -> Result<AdminReply, MinioAdminError> {
     let get = |name| {
         let path = Path::of(&[name]);
         async move { admin.ask(Method::GET, &path, Bytes::new()).await }
@@ -17,7 +21,7 @@ pub async fn info(admin: &Admin, endpoint: &str, region: &str) -> Result<Answer,
     // Some callers may see the status but not these two, and a standalone server has no cluster.
     let cluster = get("cluster").await.unwrap_or_default();
     let usage = get("usage").await.unwrap_or_default();
-    Ok(Answer::Json(
+    Ok(AdminReply::Json(
         described(&status, &cluster, &usage, endpoint, region).to_string(),
     ))
 }

@@ -12,11 +12,11 @@
 //! * any other call is rejected with an error that names the minikv equivalent.
 
 mod access_keys;
+pub mod encrypted_body;
 mod info;
 mod policies;
 mod port;
 mod quota;
-pub mod sealed;
 mod signed;
 mod unsupported;
 mod users;
@@ -28,7 +28,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::identity::rights::Rights;
 pub use port::AdminPort;
-use port::{Admin, Refusal};
+use port::{Admin, MinioAdminError};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use signed::{decrypted, encrypted, verified};
@@ -95,7 +95,7 @@ fn find(method: &Method, name: &str) -> Option<Call> {
 }
 
 /// The response to a successful call.
-enum Answer {
+enum AdminReply {
     Nothing(StatusCode),
     Json(String),
     /// Encrypted with the caller's secret.
@@ -103,9 +103,9 @@ enum Answer {
 }
 
 /// The query of a request, decoded.
-struct Asked(Vec<(String, String)>);
+struct AdminQuery(Vec<(String, String)>);
 
-impl Asked {
+impl AdminQuery {
     fn all(&self, name: &str) -> Vec<&str> {
         let named = self.0.iter().filter(|(other, _)| other == name);
         let values = named.map(|(_, value)| value.as_str());
@@ -117,9 +117,9 @@ impl Asked {
         self.all(name).first().copied().unwrap_or_default()
     }
 
-    fn need(&self, name: &str) -> Result<&str, Refusal> {
+    fn need(&self, name: &str) -> Result<&str, MinioAdminError> {
         match self.get(name) {
-            "" => Err(Refusal::invalid(format!(
+            "" => Err(MinioAdminError::invalid(format!(
                 "the query parameter {name} is missing"
             ))),
             value => Ok(value),
@@ -128,9 +128,9 @@ impl Asked {
 }
 
 /// A field that is `null` counts as absent, as in Go. The parser's error could quote a secret, so it is not passed on.
-fn read<T: DeserializeOwned>(text: &[u8]) -> Result<T, Refusal> {
+fn read<T: DeserializeOwned>(text: &[u8]) -> Result<T, MinioAdminError> {
     let invalid = |why: &str| {
-        Refusal::invalid(format!(
+        MinioAdminError::invalid(format!(
             "the body is not the JSON that MinIO's client sends: {why}"
         ))
     };
@@ -209,7 +209,7 @@ pub async fn answer(
 }
 
 /// Formats an error as JSON, which all versions of MinIO's tools can read.
-fn refused(refusal: Refusal, parts: &Parts, id: RequestId) -> Vec<u8> {
+fn refused(refusal: MinioAdminError, parts: &Parts, id: RequestId) -> Vec<u8> {
     let body = json!({
         "Code": refusal.code,
         "Message": refusal.message,
@@ -227,11 +227,11 @@ async fn done(
     parts: &Parts,
     leftover: &Leftover,
     ctx: &OpContext,
-) -> Result<(StatusCode, &'static str, Vec<u8>), Refusal> {
+) -> Result<(StatusCode, &'static str, Vec<u8>), MinioAdminError> {
     let port = parts.extensions.get::<AdminPort>();
     let port = port.filter(|port| port.is_open).ok_or_else(|| {
         let instead = unsupported::instead_of(name);
-        Refusal::new(
+        MinioAdminError::new(
             StatusCode::FORBIDDEN,
             "AccessDenied",
             format!(
@@ -264,17 +264,17 @@ async fn done(
         tenant: own.ok_or_else(|| unavailable("the caller's tenant no longer exists"))?,
     };
     Ok(match run(call, &admin, &asked, body, parts, ctx).await? {
-        Answer::Nothing(status) => (status, "", Vec::new()),
-        Answer::Json(text) => (StatusCode::OK, "application/json", text.into()),
-        Answer::Sealed(value) => {
+        AdminReply::Nothing(status) => (status, "", Vec::new()),
+        AdminReply::Json(text) => (StatusCode::OK, "application/json", text.into()),
+        AdminReply::Sealed(value) => {
             let sealed = encrypted(&key, value.to_string().as_bytes()).await;
             (StatusCode::OK, "application/octet-stream", sealed)
         }
     })
 }
 
-fn unavailable(cause: impl ToString) -> Refusal {
-    Refusal::new(
+fn unavailable(cause: impl ToString) -> MinioAdminError {
+    MinioAdminError::new(
         StatusCode::SERVICE_UNAVAILABLE,
         "ServiceUnavailable",
         cause.to_string(),
@@ -284,11 +284,11 @@ fn unavailable(cause: impl ToString) -> Refusal {
 async fn run(
     call: Call,
     admin: &Admin,
-    asked: &Asked,
+    asked: &AdminQuery,
     body: Bytes,
     parts: &Parts,
     ctx: &OpContext,
-) -> Result<Answer, Refusal> {
+) -> Result<AdminReply, MinioAdminError> {
     // Decrypting a body takes 64 MiB and significant CPU time, so reject unauthorized callers
     // first.
     let opened = async |what: &str| {

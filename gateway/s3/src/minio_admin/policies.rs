@@ -11,8 +11,8 @@ use minikv_service::tenancy::identity::list::{PolicyDocument, PolicyLine};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::port::{Admin, Path, Refusal};
-use super::{Answer, Asked, read, users};
+use super::port::{Admin, MinioAdminError, Path};
+use super::{AdminQuery, AdminReply, read, users};
 
 const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
 
@@ -27,14 +27,14 @@ struct Association {
     group: String,
 }
 
-fn no_groups() -> Refusal {
-    Refusal::not_implemented(
+fn no_groups() -> MinioAdminError {
+    MinioAdminError::not_implemented(
         "minikv has no groups: attach the policy to each user, as in mc admin policy attach ALIAS POLICY --user USER",
     )
 }
 
 /// The policies available to users of the caller's tenant.
-async fn all(admin: &Admin) -> Result<Vec<PolicyLine>, Refusal> {
+async fn all(admin: &Admin) -> Result<Vec<PolicyLine>, MinioAdminError> {
     admin.list(&admin.path(&["policies"]), "policies").await
 }
 
@@ -50,7 +50,7 @@ fn place(admin: &Admin, all: &[PolicyLine], name: &str) -> Path {
     }
 }
 
-async fn text(admin: &Admin, name: &str) -> Result<String, Refusal> {
+async fn text(admin: &Admin, name: &str) -> Result<String, MinioAdminError> {
     let path = admin.path(&["policies", name]);
     let found = admin.ask(Method::GET, &path, Bytes::new()).await;
     let found = found.map_err(|refusal| refusal.missing(NO_SUCH_POLICY))?;
@@ -59,25 +59,25 @@ async fn text(admin: &Admin, name: &str) -> Result<String, Refusal> {
     let text = found.map(|found| found.policy.trim_start_matches('\u{feff}').to_owned());
     text.map_err(|error| {
         let status = StatusCode::INTERNAL_SERVER_ERROR;
-        Refusal::new(status, "InternalError", error.to_string())
+        MinioAdminError::new(status, "InternalError", error.to_string())
     })
 }
 
 /// Lists the policy documents, keyed by name.
-pub async fn list(admin: &Admin) -> Result<Answer, Refusal> {
+pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
     let mut listed = String::new();
     for policy in all(admin).await? {
         let text = text(admin, &policy.name).await?;
         listed.push(if listed.is_empty() { '{' } else { ',' });
         listed.push_str(&format!("{}:{text}", json!(policy.name)));
     }
-    Ok(Answer::Json(format!("{listed}}}")))
+    Ok(AdminReply::Json(format!("{listed}}}")))
 }
 
-pub async fn info(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+pub async fn info(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
     let name = asked.need("name")?;
     let text = text(admin, name).await?;
-    Ok(Answer::Json(match asked.get("v") {
+    Ok(AdminReply::Json(match asked.get("v") {
         "2" => format!("{{\"PolicyName\":{},\"Policy\":{text}}}", json!(name)),
         _ => text,
     }))
@@ -89,26 +89,31 @@ pub async fn put(
     name: &str,
     text: Bytes,
     dialect: Dialect,
-) -> Result<Answer, Refusal> {
+) -> Result<AdminReply, MinioAdminError> {
     let all = all(admin).await?;
     let mut path = place(admin, &all, name);
     if !all.iter().any(|policy| policy.name == name) {
         path = path.and("dialect", &dialect.to_string());
     }
     admin.ask(Method::PUT, &path, text).await?;
-    Ok(Answer::Nothing(StatusCode::OK))
+    Ok(AdminReply::Nothing(StatusCode::OK))
 }
 
-pub async fn remove(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
+pub async fn remove(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminError> {
     let path = place(admin, &all(admin).await?, name);
     let done = admin.ask(Method::DELETE, &path, Bytes::new()).await;
     done.map_err(|refusal| refusal.missing(NO_SUCH_POLICY))?;
-    Ok(Answer::Nothing(StatusCode::OK))
+    Ok(AdminReply::Nothing(StatusCode::OK))
 }
 
 /// Attaches or detaches policies of an existing user. If one fails, the message lists those that
 /// were already changed.
-async fn change(admin: &Admin, user: &str, policies: &[&str], what: &str) -> Result<(), Refusal> {
+async fn change(
+    admin: &Admin,
+    user: &str,
+    policies: &[&str],
+    what: &str,
+) -> Result<(), MinioAdminError> {
     for (at, policy) in policies.iter().enumerate() {
         let path = admin.path(&["policies", policy, what]).and("user", user);
         let done = admin.ask(Method::POST, &path, Bytes::new()).await;
@@ -126,7 +131,11 @@ async fn change(admin: &Admin, user: &str, policies: &[&str], what: &str) -> Res
     Ok(())
 }
 
-pub async fn associate(admin: &Admin, text: &[u8], attach: bool) -> Result<Answer, Refusal> {
+pub async fn associate(
+    admin: &Admin,
+    text: &[u8],
+    attach: bool,
+) -> Result<AdminReply, MinioAdminError> {
     let wanted: Association = read(text)?;
     if !wanted.group.is_empty() {
         return Err(no_groups());
@@ -140,7 +149,11 @@ pub async fn associate(admin: &Admin, text: &[u8], attach: bool) -> Result<Answe
             "nothing to do: this policy change is already in effect for user {}",
             wanted.user
         );
-        return Err(Refusal::new(StatusCode::BAD_REQUEST, NOTHING_TO_DO, words));
+        return Err(MinioAdminError::new(
+            StatusCode::BAD_REQUEST,
+            NOTHING_TO_DO,
+            words,
+        ));
     }
     let (what, field) = match attach {
         true => ("attach", "policiesAttached"),
@@ -148,12 +161,14 @@ pub async fn associate(admin: &Admin, text: &[u8], attach: bool) -> Result<Answe
     };
     change(admin, &wanted.user, &changed, what).await?;
     let now = dates::rfc3339(admin.now * 1_000);
-    Ok(Answer::Sealed(json!({ field: changed, "updatedAt": now })))
+    Ok(AdminReply::Sealed(
+        json!({ field: changed, "updatedAt": now }),
+    ))
 }
 
 /// Gives a user exactly these policies. New ones are attached first, so that no restriction is
 /// missing in between.
-pub async fn replace(admin: &Admin, user: &str, policies: &[&str]) -> Result<(), Refusal> {
+pub async fn replace(admin: &Admin, user: &str, policies: &[&str]) -> Result<(), MinioAdminError> {
     let has = users::find(admin, user).await?.policies;
     let has: Vec<&str> = has.iter().map(String::as_str).collect();
     let new = policies.iter().copied().filter(|name| !has.contains(name));
@@ -163,18 +178,18 @@ pub async fn replace(admin: &Admin, user: &str, policies: &[&str]) -> Result<(),
 }
 
 /// `mc admin policy set`, which clients used until 2023.
-pub async fn set(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+pub async fn set(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
     if asked.get("isGroup") == "true" {
         return Err(no_groups());
     }
     let names = asked.get("policyName").split(',');
     let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
     replace(admin, asked.need("userOrGroup")?, &names).await?;
-    Ok(Answer::Nothing(StatusCode::OK))
+    Ok(AdminReply::Nothing(StatusCode::OK))
 }
 
 /// Which users have which policies.
-pub async fn entities(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
+pub async fn entities(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
     if !asked.all("group").is_empty() {
         return Err(no_groups());
     }
@@ -205,7 +220,7 @@ pub async fn entities(admin: &Admin, asked: &Asked) -> Result<Answer, Refusal> {
         }
         false => policies,
     };
-    Ok(Answer::Sealed(json!({
+    Ok(AdminReply::Sealed(json!({
         "timestamp": dates::rfc3339(admin.now * 1_000),
         "userMappings": users.iter().filter_map(of_user).collect::<Vec<Value>>(),
         "policyMappings": policies.into_iter().filter_map(of_policy).collect::<Vec<Value>>(),

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 
 use crate::error::WireError;
 
-type Answering = dyn Fn(Request<Bytes>) -> BoxFuture<'static, Response<Bytes>> + Send + Sync;
+type SendAdminRequest = dyn Fn(Request<Bytes>) -> BoxFuture<'static, Response<Bytes>> + Send + Sync;
 
 /// A handle to this server's HTTP port for one client, stored as a request extension.
 #[derive(Clone)]
@@ -29,12 +29,12 @@ pub struct AdminPort {
     pub is_open: bool,
     /// The dialect of new policies. If `None`, it depends on the age of the store.
     pub dialect: Option<Dialect>,
-    pub send: Arc<Answering>,
+    pub send: Arc<SendAdminRequest>,
 }
 
 /// Why a call was rejected.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refusal {
+pub struct MinioAdminError {
     pub status: StatusCode,
     pub code: Cow<'static, str>,
     pub message: String,
@@ -42,9 +42,13 @@ pub struct Refusal {
     pub is_recorded: bool,
 }
 
-impl Refusal {
-    pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Refusal {
-        Refusal {
+impl MinioAdminError {
+    pub fn new(
+        status: StatusCode,
+        code: &'static str,
+        message: impl Into<String>,
+    ) -> MinioAdminError {
+        MinioAdminError {
             status,
             code: code.into(),
             message: message.into(),
@@ -52,18 +56,18 @@ impl Refusal {
         }
     }
 
-    pub fn invalid(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::BAD_REQUEST, "InvalidArgument", message)
+    pub fn invalid(message: impl Into<String>) -> MinioAdminError {
+        MinioAdminError::new(StatusCode::BAD_REQUEST, "InvalidArgument", message)
     }
 
-    pub fn not_implemented(message: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::NOT_IMPLEMENTED, "NotImplemented", message)
+    pub fn not_implemented(message: impl Into<String>) -> MinioAdminError {
+        MinioAdminError::new(StatusCode::NOT_IMPLEMENTED, "NotImplemented", message)
     }
 
     /// Replaces a not-found code with MinIO's, which its tools check for.
-    pub fn missing(self, code: &'static str) -> Refusal {
+    pub fn missing(self, code: &'static str) -> MinioAdminError {
         match &*self.code {
-            "NotFound" => Refusal {
+            "NotFound" => MinioAdminError {
                 code: code.into(),
                 ..self
             },
@@ -72,9 +76,9 @@ impl Refusal {
     }
 }
 
-impl From<WireError> for Refusal {
-    fn from(error: WireError) -> Refusal {
-        Refusal::new(error.status, error.code, error.message)
+impl From<WireError> for MinioAdminError {
+    fn from(error: WireError) -> MinioAdminError {
+        MinioAdminError::new(error.status, error.code, error.message)
     }
 }
 
@@ -92,14 +96,20 @@ pub struct Admin {
 
 impl Admin {
     /// Sends a request and returns the JSON response.
-    pub async fn ask(&self, method: Method, path: &Path, body: Bytes) -> Result<Value, Refusal> {
-        let uri = Uri::try_from(&path.0).map_err(|error| Refusal::invalid(error.to_string()))?;
+    pub async fn ask(
+        &self,
+        method: Method,
+        path: &Path,
+        body: Bytes,
+    ) -> Result<Value, MinioAdminError> {
+        let uri =
+            Uri::try_from(&path.0).map_err(|error| MinioAdminError::invalid(error.to_string()))?;
         let mut headers = self.headers.clone();
         let hash = hex(&Sha256::digest(&body));
         let signed = self
             .key
             .sign_admin(&method, &uri, &mut headers, &hash, self.now);
-        signed.map_err(|error| Refusal::invalid(error.to_string()))?;
+        signed.map_err(|error| MinioAdminError::invalid(error.to_string()))?;
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() = uri;
@@ -110,7 +120,7 @@ impl Admin {
             return Ok(value);
         }
         let text = |name: &str| value["error"][name].as_str().unwrap_or_default().to_owned();
-        Err(Refusal {
+        Err(MinioAdminError {
             status: answer.status(),
             code: text("code").into(),
             message: text("message"),
@@ -119,7 +129,12 @@ impl Admin {
     }
 
     /// Sends a change with `to` as its JSON body.
-    pub async fn change(&self, method: Method, path: &Path, to: &Value) -> Result<Value, Refusal> {
+    pub async fn change(
+        &self,
+        method: Method,
+        path: &Path,
+        to: &Value,
+    ) -> Result<Value, MinioAdminError> {
         self.ask(method, path, to.to_string().into()).await
     }
 
@@ -128,12 +143,12 @@ impl Admin {
         &self,
         path: &Path,
         field: &str,
-    ) -> Result<Vec<T>, Refusal> {
+    ) -> Result<Vec<T>, MinioAdminError> {
         let mut answer = self.ask(Method::GET, path, Bytes::new()).await?;
         let listed = serde_json::from_value(answer[field].take());
         listed.map_err(|error| {
             let status = StatusCode::INTERNAL_SERVER_ERROR;
-            Refusal::new(status, "InternalError", error.to_string())
+            MinioAdminError::new(status, "InternalError", error.to_string())
         })
     }
 

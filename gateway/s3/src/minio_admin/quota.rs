@@ -6,8 +6,8 @@ use minikv_service::tenancy::tenant::directory_name;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::port::{Admin, Path, Refusal};
-use super::{Answer, read};
+use super::port::{Admin, MinioAdminError, Path};
+use super::{AdminReply, read};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -21,17 +21,18 @@ struct Quota {
 }
 
 /// `bucket` is the text after the alias, possibly with a trailing slash.
-fn path(admin: &Admin, bucket: &str) -> Result<Path, Refusal> {
+fn path(admin: &Admin, bucket: &str) -> Result<Path, MinioAdminError> {
     let name = directory_name(admin.key.principal(), bucket.trim_end_matches('/'));
     let none = "The specified bucket does not exist";
-    let name = name.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "NoSuchBucket", none))?;
+    let name =
+        name.ok_or_else(|| MinioAdminError::new(StatusCode::NOT_FOUND, "NoSuchBucket", none))?;
     Ok(Path::of(&["quotas", "buckets", &name]))
 }
 
-pub async fn set(admin: &Admin, bucket: &str, text: &[u8]) -> Result<Answer, Refusal> {
+pub async fn set(admin: &Admin, bucket: &str, text: &[u8]) -> Result<AdminReply, MinioAdminError> {
     let wanted: Quota = read(text)?;
     if wanted.rate > 0 || wanted.requests > 0 {
-        return Err(Refusal::not_implemented(
+        return Err(MinioAdminError::not_implemented(
             "minikv limits a bucket's bytes and objects, not its requests; use limits.key-requests-per-second to limit the requests of an access key",
         ));
     }
@@ -49,15 +50,15 @@ pub async fn set(admin: &Admin, bucket: &str, text: &[u8]) -> Result<Answer, Ref
             admin.ask(Method::PUT, &path, Bytes::new()).await?
         }
     };
-    Ok(Answer::Nothing(StatusCode::OK))
+    Ok(AdminReply::Nothing(StatusCode::OK))
 }
 
-pub async fn get(admin: &Admin, bucket: &str) -> Result<Answer, Refusal> {
+pub async fn get(admin: &Admin, bucket: &str) -> Result<AdminReply, MinioAdminError> {
     let path = path(admin, bucket)?;
     let found = admin.ask(Method::GET, &path, Bytes::new()).await?;
     let answer = match found["limit_bytes"].as_u64() {
         Some(bytes) => json!({ "quota": bytes, "size": bytes, "quotatype": "hard" }),
         None => json!({ "quota": 0, "size": 0 }),
     };
-    Ok(Answer::Json(answer.to_string()))
+    Ok(AdminReply::Json(answer.to_string()))
 }

@@ -10,17 +10,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::request::Parts;
 use minikv_base::env::{random, task};
-use minikv_model::auth::access_key::{AccessKey, Keys};
-use minikv_model::auth::authenticate::{AuthError, Expected, Head, Payload, authenticate};
+use minikv_model::auth::access_key::{AccessKey, KeyLookup};
+use minikv_model::auth::authenticate::{
+    AuthError, ExpectedScope, Payload, RequestHead, authenticate,
+};
 use minikv_model::auth::body_key::{BodyKey, Derivation};
 use minikv_model::auth::canonical;
 use minikv_service::ops::OpContext;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
-use super::Asked;
-use super::port::Refusal;
-use super::sealed::{Sealed, seal};
+use super::AdminQuery;
+use super::encrypted_body::{Sealed, seal};
+use super::port::MinioAdminError;
 use crate::error::WireError;
 use crate::request_body::{Leftover, RequestBody};
 
@@ -31,7 +33,7 @@ pub async fn verified(
     parts: &Parts,
     leftover: &Leftover,
     ctx: &OpContext,
-) -> Result<(Arc<AccessKey>, Asked, Bytes), WireError> {
+) -> Result<(Arc<AccessKey>, AdminQuery, Bytes), WireError> {
     let token = parts.headers.get("x-amz-security-token");
     if token.is_some_and(|token| !token.is_empty()) {
         let words = "Temporary credentials cannot be used with MinIO's admin API; use a permanent access key.";
@@ -39,17 +41,17 @@ pub async fn verified(
     }
     let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
     let query = canonical::query_pairs(parts.uri.query().unwrap_or_default()).map_err(bad_uri)?;
-    let head = Head {
+    let head = RequestHead {
         method: &parts.method,
         path: parts.uri.path(),
         query: &query,
         headers: &parts.headers,
     };
-    let expected = Expected {
+    let expected = ExpectedScope {
         service: "s3",
         region: ctx.required_region(),
     };
-    let check = |keys: &dyn Keys| {
+    let check = |keys: &dyn KeyLookup| {
         let proof = authenticate(head, keys, expected, ctx.now())?;
         let access_key = &proof.principal.access_key;
         let key = keys.get(access_key);
@@ -71,7 +73,7 @@ pub async fn verified(
     };
     match proof.payload {
         Payload::Sha256(signed) if Sha256::digest(&body)[..] == signed[..] => {
-            Ok((key, Asked(query), body))
+            Ok((key, AdminQuery(query), body))
         }
         _ => Err(WireError::invalid(
             "x-amz-content-sha256 must be the SHA-256 of the body",
@@ -92,8 +94,8 @@ async fn derived(key: &Arc<AccessKey>, derivation: Derivation, salt: [u8; 32]) -
     .await
 }
 
-pub async fn decrypted(key: &Arc<AccessKey>, body: Bytes) -> Result<Vec<u8>, Refusal> {
-    let unreadable = |error| Refusal::invalid(format!("the body cannot be read: {error}"));
+pub async fn decrypted(key: &Arc<AccessKey>, body: Bytes) -> Result<Vec<u8>, MinioAdminError> {
+    let unreadable = |error| MinioAdminError::invalid(format!("the body cannot be read: {error}"));
     let sealed = Sealed::read(&body).map_err(unreadable)?;
     let key = derived(key, sealed.derivation, *sealed.salt).await;
     sealed.open(&key).map_err(unreadable)

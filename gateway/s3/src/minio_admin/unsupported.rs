@@ -1,6 +1,6 @@
 //! MinIO admin API calls that minikv does not support, and their minikv equivalents.
 
-use super::port::Refusal;
+use super::port::MinioAdminError;
 
 /// Keyed by the start of the path after `/minio/admin/v3/`. The first match wins.
 const INSTEAD: &[(&[&str], &str)] = &[
@@ -154,8 +154,8 @@ pub fn instead_of(call: &str) -> &'static str {
     known.map_or(STATUS, |(_, instead)| instead)
 }
 
-pub fn refusal(call: &str) -> Refusal {
-    Refusal::not_implemented(format!(
+pub fn refusal(call: &str) -> MinioAdminError {
+    MinioAdminError::not_implemented(format!(
         "minikv does not have this call of MinIO's admin API. {}",
         instead_of(call)
     ))

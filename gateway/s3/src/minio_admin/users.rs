@@ -7,8 +7,8 @@ use minikv_service::tenancy::identity::list::UserLine;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::port::{Admin, Path, Refusal};
-use super::{Answer, access_keys, policies, read};
+use super::port::{Admin, MinioAdminError, Path};
+use super::{AdminReply, access_keys, policies, read};
 
 pub const NO_SUCH_USER: &str = "XMinioAdminNoSuchUser";
 
@@ -21,15 +21,15 @@ struct NewUser {
     status: String,
 }
 
-pub async fn all(admin: &Admin) -> Result<Vec<UserLine>, Refusal> {
+pub async fn all(admin: &Admin) -> Result<Vec<UserLine>, MinioAdminError> {
     admin.list(&admin.path(&["users"]), "users").await
 }
 
-pub async fn find(admin: &Admin, name: &str) -> Result<UserLine, Refusal> {
+pub async fn find(admin: &Admin, name: &str) -> Result<UserLine, MinioAdminError> {
     let mut users = all(admin).await?.into_iter();
     users.find(|user| user.name == name).ok_or_else(|| {
         let words = format!("there is no user {name}; list users with mc admin user ls");
-        Refusal::new(StatusCode::NOT_FOUND, NO_SUCH_USER, words)
+        MinioAdminError::new(StatusCode::NOT_FOUND, NO_SUCH_USER, words)
     })
 }
 
@@ -41,24 +41,24 @@ fn described(user: &UserLine) -> Value {
     json!({ "policyName": user.policies.join(","), "status": status_of(user) })
 }
 
-pub async fn list(admin: &Admin) -> Result<Answer, Refusal> {
+pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
     let users = all(admin).await?;
     let users = users
         .iter()
         .map(|user| (user.name.clone(), described(user)));
-    Ok(Answer::Sealed(Value::Object(users.collect())))
+    Ok(AdminReply::Sealed(Value::Object(users.collect())))
 }
 
-pub async fn info(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
+pub async fn info(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminError> {
     let user = find(admin, name).await?;
-    Ok(Answer::Json(described(&user).to_string()))
+    Ok(AdminReply::Json(described(&user).to_string()))
 }
 
 /// Creates a user or, as in MinIO, gives an existing user a new secret.
-pub async fn add(admin: &Admin, name: &str, text: &[u8]) -> Result<Answer, Refusal> {
+pub async fn add(admin: &Admin, name: &str, text: &[u8]) -> Result<AdminReply, MinioAdminError> {
     let new: NewUser = read(text)?;
     if !is_access_key(name) {
-        return Err(Refusal::invalid(format!(
+        return Err(MinioAdminError::invalid(format!(
             "`{name}` is not a valid name for a user and its access key: use 3 to 128 letters, digits or any of `-_.@+`"
         )));
     }
@@ -86,15 +86,15 @@ pub async fn add(admin: &Admin, name: &str, text: &[u8]) -> Result<Answer, Refus
     match (&*new.status, is_enabled) {
         ("disabled", true) => set_status(admin, name, "disabled").await,
         ("enabled", false) => set_status(admin, name, "enabled").await,
-        _ => Ok(Answer::Nothing(StatusCode::OK)),
+        _ => Ok(AdminReply::Nothing(StatusCode::OK)),
     }
 }
 
 /// Deletes a user whose access key could not be created. Returns the original error.
-async fn take_back(admin: &Admin, name: &str, refusal: Refusal) -> Refusal {
+async fn take_back(admin: &Admin, name: &str, refusal: MinioAdminError) -> MinioAdminError {
     match remove(admin, name).await {
         Ok(_) => refusal,
-        Err(error) => Refusal {
+        Err(error) => MinioAdminError {
             message: format!(
                 "{}. The user {name} now exists without an access key, because deleting it failed: {}",
                 refusal.message, error.message
@@ -104,24 +104,28 @@ async fn take_back(admin: &Admin, name: &str, refusal: Refusal) -> Refusal {
     }
 }
 
-pub async fn remove(admin: &Admin, name: &str) -> Result<Answer, Refusal> {
+pub async fn remove(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminError> {
     let path = admin.path(&["users", name]);
     let done = admin.ask(Method::DELETE, &path, Bytes::new()).await;
     done.map_err(|refusal| refusal.missing(NO_SUCH_USER))?;
-    Ok(Answer::Nothing(StatusCode::OK))
+    Ok(AdminReply::Nothing(StatusCode::OK))
 }
 
-pub async fn set_status(admin: &Admin, name: &str, status: &str) -> Result<Answer, Refusal> {
+pub async fn set_status(
+    admin: &Admin,
+    name: &str,
+    status: &str,
+) -> Result<AdminReply, MinioAdminError> {
     let what = match status {
         "enabled" => "enable",
         "disabled" => "disable",
         _ => {
             let words = format!("the status of a user must be enabled or disabled, not `{status}`");
-            return Err(Refusal::invalid(words));
+            return Err(MinioAdminError::invalid(words));
         }
     };
     let path = admin.path(&["users", name, what]);
     let done = admin.ask(Method::POST, &path, Bytes::new()).await;
     done.map_err(|refusal| refusal.missing(NO_SUCH_USER))?;
-    Ok(Answer::Nothing(StatusCode::OK))
+    Ok(AdminReply::Nothing(StatusCode::OK))
 }

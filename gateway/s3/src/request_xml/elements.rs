@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use minikv_model::object::checksum::Algorithm;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum XmlValueKind {
     /// Every character is significant.
     Text,
     /// Surrounding spaces and quotes are stripped.
@@ -19,9 +19,9 @@ pub enum Kind {
 }
 
 /// Elements that hold the same kind of value in every document.
-const VALUES: [(Kind, &[&str]); 4] = [
+const VALUES: [(XmlValueKind, &[&str]); 4] = [
     (
-        Kind::Number,
+        XmlValueKind::Number,
         &[
             "Days",
             "DaysAfterInitiation",
@@ -37,7 +37,7 @@ const VALUES: [(Kind, &[&str]); 4] = [
         ],
     ),
     (
-        Kind::Flag,
+        XmlValueKind::Flag,
         &[
             "BlockPublicAcls",
             "BlockPublicPolicy",
@@ -49,9 +49,9 @@ const VALUES: [(Kind, &[&str]); 4] = [
             "RestrictPublicBuckets",
         ],
     ),
-    (Kind::Date, &["Date", "RetainUntilDate"]),
+    (XmlValueKind::Date, &["Date", "RetainUntilDate"]),
     (
-        Kind::Name,
+        XmlValueKind::Name,
         &[
             "AllowedHeader",
             "AllowedOrigin",
@@ -165,8 +165,8 @@ pub fn is_container(name: &str) -> bool {
 }
 
 /// Elements that hold one of a few words.
-fn word(root: &str, name: &str) -> Option<Kind> {
-    Some(Kind::Word(match (root, name) {
+fn word(root: &str, name: &str) -> Option<XmlValueKind> {
+    Some(XmlValueKind::Word(match (root, name) {
         ("LegalHold", "Status") => &["ON", "OFF"],
         ("VersioningConfiguration", "Status") => &["Enabled", "Suspended"],
         (_, "Status") => &["Enabled", "Disabled"],
@@ -186,10 +186,10 @@ fn word(root: &str, name: &str) -> Option<Kind> {
     }))
 }
 
-pub fn kind(root: &str, name: &str) -> Kind {
+pub fn kind(root: &str, name: &str) -> XmlValueKind {
     let listed = VALUES.iter().find(|(_, names)| names.contains(&name));
     let listed = listed.map(|(kind, _)| *kind);
-    word(root, name).or(listed).unwrap_or(Kind::Text)
+    word(root, name).or(listed).unwrap_or(XmlValueKind::Text)
 }
 
 /// Whether the element occurs in any document that minikv reads.
@@ -246,27 +246,27 @@ pub fn required(root: &str, name: &str) -> &'static [&'static str] {
     }
 }
 
-impl Kind {
+impl XmlValueKind {
     /// Returns the normalized value. The error describes the expected form.
     pub fn read(self, value: &str) -> Result<Cow<'_, str>, &'static str> {
         let bare = bare(value);
         Ok(match self {
-            Kind::Text => value.into(),
-            Kind::Name | Kind::Word(_) => bare.into(),
-            Kind::Number => {
+            XmlValueKind::Text => value.into(),
+            XmlValueKind::Name | XmlValueKind::Word(_) => bare.into(),
+            XmlValueKind::Number => {
                 let digits = bare.strip_prefix(['-', '+']).unwrap_or(bare);
                 if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
                     return Err("a whole number");
                 }
                 bare.into()
             }
-            Kind::Flag => match bare.to_ascii_lowercase().as_str() {
+            XmlValueKind::Flag => match bare.to_ascii_lowercase().as_str() {
                 "true" | "1" => "true".into(),
                 "false" | "0" => "false".into(),
                 _ => return Err("true or false"),
             },
-            Kind::Date if is_day(bare) => format!("{bare}T00:00:00Z").into(),
-            Kind::Date => bare.into(),
+            XmlValueKind::Date if is_day(bare) => format!("{bare}T00:00:00Z").into(),
+            XmlValueKind::Date => bare.into(),
         })
     }
 }

@@ -3,7 +3,7 @@
 use minikv_model::config::nearest::nearest;
 use minikv_model::object::dates;
 
-use super::elements::{self, Kind};
+use super::elements::{self, XmlValueKind};
 use super::shown;
 use super::tree::{self, Element};
 
@@ -32,11 +32,11 @@ fn find<'e, 'a>(element: &'e Element<'a>, root: &str) -> Option<(&'e Element<'a>
             let near = near.map_or_else(String::new, |near| format!("; did you mean <{near}>?"));
             Some(format!("<{name}> is not known here{near}"))
         }
-        Kind::Word(words) if !words.contains(&element.value.as_str()) => {
+        XmlValueKind::Word(words) if !words.contains(&element.value.as_str()) => {
             let words = words.join(" or ");
             Some(format!("<{name}> must be {words}, not `{value}`"))
         }
-        Kind::Date if dates::parse_rfc3339(&element.value).is_none() => Some(format!(
+        XmlValueKind::Date if dates::parse_rfc3339(&element.value).is_none() => Some(format!(
             "<{name}> must be a time like 2026-12-31T00:00:00Z, not `{value}`"
         )),
         _ => elements::required(root, name)

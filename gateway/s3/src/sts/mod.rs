@@ -19,19 +19,21 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode};
-use minikv_model::auth::access_key::Keys;
-use minikv_model::auth::authenticate::{AuthError, Expected, Head, authenticate_with_body};
+use minikv_model::auth::access_key::KeyLookup;
+use minikv_model::auth::authenticate::{
+    AuthError, ExpectedScope, RequestHead, authenticate_with_body,
+};
 use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts};
 use minikv_model::auth::canonical;
-use minikv_model::auth::principal::{Principal, Role, account_number};
-use minikv_model::auth::session::Credentials;
+use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
+use minikv_model::auth::session::TemporaryCredentials;
 use minikv_model::object::dates;
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::identity::sessions::{NewSession, SessionError};
-use request::{Form, Request};
+use request::{Request, StsForm};
 use secrecy::ExposeSecret;
 
-use super::audited::Who;
+use super::audited::AuditedCaller;
 use super::control::{document, refused};
 use super::error::WireError;
 use super::host::Hosts;
@@ -70,7 +72,7 @@ pub async fn answer(
         Ok(verified) => verified,
         Err(error) => return (failed(&error, id), "Unknown"),
     };
-    let form = Form(&form);
+    let form = StsForm(&form);
     let operation = match form.action() {
         "GetCallerIdentity" => "GetCallerIdentity",
         "GetSessionToken" => "GetSessionToken",
@@ -99,7 +101,7 @@ pub async fn answer(
         now,
         signature: None,
     };
-    let who = Who::new(&Caller::new(who, facts), parts.uri.clone(), Vec::new());
+    let who = AuditedCaller::new(&Caller::new(who, facts), parts.uri.clone(), Vec::new());
     answer.extensions_mut().insert(who);
     (answer, operation)
 }
@@ -132,19 +134,19 @@ async fn verify(
     };
     let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
     let mut query = canonical::query_pairs(parts.uri.query().unwrap_or("")).map_err(bad_uri)?;
-    let head = Head {
+    let head = RequestHead {
         method: &parts.method,
         path: parts.uri.path(),
         query: &query,
         headers: &parts.headers,
     };
     // Clients sign for their configured region or for us-east-1, regardless of the buckets' region.
-    let expected = Expected {
+    let expected = ExpectedScope {
         service: "sts",
         region: None,
     };
     let identities = ctx.identities();
-    let check = |keys: &dyn Keys| authenticate_with_body(head, &body, keys, expected, now);
+    let check = |keys: &dyn KeyLookup| authenticate_with_body(head, &body, keys, expected, now);
     let who = identities.verify_with_sessions(check).await?;
     let who = identities.confirm_now(&who).await;
     let who = who.map_err(AuthError::from)?;
@@ -202,7 +204,7 @@ async fn run(ctx: &OpContext, who: &Principal, request: Request) -> Result<Strin
     Ok(xml)
 }
 
-fn tell(xml: &mut String, made: &Credentials) {
+fn tell(xml: &mut String, made: &TemporaryCredentials) {
     xml.push_str("<Credentials>");
     element(xml, "AccessKeyId", &made.access_key);
     element(xml, "SecretAccessKey", made.secret_key.expose_secret());
@@ -223,9 +225,11 @@ fn arn(who: &Principal) -> String {
         return arn_of_role(who, role);
     }
     let name = match who.role {
-        Role::Root => "root".to_owned(),
-        Role::TenantAdmin | Role::User | Role::Nobody => format!("user/{}", who.access_key),
-        Role::Member => format!("user/{}", who.user_name()),
+        PrincipalRole::Root => "root".to_owned(),
+        PrincipalRole::TenantAdmin | PrincipalRole::User | PrincipalRole::Nobody => {
+            format!("user/{}", who.access_key)
+        }
+        PrincipalRole::Member => format!("user/{}", who.user_name()),
     };
     format!("arn:aws:iam::{}:{name}", account_number(who.tenant))
 }

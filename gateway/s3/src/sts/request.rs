@@ -4,8 +4,8 @@
 //! an error that names it, and no parameter may be repeated.
 
 use http::StatusCode;
-use minikv_model::auth::policy::{Kind, Policy};
-use minikv_model::auth::principal::{Principal, Role, account_number};
+use minikv_model::auth::policy::{Policy, PolicyKind};
+use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 
 use crate::error::WireError;
 
@@ -28,7 +28,7 @@ pub enum Request {
 }
 
 /// The fields of a form, by name.
-pub struct Form<'a>(pub &'a [(String, String)]);
+pub struct StsForm<'a>(pub &'a [(String, String)]);
 
 /// Uses AWS's message.
 fn unfit(value: &str, parameter: &str, constraint: &str) -> WireError {
@@ -44,7 +44,7 @@ fn denied(message: impl Into<String>) -> WireError {
     WireError::new("AccessDenied", StatusCode::FORBIDDEN, message)
 }
 
-impl Form<'_> {
+impl StsForm<'_> {
     /// Treats empty fields as absent, because templates send them when they have no value.
     fn get(&self, wanted: &str) -> Option<&str> {
         let mut fields = self.0.iter();
@@ -106,7 +106,7 @@ impl Form<'_> {
                 }
                 let seconds = self.seconds(12 * HOUR, 36 * HOUR)?;
                 // As in AWS, root sessions are short regardless of the requested duration.
-                let most = if who.role == Role::Root {
+                let most = if who.role == PrincipalRole::Root {
                     HOUR
                 } else {
                     u64::MAX
@@ -193,7 +193,7 @@ impl Form<'_> {
             let constraint = format!("have length less than or equal to {LONGEST_POLICY}");
             return Err(unfit("...", "policy", &constraint));
         }
-        let policy = Policy::parse(text.as_bytes(), Kind::User);
+        let policy = Policy::parse(text.as_bytes(), PolicyKind::User);
         policy
             .map(Some)
             .map_err(|error| WireError::bad("MalformedPolicyDocument", error.to_string()))
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     fn read(who: &Principal, form: &str) -> Result<Request, WireError> {
-        Form(&query_pairs(form).unwrap()).read(who)
+        StsForm(&query_pairs(form).unwrap()).read(who)
     }
 
     fn alice() -> Principal {

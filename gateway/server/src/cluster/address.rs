@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
-use minikv_model::config::{ListenAddr, Loaded, Origin};
+use minikv_model::config::{ListenAddr, LoadedConfig, SettingOrigin};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AddressError {
@@ -63,9 +63,9 @@ pub fn own_address(toward: &str, port: u16) -> Option<String> {
 /// The address on which to listen for other nodes. Without `--rpc-addr` it is derived from the
 /// advertised address: a node that advertises a non-loopback address must be reachable from other
 /// machines.
-pub fn listen_addr(loaded: &Loaded, address: &str) -> ListenAddr {
+pub fn listen_addr(loaded: &LoadedConfig, address: &str) -> ListenAddr {
     let configured = loaded.config.rpc_addr;
-    if loaded.origin("rpc-addr") != Origin::Default {
+    if loaded.origin("rpc-addr") != SettingOrigin::Default {
         return configured;
     }
     let (host, port) = address.rsplit_once(':').unwrap_or_default();

@@ -16,27 +16,27 @@ use std::path::PathBuf;
 use std::sync::Weak;
 
 use minikv_base::jobs::{Job, JobError};
-use minikv_model::config::{Config, Loaded};
-use minikv_net::{JoinRequest, Network, NodeKey};
+use minikv_model::config::{Config, LoadedConfig};
+use minikv_net::{ClusterNetwork, JoinRequest, NodeKey};
 use minikv_node::{EngineKind, FsyncPolicy, NodeOptions, Presence};
 use zeroize::Zeroizing;
 
 use super::address::parse_peer;
-use super::membership::{Invited, Member, MemberError, admitted};
-use super::token::{Admits, TokenError};
+use super::membership::{ClusterMember, JoinTarget, MemberError, admitted};
+use super::token::{JoinRole, TokenError};
 use super::{LONG_RETRY_DELAY, RENEWAL};
 
-fn invited(config: &Config) -> Result<Invited, MemberError> {
+fn invited(config: &Config) -> Result<JoinTarget, MemberError> {
     let join = config.join.as_ref().map_or("", |join| join.expose());
-    let invited = Invited::of(join, config)?;
+    let invited = JoinTarget::of(join, config)?;
     match invited.token.admits {
-        Admits::Gateways { .. } => Ok(invited),
-        Admits::Node { .. } => Err(TokenError::ForNodes.into()),
+        JoinRole::Gateways { .. } => Ok(invited),
+        JoinRole::Node { .. } => Err(TokenError::ForNodes.into()),
     }
 }
 
 /// Requests a certificate from the cluster.
-pub(super) async fn join(loaded: &Loaded) -> Result<Member, MemberError> {
+pub(super) async fn join(loaded: &LoadedConfig) -> Result<ClusterMember, MemberError> {
     let config = &loaded.config;
     let (invited, key) = (invited(config)?, NodeKey::generate());
     let peers = config.peers.iter().map(|peer| parse_peer(peer));
@@ -69,7 +69,7 @@ pub(super) fn set(options: &mut NodeOptions) {
 pub(super) async fn renew(
     config: Config,
     key: Zeroizing<String>,
-    network: Weak<Network>,
+    network: Weak<ClusterNetwork>,
     job: Job,
 ) {
     let mut pause = RENEWAL;
@@ -86,7 +86,7 @@ pub(super) async fn renew(
     }
 }
 
-async fn renewed(config: &Config, key: &str, network: &Network) -> Result<(), MemberError> {
+async fn renewed(config: &Config, key: &str, network: &ClusterNetwork) -> Result<(), MemberError> {
     let mut invited = invited(config)?;
     // The nodes listed with the token may have been replaced since startup.
     let links = network.links().into_iter();

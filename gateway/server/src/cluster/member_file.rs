@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-use crate::whole_file;
+use crate::atomic_file;
 
 /// The blocks of the file, as text.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl MemberFile {
             &self.authority_key,
         ];
         let text = Zeroizing::new(parts.concat());
-        whole_file::write(&path(data_dir), text.as_bytes(), 0o600)
+        atomic_file::write(&path(data_dir), text.as_bytes(), 0o600)
     }
 
     /// Whether a cluster has admitted this node.

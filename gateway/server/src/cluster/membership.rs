@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use minikv_base::env::disk::RealDisk;
 use minikv_base::env::random;
-use minikv_model::config::{Config, Fsync, ListenAddr, Loaded, Role, Secret};
+use minikv_model::config::{Config, Fsync, ListenAddr, LoadedConfig, Secret, ServerRole};
 use minikv_net::{Authority, JoinError, JoinReply, JoinRequest, NetError, NodeKey};
 use minikv_node::{
     Cluster, ClusterVersion, Founders, Joining, Presence, StartError, StoredNode, lock, stored_node,
@@ -33,9 +33,9 @@ use super::address::{
     AddressError, listen_addr, own_address, parse_address, parse_node, parse_peer,
 };
 use super::gateway;
-use super::initial::{self, InitialError, Met, Port};
+use super::initial::{self, BootstrapDecision, InitialError, Port};
 use super::member_file::{self, MemberFile, blocks};
-use super::token::{Admits, JoinToken, TokenError, parse_join};
+use super::token::{JoinRole, JoinToken, TokenError, parse_join};
 use crate::tls::renew;
 
 /// Other nodes may start at the same moment.
@@ -98,7 +98,7 @@ pub enum MemberError {
 }
 
 /// This server as a node of a cluster.
-pub struct Member {
+pub struct ClusterMember {
     pub file: MemberFile,
     pub cluster: u128,
     pub node: u64,
@@ -136,9 +136,12 @@ fn unusable(dir: &Path) -> impl FnOnce(std::io::Error) -> MemberError {
 
 /// Returns `None` for a standalone server. `port` is used to poll other machines that start at the
 /// same time.
-pub async fn of(loaded: &Loaded, port: &Port<'_>) -> Result<Option<Member>, MemberError> {
+pub async fn of(
+    loaded: &LoadedConfig,
+    port: &Port<'_>,
+) -> Result<Option<ClusterMember>, MemberError> {
     let config = &loaded.config;
-    if config.role == Role::Gateway {
+    if config.role == ServerRole::Gateway {
         return gateway::join(loaded).await.map(Some);
     }
     let dir = &config.data_dir;
@@ -163,8 +166,8 @@ pub async fn of(loaded: &Loaded, port: &Port<'_>) -> Result<Option<Member>, Memb
     if is_new && join.expose().is_empty() && !config.initial_nodes.is_empty() {
         let (met, version) = initial::meet_with_version(config, &presence.address, port).await?;
         match met {
-            Met::Begin => max_initial_version = version,
-            Met::Join {
+            BootstrapDecision::Begin => max_initial_version = version,
+            BootstrapDecision::Join {
                 join: found,
                 before,
             } => {
@@ -238,7 +241,10 @@ fn check_cluster(
 
 /// The cluster membership recorded in a store, regardless of the settings. `None` for a standalone
 /// store. Changes nothing.
-pub fn stored(loaded: &Loaded, node: &StoredNode) -> Result<Option<Member>, MemberError> {
+pub fn stored(
+    loaded: &LoadedConfig,
+    node: &StoredNode,
+) -> Result<Option<ClusterMember>, MemberError> {
     let dir = &loaded.config.data_dir;
     let file = MemberFile::read(dir).map_err(unusable(dir))?;
     let file = file.filter(MemberFile::is_member);
@@ -246,7 +252,12 @@ pub fn stored(loaded: &Loaded, node: &StoredNode) -> Result<Option<Member>, Memb
 }
 
 /// Resumes as the node recorded on the disk.
-fn resume(loaded: &Loaded, node: &StoredNode, file: MemberFile, presence: Presence) -> Member {
+fn resume(
+    loaded: &LoadedConfig,
+    node: &StoredNode,
+    file: MemberFile,
+    presence: Presence,
+) -> ClusterMember {
     let disk = NodeKey::from_pem(&file.key).map_or_else(|_| Vec::new(), |key| key.name().to_vec());
     // Other nodes keep using the previously advertised address, even if this start specifies none.
     let address = match presence.address.is_empty() {
@@ -254,7 +265,7 @@ fn resume(loaded: &Loaded, node: &StoredNode, file: MemberFile, presence: Presen
         false => &presence.address,
     };
     let listen = listen_addr(loaded, address);
-    Member {
+    ClusterMember {
         file,
         cluster: node.cluster,
         node: node.node,
@@ -284,11 +295,11 @@ fn founder(cluster: u128, node: u64) -> Cluster {
 
 /// Makes the store in this directory, or a new one, the first node of a cluster.
 fn found(
-    loaded: &Loaded,
+    loaded: &LoadedConfig,
     stored: Option<&StoredNode>,
     presence: Presence,
     max_initial_version: Option<ClusterVersion>,
-) -> Result<Member, MemberError> {
+) -> Result<ClusterMember, MemberError> {
     let (cluster, node) = match stored {
         Some(stored) => (stored.cluster, stored.node),
         None => {
@@ -308,7 +319,7 @@ fn found(
         authority_key: Zeroizing::new(authority_key.unwrap_or_default().to_owned()),
     };
     keep(&file, &loaded.config.data_dir)?;
-    Ok(Member {
+    Ok(ClusterMember {
         file,
         cluster,
         node,
@@ -331,15 +342,15 @@ fn keep(file: &MemberFile, dir: &Path) -> Result<(), MemberError> {
 }
 
 /// The cluster that a server should join.
-pub(super) struct Invited {
+pub(super) struct JoinTarget {
     pub token: JoinToken,
     /// The addresses of its nodes.
     pub addresses: Vec<String>,
 }
 
-impl Invited {
+impl JoinTarget {
     /// From the setting `join`.
-    pub(super) fn of(join: &str, config: &Config) -> Result<Invited, MemberError> {
+    pub(super) fn of(join: &str, config: &Config) -> Result<JoinTarget, MemberError> {
         let (token, addresses) = parse_join(join)?;
         if let Some(wanted) = given(&config.cluster)
             && !names_cluster(wanted, token.cluster)
@@ -347,7 +358,7 @@ impl Invited {
             return Err(TokenError::OtherCluster.into());
         }
         let addresses = addresses.iter().map(|address| parse_address(address));
-        Ok(Invited {
+        Ok(JoinTarget {
             token,
             addresses: addresses.collect::<Result<_, _>>()?,
         })
@@ -401,15 +412,15 @@ impl Invited {
 /// Requests a node ID from the cluster.
 async fn join_with(
     join: &str,
-    loaded: &Loaded,
+    loaded: &LoadedConfig,
     file: Option<MemberFile>,
     presence: Presence,
     replaces: Option<u64>,
-) -> Result<Member, MemberError> {
+) -> Result<ClusterMember, MemberError> {
     let config = &loaded.config;
     let dir = &config.data_dir;
-    let invited = Invited::of(join, config)?;
-    if matches!(invited.token.admits, Admits::Gateways { .. }) {
+    let invited = JoinTarget::of(join, config)?;
+    if matches!(invited.token.admits, JoinRole::Gateways { .. }) {
         return Err(TokenError::ForGateways.into());
     }
     // The key identifies the disk, so it must be stored before the cluster learns about it.
@@ -459,15 +470,15 @@ pub(super) fn admitted(
     joined: JoinReply,
     key: &NodeKey,
     presence: Presence,
-    loaded: &Loaded,
-) -> Member {
+    loaded: &LoadedConfig,
+) -> ClusterMember {
     let mut peers = presence.peers;
     for (node, address) in joined.peers {
         if !peers.iter().any(|(known, _)| *known == node) {
             peers.push((node, address));
         }
     }
-    Member {
+    ClusterMember {
         file: MemberFile {
             key: key.to_pem(),
             certificate: joined.certificate_pem,
@@ -509,16 +520,19 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::net::SocketAddr;
 
-    use minikv_model::config::sources::Given;
+    use minikv_model::config::sources::ConfigArguments;
     use minikv_model::config::{Environment, load};
-    use minikv_net::Admission;
+    use minikv_net::JoinAdmission;
     use minikv_node::{Node, NodeOptions};
 
     use super::*;
     use crate::cluster::ClusterNode;
 
     /// Determines the membership for a start with these settings.
-    async fn start(dir: &Path, settings: &[(&str, &str)]) -> Result<Option<Member>, MemberError> {
+    async fn start(
+        dir: &Path,
+        settings: &[(&str, &str)],
+    ) -> Result<Option<ClusterMember>, MemberError> {
         let dir = [("MINIKV_DATA_DIR", dir.to_str().unwrap())];
         let environment = Environment::of(&[&dir, settings].concat());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -526,7 +540,11 @@ mod tests {
             listener: &listener,
             tls: None,
         };
-        of(&load(&Given::default(), &environment).unwrap(), &port).await
+        of(
+            &load(&ConfigArguments::default(), &environment).unwrap(),
+            &port,
+        )
+        .await
     }
 
     const ADVERTISED: [(&str, &str); 1] = [("MINIKV_ADVERTISE_ADDR", "db-1.example:9102")];

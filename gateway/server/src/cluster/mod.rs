@@ -13,13 +13,13 @@
 //! (`minikv_core`).
 
 pub mod address;
-pub mod desk;
 pub mod gateway;
 pub mod gateway_tokens;
 pub mod initial;
+pub mod join_handler;
+pub mod keyring_sync;
 pub mod member_file;
 pub mod membership;
-pub mod ring;
 pub mod token;
 pub mod waiting;
 
@@ -28,17 +28,17 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use desk::{AUTHORITY, Desk, DeskError};
 use futures::TryFutureExt;
+use join_handler::{AUTHORITY, JoinHandler, JoinHandlerError};
 use member_file::MemberFile;
-use membership::Member;
+use membership::ClusterMember;
 use minikv_admin::http::cluster::ClusterView;
 use minikv_base::env::Env;
 use minikv_base::env::disk::{Disk, MemoryDisk, RealDisk};
 use minikv_base::ids::NodeId;
 use minikv_base::jobs::{Job, JobError};
 use minikv_model::config::Config;
-use minikv_net::{Authority, Membership, NetError, Network, NodeKey};
+use minikv_net::{Authority, ClusterNetwork, Membership, NetError, NodeKey};
 use minikv_node::{Node, NodeOptions};
 use zeroize::Zeroizing;
 
@@ -52,19 +52,19 @@ const LONG_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// This node's connections and cluster duties.
 pub struct ClusterNode {
-    pub member: Member,
-    pub network: Arc<Network>,
-    pub desk: Arc<Desk>,
+    pub member: ClusterMember,
+    pub network: Arc<ClusterNetwork>,
+    pub desk: Arc<JoinHandler>,
 }
 
 impl ClusterNode {
     /// Listens for the other nodes. `listener` is `None` for a gateway, which accepts no
     /// connections from nodes.
     pub fn start(
-        member: Member,
+        member: ClusterMember,
         listener: Option<tokio::net::TcpListener>,
     ) -> Result<ClusterNode, NetError> {
-        let desk = Arc::new(Desk::new(member.cluster, member.node));
+        let desk = Arc::new(JoinHandler::new(member.cluster, member.node));
         let membership = Membership {
             cluster: member.cluster,
             node: member.node,
@@ -73,8 +73,8 @@ impl ClusterNode {
             key: NodeKey::from_pem(&member.file.key)?,
         };
         let network = match listener {
-            Some(listener) => Network::start(membership, listener, desk.clone())?,
-            None => Network::without_port(membership)?,
+            Some(listener) => ClusterNetwork::start(membership, listener, desk.clone())?,
+            None => ClusterNetwork::without_port(membership)?,
         };
         Ok(ClusterNode {
             member,
@@ -148,7 +148,7 @@ impl ClusterNode {
         self.desk.open(node, &self.network);
         let job = node.kv().jobs().register("gateway-tokens");
         tokio::spawn(gateway_tokens::follow(Arc::downgrade(node), job));
-        let keeper = Keeper {
+        let keeper = CertificateRenewer {
             node: Arc::downgrade(node),
             network: Arc::downgrade(&self.network),
             data_dir: config.data_dir.clone(),
@@ -159,17 +159,17 @@ impl ClusterNode {
 }
 
 /// Writes the CA of a new cluster into group 0, and renews this node's certificate.
-struct Keeper {
+struct CertificateRenewer {
     node: Weak<Node>,
-    network: Weak<Network>,
+    network: Weak<ClusterNetwork>,
     data_dir: PathBuf,
     id: u64,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum KeeperError {
+enum CertificateRenewerError {
     #[error(transparent)]
-    Desk(#[from] DeskError),
+    Desk(#[from] JoinHandlerError),
     #[error(transparent)]
     Store(#[from] minikv_cluster::kv::KvError),
     #[error(transparent)]
@@ -180,7 +180,7 @@ enum KeeperError {
     NoFile,
 }
 
-impl Keeper {
+impl CertificateRenewer {
     async fn run(self, job: Job) {
         loop {
             let (Some(node), Some(network)) = (self.node.upgrade(), self.network.upgrade()) else {
@@ -193,7 +193,11 @@ impl Keeper {
                     job.succeeded();
                     tokio::time::sleep(RENEWAL).await;
                 }
-                Err(error @ (KeeperError::Net(_) | KeeperError::File(_) | KeeperError::NoFile)) => {
+                Err(
+                    error @ (CertificateRenewerError::Net(_)
+                    | CertificateRenewerError::File(_)
+                    | CertificateRenewerError::NoFile),
+                ) => {
                     job.failed(JobError::persistent(error));
                     tokio::time::sleep(LONG_RETRY_DELAY).await;
                 }
@@ -205,12 +209,16 @@ impl Keeper {
         }
     }
 
-    async fn renew(&self, node: &Node, network: &Network) -> Result<(), KeeperError> {
-        let mut file = MemberFile::read(&self.data_dir)?.ok_or(KeeperError::NoFile)?;
+    async fn renew(
+        &self,
+        node: &Node,
+        network: &ClusterNetwork,
+    ) -> Result<(), CertificateRenewerError> {
+        let mut file = MemberFile::read(&self.data_dir)?.ok_or(CertificateRenewerError::NoFile)?;
         if !file.authority_key.is_empty() {
             self.publish_authority(node, &file).await?;
         }
-        let authority = Authority::from_pem(&desk::authority(node).await?)?;
+        let authority = Authority::from_pem(&join_handler::authority(node).await?)?;
         let key = NodeKey::from_pem(&file.key)?;
         file.certificate = authority.certify(self.id, &key.public_key(), renew::now())?;
         file.authority = authority.certificate_pem().to_owned();
@@ -222,7 +230,11 @@ impl Keeper {
 
     /// Replaces any existing CA. It can only come from an earlier start that no node has joined
     /// since.
-    async fn publish_authority(&self, node: &Node, file: &MemberFile) -> Result<(), KeeperError> {
+    async fn publish_authority(
+        &self,
+        node: &Node,
+        file: &MemberFile,
+    ) -> Result<(), CertificateRenewerError> {
         let text = Bytes::from([&*file.authority, &*file.authority_key].concat());
         let kv = node.kv();
         loop {

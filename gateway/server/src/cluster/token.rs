@@ -28,7 +28,7 @@ const FOR_GATEWAYS: u64 = 1 << 63;
 
 /// The role that a token admits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Admits {
+pub enum JoinRole {
     Node {
         /// Seconds since 1970.
         until: u64,
@@ -43,7 +43,7 @@ pub enum Admits {
 pub struct JoinToken {
     pub cluster: u128,
     pub fingerprint: [u8; 32],
-    pub admits: Admits,
+    pub admits: JoinRole,
     mac: [u8; 32],
 }
 
@@ -83,26 +83,26 @@ fn mac_of(authority: &str, body: &[u8]) -> Hmac<Sha256> {
     mac
 }
 
-impl Admits {
+impl JoinRole {
     /// Admits a node that joins within a day.
-    pub fn node(now: u64) -> Admits {
-        Admits::Node {
+    pub fn node(now: u64) -> JoinRole {
+        JoinRole::Node {
             until: now + VALID_SECONDS,
         }
     }
 
     fn to_bytes(self) -> [u8; 8] {
         let bits = match self {
-            Admits::Node { until } => until & !FOR_GATEWAYS,
-            Admits::Gateways { number } => FOR_GATEWAYS | u64::from(number),
+            JoinRole::Node { until } => until & !FOR_GATEWAYS,
+            JoinRole::Gateways { number } => FOR_GATEWAYS | u64::from(number),
         };
         bits.to_be_bytes()
     }
 
-    fn of_bytes(bytes: [u8; 8]) -> Admits {
+    fn of_bytes(bytes: [u8; 8]) -> JoinRole {
         match u64::from_be_bytes(bytes) {
-            bits if bits & FOR_GATEWAYS == 0 => Admits::Node { until: bits },
-            bits => Admits::Gateways {
+            bits if bits & FOR_GATEWAYS == 0 => JoinRole::Node { until: bits },
+            bits => JoinRole::Gateways {
                 number: bits as u32,
             },
         }
@@ -111,7 +111,12 @@ impl Admits {
 
 impl JoinToken {
     /// `authority`: the text of the cluster's CA with its private key.
-    pub fn new(cluster: u128, fingerprint: [u8; 32], authority: &str, admits: Admits) -> JoinToken {
+    pub fn new(
+        cluster: u128,
+        fingerprint: [u8; 32],
+        authority: &str,
+        admits: JoinRole,
+    ) -> JoinToken {
         let mut token = JoinToken {
             cluster,
             fingerprint,
@@ -142,7 +147,7 @@ impl JoinToken {
         mac.verify_slice(&self.mac)
             .map_err(|_| TokenError::Forged)?;
         match self.admits {
-            Admits::Node { until } if now > until => Err(TokenError::Expired),
+            JoinRole::Node { until } if now > until => Err(TokenError::Expired),
             _ => Ok(()),
         }
     }
@@ -167,7 +172,7 @@ impl FromStr for JoinToken {
         Ok(JoinToken {
             cluster: u128::from_be_bytes(cluster.try_into().map_err(|_| TokenError::Form)?),
             fingerprint: fingerprint.try_into().map_err(|_| TokenError::Form)?,
-            admits: Admits::of_bytes(admits.try_into().map_err(|_| TokenError::Form)?),
+            admits: JoinRole::of_bytes(admits.try_into().map_err(|_| TokenError::Form)?),
             mac: mac.try_into().map_err(|_| TokenError::Form)?,
         })
     }
@@ -196,7 +201,7 @@ mod tests {
 
     #[test]
     fn token_is_valid_for_a_day_and_only_for_its_cluster() {
-        let token = JoinToken::new(7, [5; 32], CA, Admits::node(1000));
+        let token = JoinToken::new(7, [5; 32], CA, JoinRole::node(1000));
         let shown = format!("{}@node-1:9002\n", token.text().expose());
         let (read, addresses) = parse_join(&shown).unwrap();
         assert_eq!((read, addresses), (token, vec!["node-1:9002".to_owned()]));
@@ -213,7 +218,7 @@ mod tests {
     /// listed with the token is gone.
     #[test]
     fn gateway_token_does_not_expire_and_lists_several_nodes() {
-        let admits = Admits::Gateways { number: 3 };
+        let admits = JoinRole::Gateways { number: 3 };
         let token = JoinToken::new(7, [5; 32], CA, admits);
         let shown = format!("{}@node-1:9002, [fd00::2]:9002", token.text().expose());
         let (read, addresses) = parse_join(&shown).unwrap();
@@ -225,8 +230,8 @@ mod tests {
     /// Changing the expiry, or any other field, invalidates the token.
     #[test]
     fn modified_token_is_rejected() {
-        let token = JoinToken::new(7, [5; 32], CA, Admits::node(1000));
-        for admits in [Admits::node(1001), Admits::Gateways { number: 1 }] {
+        let token = JoinToken::new(7, [5; 32], CA, JoinRole::node(1000));
+        for admits in [JoinRole::node(1001), JoinRole::Gateways { number: 1 }] {
             let changed = JoinToken { admits, ..token };
             assert_eq!(changed.check(7, CA, 1000), Err(TokenError::Forged));
         }

@@ -31,7 +31,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 use sha2::{Digest, Sha256};
 
-use crate::whole_file;
+use crate::atomic_file;
 
 const DAY: u64 = 86_400;
 /// Ten years: when a CA expires, every client needs a new one.
@@ -91,7 +91,7 @@ impl Authority {
             }
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => {
                 let key = KeyPair::generate()?;
-                whole_file::write(&key_path, key.serialize_pem().as_bytes(), 0o600)
+                atomic_file::write(&key_path, key.serialize_pem().as_bytes(), 0o600)
                     .map_err(io(&key_path))?;
                 key
             }
@@ -104,7 +104,7 @@ impl Authority {
                 tracing::warn!(%path, "the certificate did not match the CA's key and is being replaced; clients must trust the new one");
             }
             let cert = params.self_signed(&key)?;
-            whole_file::write(&path, cert.pem().as_bytes(), 0o644).map_err(io(&path))?;
+            atomic_file::write(&path, cert.pem().as_bytes(), 0o644).map_err(io(&path))?;
         }
         let ca_cert = std::fs::canonicalize(&path).map_err(io(&path))?;
         Ok(Authority {

@@ -27,7 +27,7 @@ use std::time::Duration;
 use current::CurrentCertificate;
 use futures::poll;
 use minikv_model::config::Limits;
-use minikv_s3::log_line::Secured;
+use minikv_s3::access_log_format::TlsParameters;
 use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::Acceptor;
@@ -124,7 +124,7 @@ pub fn is_http2(stream: &TlsStream<TcpStream>) -> bool {
 }
 
 /// The negotiated version and cipher, for access logs. AWS uses OpenSSL's names up to TLS 1.2.
-pub fn secured(stream: &TlsStream<TcpStream>) -> Option<Secured> {
+pub fn secured(stream: &TlsStream<TcpStream>) -> Option<TlsParameters> {
     use rustls::{CipherSuite as Suite, ProtocolVersion};
     let connection = stream.get_ref().1;
     let version = match connection.protocol_version()? {
@@ -144,7 +144,7 @@ pub fn secured(stream: &TlsStream<TcpStream>) -> Option<Secured> {
         Suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256 => "ECDHE-RSA-CHACHA20-POLY1305",
         other => other.as_str()?,
     };
-    Some(Secured { version, cipher })
+    Some(TlsParameters { version, cipher })
 }
 
 async fn refuse_plain_http(mut stream: TcpStream) -> io::Error {

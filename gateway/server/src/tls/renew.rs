@@ -21,7 +21,7 @@ use crate::shutdown::{Phase, Stop};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-pub enum Source {
+pub enum CertificateSource {
     Files(Pair),
     /// The local CA, and the names for its certificates.
     Auto(Box<Authority>, Vec<String>),
@@ -35,21 +35,21 @@ pub enum SourceError {
     Authority(#[from] AuthorityError),
 }
 
-impl Source {
+impl CertificateSource {
     pub fn load(&self) -> Result<CertifiedKey, SourceError> {
         Ok(match self {
-            Source::Files(pair) => pair.load()?,
-            Source::Auto(authority, names) => authority.issue(names, now())?,
+            CertificateSource::Files(pair) => pair.load()?,
+            CertificateSource::Auto(authority, names) => authority.issue(names, now())?,
         })
     }
 
     /// Changes when `load` would return a new certificate.
     fn version(&self) -> Version {
         match self {
-            Source::Files(pair) => Version::Files([stamp(&pair.cert), stamp(&pair.key)]),
+            CertificateSource::Files(pair) => Version::Files([stamp(&pair.cert), stamp(&pair.key)]),
             // Renewed at half its lifetime, so that it is still valid after the machine has been
             // suspended for a month.
-            Source::Auto(..) => Version::Age(now() / (LEAF_DAYS * 86_400 / 2)),
+            CertificateSource::Auto(..) => Version::Age(now() / (LEAF_DAYS * 86_400 / 2)),
         }
     }
 }
@@ -78,19 +78,19 @@ pub fn now() -> u64 {
 }
 
 /// A source, and the certificate that was last loaded from it.
-pub struct Watched {
-    source: Source,
+pub struct WatchedCertificate {
+    source: CertificateSource,
     seen: Version,
     current: Arc<CurrentCertificate>,
     at_once: Arc<Notify>,
 }
 
-impl Watched {
-    pub fn begin(source: Source) -> Result<Watched, SourceError> {
+impl WatchedCertificate {
+    pub fn begin(source: CertificateSource) -> Result<WatchedCertificate, SourceError> {
         // Taken before the files are read, so that a change in between is noticed.
         let seen = source.version();
         let current = CurrentCertificate::new(source.load()?);
-        Ok(Watched {
+        Ok(WatchedCertificate {
             source,
             seen,
             current,
@@ -168,7 +168,7 @@ mod tests {
             cert: dir.path().join("cert.pem"),
             key: dir.path().join("key.pem"),
         };
-        let watched = Watched::begin(Source::Files(pair)).unwrap();
+        let watched = WatchedCertificate::begin(CertificateSource::Files(pair)).unwrap();
         let current = watched.current();
         let (stopping, stop) = stopper();
         tokio::spawn(watched.check(Duration::from_millis(20), stop));

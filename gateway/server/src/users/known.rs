@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use minikv_model::config::User;
 use serde::{Deserialize, Serialize};
 
-use crate::whole_file;
+use crate::atomic_file;
 
 const HEAD: &str = "\
 # Under which ids the [[users]] of the last start own their buckets. The server writes this file; changes here have no effect
@@ -19,17 +19,17 @@ const HEAD: &str = "\
 ";
 
 /// By access key.
-pub type All = BTreeMap<String, Known>;
+pub type All = BTreeMap<String, KnownUser>;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Known {
+pub struct KnownUser {
     pub id: String,
     pub tenant: String,
 }
 
-impl Known {
-    pub fn of(user: &User) -> Known {
-        Known {
+impl KnownUser {
+    pub fn of(user: &User) -> KnownUser {
+        KnownUser {
             id: user.owner_id(),
             tenant: user.tenant_name(),
         }
@@ -59,7 +59,7 @@ pub fn write(path: &Path, all: &All) -> io::Result<()> {
         return Ok(());
     }
     let text = toml::to_string(all).map_err(io::Error::other)?;
-    whole_file::write(path, format!("{HEAD}\n{text}").as_bytes(), 0o600)
+    atomic_file::write(path, format!("{HEAD}\n{text}").as_bytes(), 0o600)
 }
 
 #[cfg(test)]
@@ -74,7 +74,7 @@ mod tests {
         assert!(read(&path).unwrap().is_empty());
         write(&path, &All::new()).unwrap();
         assert!(!path.exists(), "without users there is no file");
-        let known = Known {
+        let known = KnownUser {
             id: "a".into(),
             tenant: "t".into(),
         };

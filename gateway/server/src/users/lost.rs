@@ -5,18 +5,18 @@
 
 use minikv_model::config::User;
 
-use super::known::{All, Known};
+use super::known::{All, KnownUser};
 
 /// Buckets that no configured user can access.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Lost {
+pub struct OrphanedBuckets {
     /// The owner's access key at an earlier start.
     pub access_key: String,
-    pub known: Known,
+    pub known: KnownUser,
     pub buckets: Vec<String>,
 }
 
-impl Lost {
+impl OrphanedBuckets {
     /// The first few bucket names.
     pub fn buckets(&self) -> String {
         const SHOWN: usize = 3;
@@ -31,7 +31,7 @@ impl Lost {
 
     /// The configuration lines that restore access to the buckets.
     fn lines(&self) -> String {
-        let Known { id, tenant } = &self.known;
+        let KnownUser { id, tenant } = &self.known;
         match id == tenant {
             true => format!("canonical-id = \"{id}\""),
             false => format!("canonical-id = \"{id}\" and tenant = \"{tenant}\""),
@@ -40,7 +40,7 @@ impl Lost {
 }
 
 /// The error identifies a user by position, starting at 1.
-pub fn check(users: &[User], known: &All, lost: &[Lost]) -> Result<(), (usize, String)> {
+pub fn check(users: &[User], known: &All, lost: &[OrphanedBuckets]) -> Result<(), (usize, String)> {
     for lost in lost {
         for (number, user) in (1..).zip(users) {
             let (owns, lines) = (lost.buckets(), lost.lines());
@@ -85,10 +85,10 @@ mod tests {
         }
     }
 
-    fn lost(user: &User, buckets: &[&str]) -> Lost {
-        Lost {
+    fn lost(user: &User, buckets: &[&str]) -> OrphanedBuckets {
+        OrphanedBuckets {
             access_key: user.access_key.clone(),
-            known: Known::of(user),
+            known: KnownUser::of(user),
             buckets: buckets.iter().map(|name| (*name).to_owned()).collect(),
         }
     }
@@ -98,7 +98,7 @@ mod tests {
     fn new_key_keeps_the_buckets_or_is_rejected() {
         let old = user("OLD");
         let bob = user("BOB");
-        let known = [&old, &bob].map(|user| (user.access_key.clone(), Known::of(user)));
+        let known = [&old, &bob].map(|user| (user.access_key.clone(), KnownUser::of(user)));
         let known = All::from(known);
         let photos = [lost(&old, &["a", "b", "c", "d"])];
         let new = user("NEW");
@@ -116,7 +116,7 @@ mod tests {
             canonical_id: Some(id),
             ..new.clone()
         };
-        assert_eq!(Known::of(&same), Known::of(&old));
+        assert_eq!(KnownUser::of(&same), KnownUser::of(&old));
         let another = User {
             canonical_id: Some("NEW".to_owned()),
             ..new
@@ -131,7 +131,7 @@ mod tests {
             tenant: Some("media".to_owned()),
             ..user("ALICE")
         };
-        let known = All::from([("ALICE".to_owned(), Known::of(&before))]);
+        let known = All::from([("ALICE".to_owned(), KnownUser::of(&before))]);
         let photos = [lost(&before, &["photos"])];
         let named = User {
             canonical_id: Some("alice".to_owned()),

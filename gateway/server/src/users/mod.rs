@@ -11,8 +11,8 @@ pub mod lost;
 
 use std::path::{Path, PathBuf};
 
-use known::Known;
-use lost::Lost;
+use known::KnownUser;
+use lost::OrphanedBuckets;
 use minikv_cluster::kv::{Kv, KvError};
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::{Config, ConfigError, User, check};
@@ -106,7 +106,7 @@ impl Users {
         known.extend(
             users
                 .iter()
-                .map(|user| (user.access_key.clone(), Known::of(user))),
+                .map(|user| (user.access_key.clone(), KnownUser::of(user))),
         );
         match &path {
             Some(path) => known::write(path, &known).map_err(io),
@@ -115,16 +115,20 @@ impl Users {
     }
 
     /// Buckets of earlier users that none of `users` can access.
-    async fn lost(&self, users: &[User], known: &known::All) -> Result<Vec<Lost>, KvError> {
+    async fn lost(
+        &self,
+        users: &[User],
+        known: &known::All,
+    ) -> Result<Vec<OrphanedBuckets>, KvError> {
         let mut all = Vec::new();
-        let is_there = |known: &Known| users.iter().any(|user| Known::of(user) == *known);
+        let is_there = |known: &KnownUser| users.iter().any(|user| KnownUser::of(user) == *known);
         for (access_key, known) in known.iter().filter(|(_, known)| !is_there(known)) {
             let tenant = self.kv.ensure_tenant(&known.tenant).await?;
             let buckets = self.kv.buckets(tenant).await?.into_iter();
             let buckets = buckets.filter(|bucket| bucket.owner == known.id);
             let buckets: Vec<String> = buckets.map(|bucket| bucket.name).collect();
             if !buckets.is_empty() {
-                all.push(Lost {
+                all.push(OrphanedBuckets {
                     access_key: access_key.clone(),
                     known: known.clone(),
                     buckets,

@@ -5,20 +5,24 @@
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::name::KV_BUCKET;
 
-use super::{Refused, Why};
+use super::{KvCallError, KvErrorKind};
 use crate::ops::{self, CreateBucketCall, DefaultBucket, OpContext, OpError};
 
 /// Lookups before giving up. Without concurrent changes, the second one finds the bucket.
 const MAX_ATTEMPTS: usize = 4;
 
-pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultBucket, Refused> {
+pub async fn default_bucket(
+    ctx: &OpContext,
+    caller: &Caller,
+) -> Result<DefaultBucket, KvCallError> {
     let found = ops::default_bucket(ctx, caller).await;
     found.map_err(|error| match error {
         OpError::BucketTaken { bucket } => {
             let what = format!("your default bucket {bucket} belongs to another tenant");
-            Refused::new(Why::Denied, what).fix("specify one of your own buckets: BUCKET/KEY")
+            KvCallError::new(KvErrorKind::Denied, what)
+                .fix("specify one of your own buckets: BUCKET/KEY")
         }
-        error => Refused::of(error, &"the default bucket"),
+        error => KvCallError::of(error, &"the default bucket"),
     })
 }
 
@@ -27,7 +31,7 @@ pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultB
 pub async fn ensure_default_bucket(
     ctx: &OpContext,
     caller: &Caller,
-) -> Result<DefaultBucket, Refused> {
+) -> Result<DefaultBucket, KvCallError> {
     for _ in 0..MAX_ATTEMPTS {
         let found = default_bucket(ctx, caller).await?;
         if found.exists {
@@ -40,17 +44,17 @@ pub async fn ensure_default_bucket(
         }
     }
     let what = "the default bucket was created and deleted concurrently; try again";
-    Err(Refused::new(Why::NotDone, what))
+    Err(KvCallError::new(KvErrorKind::NotDone, what))
 }
 
 /// Creates `kv` for a write that names it, unless that would take the name from root.
-pub(super) async fn create_kv(ctx: &OpContext, caller: &Caller) -> Result<(), Refused> {
+pub(super) async fn create_kv(ctx: &OpContext, caller: &Caller) -> Result<(), KvCallError> {
     if !ops::defaults_to_kv(caller) {
         let what = format!(
             "bucket {KV_BUCKET} does not exist, and only the default tenant creates it implicitly"
         );
         let fix = format!("minikv bucket create {KV_BUCKET}, or use another bucket");
-        return Err(Refused::new(Why::NoSuchBucket, what).fix(fix));
+        return Err(KvCallError::new(KvErrorKind::NoSuchBucket, what).fix(fix));
     }
     let created = create(ctx, caller, KV_BUCKET).await;
     created.map_err(|error| not_created(error, KV_BUCKET))
@@ -67,7 +71,7 @@ async fn create(ctx: &OpContext, caller: &Caller, name: &str) -> Result<(), OpEr
     }
 }
 
-fn not_created(error: OpError, name: &str) -> Refused {
+fn not_created(error: OpError, name: &str) -> KvCallError {
     let what = format!("bucket {name}, which does not exist yet");
-    Refused::of(error, &what).fix(format!("minikv bucket create {name}"))
+    KvCallError::of(error, &what).fix(format!("minikv bucket create {name}"))
 }

@@ -1,6 +1,6 @@
 //! Key-value errors, classified by what the client can do about them.
 //!
-//! Always true: a rejected call changed nothing. The exception is `Why::Unknown`, whose write may
+//! Always true: a rejected call changed nothing. The exception is `KvErrorKind::Unknown`, whose write may
 //! or may not have been applied.
 
 use std::fmt;
@@ -16,7 +16,7 @@ use crate::tenancy::identity::NotConfirmed;
 
 /// The current state of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Current {
+pub enum CurrentKeyState {
     Revision(Revision),
     /// The key does not exist.
     Absent,
@@ -25,11 +25,11 @@ pub enum Current {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Why {
+pub enum KvErrorKind {
     NoSuchKey,
     NoSuchBucket,
     /// A condition failed.
-    Condition(Current),
+    Condition(CurrentKeyState),
     /// The client already has this revision.
     NotModified(Revision),
     Denied,
@@ -57,93 +57,95 @@ pub enum Why {
     Damaged,
 }
 
-impl Why {
+impl KvErrorKind {
     /// The machine-readable error code.
     pub fn code(self) -> &'static str {
         match self {
-            Why::NoSuchKey => "NoSuchKey",
-            Why::NoSuchBucket => "NoSuchBucket",
-            Why::Condition(_) => "ConditionFailed",
-            Why::NotModified(_) => "NotModified",
-            Why::Denied => "AccessDenied",
-            Why::Invalid => "InvalidRequest",
-            Why::Incomplete => "IncompleteBody",
-            Why::TooLarge => "TooLarge",
-            Why::TooOld => "TokenTooOld",
-            Why::Range(_) => "InvalidRange",
-            Why::NoRoom => "NoRoom",
-            Why::Quota => "QuotaExceeded",
-            Why::Locked => "Locked",
-            Why::SlowDown => "SlowDown",
-            Why::NotDone => "NotDone",
-            Why::Unknown => "OutcomeUnknown",
-            Why::Damaged => "Damaged",
+            KvErrorKind::NoSuchKey => "NoSuchKey",
+            KvErrorKind::NoSuchBucket => "NoSuchBucket",
+            KvErrorKind::Condition(_) => "ConditionFailed",
+            KvErrorKind::NotModified(_) => "NotModified",
+            KvErrorKind::Denied => "AccessDenied",
+            KvErrorKind::Invalid => "InvalidRequest",
+            KvErrorKind::Incomplete => "IncompleteBody",
+            KvErrorKind::TooLarge => "TooLarge",
+            KvErrorKind::TooOld => "TokenTooOld",
+            KvErrorKind::Range(_) => "InvalidRange",
+            KvErrorKind::NoRoom => "NoRoom",
+            KvErrorKind::Quota => "QuotaExceeded",
+            KvErrorKind::Locked => "Locked",
+            KvErrorKind::SlowDown => "SlowDown",
+            KvErrorKind::NotDone => "NotDone",
+            KvErrorKind::Unknown => "OutcomeUnknown",
+            KvErrorKind::Damaged => "Damaged",
         }
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refused {
-    pub why: Why,
+pub struct KvCallError {
+    pub why: KvErrorKind,
     /// Human-readable description.
     pub message: String,
     /// The command or parameter that fixes the problem.
     pub fix: Option<String>,
 }
 
-impl Refused {
-    pub fn new(why: Why, message: impl Into<String>) -> Refused {
-        Refused {
+impl KvCallError {
+    pub fn new(why: KvErrorKind, message: impl Into<String>) -> KvCallError {
+        KvCallError {
             why,
             message: message.into(),
             fix: None,
         }
     }
 
-    pub fn fix(self, fix: impl Into<String>) -> Refused {
-        Refused {
+    pub fn fix(self, fix: impl Into<String>) -> KvCallError {
+        KvCallError {
             fix: Some(fix.into()),
             ..self
         }
     }
 
-    pub fn invalid(message: impl Into<String>) -> Refused {
-        Refused::new(Why::Invalid, message)
+    pub fn invalid(message: impl Into<String>) -> KvCallError {
+        KvCallError::new(KvErrorKind::Invalid, message)
     }
 
     /// Converts an operation's error. `name` is the key, or the bucket if the call has no key.
-    pub fn of(error: OpError, name: &dyn fmt::Display) -> Refused {
+    pub fn of(error: OpError, name: &dyn fmt::Display) -> KvCallError {
         let message = error.to_string();
         match error {
             OpError::NoSuchKey { .. }
             | OpError::NoSuchVersion { .. }
             | OpError::MarkerAsked { .. } => {
-                Refused::new(Why::NoSuchKey, format!("key {name} does not exist"))
+                KvCallError::new(KvErrorKind::NoSuchKey, format!("key {name} does not exist"))
             }
             OpError::NoSuchBucket { bucket } => {
-                let refused =
-                    Refused::new(Why::NoSuchBucket, format!("bucket {bucket} does not exist"));
+                let refused = KvCallError::new(
+                    KvErrorKind::NoSuchBucket,
+                    format!("bucket {bucket} does not exist"),
+                );
                 match bucket == KV_BUCKET {
                     true => refused.fix("the bucket is created by the first PUT of a key"),
                     false => refused.fix(format!("minikv bucket create {bucket}")),
                 }
             }
-            OpError::Precondition { .. } => Refused::condition(name, Current::NotTold),
+            OpError::Precondition { .. } => KvCallError::condition(name, CurrentKeyState::NotTold),
             OpError::Denied => {
                 let what = format!("access denied to {name}");
-                Refused::new(Why::Denied, what)
+                KvCallError::new(KvErrorKind::Denied, what)
                     .fix("run minikv policy explain --user NAME ACTION BUCKET/KEY to see why")
             }
             OpError::NotConfirmed(NotConfirmed::Kv(error)) => {
-                Refused::of(OpError::kv(error, "", ""), name)
+                KvCallError::of(OpError::kv(error, "", ""), name)
             }
-            OpError::NotConfirmed(_) => Refused::new(Why::Denied, message),
+            OpError::NotConfirmed(_) => KvCallError::new(KvErrorKind::Denied, message),
             OpError::Get(GetError::RangeOutside { size }) => {
                 let what =
                     format!("the range starts after the end of the value: {name} has {size} bytes");
-                Refused::new(Why::Range(size), what)
+                KvCallError::new(KvErrorKind::Range(size), what)
             }
-            OpError::TooLarge(_) => Refused::new(Why::TooLarge, message)
+            OpError::TooLarge(_) => KvCallError::new(KvErrorKind::TooLarge, message)
                 .fix("upload it in parts through the S3 port: minikv put"),
             OpError::Payload(
                 PayloadError::Incomplete | PayloadError::TimedOut | PayloadError::Broken(_),
@@ -153,39 +155,43 @@ impl Refused {
                 ChecksumError::Differs(_)
                 | ChecksumError::Md5Differs
                 | ChecksumError::PayloadDiffers,
-            ) => Refused::new(Why::Incomplete, message),
-            OpError::TokenTooOld => Refused::new(Why::TooOld, message)
+            ) => KvCallError::new(KvErrorKind::Incomplete, message),
+            OpError::TokenTooOld => KvCallError::new(KvErrorKind::TooOld, message)
                 .fix("list the keys again, and resume from the `watch` token in that response"),
-            OpError::NoRoom(_) => {
-                Refused::new(Why::NoRoom, message).fix("delete some data, or check minikv status")
+            OpError::NoRoom(_) => KvCallError::new(KvErrorKind::NoRoom, message)
+                .fix("delete some data, or check minikv status"),
+            OpError::QuotaExceeded => {
+                KvCallError::new(KvErrorKind::Quota, message).fix("minikv quota ls")
             }
-            OpError::QuotaExceeded => Refused::new(Why::Quota, message).fix("minikv quota ls"),
-            OpError::Locked => Refused::new(Why::Locked, message),
-            OpError::SlowDown(_) => Refused::new(Why::SlowDown, message),
-            OpError::Unavailable(_) | OpError::Replaced => Refused::new(Why::NotDone, message),
-            OpError::Unknown(_) => {
-                Refused::new(Why::Unknown, message).fix("read the key before you write it again")
+            OpError::Locked => KvCallError::new(KvErrorKind::Locked, message),
+            OpError::SlowDown(_) => KvCallError::new(KvErrorKind::SlowDown, message),
+            OpError::Unavailable(_) | OpError::Replaced => {
+                KvCallError::new(KvErrorKind::NotDone, message)
             }
-            OpError::Damaged { .. } => Refused::new(Why::Damaged, message).fix("minikv repair"),
-            _ => Refused::new(Why::Invalid, message),
+            OpError::Unknown(_) => KvCallError::new(KvErrorKind::Unknown, message)
+                .fix("read the key before you write it again"),
+            OpError::Damaged { .. } => {
+                KvCallError::new(KvErrorKind::Damaged, message).fix("minikv repair")
+            }
+            _ => KvCallError::new(KvErrorKind::Invalid, message),
         }
     }
 
     /// A condition on this key failed.
-    pub fn condition(name: &dyn fmt::Display, current: Current) -> Refused {
+    pub fn condition(name: &dyn fmt::Display, current: CurrentKeyState) -> KvCallError {
         let message = match current {
-            Current::Revision(revision) => format!("{name} has revision {revision} now"),
-            Current::Absent => format!("key {name} does not exist"),
-            Current::NotTold => format!("{name} does not meet the condition"),
+            CurrentKeyState::Revision(revision) => format!("{name} has revision {revision} now"),
+            CurrentKeyState::Absent => format!("key {name} does not exist"),
+            CurrentKeyState::NotTold => format!("{name} does not meet the condition"),
         };
-        Refused::new(Why::Condition(current), message)
+        KvCallError::new(KvErrorKind::Condition(current), message)
     }
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for KvCallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Refused {}
+impl std::error::Error for KvCallError {}

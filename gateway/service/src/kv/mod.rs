@@ -11,28 +11,30 @@
 //! * a revision identifies one write of a key and increases with every write, even across deletes;
 //! * an error says whether anything was changed.
 //!
-//! Elsewhere: authentication (`http/kv`), authorization (`ops/door`).
+//! Elsewhere: authentication (`http/kv`), authorization (`ops/authorize`).
 
 mod default_bucket;
 mod error;
+mod get_many;
 mod name;
 mod range;
 mod read;
-mod several;
 mod transact;
 mod ttl;
 mod watch;
 mod write;
 
 pub use default_bucket::{default_bucket, ensure_default_bucket};
-pub use error::{Current, Refused, Why};
+pub use error::{CurrentKeyState, KvCallError, KvErrorKind};
+pub use get_many::{GetManyError, MAX_KEYS, several};
 pub use name::KeyName;
-pub use range::{Item, Page, Range, range};
-pub use read::{Found, Get, Head, get, head};
-pub use several::{MAX_KEYS, Unread, several};
-pub use transact::{Change, Check, Failed, MAX_BATCH, Outcome, Write, batch, transact};
+pub use range::{KvItem, Page, Range, range};
+pub use read::{Get, KvMetadata, KvValue, get, head};
+pub use transact::{
+    Check, KvMutation, KvTransactionError, KvWriteResult, MAX_BATCH, Write, batch, transact,
+};
 pub use ttl::{parse_ttl, ttl_of_ms};
 pub use watch::{Event, EventKind, Events, NOW, Watch};
-pub use write::{Delete, Put, Renew, Replaces, delete, put, renew};
+pub use write::{Delete, Put, Renew, WritePrecondition, delete, put, renew};
 
 pub use crate::store::Revision;

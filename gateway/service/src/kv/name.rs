@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Refused, Why};
+use super::{KvCallError, KvErrorKind};
 use crate::tenancy::bucket::BucketRef;
 
 /// A key and its bucket. Neither is known to exist.
@@ -14,7 +14,7 @@ pub struct KeyName {
 
 impl KeyName {
     /// Parses `BUCKET/KEY`, the form used in documents.
-    pub fn parse(text: &str) -> Result<KeyName, Refused> {
+    pub fn parse(text: &str) -> Result<KeyName, KvCallError> {
         match text.split_once('/') {
             Some((bucket, key)) if !bucket.is_empty() && !key.is_empty() => Ok(KeyName {
                 bucket: bucket.to_owned(),
@@ -22,7 +22,7 @@ impl KeyName {
             }),
             _ => {
                 let what = format!("`{text}` is not a valid key: expected BUCKET/KEY");
-                Err(Refused::new(Why::Invalid, what)
+                Err(KvCallError::new(KvErrorKind::Invalid, what)
                     .fix("for example, kv/my-key is my-key in bucket kv"))
             }
         }

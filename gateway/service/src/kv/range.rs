@@ -1,11 +1,11 @@
 //! Lists a bucket's keys in sorted order, across all groups.
 
 use bytes::Bytes;
-use minikv_model::auth::caller::{Caller, Said};
+use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::object::listing::MAX_PAGE;
 
-use super::{KeyName, Refused};
-use crate::ops::{self, Begin, OpContext, OpError, RangeLine, RangeObjects};
+use super::{KeyName, KvCallError};
+use crate::ops::{self, OpContext, OpError, RangeLine, RangeObjects, RangeStart};
 use crate::store::Revision;
 use crate::tenancy::bucket::BucketRef;
 
@@ -30,7 +30,7 @@ pub struct Range {
 
 /// The current state of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Item {
+pub struct KvItem {
     pub name: KeyName,
     pub revision: Revision,
     pub size: u64,
@@ -41,32 +41,32 @@ pub struct Item {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
-    pub items: Vec<Item>,
+    pub items: Vec<KvItem>,
     /// The token for the next page. `None` on the last page.
     pub next: Option<String>,
     /// Only on the first page: a `Watch` token for the changes that the pages may be missing.
     pub watch: Option<String>,
 }
 
-pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Page, Refused> {
+pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Page, KvCallError> {
     let limit = range.limit.unwrap_or(USUAL_PAGE);
     if !(1..=MAX_PAGE).contains(&limit) {
         let what = format!("limit must be between 1 and {MAX_PAGE}, but is {limit}");
-        return Err(Refused::invalid(what).fix(format!("limit={MAX_PAGE}")));
+        return Err(KvCallError::invalid(what).fix(format!("limit={MAX_PAGE}")));
     }
-    let caller = &caller.saying(Said {
+    let caller = &caller.saying(CallParams {
         query: vec![
             ("prefix", range.prefix.clone()),
             ("max-keys", limit.to_string()),
         ],
-        ..Said::default()
+        ..CallParams::default()
     });
     let request = RangeObjects {
         bucket: BucketRef::named(&range.bucket),
         prefix: range.prefix,
         begin: match range.next {
-            Some(token) => Begin::Token(token),
-            None => Begin::At(range.start),
+            Some(token) => RangeStart::Token(token),
+            None => RangeStart::At(range.start),
         },
         end: range.end,
         max: limit,
@@ -74,11 +74,11 @@ pub async fn range(ctx: &OpContext, caller: &Caller, range: Range) -> Result<Pag
     };
     let reply = ops::range_objects(ctx, caller, request).await;
     let reply = reply.map_err(|error| match error {
-        OpError::Token => Refused::invalid("`next` does not belong to this range")
+        OpError::Token => KvCallError::invalid("`next` does not belong to this range")
             .fix("send it with the same bucket and prefix as the page that returned it"),
-        error => Refused::of(error, &format_args!("bucket {}", range.bucket)),
+        error => KvCallError::of(error, &format_args!("bucket {}", range.bucket)),
     })?;
-    let item = |line: RangeLine| Item {
+    let item = |line: RangeLine| KvItem {
         name: KeyName {
             bucket: range.bucket.clone(),
             key: line.key,

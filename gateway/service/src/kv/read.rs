@@ -1,21 +1,21 @@
 //! Reading one key.
 
 use bytes::Bytes;
-use minikv_model::auth::caller::{Caller, Said};
+use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::object::conditions::{IfRange, ReadConditions};
-use minikv_model::object::get_plan::{AskedRange, GetPlan};
+use minikv_model::object::get_plan::{GetPlan, RequestedRange};
 use minikv_model::object::record::ContentHeaders;
 
-use super::{Current, KeyName, Refused, Why};
+use super::{CurrentKeyState, KeyName, KvCallError, KvErrorKind};
 use crate::ops::{self, GetObject, ObjectHead, OpContext, OpError, Validator};
-use crate::store::{Content, Revision};
+use crate::store::{ContentBytes, Revision};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Get {
     pub name: KeyName,
     /// These conditions compare the revision as the ETag.
     pub conditions: ReadConditions,
-    pub range: Option<AskedRange>,
+    pub range: Option<RequestedRange>,
     pub if_range: Option<IfRange>,
 }
 
@@ -45,7 +45,7 @@ impl Get {
 
 /// A key's metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Head {
+pub struct KvMetadata {
     pub revision: Revision,
     /// The size of the whole value.
     pub size: u64,
@@ -57,9 +57,9 @@ pub struct Head {
     pub plan: GetPlan,
 }
 
-impl Head {
-    fn of(head: ObjectHead) -> Head {
-        Head {
+impl KvMetadata {
+    fn of(head: ObjectHead) -> KvMetadata {
+        KvMetadata {
             revision: head.revision,
             size: head.size,
             modified_ms: head.modified_ms,
@@ -69,26 +69,28 @@ impl Head {
     }
 }
 
-pub struct Found {
-    pub head: Head,
+pub struct KvValue {
+    pub head: KvMetadata,
     /// The bytes of `head.plan`.
-    pub content: Content,
+    pub content: ContentBytes,
 }
 
-impl Found {
+impl KvValue {
     /// Reads the bytes into memory.
-    pub async fn collect(self, name: &KeyName) -> Result<Bytes, Refused> {
+    pub async fn collect(self, name: &KeyName) -> Result<Bytes, KvCallError> {
         let read = self.content.collect().await;
-        read.map_err(|error| Refused::of(OpError::reading(error, &name.bucket, &name.key), name))
+        read.map_err(|error| {
+            KvCallError::of(OpError::reading(error, &name.bucket, &name.key), name)
+        })
     }
 }
 
-pub async fn get(ctx: &OpContext, caller: &Caller, get: Get) -> Result<Found, Refused> {
-    let caller = &caller.saying(Said::default());
+pub async fn get(ctx: &OpContext, caller: &Caller, get: Get) -> Result<KvValue, KvCallError> {
+    let caller = &caller.saying(CallParams::default());
     let name = get.name.clone();
     match ops::get_object(ctx, caller, get.call()).await {
-        Ok(reply) => Ok(Found {
-            head: Head::of(reply.head),
+        Ok(reply) => Ok(KvValue {
+            head: KvMetadata::of(reply.head),
             content: reply.content,
         }),
         Err(error) => Err(refused(ctx, caller, &name, error).await),
@@ -96,31 +98,35 @@ pub async fn get(ctx: &OpContext, caller: &Caller, get: Get) -> Result<Found, Re
 }
 
 /// As `get`, without the bytes.
-pub async fn head(ctx: &OpContext, caller: &Caller, get: Get) -> Result<Head, Refused> {
-    let caller = &caller.saying(Said::default());
+pub async fn head(ctx: &OpContext, caller: &Caller, get: Get) -> Result<KvMetadata, KvCallError> {
+    let caller = &caller.saying(CallParams::default());
     let name = get.name.clone();
     match ops::head_object(ctx, caller, get.call()).await {
-        Ok(head) => Ok(Head::of(head)),
+        Ok(head) => Ok(KvMetadata::of(head)),
         Err(error) => Err(refused(ctx, caller, &name, error).await),
     }
 }
 
-async fn refused(ctx: &OpContext, caller: &Caller, name: &KeyName, error: OpError) -> Refused {
+async fn refused(ctx: &OpContext, caller: &Caller, name: &KeyName, error: OpError) -> KvCallError {
     match error {
         OpError::NotModified { etag, .. } => match Revision::parse(&etag) {
             Some(revision) => {
                 let what = format!("{name} still has revision {revision}");
-                Refused::new(Why::NotModified(revision), what)
+                KvCallError::new(KvErrorKind::NotModified(revision), what)
             }
-            None => Refused::condition(name, Current::NotTold),
+            None => KvCallError::condition(name, CurrentKeyState::NotTold),
         },
         OpError::Precondition { .. } => failed_condition(ctx, caller, name).await,
-        error => Refused::of(error, name),
+        error => KvCallError::of(error, name),
     }
 }
 
 /// Builds the error for a failed condition, including the key's current state.
-pub(super) async fn failed_condition(ctx: &OpContext, caller: &Caller, name: &KeyName) -> Refused {
+pub(super) async fn failed_condition(
+    ctx: &OpContext,
+    caller: &Caller,
+    name: &KeyName,
+) -> KvCallError {
     // Boxed because this path is rare.
     let now = Box::pin(ops::head_object(
         ctx,
@@ -128,9 +134,9 @@ pub(super) async fn failed_condition(ctx: &OpContext, caller: &Caller, name: &Ke
         Get::whole(name.clone()).call(),
     ));
     let current = match now.await {
-        Ok(head) => Current::Revision(head.revision),
-        Err(OpError::NoSuchKey { .. }) => Current::Absent,
-        Err(_) => Current::NotTold,
+        Ok(head) => CurrentKeyState::Revision(head.revision),
+        Err(OpError::NoSuchKey { .. }) => CurrentKeyState::Absent,
+        Err(_) => CurrentKeyState::NotTold,
     };
-    Refused::condition(name, current)
+    KvCallError::condition(name, current)
 }

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use minikv_model::auth::caller::{Caller, Said};
+use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::object::name::KV_BUCKET;
 use minikv_model::object::record::ContentHeaders;
 
 use super::default_bucket::create_kv;
 use super::read::failed_condition;
-use super::{Delete, KeyName, Put, Refused, Replaces, Why, delete, put};
+use super::{Delete, KeyName, KvCallError, KvErrorKind, Put, WritePrecondition, delete, put};
 use crate::ops::{
-    self, Item, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, Transact,
+    self, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, Transact, TransactItem,
 };
 use crate::store::Revision;
 
@@ -35,11 +35,11 @@ pub struct Check {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Write {
     pub name: KeyName,
-    pub change: Change,
+    pub change: KvMutation,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
+pub enum KvMutation {
     Put {
         value: Bytes,
         /// Stored with the value.
@@ -53,7 +53,7 @@ pub enum Change {
 impl Write {
     /// The write as a standalone put. `None` for a delete.
     fn put(&self) -> Option<Put> {
-        let Change::Put {
+        let KvMutation::Put {
             value,
             headers,
             ttl,
@@ -71,10 +71,10 @@ impl Write {
 
 /// Why a transaction failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Failed {
+pub struct KvTransactionError {
     /// `None` if no single item caused the failure.
-    pub item: Option<Item>,
-    pub refused: Refused,
+    pub item: Option<TransactItem>,
+    pub refused: KvCallError,
 }
 
 /// Applies all writes if all checks pass, and otherwise none. Returns the revision of each write in
@@ -84,17 +84,17 @@ pub async fn transact(
     caller: &Caller,
     checks: &[Check],
     writes: &[Write],
-) -> Result<Vec<Option<Revision>>, Failed> {
+) -> Result<Vec<Option<Revision>>, KvTransactionError> {
     if checks.len() + writes.len() > MAX_ITEMS {
         let what = format!("a transaction can have at most {MAX_ITEMS} checks and writes");
-        let refused =
-            Refused::new(Why::TooLarge, what).fix("use _batch for up to 1000 independent writes");
-        return Err(Failed {
+        let refused = KvCallError::new(KvErrorKind::TooLarge, what)
+            .fix("use _batch for up to 1000 independent writes");
+        return Err(KvTransactionError {
             item: None,
             refused,
         });
     }
-    let caller = &caller.saying(Said::default());
+    let caller = &caller.saying(CallParams::default());
     let request = || Transact {
         checks: checks.iter().map(key_check).collect(),
         writes: writes.iter().map(key_write).collect(),
@@ -103,11 +103,11 @@ pub async fn transact(
     let is_missing =
         |error: &OpError| matches!(error, OpError::NoSuchBucket { bucket } if bucket == KV_BUCKET);
     let puts_there =
-        |write: &Write| write.name.bucket == KV_BUCKET && write.change != Change::Delete;
+        |write: &Write| write.name.bucket == KV_BUCKET && write.change != KvMutation::Delete;
     if done.as_ref().is_err_and(|failed| is_missing(&failed.error)) && writes.iter().any(puts_there)
     {
         let made = Box::pin(create_kv(ctx, caller)).await;
-        made.map_err(|refused| Failed {
+        made.map_err(|refused| KvTransactionError {
             item: None,
             refused,
         })?;
@@ -118,16 +118,16 @@ pub async fn transact(
         Err(failed) => failed,
     };
     let name = match failed.item {
-        Some(Item::Check(number)) => checks.get(number).map(|check| &check.name),
-        Some(Item::Write(number)) => writes.get(number).map(|write| &write.name),
+        Some(TransactItem::Check(number)) => checks.get(number).map(|check| &check.name),
+        Some(TransactItem::Write(number)) => writes.get(number).map(|write| &write.name),
         None => None,
     };
     let refused = match (name, failed.error) {
         (Some(name), OpError::Precondition { .. }) => failed_condition(ctx, caller, name).await,
-        (Some(name), error) => Refused::of(error, name),
-        (None, error) => Refused::of(error, &"one of these keys"),
+        (Some(name), error) => KvCallError::of(error, name),
+        (None, error) => KvCallError::of(error, &"one of these keys"),
     };
-    Err(Failed {
+    Err(KvTransactionError {
         item: failed.item,
         refused,
     })
@@ -152,17 +152,17 @@ fn key_write(write: &Write) -> KeyWrite {
 }
 
 /// The revision that a write created. `None` if it deleted a key.
-pub type Outcome = Result<Option<Revision>, Refused>;
+pub type KvWriteResult = Result<Option<Revision>, KvCallError>;
 
 /// Applies each write independently, so some may fail. Outcomes are in the order of the writes.
 pub async fn batch(
     ctx: &OpContext,
     caller: &Caller,
     writes: &[Write],
-) -> Result<Vec<Outcome>, Refused> {
+) -> Result<Vec<KvWriteResult>, KvCallError> {
     if writes.len() > MAX_BATCH {
         let what = format!("a batch can have at most {MAX_BATCH} writes");
-        return Err(Refused::new(Why::TooLarge, what).fix("send several batches"));
+        return Err(KvCallError::new(KvErrorKind::TooLarge, what).fix("send several batches"));
     }
     let mut of_key: BTreeMap<&KeyName, Vec<usize>> = BTreeMap::new();
     for (number, write) in writes.iter().enumerate() {
@@ -175,20 +175,20 @@ pub async fn batch(
         }
         outcomes
     });
-    let done: Vec<Vec<(usize, Outcome)>> =
+    let done: Vec<Vec<(usize, KvWriteResult)>> =
         stream::iter(keys).buffer_unordered(AT_ONCE).collect().await;
-    let mut outcomes: Vec<(usize, Outcome)> = done.into_iter().flatten().collect();
+    let mut outcomes: Vec<(usize, KvWriteResult)> = done.into_iter().flatten().collect();
     outcomes.sort_by_key(|(number, _)| *number);
     Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
 }
 
-async fn one(ctx: &OpContext, caller: &Caller, write: &Write) -> Outcome {
+async fn one(ctx: &OpContext, caller: &Caller, write: &Write) -> KvWriteResult {
     match write.put() {
         Some(new) => put(ctx, caller, new).await.map(Some),
         None => {
             let gone = Delete {
                 name: write.name.clone(),
-                replaces: Replaces::Anything,
+                replaces: WritePrecondition::Anything,
             };
             delete(ctx, caller, gone).await
         }

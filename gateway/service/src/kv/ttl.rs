@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use minikv_model::object::span;
 
-use super::Refused;
+use super::KvCallError;
 
 /// A hundred years.
 const MOST: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// Rejects zero and huge values, so that a client's miscalculation does not create a key that never
 /// expires.
-pub fn ttl_of_ms(ms: u64) -> Result<Duration, Refused> {
+pub fn ttl_of_ms(ms: u64) -> Result<Duration, KvCallError> {
     let ttl = Duration::from_millis(ms);
     match is_ttl(ttl) {
         true => Ok(ttl),
-        false => Err(Refused::invalid(format!(
+        false => Err(KvCallError::invalid(format!(
             "a time to live must be between 1 ms and 100 years, but is {ms} ms"
         ))),
     }
@@ -26,7 +26,7 @@ fn is_ttl(ttl: Duration) -> bool {
 }
 
 /// Returns `None` for `never`.
-pub fn parse_ttl(text: &str) -> Result<Option<Duration>, Refused> {
+pub fn parse_ttl(text: &str) -> Result<Option<Duration>, KvCallError> {
     if text == "never" {
         return Ok(None);
     }
@@ -37,7 +37,7 @@ pub fn parse_ttl(text: &str) -> Result<Option<Duration>, Refused> {
                 "`{}` is not a valid time to live: use a whole number with ms, s, m, h, d or w, or `never`",
                 text.escape_debug()
             );
-            Err(Refused::invalid(what).fix("ttl=30s"))
+            Err(KvCallError::invalid(what).fix("ttl=30s"))
         }
     }
 }

@@ -11,9 +11,9 @@
 //!   revision. Changes that do not affect the value (tags, locks, noncurrent versions) produce no
 //!   event.
 
-use minikv_model::auth::caller::{Caller, Said};
+use minikv_model::auth::caller::{CallParams, Caller};
 
-use super::{KeyName, Refused};
+use super::{KeyName, KvCallError};
 use crate::ops::{
     self, Changes, ObjectChange, ObjectWatch, OpContext, OpError, WatchObjects, WatchToken,
 };
@@ -69,7 +69,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// `token` comes from a range or an event, or is `NOW`. Fails with `Why::TooOld` if the events
+    /// `token` comes from a range or an event, or is `NOW`. Fails with `KvErrorKind::TooOld` if the events
     /// after it are no longer retained.
     pub async fn begin(
         ctx: &OpContext,
@@ -77,18 +77,19 @@ impl Watch {
         bucket: String,
         prefix: String,
         token: &str,
-    ) -> Result<Watch, Refused> {
+    ) -> Result<Watch, KvCallError> {
         let no_token = || {
             let what = "`watch` is not a valid token";
-            Refused::invalid(what).fix(format!("use the token from a key listing, or watch={NOW}"))
+            KvCallError::invalid(what)
+                .fix(format!("use the token from a key listing, or watch={NOW}"))
         };
         let after = match token {
             NOW => None,
             token => Some(WatchToken::parse(token).ok_or_else(no_token)?),
         };
-        let caller = &caller.saying(Said {
+        let caller = &caller.saying(CallParams {
             query: vec![("prefix", prefix.clone())],
-            ..Said::default()
+            ..CallParams::default()
         });
         let request = WatchObjects {
             bucket: BucketRef::named(&bucket),
@@ -104,7 +105,7 @@ impl Watch {
     /// The first page is returned immediately, later ones when there are events or after 10 s
     /// without any. `None` means that the server is shutting down or the caller's key is no longer
     /// valid; start a new watch with the last token.
-    pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Events>, Refused> {
+    pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Events>, KvCallError> {
         let next = self.watch.next(ctx).await;
         let next = next.map_err(|error| refused(error, &self.bucket))?;
         Ok(next.map(|Changes { changes, token, .. }| Events {
@@ -117,8 +118,8 @@ impl Watch {
     }
 }
 
-fn refused(error: OpError, bucket: &str) -> Refused {
-    Refused::of(error, &format_args!("bucket {bucket}"))
+fn refused(error: OpError, bucket: &str) -> KvCallError {
+    KvCallError::of(error, &format_args!("bucket {bucket}"))
 }
 
 /// `None` if the value did not change.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_model::auth::caller::{Caller, Said};
+use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::object::acl;
 use minikv_model::object::checksum::Algorithm;
-use minikv_model::object::encryption::Asked;
+use minikv_model::object::encryption::RequestedEncryption;
 use minikv_model::object::etag::quoted;
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
@@ -16,14 +16,14 @@ use minikv_model::object::tags::Tags;
 
 use super::default_bucket::create_kv;
 use super::read::failed_condition;
-use super::{KeyName, Refused};
+use super::{KeyName, KvCallError};
 use crate::ops::{self, DeleteObject, OpContext, OpError, PutObject, RenewObject};
 use crate::store::payload::{Loan, Payload};
 use crate::store::{self, Lock, Revision};
 
 /// The precondition on a key's current state for a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Replaces {
+pub enum WritePrecondition {
     #[default]
     Anything,
     /// The key must not exist.
@@ -34,30 +34,32 @@ pub enum Replaces {
     Revision(Revision),
 }
 
-impl Replaces {
+impl WritePrecondition {
     fn conditions(self) -> store::Conditions {
         let any = || Some(vec!["*".to_owned()]);
         let mut conditions = store::Conditions::default();
         match self {
-            Replaces::Anything => {}
-            Replaces::Nothing => conditions.if_none_match = any(),
-            Replaces::Something => conditions.if_match = any(),
-            Replaces::Revision(revision) => conditions.if_match_revision = Some(revision),
+            WritePrecondition::Anything => {}
+            WritePrecondition::Nothing => conditions.if_none_match = any(),
+            WritePrecondition::Something => conditions.if_match = any(),
+            WritePrecondition::Revision(revision) => conditions.if_match_revision = Some(revision),
         }
         conditions
     }
 
     /// The equivalent S3 headers, for policies with conditions on them.
-    fn said(self) -> Said {
+    fn said(self) -> CallParams {
         let header = match self {
-            Replaces::Anything => None,
-            Replaces::Nothing => Some(("if-none-match", "*".to_owned())),
-            Replaces::Something => Some(("if-match", "*".to_owned())),
-            Replaces::Revision(revision) => Some(("if-match", quoted(&revision.to_string()))),
+            WritePrecondition::Anything => None,
+            WritePrecondition::Nothing => Some(("if-none-match", "*".to_owned())),
+            WritePrecondition::Something => Some(("if-match", "*".to_owned())),
+            WritePrecondition::Revision(revision) => {
+                Some(("if-match", quoted(&revision.to_string())))
+            }
         };
-        Said {
+        CallParams {
             headers: header.into_iter().collect(),
-            ..Said::default()
+            ..CallParams::default()
         }
     }
 }
@@ -66,7 +68,7 @@ pub struct Put {
     pub name: KeyName,
     /// Stored with the value.
     pub headers: ContentHeaders,
-    pub replaces: Replaces,
+    pub replaces: WritePrecondition,
     /// The key expires after this time, unless it is renewed or overwritten.
     pub ttl: Option<Duration>,
     pub payload: Payload,
@@ -82,7 +84,7 @@ impl Put {
         Put {
             name,
             headers: ContentHeaders::default(),
-            replaces: Replaces::Anything,
+            replaces: WritePrecondition::Anything,
             ttl: None,
             payload,
         }
@@ -103,9 +105,9 @@ impl Put {
             metadata: UserMetadata::default(),
             labels: Labels::default(),
             tags: Tags::default(),
-            acl: acl::Asked::Nothing,
+            acl: acl::RequestedAcl::Nothing,
             lock: Lock::default(),
-            encryption: Asked::Nothing,
+            encryption: RequestedEncryption::Nothing,
             conditions: self.replaces.conditions(),
             ttl: self.ttl,
             payload,
@@ -114,7 +116,7 @@ impl Put {
 }
 
 /// Returns the key's new revision. The first write to bucket `kv` creates that bucket.
-pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revision, Refused> {
+pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revision, KvCallError> {
     let caller = &caller.saying(put.replaces.said());
     let payload = std::mem::replace(&mut put.payload, Payload::from_pieces([]));
     let (payload, loan) = match put.name.bucket == KV_BUCKET {
@@ -141,13 +143,17 @@ pub async fn put(ctx: &OpContext, caller: &Caller, mut put: Put) -> Result<Revis
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Renew {
     pub name: KeyName,
-    pub replaces: Replaces,
+    pub replaces: WritePrecondition,
     /// `None` means that the key never expires.
     pub ttl: Option<Duration>,
 }
 
 /// Resets a key's time to live. Returns its revision, which does not change.
-pub async fn renew(ctx: &OpContext, caller: &Caller, renew: Renew) -> Result<Revision, Refused> {
+pub async fn renew(
+    ctx: &OpContext,
+    caller: &Caller,
+    renew: Renew,
+) -> Result<Revision, KvCallError> {
     let caller = &caller.saying(renew.replaces.said());
     let call = RenewObject {
         bucket: renew.name.bucket(),
@@ -164,7 +170,7 @@ pub async fn renew(ctx: &OpContext, caller: &Caller, renew: Renew) -> Result<Rev
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delete {
     pub name: KeyName,
-    pub replaces: Replaces,
+    pub replaces: WritePrecondition,
 }
 
 /// Succeeds if the key does not exist, unless the condition requires it. Returns the revision of
@@ -173,7 +179,7 @@ pub async fn delete(
     ctx: &OpContext,
     caller: &Caller,
     delete: Delete,
-) -> Result<Option<Revision>, Refused> {
+) -> Result<Option<Revision>, KvCallError> {
     let caller = &caller.saying(delete.replaces.said());
     let call = DeleteObject {
         bucket: delete.name.bucket(),
@@ -186,7 +192,7 @@ pub async fn delete(
         // The first PUT creates this bucket. Until then it is treated as empty.
         Err(OpError::NoSuchBucket { bucket })
             if (bucket == KV_BUCKET || bucket == ops::private_default_bucket(caller))
-                && delete.replaces == Replaces::Anything =>
+                && delete.replaces == WritePrecondition::Anything =>
         {
             Ok(None)
         }
@@ -198,16 +204,16 @@ pub(super) async fn refused(
     ctx: &OpContext,
     caller: &Caller,
     name: &KeyName,
-    replaces: Replaces,
+    replaces: WritePrecondition,
     error: OpError,
-) -> Refused {
+) -> KvCallError {
     match error {
         // S3 distinguishes why `If-Match` failed; this API reports all failed conditions alike.
         OpError::Precondition { .. } | OpError::NoSuchKey { .. }
-            if replaces != Replaces::Anything =>
+            if replaces != WritePrecondition::Anything =>
         {
             failed_condition(ctx, caller, name).await
         }
-        error => Refused::of(error, name),
+        error => KvCallError::of(error, name),
     }
 }

@@ -7,7 +7,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::name::ObjectKey;
 
-use crate::ops::{OpContext, OpError, door};
+use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{KvError, Refusal, UploadId};
 use crate::tenancy::bucket::BucketRef;
 
@@ -23,7 +23,7 @@ pub async fn abort_multipart_upload(
     caller: &Caller,
     request: AbortMultipartUpload,
 ) -> Result<(), OpError> {
-    let bucket = door::open(
+    let bucket = authorize::open(
         ctx,
         caller,
         Action::AbortMultipartUpload,

@@ -5,14 +5,14 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::acl::{Acl, Asked, Ownership};
+use minikv_model::object::acl::{Acl, Ownership, RequestedAcl};
 use minikv_model::object::bucket_settings::BucketSettings;
 use parking_lot::Mutex;
 
+use crate::ops::authorize::{self, AuthorizedBucket, NewAcl};
 use crate::ops::bucket_settings::{change_settings, settings_of};
-use crate::ops::door::{self, NewAcl, Opened};
 use crate::ops::{Missing, OpContext, OpError};
-use crate::store::Store;
+use crate::store::GatewayStore;
 use crate::tenancy::bucket::BucketRef;
 
 /// Returns the bucket owner's canonical ID and the ACL.
@@ -21,7 +21,7 @@ pub async fn get_bucket_acl(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<(String, Acl), OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketAcl, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::GetBucketAcl, asked, None).await?;
     let rules = bucket.rules();
     let acl = rules.acl.clone().filter(|_| rules.has_acls());
     let acl = acl.unwrap_or_else(|| Acl::private(&bucket.owner));
@@ -33,9 +33,9 @@ pub async fn put_bucket_acl(
     ctx: &OpContext,
     caller: &Caller,
     asked: &BucketRef,
-    acl: &Asked,
+    acl: &RequestedAcl,
 ) -> Result<(), OpError> {
-    let visit = door::find(ctx, caller, asked).await?;
+    let visit = authorize::find(ctx, caller, asked).await?;
     let has_acls = visit.rules().has_acls();
     let new_acl = NewAcl {
         is_public: has_acls && acl.is_public(),
@@ -71,7 +71,8 @@ pub async fn get_ownership_controls(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<Ownership, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketOwnershipControls, asked, None).await?;
+    let bucket =
+        authorize::open(ctx, caller, Action::GetBucketOwnershipControls, asked, None).await?;
     ownership_of(&settings_of(&bucket)?).ok_or(OpError::NotConfigured(Missing::OwnershipControls))
 }
 
@@ -89,7 +90,8 @@ pub async fn put_ownership_controls(
     asked: &BucketRef,
     ownership: Option<Ownership>,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutBucketOwnershipControls, asked, None).await?;
+    let bucket =
+        authorize::open(ctx, caller, Action::PutBucketOwnershipControls, asked, None).await?;
     check_cluster(bucket.store(), ownership).await?;
     let owner = bucket.owner.clone();
     change_if(&bucket, |settings| {
@@ -113,7 +115,7 @@ pub async fn put_ownership_controls(
 /// Every node must support ACLs before a bucket can use them. An older node would ignore their
 /// grants and lose them.
 pub(super) async fn check_cluster(
-    store: &Store,
+    store: &GatewayStore,
     ownership: Option<Ownership>,
 ) -> Result<(), OpError> {
     let Some(ownership) = ownership.filter(|ownership| ownership.has_acls()) else {
@@ -123,7 +125,7 @@ pub(super) async fn check_cluster(
 }
 
 /// Older nodes drop settings that they do not recognize.
-pub(super) async fn need_version(store: &Store, what: &str) -> Result<(), OpError> {
+pub(super) async fn need_version(store: &GatewayStore, what: &str) -> Result<(), OpError> {
     match store.kv().can_replace_tags().await {
         true => Ok(()),
         false => Err(OpError::Request(format!(
@@ -134,7 +136,7 @@ pub(super) async fn need_version(store: &Store, what: &str) -> Result<(), OpErro
 
 /// Changes the settings, unless `how` rejects the change given their current values.
 async fn change_if(
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     how: impl Fn(&mut BucketSettings) -> Result<(), OpError> + Send + Sync,
 ) -> Result<(), OpError> {
     let refused = Mutex::new(None);

@@ -6,9 +6,9 @@ use minikv_model::auth::principal::account_number;
 use minikv_model::object::bucket_logging::{BucketLogging, LogFile};
 use minikv_model::object::name::ObjectKey;
 
+use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::bucket_acl::need_version;
 use crate::ops::bucket_settings::{change_settings, settings_of};
-use crate::ops::door::{self, Opened};
 use crate::ops::{OpContext, OpError};
 use crate::tenancy::bucket::BucketRef;
 
@@ -17,7 +17,7 @@ pub async fn get_bucket_logging(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<Option<BucketLogging>, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketLogging, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::GetBucketLogging, asked, None).await?;
     Ok(settings_of(&bucket)?.logging)
 }
 
@@ -28,7 +28,7 @@ pub async fn put_bucket_logging(
     asked: &BucketRef,
     logging: Option<&BucketLogging>,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutBucketLogging, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::PutBucketLogging, asked, None).await?;
     let mut logging = logging.cloned();
     if let Some(logging) = &mut logging {
         need_version(bucket.store(), "An access log").await?;
@@ -43,7 +43,7 @@ pub async fn put_bucket_logging(
 async fn find_target(
     ctx: &OpContext,
     caller: &Caller,
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     logging: &BucketLogging,
 ) -> Result<String, OpError> {
     let now = ctx.now();
@@ -57,7 +57,7 @@ async fn find_target(
     });
     let example = ObjectKey::new(example)?;
     let target = BucketRef::named(&logging.target);
-    let opened = door::open(
+    let opened = authorize::open(
         ctx,
         caller,
         Action::PutObject,

@@ -6,12 +6,12 @@
 use minikv_cluster::kv::POLICY_DIALECTS;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::auth::policy::{Kind, Policy};
+use minikv_model::auth::policy::{Policy, PolicyKind};
 use minikv_model::auth::principal::account_number;
 
 use crate::ops::bucket_settings::require_version;
 use crate::ops::bucket_settings::{change_settings, settings_of};
-use crate::ops::{Missing, OpContext, OpError, door};
+use crate::ops::{Missing, OpContext, OpError, authorize};
 use crate::tenancy::bucket::BucketRef;
 
 /// Returns the policy JSON as it was submitted.
@@ -20,7 +20,7 @@ pub async fn get_bucket_policy(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<String, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketPolicy, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::GetBucketPolicy, asked, None).await?;
     let policy = settings_of(&bucket)?.policy;
     policy.ok_or(OpError::NotConfigured(Missing::Policy))
 }
@@ -31,7 +31,7 @@ pub async fn get_bucket_policy_status(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<bool, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketPolicyStatus, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::GetBucketPolicyStatus, asked, None).await?;
     let policy = bucket.rules().policy.as_ref();
     let policy = policy.ok_or(OpError::NotConfigured(Missing::Policy))?;
     Ok(policy.is_public())
@@ -44,8 +44,8 @@ pub async fn put_bucket_policy(
     asked: &BucketRef,
     document: &[u8],
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutBucketPolicy, asked, None).await?;
-    let policy = Policy::parse(document, Kind::Bucket(&bucket.name))?;
+    let bucket = authorize::open(ctx, caller, Action::PutBucketPolicy, asked, None).await?;
+    let policy = Policy::parse(document, PolicyKind::Bucket(&bucket.name))?;
     let block = bucket.rules().block.unwrap_or_default();
     if block.block_public_policy && policy.is_public() {
         return Err(OpError::PublicPolicyBlocked);
@@ -65,6 +65,6 @@ pub async fn delete_bucket_policy(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::DeleteBucketPolicy, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::DeleteBucketPolicy, asked, None).await?;
     change_settings(&bucket, |settings| settings.policy = None).await
 }

@@ -16,7 +16,7 @@ use minikv_model::object::public_access::PublicAccessBlock;
 use minikv_model::object::tags::{TagError, Tags};
 use parking_lot::Mutex;
 
-use crate::ops::door::{self, Actions, Opened, damaged_settings};
+use crate::ops::authorize::{self, Actions, AuthorizedBucket, damaged_settings};
 use crate::ops::{Missing, OpContext, OpError};
 use crate::store::{Bucket, Versioning};
 use crate::tenancy::bucket::BucketRef;
@@ -28,7 +28,7 @@ pub async fn put_bucket_versioning(
     asked: &BucketRef,
     versioning: Versioning,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutBucketVersioning, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::PutBucketVersioning, asked, None).await?;
     if versioning != Versioning::Enabled && settings_of(&bucket)?.replication.is_some() {
         let why = "A replication configuration is present on this bucket, so the versioning state cannot be changed.";
         return Err(OpError::Request(why.to_owned()));
@@ -42,7 +42,7 @@ pub async fn get_bucket_tagging(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<Tags, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketTagging, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::GetBucketTagging, asked, None).await?;
     Ok(settings_of(&bucket)?.tags)
 }
 
@@ -53,7 +53,7 @@ pub async fn put_bucket_tagging(
     asked: &BucketRef,
     tags: &Tags,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutBucketTagging, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::PutBucketTagging, asked, None).await?;
     change_settings(&bucket, |settings| settings.tags = tags.clone()).await
 }
 
@@ -66,7 +66,7 @@ pub async fn change_bucket_tagging(
     how: impl Fn(&Tags) -> Result<Tags, TagError> + Send + Sync,
 ) -> Result<(), OpError> {
     let actions = Actions::from(Action::GetBucketTagging).and_if(true, Action::PutBucketTagging);
-    let bucket = door::open(ctx, caller, actions, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, actions, asked, None).await?;
     let refused = Mutex::new(None);
     change_settings(&bucket, |settings| match how(&settings.tags) {
         Ok(tags) => {
@@ -87,7 +87,7 @@ pub async fn get_bucket_cors(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<Vec<CorsRule>, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketCors, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::GetBucketCors, asked, None).await?;
     Ok(settings_of(&bucket)?.cors)
 }
 
@@ -98,7 +98,7 @@ pub async fn put_bucket_cors(
     asked: &BucketRef,
     rules: &[CorsRule],
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutBucketCors, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::PutBucketCors, asked, None).await?;
     change_settings(&bucket, |settings| settings.cors = rules.to_vec()).await
 }
 
@@ -116,7 +116,8 @@ pub async fn get_bucket_encryption(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<BucketEncryption, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetEncryptionConfiguration, asked, None).await?;
+    let bucket =
+        authorize::open(ctx, caller, Action::GetEncryptionConfiguration, asked, None).await?;
     let settings = settings_of(&bucket)?;
     Ok(BucketEncryption {
         default: settings.encryption,
@@ -132,7 +133,8 @@ pub async fn put_bucket_encryption(
     asked: &BucketRef,
     new: &BucketEncryption,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutEncryptionConfiguration, asked, None).await?;
+    let bucket =
+        authorize::open(ctx, caller, Action::PutEncryptionConfiguration, asked, None).await?;
     if new.blocks_customer_keys == Some(true) {
         require_version(&bucket, BLOCKED_ENCRYPTION).await?;
     }
@@ -154,7 +156,7 @@ pub async fn get_bucket_compression(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<Option<Codec>, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketCompression, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::GetBucketCompression, asked, None).await?;
     bucket.codec()
 }
 
@@ -165,7 +167,7 @@ pub async fn put_bucket_compression(
     asked: &BucketRef,
     codec: Option<Codec>,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutBucketCompression, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::PutBucketCompression, asked, None).await?;
     change_settings(&bucket, |settings| settings.compression = codec).await
 }
 
@@ -176,7 +178,7 @@ pub async fn get_public_access_block(
     asked: &BucketRef,
 ) -> Result<PublicAccessBlock, OpError> {
     let action = Action::GetBucketPublicAccessBlock;
-    let bucket = door::open(ctx, caller, action, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, action, asked, None).await?;
     let block = settings_of(&bucket)?.public_access_block;
     block.ok_or(OpError::NotConfigured(Missing::PublicAccessBlock))
 }
@@ -189,7 +191,7 @@ pub async fn put_public_access_block(
     block: Option<PublicAccessBlock>,
 ) -> Result<(), OpError> {
     let action = Action::PutBucketPublicAccessBlock;
-    let bucket = door::open(ctx, caller, action, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, action, asked, None).await?;
     change_settings(&bucket, |settings| settings.public_access_block = block).await
 }
 
@@ -209,13 +211,13 @@ pub async fn cors_rules(
     let who = key
         .as_ref()
         .map_or(Principal::nobody(), |key| key.principal());
-    let bucket = door::look_up(ctx, who, name).await?;
+    let bucket = authorize::look_up(ctx, who, name).await?;
     Ok(settings_of(&bucket)?.cors)
 }
 
 /// For a setting that nodes of an older build would ignore or fail to read.
 pub(super) async fn require_version(
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     version: ClusterVersion,
 ) -> Result<(), OpError> {
     let required = bucket.store().kv().require_version(version).await;
@@ -223,7 +225,7 @@ pub(super) async fn require_version(
 }
 
 pub(super) async fn change_settings(
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     how: impl Fn(&mut BucketSettings) + Send,
 ) -> Result<(), OpError> {
     settings_of(bucket)?;
@@ -243,7 +245,7 @@ pub(super) fn settings_of(bucket: &Bucket) -> Result<BucketSettings, OpError> {
 
 /// Fails if the bucket was deleted in the meantime, even if a new bucket has the same name.
 pub(super) async fn change(
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     how: impl Fn(&mut Bucket) + Send,
 ) -> Result<(), OpError> {
     let (id, name) = (bucket.id, bucket.directory_name());

@@ -17,7 +17,7 @@ use minikv_model::object::etag;
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::ObjectRecord;
 
-use crate::ops::door::{self, Opened, UploadAccess};
+use crate::ops::authorize::{self, AuthorizedBucket, UploadAccess};
 use crate::ops::upload_part::{OpenUpload, find_upload};
 use crate::ops::version::part_record;
 use crate::ops::{OpContext, OpError, VersionName, encryption, lifecycle};
@@ -61,7 +61,8 @@ pub async fn complete_multipart_upload(
     request: CompleteMultipartUpload,
 ) -> Result<CompleteReply, OpError> {
     let access =
-        door::open_completion(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
+        authorize::open_completion(ctx, caller, &request.bucket, &request.key, &request.upload)
+            .await?;
     let key = ObjectKey::new(request.key.as_str())?;
     complete_plan::check_order(&request.parts)?;
     let bucket = match access {
@@ -100,7 +101,7 @@ pub async fn complete_multipart_upload(
 /// Returns `None` if parts arrived in the meantime.
 async fn attempt(
     ctx: &OpContext,
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     key: &ObjectKey,
     upload: &OpenUpload,
     request: &CompleteMultipartUpload,
@@ -210,7 +211,7 @@ fn stored_part(part: Part) -> Result<StoredPart, OpError> {
 /// Handles an upload that is not open. If it was completed with the same part list, repeats that
 /// response.
 async fn completed_before(
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     key: &ObjectKey,
     request: &CompleteMultipartUpload,
 ) -> Result<CompleteReply, OpError> {
@@ -262,7 +263,7 @@ async fn completed_before(
 
 /// The record of a version, if it still exists.
 async fn record_then(
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     key: &ObjectKey,
     written: &Written,
     etag: &str,

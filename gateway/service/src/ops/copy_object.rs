@@ -10,27 +10,27 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::Algorithm;
-use minikv_model::object::conditions::{ReadConditions, Verdict};
+use minikv_model::object::conditions::{ConditionResult, ReadConditions};
 use minikv_model::object::copy_plan::{self, Directive};
 use minikv_model::object::encryption::keys::CustomerKey;
-use minikv_model::object::encryption::{Asked, Guard};
+use minikv_model::object::encryption::{Guard, RequestedEncryption};
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::replica::without_mark_tag;
 use minikv_model::object::requester::WriteMethod;
 use minikv_model::object::tags::Tags;
 
-use crate::ops::door::Opened;
-use crate::ops::encryption::{self, Guarded};
+use crate::ops::authorize::AuthorizedBucket;
+use crate::ops::encryption::{self, WriteEncryption};
 use crate::ops::error::while_replaced;
-use crate::ops::new_object::{self, NewObject, Wanted};
+use crate::ops::new_object::{self, NewObject, NewObjectSpec};
 use crate::ops::object_lock::check_lock;
 use crate::ops::reading::Readable;
-use crate::ops::version::{Named, VersionAccess, record_of, tags_of};
+use crate::ops::version::{BorrowedVersionRef, VersionAccess, record_of, tags_of};
 use crate::ops::{OpContext, OpError, VersionName, lifecycle};
 use crate::store::{
-    Coding, Conditions, Content, Hashing, KvError, Lock, NewVersion, Refusal, Taken, Version,
-    Written,
+    Coding, Conditions, ContentBytes, Hashing, KvError, Lock, NewVersion, Refusal, StoredBody,
+    Version, Written,
 };
 use crate::tenancy::bucket::BucketRef;
 
@@ -57,11 +57,11 @@ pub struct CopyObject {
     /// None: the copy has the tags of its source.
     pub tags: Option<Tags>,
     /// The copy's ACL. The source's is not copied.
-    pub acl: acl::Asked,
+    pub acl: acl::RequestedAcl,
     /// The copy's lock. The source's is not copied.
     pub lock: Lock,
     /// The copy's encryption. The source's is not copied.
-    pub encryption: Asked,
+    pub encryption: RequestedEncryption,
     /// `x-amz-checksum-algorithm`: the copy gets a checksum of this algorithm.
     pub algorithm: Option<Algorithm>,
     /// On the target, checked when the write is applied.
@@ -109,7 +109,7 @@ async fn open_target<'a>(
     copied: Option<&Tags>,
 ) -> Result<NewObject<'a>, OpError> {
     let none = Tags::default();
-    let wanted = Wanted {
+    let wanted = NewObjectSpec {
         bucket: &request.bucket,
         key: &request.key,
         tags: request.tags.as_ref().or(copied).unwrap_or(&none),
@@ -220,10 +220,10 @@ async fn attempt(
 
 /// Authorizes the caller to read the source of a copy.
 pub(super) async fn permit_source<'a>(
-    target: &Opened<'a>,
+    target: &AuthorizedBucket<'a>,
     source: &'a CopySource,
 ) -> Result<VersionAccess<'a>, OpError> {
-    let named = Named {
+    let named = BorrowedVersionRef {
         bucket: &source.bucket,
         key: &source.key,
         version: source.version.as_deref(),
@@ -251,7 +251,7 @@ pub(super) async fn find_source(
         .conditions
         .check(&version.new.etag, version.modified_ms)
     {
-        Verdict::Proceed => Ok((version, record)),
+        ConditionResult::Proceed => Ok((version, record)),
         _ => Err(OpError::Precondition {
             condition: "x-amz-copy-source-If-*",
         }),
@@ -276,7 +276,7 @@ pub(super) fn readable<'a>(
 
 /// Where the copy goes.
 struct Target<'a> {
-    bucket: &'a Opened<'a>,
+    bucket: &'a AuthorizedBucket<'a>,
     key: &'a ObjectKey,
     tags: Bytes,
     lock: Lock,
@@ -314,10 +314,10 @@ async fn share(
 
 /// Copies by rewriting the data. It is hashed again, so the ETag matches the bytes written.
 async fn rewrite(
-    content: Content,
+    content: ContentBytes,
     target: Target<'_>,
     record: &mut ObjectRecord,
-    guarded: Option<Guarded>,
+    guarded: Option<WriteEncryption>,
     algorithm: Option<Algorithm>,
 ) -> Result<(String, Written), OpError> {
     let Target {
@@ -339,7 +339,7 @@ async fn rewrite(
             .open_stage(bucket, key.to_bytes(), declared, &conditions)
     };
     let coding = Coding {
-        sealer: guarded.as_ref().map(Guarded::sealer),
+        sealer: guarded.as_ref().map(WriteEncryption::sealer),
         codec: bucket.codec()?,
     };
     let taken = store
@@ -347,13 +347,13 @@ async fn rewrite(
         .await;
     let taken = taken.map_err(|error| OpError::intake(error, &bucket.name, key.as_str()))?;
     let stored_len = taken.stored_len();
-    let Taken {
+    let StoredBody {
         content,
         digests,
         compression,
     } = taken;
     record.checksum = Some(digests.checksum);
-    let guard = guarded.as_ref().map(Guarded::guard);
+    let guard = guarded.as_ref().map(WriteEncryption::guard);
     let etag = encryption::etag(guard.as_ref(), &digests.md5);
     record.encryption = guarded.map(|guarded| guarded.of(digests.len));
     record.compression = compression;

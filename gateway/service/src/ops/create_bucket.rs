@@ -2,14 +2,14 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::acl::{Asked, Ownership};
+use minikv_model::object::acl::{Ownership, RequestedAcl};
 use minikv_model::object::bucket_settings::BucketSettings;
 use minikv_model::object::name::check_bucket_name;
 use minikv_model::object::tags::Tags;
 
+use crate::ops::authorize::{self, Actions};
 use crate::ops::bucket_acl::{check_cluster, ownership_of};
 use crate::ops::bucket_settings::settings_of;
-use crate::ops::door::{self, Actions};
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, CreateBucket, CreateBucketError, Versioning};
 
@@ -22,7 +22,7 @@ pub struct CreateBucketCall {
     pub lock: bool,
     /// `x-amz-object-ownership`; none: the setting `default-object-ownership`.
     pub ownership: Option<Ownership>,
-    pub acl: Asked,
+    pub acl: RequestedAcl,
     pub tags: Tags,
 }
 
@@ -46,7 +46,7 @@ pub async fn create_bucket(
         .and_if(request.acl.opens(), Action::PutBucketAcl)
         .and_if(!request.tags.is_empty(), Action::PutBucketTagging)
         .and_if(request.lock, Action::PutBucketObjectLockConfiguration);
-    let service = door::open_service(ctx, caller, actions, Some(&request.name)).await?;
+    let service = authorize::open_service(ctx, caller, actions, Some(&request.name)).await?;
     check_bucket_name(&request.name)?;
     let owner = caller.owner_id();
     let acl = request.acl.acl(&owner, &owner);
@@ -122,7 +122,7 @@ fn has_all(bucket: &Bucket, request: &CreateBucketCall) -> Result<bool, OpError>
     let settings = settings_of(bucket)?;
     let lock = !request.lock || bucket.lock.is_some();
     let ownership = request.ownership.is_none() || request.ownership == ownership_of(&settings);
-    let acl = request.acl == Asked::Nothing
+    let acl = request.acl == RequestedAcl::Nothing
         || request.acl.acl(&bucket.owner, &bucket.owner) == settings.acl;
     let tags = request.tags.is_empty() || request.tags.is_same_set(&settings.tags);
     Ok(lock && ownership && acl && tags)

@@ -2,18 +2,18 @@
 //! uploaded afterward.
 
 use minikv_model::auth::caller::Caller;
-use minikv_model::auth::facts::UPLOAD_HEADERS;
+use minikv_model::auth::condition_values::UPLOAD_HEADERS;
 use minikv_model::object::acl;
-use minikv_model::object::checksum::{Algorithm, Kind};
-use minikv_model::object::encryption::{Asked, Guard};
+use minikv_model::object::checksum::{Algorithm, ChecksumKind};
+use minikv_model::object::encryption::{Guard, RequestedEncryption};
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::{ContentHeaders, ObjectRecord, UploadRecord};
 use minikv_model::object::tags::Tags;
 
-use crate::ops::encryption::{self, Guarded};
-use crate::ops::new_object::{self, NewObject, Wanted};
+use crate::ops::encryption::{self, WriteEncryption};
+use crate::ops::new_object::{self, NewObject, NewObjectSpec};
 use crate::ops::object_lock::check_lock;
 use crate::ops::{Abort, OpContext, OpError, lifecycle};
 use crate::store::Lock;
@@ -27,20 +27,20 @@ pub struct CreateMultipartUpload {
     pub metadata: UserMetadata,
     pub labels: Labels,
     pub tags: Tags,
-    pub acl: acl::Asked,
+    pub acl: acl::RequestedAcl,
     pub lock: Lock,
-    pub encryption: Asked,
+    pub encryption: RequestedEncryption,
     /// `x-amz-checksum-algorithm`.
     pub algorithm: Option<Algorithm>,
     /// `x-amz-checksum-type`.
-    pub kind: Option<Kind>,
+    pub kind: Option<ChecksumKind>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateUploadReply {
     pub upload: String,
     /// `None` unless the client specified an algorithm.
-    pub checksum: Option<(Algorithm, Kind)>,
+    pub checksum: Option<(Algorithm, ChecksumKind)>,
     /// How it is encrypted, if it is.
     pub guard: Option<Guard>,
     /// When a lifecycle rule aborts it.
@@ -52,7 +52,7 @@ pub async fn create_multipart_upload(
     caller: &Caller,
     request: CreateMultipartUpload,
 ) -> Result<CreateUploadReply, OpError> {
-    let wanted = Wanted {
+    let wanted = NewObjectSpec {
         bucket: &request.bucket,
         key: &request.key,
         tags: &request.tags,
@@ -63,7 +63,7 @@ pub async fn create_multipart_upload(
     let NewObject { bucket, owner, acl } = new_object::open(ctx, caller, wanted).await?;
     check_lock(&bucket, &request.lock)?;
     let key = ObjectKey::new(request.key)?;
-    if request.algorithm.is_none() && request.kind == Some(Kind::Composite) {
+    if request.algorithm.is_none() && request.kind == Some(ChecksumKind::Composite) {
         return Err(OpError::Request(
             "The COMPOSITE checksum type needs an x-amz-checksum-algorithm.".to_owned(),
         ));
@@ -78,7 +78,7 @@ pub async fn create_multipart_upload(
         )));
     }
     let guarded = encryption::guard(ctx, &bucket, &key, &request.encryption)?;
-    let guard = guarded.as_ref().map(Guarded::guard);
+    let guard = guarded.as_ref().map(WriteEncryption::guard);
     let record = UploadRecord {
         object: ObjectRecord {
             headers: request.headers,

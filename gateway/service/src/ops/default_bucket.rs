@@ -9,12 +9,12 @@
 //! * once it exists, creating a bucket with the other name does not change it.
 
 use minikv_model::auth::caller::Caller;
-use minikv_model::auth::principal::{DEFAULT_TENANT, Principal, Role, account_number};
+use minikv_model::auth::principal::{DEFAULT_TENANT, Principal, PrincipalRole, account_number};
 use minikv_model::object::etag::hex;
 use minikv_model::object::name::KV_BUCKET;
 use sha2::{Digest, Sha256};
 
-use crate::ops::{OpContext, OpError, door};
+use crate::ops::{OpContext, OpError, authorize};
 use crate::store::Bucket;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,14 +25,14 @@ pub struct DefaultBucket {
 
 /// Needs no permission: it reveals only whether two bucket names are taken. Fails with `BucketTaken` if others own both.
 pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultBucket, OpError> {
-    if caller.role == Role::Nobody {
+    if caller.role == PrincipalRole::Nobody {
         return Err(OpError::Denied);
     }
     let who = ctx.identities().confirm_now(caller.principal()).await?;
     let mut owned = Vec::new();
     let mut free = None;
     for name in [KV_BUCKET.to_owned(), private_default_bucket(&who)] {
-        match door::look_up(ctx, &who, &name).await {
+        match authorize::look_up(ctx, &who, &name).await {
             Ok(bucket) if is_own(&who, &bucket) => owned.push((bucket.created_ms, name)),
             Ok(_) => {}
             Err(OpError::NoSuchBucket { .. }) if name != KV_BUCKET || defaults_to_kv(&who) => {
@@ -53,13 +53,13 @@ pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultB
 /// Whether a write by this caller may create `kv` implicitly. Other callers would take the name
 /// from root.
 pub fn defaults_to_kv(who: &Principal) -> bool {
-    who.own_names.is_some() || (who.tenant == DEFAULT_TENANT && who.role != Role::User)
+    who.own_names.is_some() || (who.tenant == DEFAULT_TENANT && who.role != PrincipalRole::User)
 }
 
 /// The name of the default bucket of a caller that cannot use `kv`.
 pub fn private_default_bucket(who: &Principal) -> String {
     let name = format!("{KV_BUCKET}-{}", account_number(who.tenant));
-    if who.role != Role::User {
+    if who.role != PrincipalRole::User {
         return name;
     }
     // Users defined in the config file own their buckets individually, even within one tenant.
@@ -67,5 +67,5 @@ pub fn private_default_bucket(who: &Principal) -> String {
 }
 
 fn is_own(who: &Principal, bucket: &Bucket) -> bool {
-    bucket.tenant == who.tenant && (who.role != Role::User || who.is_owner(&bucket.owner))
+    bucket.tenant == who.tenant && (who.role != PrincipalRole::User || who.is_owner(&bucket.owner))
 }

@@ -5,7 +5,7 @@
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 
-use crate::ops::{OpContext, OpError, door};
+use crate::ops::{OpContext, OpError, authorize};
 use crate::tenancy::bucket::BucketRef;
 
 pub async fn delete_bucket(
@@ -13,7 +13,7 @@ pub async fn delete_bucket(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::DeleteBucket, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::DeleteBucket, asked, None).await?;
     bucket
         .store()
         .kv()

@@ -5,11 +5,11 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::name::ObjectKey;
 
-use crate::ops::door::{self, Visit};
+use crate::ops::authorize::{self, ResolvedBucket};
 use crate::ops::object_lock::with_bypass;
 use crate::ops::version::record_of;
 use crate::ops::{DeleteTarget, OpContext, OpError, VersionName};
-use crate::store::{Bucket, Conditions, Deleted, Revision, Store, Version, VersionSelector};
+use crate::store::{Bucket, Conditions, Deleted, GatewayStore, Revision, Version, VersionSelector};
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -40,7 +40,7 @@ pub async fn delete_object(
     caller: &Caller,
     request: DeleteObject,
 ) -> Result<DeleteReply, OpError> {
-    let visit = door::find(ctx, caller, &request.bucket).await?;
+    let visit = authorize::find(ctx, caller, &request.bucket).await?;
     let target = DeleteTarget {
         key: request.key,
         version: request.version,
@@ -51,7 +51,7 @@ pub async fn delete_object(
 
 /// Deletes one key, if the caller is authorized.
 pub(super) async fn delete_one(
-    bucket: &Visit<'_>,
+    bucket: &ResolvedBucket<'_>,
     target: DeleteTarget,
     bypass_governance: bool,
 ) -> Result<DeleteReply, OpError> {
@@ -84,7 +84,7 @@ pub(super) async fn delete_one(
 }
 
 struct Delete<'a> {
-    store: &'a Store,
+    store: &'a GatewayStore,
     bucket: &'a Bucket,
     key: &'a ObjectKey,
     which: VersionSelector,

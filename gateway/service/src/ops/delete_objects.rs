@@ -6,7 +6,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::object::etag::quoted;
 
 use crate::ops::delete_object::delete_one;
-use crate::ops::{DeleteReply, OpContext, OpError, door};
+use crate::ops::{DeleteReply, OpContext, OpError, authorize};
 use crate::store::Conditions;
 use crate::tenancy::bucket::BucketRef;
 
@@ -50,7 +50,7 @@ pub async fn delete_objects(
             request.targets.len()
         )));
     }
-    let bucket = door::find(ctx, caller, &request.bucket).await?;
+    let bucket = authorize::find(ctx, caller, &request.bucket).await?;
     let bypass = request.bypass_governance;
     let deletes = request.targets.into_iter().map(|target| {
         let etags = target.conditions.if_match.as_ref();

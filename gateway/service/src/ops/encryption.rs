@@ -14,14 +14,14 @@ use minikv_model::object::encryption::keys::{
 use minikv_model::object::encryption::pieces::Sealer;
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::encryption::{
-    Asked, BucketDefault, DefaultMethod, Encryption, EncryptionError, Guard, KmsGuard,
+    BucketDefault, DefaultMethod, Encryption, EncryptionError, Guard, KmsGuard, RequestedEncryption,
 };
 use minikv_model::object::etag::hex;
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::ObjectRecord;
 use zeroize::Zeroizing;
 
-use crate::ops::door::Opened;
+use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, Version};
 
@@ -38,14 +38,14 @@ pub(super) fn random_salt() -> KeySalt {
 }
 
 /// The encryption of an object that is being written.
-pub(super) struct Guarded {
+pub(super) struct WriteEncryption {
     /// For the object's record; the size is not known yet.
     pub encryption: Box<Encryption>,
     /// Encrypts the object's bytes.
     pub data_key: DataKey,
 }
 
-impl Guarded {
+impl WriteEncryption {
     /// Encrypts an object that is written in one piece.
     pub fn sealer(&self) -> Sealer {
         Sealer::new(self.data_key.of_object())
@@ -67,10 +67,10 @@ impl Guarded {
 /// unencrypted.
 pub(super) fn guard(
     ctx: &OpContext,
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     key: &ObjectKey,
-    asked: &Asked,
-) -> Result<Option<Guarded>, OpError> {
+    asked: &RequestedEncryption,
+) -> Result<Option<WriteEncryption>, OpError> {
     let Some(guard) = chosen(ctx, bucket, asked)? else {
         return Ok(None);
     };
@@ -79,7 +79,7 @@ pub(super) fn guard(
 }
 
 /// For a write with SSE-C. Existing objects stay readable.
-pub(super) fn check_customer_keys_allowed(bucket: &Opened<'_>) -> Result<(), OpError> {
+pub(super) fn check_customer_keys_allowed(bucket: &AuthorizedBucket<'_>) -> Result<(), OpError> {
     if bucket.object_settings()?.blocks_customer_keys() {
         return Err(EncryptionError::CustomerKeysBlocked.into());
     }
@@ -87,7 +87,11 @@ pub(super) fn check_customer_keys_allowed(bucket: &Opened<'_>) -> Result<(), OpE
 }
 
 /// Which key will wrap the data key.
-fn chosen(ctx: &OpContext, bucket: &Opened<'_>, asked: &Asked) -> Result<Option<Guard>, OpError> {
+fn chosen(
+    ctx: &OpContext,
+    bucket: &AuthorizedBucket<'_>,
+    asked: &RequestedEncryption,
+) -> Result<Option<Guard>, OpError> {
     let ring = ctx.ring();
     let s3 = || -> Result<Guard, EncryptionError> {
         let master = ring.current()?.newest().id();
@@ -103,12 +107,12 @@ fn chosen(ctx: &OpContext, bucket: &Opened<'_>, asked: &Asked) -> Result<Option<
         }))
     };
     let guard = match asked {
-        Asked::Customer(_) => {
+        RequestedEncryption::Customer(_) => {
             check_customer_keys_allowed(bucket)?;
             Guard::Customer
         }
-        Asked::S3 => s3()?,
-        Asked::Kms(asked) => {
+        RequestedEncryption::S3 => s3()?,
+        RequestedEncryption::Kms(asked) => {
             let bucket_key = match asked.bucket_key {
                 None => bucket
                     .default_encryption()?
@@ -117,7 +121,7 @@ fn chosen(ctx: &OpContext, bucket: &Opened<'_>, asked: &Asked) -> Result<Option<
             };
             kms(asked.key.as_deref(), &asked.context, bucket_key)?
         }
-        Asked::Nothing => match bucket.default_encryption()? {
+        RequestedEncryption::Nothing => match bucket.default_encryption()? {
             None => return Ok(None),
             Some(BucketDefault { method, bucket_key }) => match method {
                 DefaultMethod::S3 => s3()?,
@@ -135,7 +139,7 @@ fn wrap(
     customer: Option<&CustomerKey>,
     (bucket, key): (&Bucket, &ObjectKey),
     data_key: DataKey,
-) -> Result<Guarded, OpError> {
+) -> Result<WriteEncryption, OpError> {
     let binding = guard.binding(bucket.id.0, key.as_str().as_bytes());
     let ring = ctx.ring();
     let holder = holder(&ring, &guard, customer)?;
@@ -144,7 +148,7 @@ fn wrap(
         guard,
         plain: 0,
     });
-    Ok(Guarded {
+    Ok(WriteEncryption {
         encryption,
         data_key,
     })
@@ -179,7 +183,7 @@ pub(super) fn rewrap(
     (source, sealed): (&Version, &Encryption),
     source_key: Option<&CustomerKey>,
     target: (&Bucket, &ObjectKey),
-    guarded: &Guarded,
+    guarded: &WriteEncryption,
     target_key: Option<&CustomerKey>,
 ) -> Result<Option<Box<Encryption>>, OpError> {
     let guard = &guarded.encryption.guard;

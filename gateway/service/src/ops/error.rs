@@ -15,8 +15,8 @@ use minikv_model::object::get_plan::GetError;
 use minikv_model::object::lock::LockError;
 use minikv_model::object::metadata::MetadataError;
 use minikv_model::object::name::NameError;
-use minikv_model::object::notification::RuleError;
-use minikv_model::object::put_plan::TooLarge;
+use minikv_model::object::notification::NotificationRuleError;
+use minikv_model::object::put_plan::BodyTooLarge;
 use minikv_model::object::record::ContentHeaders;
 use minikv_model::object::tags::TagError;
 
@@ -93,7 +93,7 @@ pub enum OpError {
     #[error(transparent)]
     Payload(#[from] PayloadError),
     #[error(transparent)]
-    TooLarge(#[from] TooLarge),
+    TooLarge(#[from] BodyTooLarge),
     #[error(transparent)]
     Metadata(#[from] MetadataError),
     #[error(transparent)]
@@ -107,7 +107,7 @@ pub enum OpError {
     #[error(transparent)]
     Lock(#[from] LockError),
     #[error(transparent)]
-    Notification(#[from] RuleError),
+    Notification(#[from] NotificationRuleError),
     #[error("{message}")]
     Argument { name: &'static str, message: String },
     #[error("{0}")]

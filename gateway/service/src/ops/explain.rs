@@ -7,22 +7,22 @@
 
 use std::sync::Arc;
 
-use minikv_model::auth::action::Scope;
+use minikv_model::auth::action::ActionScope;
 use minikv_model::auth::caller::Caller;
-use minikv_model::auth::facts::SaidTags;
-use minikv_model::auth::member::{Attached, Member};
-use minikv_model::auth::permit::{Action, Decision, Reason, Target, decide};
+use minikv_model::auth::condition_values::ObjectContext;
+use minikv_model::auth::member::{AttachedPolicy, DirectoryUser};
+use minikv_model::auth::permit::{AccessTarget, Action, Decision, Reason, decide};
 use minikv_model::auth::policy::{Dialect, Policy, builtin};
-use minikv_model::auth::principal::{Principal, Role, account_number};
+use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::door::FoundFacts;
-use super::{OpContext, OpError, door};
+use super::authorize::VersionAccessFacts;
+use super::{OpContext, OpError, authorize};
 use crate::tenancy::bucket::BucketRef;
 
 /// A hypothetical request.
-pub struct Asked<'a> {
+pub struct ExplainQuery<'a> {
     /// The caller that would send it.
     pub caller: &'a Caller,
     /// The CLI arguments that select that user: `--user alice --tenant acme`. Empty if the user is
@@ -117,23 +117,23 @@ impl Explained {
     }
 }
 
-pub async fn explain(ctx: &OpContext, asked: Asked<'_>) -> Result<Explained, OpError> {
-    let Asked {
+pub async fn explain(ctx: &OpContext, asked: ExplainQuery<'_>) -> Result<Explained, OpError> {
+    let ExplainQuery {
         caller,
         action,
         key,
         ..
     } = asked;
-    if action.scope() == Scope::Service || action == Action::CreateBucket {
+    if action.scope() == ActionScope::Service || action == Action::CreateBucket {
         let who = ctx.identities().confirm_now(caller.principal()).await?;
         let caller = caller.as_now(who);
         let bucket = asked.bucket;
-        let target = Target::Service { bucket };
-        let decide = |who: &Caller| decide(who, action, &target, SaidTags::default());
+        let target = AccessTarget::Service { bucket };
+        let decide = |who: &Caller| decide(who, action, &target, ObjectContext::default());
         return Ok(in_words(&asked, &caller, &decide, None));
     }
     let bucket = BucketRef::named(asked.bucket.unwrap_or_default());
-    let visit = match door::find(ctx, caller, &bucket).await {
+    let visit = match authorize::find(ctx, caller, &bucket).await {
         Ok(visit) => visit,
         // Anonymous callers get `Denied` for a missing bucket. The caller requesting the
         // explanation has a key, so it may be told.
@@ -145,7 +145,7 @@ pub async fn explain(ctx: &OpContext, asked: Asked<'_>) -> Result<Explained, OpE
     };
     let found = visit.facts_that_count(action, key).await?;
     let decide = |who: &Caller| visit.decision_for(who, action, key, &found);
-    let nothing = FoundFacts::default();
+    let nothing = VersionAccessFacts::default();
     let reads_policy = visit.decision_for(asked.by, Action::GetBucketPolicy, None, &nothing);
     let is_shown = matches!(reads_policy, Decision::Allowed(_));
     let policy = visit.rules().policy.as_ref().filter(|_| is_shown);
@@ -154,7 +154,7 @@ pub async fn explain(ctx: &OpContext, asked: Asked<'_>) -> Result<Explained, OpE
 
 /// `of_bucket`: its policy, if it may be quoted.
 fn in_words(
-    asked: &Asked<'_>,
+    asked: &ExplainQuery<'_>,
     caller: &Caller,
     decide: &dyn Fn(&Caller) -> Decision,
     of_bucket: Option<&Policy>,
@@ -166,7 +166,7 @@ fn in_words(
     let says = if allowed { "allows" } else { "denies" };
     let new = |ground, words: &str| Explained::new(allowed, ground, words);
     match reason {
-        Reason::Root | Reason::Owner if caller.role == Role::Root => {
+        Reason::Root | Reason::Owner if caller.role == PrincipalRole::Root => {
             new(Ground::Root, "it is the root key")
         }
         Reason::Owner if asked.bucket.is_none() || asked.action == Action::CreateBucket => new(
@@ -242,7 +242,7 @@ fn in_words(
 
 /// Suggests a change that would allow a request that no policy allows.
 fn remedy(
-    asked: &Asked<'_>,
+    asked: &ExplainQuery<'_>,
     caller: &Caller,
     decide: &dyn Fn(&Caller) -> Decision,
 ) -> Option<String> {
@@ -264,12 +264,15 @@ fn remedy(
     let bucket = asked
         .bucket
         .filter(|_| asked.action != Action::CreateBucket)?;
-    let resource = match asked.key.filter(|_| asked.action.scope() == Scope::Object) {
+    let resource = match asked
+        .key
+        .filter(|_| asked.action.scope() == ActionScope::Object)
+    {
         Some(key) => format!("{bucket}/{key}"),
         None => bucket.to_owned(),
     };
     let principal = match caller.role {
-        Role::Nobody => "\"*\"".to_owned(),
+        PrincipalRole::Nobody => "\"*\"".to_owned(),
         _ => format!(
             "{{\"AWS\": \"arn:aws:iam::{}:user/{}\"}}",
             account_number(caller.tenant),
@@ -295,9 +298,9 @@ fn rights(policy: &Policy) -> usize {
 }
 
 /// The same user, with one more policy.
-fn with(caller: &Caller, member: &Member, role: &builtin::Builtin) -> Arc<Principal> {
+fn with(caller: &Caller, member: &DirectoryUser, role: &builtin::Builtin) -> Arc<Principal> {
     let mut member = member.clone();
-    member.policies.push(Attached {
+    member.policies.push(AttachedPolicy {
         name: role.name.into(),
         policy: Arc::new(role.policy.clone()),
     });

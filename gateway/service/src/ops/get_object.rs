@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::conditions::{IfRange, ReadConditions};
 use minikv_model::object::encryption::keys::CustomerKey;
-use minikv_model::object::get_plan::AskedRange;
+use minikv_model::object::get_plan::RequestedRange;
 
 use crate::ops::error::while_replaced;
 use crate::ops::head_object::{FoundObject, find, permit};
 use crate::ops::reading::Readable;
 use crate::ops::version::VersionAccess;
 use crate::ops::{ObjectHead, OpContext, OpError};
-use crate::store::{Content, Version};
+use crate::store::{ContentBytes, Version};
 use crate::tenancy::bucket::BucketRef;
 
 /// The request for GetObject and HeadObject.
@@ -27,7 +27,7 @@ pub struct GetObject {
     /// `If-…`.
     pub conditions: ReadConditions,
     /// `Range`, if S3 understands it.
-    pub range: Option<AskedRange>,
+    pub range: Option<RequestedRange>,
     /// `If-Range`: the range applies only if the version still matches.
     pub if_range: Option<IfRange>,
     /// `?partNumber=`.
@@ -57,7 +57,7 @@ impl Validator {
 pub struct GetReply {
     pub head: ObjectHead,
     /// The bytes of `head.plan`.
-    pub content: Content,
+    pub content: ContentBytes,
 }
 
 pub async fn get_object(

@@ -10,7 +10,7 @@ use minikv_model::object::listing::MAX_PAGE;
 
 use crate::ops::encryption;
 use crate::ops::error::while_replaced;
-use crate::ops::version::{Named, VersionAccess, part_record, parts_of, record_of};
+use crate::ops::version::{BorrowedVersionRef, VersionAccess, part_record, parts_of, record_of};
 use crate::ops::{OpContext, OpError, VersionName};
 use crate::tenancy::bucket::BucketRef;
 
@@ -50,7 +50,7 @@ pub async fn get_object_attributes(
         Action::GetObjectAttributes,
         Action::GetObjectVersionAttributes,
     ];
-    let named = Named {
+    let named = BorrowedVersionRef {
         bucket: &request.bucket,
         key: &request.key,
         version: request.version.as_deref(),

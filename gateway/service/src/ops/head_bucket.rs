@@ -4,7 +4,7 @@
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 
-use crate::ops::{OpContext, OpError, door};
+use crate::ops::{OpContext, OpError, authorize};
 use crate::store::Bucket;
 use crate::tenancy::bucket::BucketRef;
 
@@ -16,7 +16,9 @@ pub async fn check(
     asked: &BucketRef,
     key: Option<&str>,
 ) -> Result<(), OpError> {
-    door::open(ctx, caller, action, asked, key).await.map(drop)
+    authorize::open(ctx, caller, action, asked, key)
+        .await
+        .map(drop)
 }
 
 pub async fn head_bucket(
@@ -25,6 +27,6 @@ pub async fn head_bucket(
     action: Action,
     asked: &BucketRef,
 ) -> Result<Bucket, OpError> {
-    let found = door::open(ctx, caller, action, asked, None).await?;
+    let found = authorize::open(ctx, caller, action, asked, None).await?;
     Ok(found.into_facts())
 }

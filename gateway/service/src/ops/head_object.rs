@@ -3,15 +3,17 @@
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::checksum::Checksum;
-use minikv_model::object::conditions::{IfRange, ReadConditions, Verdict};
-use minikv_model::object::get_plan::{Ask, GetPlan};
+use minikv_model::object::conditions::{ConditionResult, IfRange, ReadConditions};
+use minikv_model::object::get_plan::{GetPlan, ReadSelection};
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::replica::is_replica;
 
 use crate::ops::encryption;
 use crate::ops::error::while_replaced;
 use crate::ops::lifecycle;
-use crate::ops::version::{Named, VersionAccess, part_record, parts_of, record_of, tags_of};
+use crate::ops::version::{
+    BorrowedVersionRef, VersionAccess, part_record, parts_of, record_of, tags_of,
+};
 use crate::ops::{GetObject, OpContext, OpError, VersionName};
 use crate::store::{Bucket, Lock, Part, Revision, Version};
 
@@ -60,7 +62,7 @@ pub(super) async fn permit<'a>(
     request: &'a GetObject,
 ) -> Result<VersionAccess<'a>, OpError> {
     let actions = [Action::GetObject, Action::GetObjectVersion];
-    let named = Named {
+    let named = BorrowedVersionRef {
         bucket: &request.bucket,
         key: &request.key,
         version: request.version.as_deref(),
@@ -106,7 +108,7 @@ pub(super) async fn find(
     }
     let size = record.size(version.new.size);
     let plan = GetPlan::new(
-        Ask {
+        ReadSelection {
             range: request.range.filter(|_| is_resumed),
             part: request.part,
         },
@@ -158,14 +160,14 @@ fn check(
         return Ok(());
     }
     match conditions.check(tag, version.modified_ms) {
-        Verdict::Proceed => Ok(()),
-        Verdict::NotModified => Err(OpError::NotModified {
+        ConditionResult::Proceed => Ok(()),
+        ConditionResult::NotModified => Err(OpError::NotModified {
             etag: tag.to_owned(),
             modified_ms: version.modified_ms,
             version: VersionName::shown(bucket, version.id, version.is_null),
             headers: Box::new(record.headers.clone()),
         }),
-        Verdict::PreconditionFailed => {
+        ConditionResult::PreconditionFailed => {
             let condition = if conditions.if_match.is_some() {
                 "If-Match"
             } else {

@@ -12,12 +12,12 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::bucket_settings::BucketSettings;
 use minikv_model::object::lifecycle::Lifecycle;
-use minikv_model::object::lifecycle::due::{DAY_MS, Subject, in_header};
+use minikv_model::object::lifecycle::due::{DAY_MS, LifecycleCandidate, in_header};
 use minikv_model::object::tags::Tags;
 use parking_lot::RwLock;
 
+use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::bucket_settings::{change_settings, settings_of};
-use crate::ops::door::{self, Opened};
 use crate::ops::{OpContext, OpError};
 use crate::tenancy::bucket::BucketRef;
 
@@ -30,7 +30,7 @@ const MAX_BYTES: usize = 224 << 10;
 
 /// Decoded rules, with the bucket's epoch at that time.
 #[derive(Default)]
-pub(super) struct RulesRead(RwLock<BTreeMap<BucketId, (u64, Arc<Lifecycle>)>>);
+pub(super) struct LifecycleCache(RwLock<BTreeMap<BucketId, (u64, Arc<Lifecycle>)>>);
 
 /// The rules of a bucket.
 pub async fn get_bucket_lifecycle(
@@ -38,7 +38,8 @@ pub async fn get_bucket_lifecycle(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<Option<Lifecycle>, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetLifecycleConfiguration, asked, None).await?;
+    let bucket =
+        authorize::open(ctx, caller, Action::GetLifecycleConfiguration, asked, None).await?;
     Ok(settings_of(&bucket)?.lifecycle)
 }
 
@@ -50,7 +51,8 @@ pub async fn put_bucket_lifecycle(
     asked: &BucketRef,
     rules: Option<&Lifecycle>,
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutLifecycleConfiguration, asked, None).await?;
+    let bucket =
+        authorize::open(ctx, caller, Action::PutLifecycleConfiguration, asked, None).await?;
     let alone = BucketSettings {
         lifecycle: rules.cloned(),
         ..BucketSettings::default()
@@ -70,13 +72,13 @@ pub async fn put_bucket_lifecycle(
 /// `x-amz-expiration` of the newest version of a key.
 pub(super) fn expiration(
     ctx: &OpContext,
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     key: &[u8],
     tags: &Tags,
     size: u64,
     modified_ms: u64,
 ) -> Option<String> {
-    let object = Subject { key, tags, size };
+    let object = LifecycleCandidate { key, tags, size };
     rules(ctx, bucket)?.expiration_header(&object, modified_ms)
 }
 
@@ -92,7 +94,7 @@ pub struct Abort {
 /// `x-amz-abort-date` and `x-amz-abort-rule-id` of an upload.
 pub(super) fn abort(
     ctx: &OpContext,
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     key: &[u8],
     created_ms: u64,
 ) -> Option<Abort> {
@@ -104,7 +106,7 @@ pub(super) fn abort(
     })
 }
 
-fn rules(ctx: &OpContext, bucket: &Opened<'_>) -> Option<Arc<Lifecycle>> {
+fn rules(ctx: &OpContext, bucket: &AuthorizedBucket<'_>) -> Option<Arc<Lifecycle>> {
     let settings = bucket.object_settings().ok()?;
     if !settings.has_lifecycle() {
         return None;

@@ -2,9 +2,9 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::token::Listing;
+use minikv_model::object::token::ListingScope;
 
-use crate::ops::door::{self, Shown};
+use crate::ops::authorize::{self, BucketVisibility};
 use crate::ops::{OpContext, OpError};
 use crate::store::Bucket;
 use crate::tenancy::tenant::own_name;
@@ -33,7 +33,7 @@ const MAX: i32 = 10_000;
 
 /// The buckets of all tenants that the caller may list.
 pub async fn all_buckets(ctx: &OpContext, caller: &Caller) -> Result<Vec<Bucket>, OpError> {
-    let service = door::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
+    let service = authorize::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
     let mut all = service.store().kv().all_buckets().await;
     if let Ok(all) = &mut all {
         all.retain(|bucket| service.may(Action::ListBucket, bucket));
@@ -46,7 +46,7 @@ pub async fn list_buckets(
     caller: &Caller,
     request: ListBuckets,
 ) -> Result<BucketsPage, OpError> {
-    let (service, shown) = door::open_listing(ctx, caller).await?;
+    let (service, shown) = authorize::open_listing(ctx, caller).await?;
     let max = match request.max {
         None => usize::MAX,
         Some(max @ 1..=MAX) => max as usize,
@@ -57,7 +57,7 @@ pub async fn list_buckets(
             ));
         }
     };
-    let listing = Listing {
+    let listing = ListingScope {
         purpose: "buckets",
         bucket: caller.tenant.0,
         prefix: &request.prefix,
@@ -81,11 +81,11 @@ pub async fn list_buckets(
         .await
         .map_err(|error| OpError::kv(error, "", ""))?;
     all.retain(|bucket| match shown {
-        Shown::All => true,
-        Shown::Listable => service.may(Action::ListBucket, bucket),
-        Shown::Usable => service.may_browse(bucket),
+        BucketVisibility::All => true,
+        BucketVisibility::Listable => service.may(Action::ListBucket, bucket),
+        BucketVisibility::Usable => service.may_browse(bucket),
     });
-    if shown == Shown::Usable && all.is_empty() {
+    if shown == BucketVisibility::Usable && all.is_empty() {
         return Err(OpError::Denied);
     }
     let all = all.into_iter().map(|bucket| Bucket {

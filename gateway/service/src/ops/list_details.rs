@@ -8,7 +8,7 @@ use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::tags::Tags;
 
 use crate::ops::OpError;
-use crate::ops::door::Opened;
+use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::version::{record_of, tags_of};
 use crate::store::Version;
 
@@ -20,7 +20,7 @@ pub struct ListedDetails {
 }
 
 pub(super) fn details_of(
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     version: &Version,
 ) -> Result<Box<ListedDetails>, OpError> {
     let key = String::from_utf8_lossy(&version.key);

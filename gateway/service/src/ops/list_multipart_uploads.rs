@@ -2,12 +2,12 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::checksum::{Algorithm, Kind};
+use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 use minikv_model::object::labels::Labels;
 use minikv_model::object::record::UploadRecord;
 
 use crate::ops::list_objects::{page_size, text};
-use crate::ops::{OpContext, OpError, door};
+use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{UploadId, UploadsItem, UploadsRequest};
 use crate::tenancy::bucket::BucketRef;
 
@@ -38,7 +38,7 @@ pub struct UploadLine {
     /// The labels of the resulting object.
     pub labels: Labels,
     /// `None` unless the client specified an algorithm.
-    pub checksum: Option<(Algorithm, Kind)>,
+    pub checksum: Option<(Algorithm, ChecksumKind)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,7 +58,7 @@ pub async fn list_multipart_uploads(
     caller: &Caller,
     request: ListUploads,
 ) -> Result<UploadsReply, OpError> {
-    let bucket = door::open(
+    let bucket = authorize::open(
         ctx,
         caller,
         Action::ListBucketMultipartUploads,

@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::checksum::{Algorithm, Kind};
+use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 
 use crate::ops::list_details::{ListedDetails, details_of};
 use crate::ops::list_objects::{page_size, text};
 use crate::ops::version::listed_record_of;
-use crate::ops::{OpContext, OpError, VersionName, door};
+use crate::ops::{OpContext, OpError, VersionName, authorize};
 use crate::store::{ListItem, ListRequest, VersionSelector, Versioning};
 use crate::tenancy::bucket::BucketRef;
 
@@ -44,7 +44,7 @@ pub struct VersionLine {
     pub size: u64,
     /// Ms since 1970.
     pub modified_ms: u64,
-    pub checksum: Option<(Algorithm, Kind)>,
+    pub checksum: Option<(Algorithm, ChecksumKind)>,
     /// Canonical id; none: the bucket's owner.
     pub owner: Option<Bytes>,
     pub storage_class: Bytes,
@@ -72,7 +72,7 @@ pub async fn list_object_versions(
     caller: &Caller,
     request: ListVersions,
 ) -> Result<VersionsReply, OpError> {
-    let bucket = door::open(
+    let bucket = authorize::open(
         ctx,
         caller,
         Action::ListBucketVersions,

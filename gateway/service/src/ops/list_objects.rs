@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::checksum::{Algorithm, Kind};
+use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 use minikv_model::object::listing::PageSize;
-use minikv_model::object::token::Listing;
+use minikv_model::object::token::ListingScope;
 
 use crate::ops::list_details::{ListedDetails, details_of};
 use crate::ops::version::listed_record_of;
-use crate::ops::{OpContext, OpError, door};
+use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{ListItem, ListRequest};
 use crate::tenancy::bucket::BucketRef;
 
@@ -49,7 +49,7 @@ pub struct ObjectLine {
     pub size: u64,
     /// Ms since 1970.
     pub modified_ms: u64,
-    pub checksum: Option<(Algorithm, Kind)>,
+    pub checksum: Option<(Algorithm, ChecksumKind)>,
     /// Canonical id; none: the bucket's owner.
     pub owner: Option<Bytes>,
     pub storage_class: Bytes,
@@ -95,9 +95,9 @@ pub async fn list_objects(
     caller: &Caller,
     request: ListObjects,
 ) -> Result<ObjectsReply, OpError> {
-    let bucket = door::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
     let page = page_size("max-keys", request.max)?;
-    let listing = Listing {
+    let listing = ListingScope {
         purpose: "objects",
         bucket: bucket.id.0,
         prefix: &request.prefix,

@@ -2,14 +2,14 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::checksum::{Algorithm, Checksum, Kind};
+use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind};
 use minikv_model::object::labels::Labels;
 use minikv_model::object::name::ObjectKey;
 
 use crate::ops::list_objects::page_size;
 use crate::ops::upload_part::{OpenUpload, find_upload};
 use crate::ops::version::part_record;
-use crate::ops::{Abort, OpContext, OpError, door, lifecycle};
+use crate::ops::{Abort, OpContext, OpError, authorize, lifecycle};
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -51,7 +51,7 @@ pub struct PartsReply {
     /// The labels of the resulting object.
     pub labels: Labels,
     /// `None` unless the client specified an algorithm.
-    pub checksum: Option<(Algorithm, Kind)>,
+    pub checksum: Option<(Algorithm, ChecksumKind)>,
     /// When a lifecycle rule aborts it.
     pub abort: Option<Abort>,
 }
@@ -61,7 +61,7 @@ pub async fn list_parts(
     caller: &Caller,
     request: ListParts,
 ) -> Result<PartsReply, OpError> {
-    let bucket = door::open(
+    let bucket = authorize::open(
         ctx,
         caller,
         Action::ListMultipartUploadParts,

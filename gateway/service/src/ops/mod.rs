@@ -5,6 +5,7 @@
 
 mod abort_multipart_upload;
 pub mod access_logs;
+mod authorize;
 mod bucket_acl;
 mod bucket_logging;
 mod bucket_policy;
@@ -17,7 +18,6 @@ mod default_bucket;
 mod delete_bucket;
 mod delete_object;
 mod delete_objects;
-mod door;
 mod encryption;
 mod error;
 mod explain;
@@ -34,7 +34,7 @@ mod list_object_versions;
 mod list_objects;
 mod list_parts;
 #[cfg(test)]
-mod lookups;
+mod lookup_count_tests;
 mod new_object;
 mod notification;
 mod object_acl;
@@ -58,6 +58,7 @@ mod watch_objects;
 use std::sync::Arc;
 
 pub use abort_multipart_upload::{AbortMultipartUpload, abort_multipart_upload};
+use authorize::GuardedStore;
 pub use bucket_acl::{
     get_bucket_acl, get_ownership_controls, put_bucket_acl, put_ownership_controls,
 };
@@ -83,10 +84,9 @@ pub use default_bucket::{DefaultBucket, default_bucket, defaults_to_kv, private_
 pub use delete_bucket::delete_bucket;
 pub use delete_object::{DeleteObject, DeleteReply, delete_object};
 pub use delete_objects::{DeleteObjects, DeleteOutcome, DeleteTarget, delete_objects};
-use door::Vault;
 pub use encryption::random_key;
 pub use error::{Marker, Missing, OpError};
-pub use explain::{Asked, Explained, explain};
+pub use explain::{ExplainQuery, Explained, explain};
 pub use get_object::{GetObject, GetReply, Validator, get_object};
 pub use get_object_attributes::{GetObjectAttributes, ObjectAttributes, get_object_attributes};
 pub use get_object_tagging::get_object_tagging;
@@ -114,25 +114,25 @@ use parking_lot::RwLock;
 pub use public_access::{public_access, public_buckets};
 pub use put_object::{PutObject, PutReply, put_object};
 pub use put_object_tagging::put_object_tagging;
-pub use quotas::{Quota, Quotaed, put_quota, usage, usage_of_tenants};
-pub use range::{Begin, MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, range_objects};
+pub use quotas::{Quota, QuotaSubject, put_quota, usage, usage_of_tenants};
+pub use range::{MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, RangeStart, range_objects};
 pub use renew_object::{RenewObject, renew_object};
 pub use replication::{
     LEADS_TO, STORE, delete_bucket_replication, get_bucket_replication, put_bucket_replication,
 };
 pub use transact::{
-    Item, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, Transact, TransactError, transact,
+    KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, Transact, TransactError, TransactItem, transact,
 };
 pub use upload_part::{PartReply, UploadPart, upload_part};
 pub use upload_part_copy::{PartCopyReply, UploadPartCopy, upload_part_copy};
 pub use version::VersionRef;
 pub use version_name::VersionName;
 pub use watch_objects::{
-    Changes, Endless, ObjectChange, ObjectWatch, WatchObjects, WatchToken, watch_objects,
+    Changes, ObjectChange, ObjectWatch, UnboundedResponse, WatchObjects, WatchToken, watch_objects,
 };
 
 use crate::outbound::Outbound;
-use crate::store::{Credentials, Store};
+use crate::store::{Credentials, GatewayStore};
 use crate::tenancy::identity::{Identities, SharedRing};
 use crate::tenancy::rates::{RateLimits, Rates};
 
@@ -151,12 +151,12 @@ pub struct OpContext {
 }
 
 struct Inner {
-    vault: Vault,
+    vault: GuardedStore,
     keys: Arc<KeyStore>,
     tokens: TokenKey,
     ring: SharedRing,
     identities: Identities,
-    rules: lifecycle::RulesRead,
+    rules: lifecycle::LifecycleCache,
     logs: access_logs::AccessLogs,
     outbound: Outbound,
     replications: replication::Replications,
@@ -164,7 +164,7 @@ struct Inner {
 
 impl OpContext {
     /// `root` becomes the first access key.
-    pub fn new(store: Store, root: &Credentials, ring: KeyRing) -> OpContext {
+    pub fn new(store: GatewayStore, root: &Credentials, ring: KeyRing) -> OpContext {
         let keys = Arc::new(KeyStore::new());
         keys.put(
             &root.access_key,
@@ -177,12 +177,12 @@ impl OpContext {
         let outbound = Outbound::new(store.kv().clone(), ring.clone());
         OpContext {
             inner: Arc::new(Inner {
-                vault: Vault::new(store),
+                vault: GuardedStore::new(store),
                 keys,
                 tokens,
                 ring,
                 identities,
-                rules: lifecycle::RulesRead::default(),
+                rules: lifecycle::LifecycleCache::default(),
                 logs: access_logs::AccessLogs::default(),
                 outbound,
                 replications: replication::Replications::default(),

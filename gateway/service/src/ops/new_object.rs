@@ -6,29 +6,29 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::auth::principal::Role;
-use minikv_model::object::acl::{Asked, Canned, ObjectAcl, Owner, Ownership};
+use minikv_model::auth::principal::PrincipalRole;
+use minikv_model::object::acl::{Canned, ObjectAcl, Owner, Ownership, RequestedAcl};
 use minikv_model::object::tags::Tags;
 
-use crate::ops::door::{self, Actions, NewAcl, Opened, Visit};
+use crate::ops::authorize::{self, Actions, AuthorizedBucket, NewAcl, ResolvedBucket};
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, Lock};
 use crate::tenancy::bucket::BucketRef;
 
 /// The parts of a write request that affect authorization.
-pub(super) struct Wanted<'a> {
+pub(super) struct NewObjectSpec<'a> {
     pub bucket: &'a BucketRef,
     pub key: &'a str,
     pub tags: &'a Tags,
     pub lock: &'a Lock,
-    pub acl: &'a Asked,
+    pub acl: &'a RequestedAcl,
     /// It has a time to live.
     pub expires: bool,
 }
 
 /// A key that the caller may write.
 pub(super) struct NewObject<'a> {
-    pub bucket: Opened<'a>,
+    pub bucket: AuthorizedBucket<'a>,
     /// Stored in the object's record. `None`, the usual case, means the bucket owner.
     pub owner: Option<String>,
     /// Stored with the object's tags.
@@ -39,17 +39,17 @@ pub(super) struct NewObject<'a> {
 pub(super) async fn open<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
-    wanted: Wanted<'_>,
+    wanted: NewObjectSpec<'_>,
 ) -> Result<NewObject<'a>, OpError> {
-    let visit = door::find(ctx, caller, wanted.bucket).await?;
+    let visit = authorize::find(ctx, caller, wanted.bucket).await?;
     open_in(visit, caller, wanted)
 }
 
 /// Like `open`, for a bucket that was already looked up.
 pub(super) fn open_in<'a>(
-    visit: Visit<'a>,
+    visit: ResolvedBucket<'a>,
     caller: &Caller,
-    wanted: Wanted<'_>,
+    wanted: NewObjectSpec<'_>,
 ) -> Result<NewObject<'a>, OpError> {
     // Tags require permission to tag, a lock requires permission to lock, and a time to live
     // requires permission to delete.
@@ -74,7 +74,7 @@ pub(super) fn open_in<'a>(
         });
     };
     let gives_away = ownership == Ownership::BucketOwnerPreferred
-        && *wanted.acl == Asked::Canned(Canned::BucketOwnerFullControl);
+        && *wanted.acl == RequestedAcl::Canned(Canned::BucketOwnerFullControl);
     let owner = writer(caller, &visit).filter(|_| !gives_away);
     let acl = ObjectAcl {
         owner: owner
@@ -98,7 +98,7 @@ pub(super) fn open_in<'a>(
 
 /// The writer's ID, unless the writer is the bucket owner.
 fn writer(caller: &Caller, bucket: &Bucket) -> Option<String> {
-    let is_other = caller.role != Role::Nobody && !caller.is_owner(&bucket.owner);
+    let is_other = caller.role != PrincipalRole::Nobody && !caller.is_owner(&bucket.owner);
     is_other.then(|| caller.owner_id())
 }
 
@@ -106,9 +106,9 @@ fn writer(caller: &Caller, bucket: &Bucket) -> Option<String> {
 /// account, and root belongs to all accounts.
 fn other_account(caller: &Caller, bucket: &Bucket, id: &str) -> Option<Owner> {
     let is_other = match caller.role {
-        Role::Root | Role::Nobody => false,
-        Role::User => true,
-        Role::TenantAdmin | Role::Member => caller.tenant != bucket.tenant,
+        PrincipalRole::Root | PrincipalRole::Nobody => false,
+        PrincipalRole::User => true,
+        PrincipalRole::TenantAdmin | PrincipalRole::Member => caller.tenant != bucket.tenant,
     };
     is_other.then(|| Owner {
         tenant: caller.tenant,

@@ -7,18 +7,18 @@
 use minikv_cluster::kv::ORIGINS;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::notification::{Rule, check, replacing};
+use minikv_model::object::notification::{NotificationRule, check, replacing};
 
 use crate::ops::bucket_settings::{change_settings, require_version, settings_of};
-use crate::ops::{OpContext, OpError, door};
+use crate::ops::{OpContext, OpError, authorize};
 use crate::tenancy::bucket::BucketRef;
 
 pub async fn get_bucket_notification(
     ctx: &OpContext,
     caller: &Caller,
     asked: &BucketRef,
-) -> Result<Vec<Rule>, OpError> {
-    let bucket = door::open(ctx, caller, Action::GetBucketNotification, asked, None).await?;
+) -> Result<Vec<NotificationRule>, OpError> {
+    let bucket = authorize::open(ctx, caller, Action::GetBucketNotification, asked, None).await?;
     Ok(settings_of(&bucket)?.notifications)
 }
 
@@ -27,16 +27,16 @@ pub async fn put_bucket_notification(
     ctx: &OpContext,
     caller: &Caller,
     asked: &BucketRef,
-    rules: &[Rule],
+    rules: &[NotificationRule],
 ) -> Result<(), OpError> {
-    let bucket = door::open(ctx, caller, Action::PutBucketNotification, asked, None).await?;
-    let exact_put =
-        rules.iter().any(Rule::needs_origins) || bucket.store().kv().cluster_version() >= ORIGINS;
-    let with_meaning = |rule: &Rule| Rule {
+    let bucket = authorize::open(ctx, caller, Action::PutBucketNotification, asked, None).await?;
+    let exact_put = rules.iter().any(NotificationRule::needs_origins)
+        || bucket.store().kv().cluster_version() >= ORIGINS;
+    let with_meaning = |rule: &NotificationRule| NotificationRule {
         exact_put,
         ..rule.clone()
     };
-    let mut rules: Vec<Rule> = rules.iter().map(with_meaning).collect();
+    let mut rules: Vec<NotificationRule> = rules.iter().map(with_meaning).collect();
     check(&rules)?;
     if exact_put {
         require_version(&bucket, ORIGINS).await?;

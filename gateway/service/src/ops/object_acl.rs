@@ -4,9 +4,9 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::acl::{Acl, Asked, ObjectAcl};
+use minikv_model::object::acl::{Acl, ObjectAcl, RequestedAcl};
 
-use crate::ops::door::{self, Actions, NewAcl};
+use crate::ops::authorize::{self, Actions, NewAcl};
 use crate::ops::error::while_replaced;
 use crate::ops::version::{VersionAccess, acl_of, record_of, tags_of};
 use crate::ops::{OpContext, OpError, VersionRef};
@@ -35,11 +35,11 @@ pub async fn put_object_acl(
     ctx: &OpContext,
     caller: &Caller,
     request: VersionRef,
-    asked: &Asked,
+    asked: &RequestedAcl,
 ) -> Result<(), OpError> {
     let actions = [Action::PutObjectAcl, Action::PutObjectVersionAcl];
     let named = request.named();
-    let visit = door::find(ctx, caller, named.bucket).await?;
+    let visit = authorize::find(ctx, caller, named.bucket).await?;
     let has_acls = visit.rules().has_acls();
     let new_acl = NewAcl {
         is_public: has_acls && asked.is_public(),
@@ -57,7 +57,7 @@ pub async fn put_object_acl(
         .map_or(Ok(()), |what| Err(OpError::AclsDisabled(what)))
 }
 
-async fn attempt(access: &VersionAccess<'_>, asked: &Asked) -> Result<(), OpError> {
+async fn attempt(access: &VersionAccess<'_>, asked: &RequestedAcl) -> Result<(), OpError> {
     let bucket = &access.bucket;
     let version = access.look_up().await?;
     let owner = owner(access, &version)?;

@@ -9,8 +9,8 @@ use minikv_model::auth::permit::Action;
 use minikv_model::object::checksum::Claims;
 use minikv_model::object::lock::LockError;
 
+use crate::ops::authorize::{self, Actions};
 use crate::ops::bucket_settings::change;
-use crate::ops::door::{self, Actions};
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, BucketLock, DefaultRetention, Lock};
 use crate::tenancy::bucket::BucketRef;
@@ -21,7 +21,7 @@ pub async fn get_object_lock_configuration(
     asked: &BucketRef,
 ) -> Result<BucketLock, OpError> {
     let action = Action::GetBucketObjectLockConfiguration;
-    let bucket = door::open(ctx, caller, action, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, action, asked, None).await?;
     Ok(bucket.lock.ok_or(LockError::NotConfigured)?)
 }
 
@@ -33,7 +33,7 @@ pub async fn put_object_lock_configuration(
     default: Option<DefaultRetention>,
 ) -> Result<(), OpError> {
     let action = Action::PutBucketObjectLockConfiguration;
-    let bucket = door::open(ctx, caller, action, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, action, asked, None).await?;
     let lock = Some(BucketLock { default });
     let changed = change(&bucket, |facts| facts.lock = lock).await;
     changed.map_err(|error| match error {

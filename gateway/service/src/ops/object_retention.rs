@@ -10,7 +10,7 @@ use minikv_model::object::lock::{LockError, hold_name, mode_name};
 use crate::ops::error::while_replaced;
 use crate::ops::object_lock::{needs_lock, with_bypass};
 use crate::ops::version::VersionAccess;
-use crate::ops::{OpContext, OpError, VersionRef, door};
+use crate::ops::{OpContext, OpError, VersionRef, authorize};
 use crate::store::{KvError, Lock, LockChange, Refusal, Retention};
 
 /// The retention of a version.
@@ -44,10 +44,12 @@ pub async fn put_object_retention(
     let named = request.named();
     let mode = retention.map(|new| mode_name(new.mode).to_owned());
     let until = retention.map(|new| dates::rfc3339(new.until_ms));
-    let visit = door::find(ctx, caller, named.bucket).await?.overriding([
-        ("x-amz-object-lock-mode", mode),
-        ("x-amz-object-lock-retain-until-date", until),
-    ]);
+    let visit = authorize::find(ctx, caller, named.bucket)
+        .await?
+        .overriding([
+            ("x-amz-object-lock-mode", mode),
+            ("x-amz-object-lock-retain-until-date", until),
+        ]);
     let actions = with_bypass(Action::PutObjectRetention, bypass_governance, &visit);
     let access = VersionAccess::within(visit, [actions; 2], named)?;
     let change = LockChange::Retention(retention);

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::auth::principal::Role;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::auth::public_access::PublicAccess;
 
-use crate::ops::{ListBuckets, OpContext, OpError, all_buckets, door, list_buckets};
+use crate::ops::{ListBuckets, OpContext, OpError, all_buckets, authorize, list_buckets};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::own_name;
 
@@ -19,7 +19,7 @@ pub async fn public_access(
     caller: &Caller,
     asked: &BucketRef,
 ) -> Result<PublicAccess, OpError> {
-    let bucket = door::find(ctx, caller, asked).await?;
+    let bucket = authorize::find(ctx, caller, asked).await?;
     let permit = |action: Action| bucket.store_for(action, None);
     permit(Action::GetBucketPolicy).or_else(|_| permit(Action::ListBucket))?;
     Ok(PublicAccess::of(&bucket.name, bucket.rules()))
@@ -31,8 +31,8 @@ pub async fn public_buckets(
     ctx: &OpContext,
     caller: &Caller,
 ) -> Result<BTreeMap<String, PublicAccess>, OpError> {
-    let service = door::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
-    let buckets = if caller.role == Role::Root {
+    let service = authorize::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
+    let buckets = if caller.role == PrincipalRole::Root {
         all_buckets(ctx, caller).await?
     } else {
         let page = list_buckets(ctx, caller, ListBuckets::default()).await?;

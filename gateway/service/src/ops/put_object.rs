@@ -5,21 +5,21 @@ use std::time::Duration;
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::Checksum;
-use minikv_model::object::encryption::{Asked, Guard};
+use minikv_model::object::encryption::{Guard, RequestedEncryption};
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::{ContentHeaders, ObjectRecord};
 use minikv_model::object::tags::Tags;
 
-use crate::ops::encryption::{self, Guarded};
+use crate::ops::encryption::{self, WriteEncryption};
 use crate::ops::lifecycle;
-use crate::ops::new_object::{self, NewObject, Wanted};
+use crate::ops::new_object::{self, NewObject, NewObjectSpec};
 use crate::ops::object_lock::{check_lock, needs_checksum};
 use crate::ops::{OpContext, OpError, VersionName};
 use crate::store::payload::Payload;
 use crate::store::{
-    Coding, Conditions, Hashing, Lock, NewContent, NewVersion, Revision, Room, Taken,
+    Coding, Conditions, Hashing, Lock, NewContent, NewVersion, QuotaAmount, Revision, StoredBody,
 };
 use crate::tenancy::bucket::BucketRef;
 
@@ -30,9 +30,9 @@ pub struct PutObject {
     pub metadata: UserMetadata,
     pub labels: Labels,
     pub tags: Tags,
-    pub acl: acl::Asked,
+    pub acl: acl::RequestedAcl,
     pub lock: Lock,
-    pub encryption: Asked,
+    pub encryption: RequestedEncryption,
     /// Checked when the write is applied.
     pub conditions: Conditions,
     /// The object is deleted after this time unless it is renewed. S3 has no equivalent.
@@ -56,8 +56,8 @@ pub struct PutReply {
 }
 
 impl PutObject {
-    pub(super) fn wanted(&self) -> Wanted<'_> {
-        Wanted {
+    pub(super) fn wanted(&self) -> NewObjectSpec<'_> {
+        NewObjectSpec {
             bucket: &self.bucket,
             key: &self.key,
             tags: &self.tags,
@@ -138,10 +138,10 @@ pub(super) async fn store(
             .open_stage(bucket, name.clone(), declared, &request.conditions)
     };
     let coding = Coding {
-        sealer: guarded.as_ref().map(Guarded::sealer),
+        sealer: guarded.as_ref().map(WriteEncryption::sealer),
         codec: bucket.codec()?,
     };
-    let needs = Room::of_object(coding.stored_len(&request.payload));
+    let needs = QuotaAmount::of_object(coding.stored_len(&request.payload));
     let has_room = store.kv().check_room(bucket, &name, needs).await;
     has_room.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
     let taken = store
@@ -149,14 +149,14 @@ pub(super) async fn store(
         .await;
     let taken = taken.map_err(|error| OpError::intake(error, &bucket.name, key.as_str()))?;
     let stored_len = taken.stored_len();
-    let Taken {
+    let StoredBody {
         content,
         digests,
         compression,
     } = taken;
 
     let (checksum, size) = (digests.checksum, digests.len);
-    let guard = guarded.as_ref().map(Guarded::guard);
+    let guard = guarded.as_ref().map(WriteEncryption::guard);
     let etag = encryption::etag(guard.as_ref(), &digests.md5);
     let record = ObjectRecord {
         headers: request.headers,

@@ -8,7 +8,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::tags::Tags;
 
-use crate::ops::door::{self, Actions};
+use crate::ops::authorize::{self, Actions};
 use crate::ops::error::while_replaced;
 use crate::ops::version::{VersionAccess, acl_of};
 use crate::ops::{OpContext, OpError, VersionName, VersionRef};
@@ -29,7 +29,7 @@ pub async fn put_object_tagging(
         ],
     };
     let named = request.named();
-    let visit = door::find(ctx, caller, named.bucket).await?;
+    let visit = authorize::find(ctx, caller, named.bucket).await?;
     let access = VersionAccess::within(visit.with_tags(tags), actions.map(Actions::from), named)?;
     while_replaced(|| attempt(&access, tags)).await
 }
@@ -66,7 +66,7 @@ mod tests {
     use minikv_model::auth::principal::Principal;
 
     use super::*;
-    use crate::ops::lookups::{World, put};
+    use crate::ops::lookup_count_tests::{World, put};
     use crate::ops::{PutObject, delete_bucket_policy, put_bucket_policy, put_object};
     use crate::store::TenantId;
     use crate::tenancy::bucket::BucketRef;
@@ -97,7 +97,7 @@ mod tests {
             .await
             .unwrap();
 
-        let visit = door::find(ctx, &bob, &bucket).await.unwrap();
+        let visit = authorize::find(ctx, &bob, &bucket).await.unwrap();
         let actions = [Action::PutObjectTagging, Action::PutObjectVersionTagging];
         let access = VersionAccess::within(
             visit.with_tags(&tags),

@@ -2,15 +2,15 @@
 
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::auth::principal::Role;
+use minikv_model::auth::principal::PrincipalRole;
 
-use crate::ops::{OpContext, OpError, door};
-use crate::store::{AccountId, KvError, Limit, Store, TenantUsage, Usage};
+use crate::ops::{OpContext, OpError, authorize};
+use crate::store::{AccountId, GatewayStore, KvError, Limit, TenantUsage, Usage};
 use crate::tenancy::tenant::is_system;
 
 /// The tenant or bucket that a quota applies to.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Quotaed {
+pub enum QuotaSubject {
     Tenant(String),
     Bucket(String),
 }
@@ -32,10 +32,10 @@ async fn open<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     action: Action,
-) -> Result<&'a Store, OpError> {
+) -> Result<&'a GatewayStore, OpError> {
     match caller.role {
-        Role::Root => {
-            let service = door::open_service(ctx, caller, action, None).await?;
+        PrincipalRole::Root => {
+            let service = authorize::open_service(ctx, caller, action, None).await?;
             Ok(service.store())
         }
         _ => Err(OpError::Denied),
@@ -74,7 +74,7 @@ pub async fn usage_of_tenants(
 pub async fn put_quota(
     ctx: &OpContext,
     caller: &Caller,
-    whose: &Quotaed,
+    whose: &QuotaSubject,
     limit: Limit,
 ) -> Result<Option<Quota>, OpError> {
     let store = open(ctx, caller, Action::ManageQuotas).await?;
@@ -86,11 +86,14 @@ pub async fn put_quota(
     Ok(Some(Quota { limit, ..quota }))
 }
 
-async fn find(store: &Store, whose: &Quotaed) -> Result<Option<(AccountId, Quota)>, OpError> {
+async fn find(
+    store: &GatewayStore,
+    whose: &QuotaSubject,
+) -> Result<Option<(AccountId, Quota)>, OpError> {
     let tenants = store.kv().usage_of_all().await.map_err(failed)?;
     let mut tenants = of_users(tenants).into_iter();
     Ok(match whose {
-        Quotaed::Tenant(name) => {
+        QuotaSubject::Tenant(name) => {
             let found = tenants.find(|tenant| tenant.name == *name);
             found.map(|tenant| {
                 let quota = Quota {
@@ -101,7 +104,7 @@ async fn find(store: &Store, whose: &Quotaed) -> Result<Option<(AccountId, Quota
                 (AccountId::Tenant(tenant.id), quota)
             })
         }
-        Quotaed::Bucket(name) => {
+        QuotaSubject::Bucket(name) => {
             let mut buckets = tenants.flat_map(|tenant| tenant.buckets);
             let found = buckets.find(|bucket| bucket.name == *name);
             found.map(|bucket| {

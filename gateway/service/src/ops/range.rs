@@ -14,9 +14,9 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::listing::MAX_PAGE;
 use minikv_model::object::record::ObjectRecord;
-use minikv_model::object::token::Listing;
+use minikv_model::object::token::ListingScope;
 
-use crate::ops::door::{self, Opened};
+use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::list_objects::text;
 use crate::ops::reading::Readable;
 use crate::ops::version::record_of;
@@ -35,7 +35,7 @@ const AT_ONCE: usize = 4;
 
 /// Where a page begins.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Begin {
+pub enum RangeStart {
     /// At this name, or at the first one after it.
     At(String),
     /// Where the previous page ended.
@@ -47,7 +47,7 @@ pub struct RangeObjects {
     pub bucket: BucketRef,
     /// Only keys that start with this.
     pub prefix: String,
-    pub begin: Begin,
+    pub begin: RangeStart,
     /// Only keys before this one.
     pub end: Option<String>,
     /// Capped at the page size of ListObjects.
@@ -79,24 +79,24 @@ pub async fn range_objects(
     caller: &Caller,
     request: RangeObjects,
 ) -> Result<RangeReply, OpError> {
-    let bucket = door::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
-    let listing = Listing {
+    let bucket = authorize::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
+    let listing = ListingScope {
         purpose: "range",
         bucket: bucket.id.0,
         prefix: &request.prefix,
         delimiter: "",
     };
     let after = match &request.begin {
-        Begin::At(name) => just_before(name),
-        Begin::Token(token) => {
+        RangeStart::At(name) => just_before(name),
+        RangeStart::Token(token) => {
             let opened = ctx.tokens().open(listing, token);
             opened.ok_or(OpError::Token)?
         }
     };
     // Get the token before reading, so that any change missing from the page comes after the token.
     let watch = match request.begin {
-        Begin::At(_) => token_now(&bucket).await.ok(),
-        Begin::Token(_) => None,
+        RangeStart::At(_) => token_now(&bucket).await.ok(),
+        RangeStart::Token(_) => None,
     };
     let scan = ListRequest {
         prefix: request.prefix.clone().into(),
@@ -164,7 +164,7 @@ fn just_before(name: &str) -> Vec<u8> {
 async fn line(
     ctx: &OpContext,
     caller: &Caller,
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     request: &RangeObjects,
     version: Version,
 ) -> Result<Option<RangeLine>, OpError> {
@@ -193,7 +193,7 @@ async fn line(
 
 async fn value_of(
     ctx: &OpContext,
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     version: &Version,
     record: &ObjectRecord,
     size: u64,

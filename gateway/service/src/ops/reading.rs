@@ -8,13 +8,13 @@ use minikv_model::object::encryption::keys::{CustomerKey, KeySalt};
 use minikv_model::object::encryption::pieces;
 use minikv_model::object::record::{ObjectRecord, PartRecord};
 
-use crate::ops::door::Opened;
+use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::{OpContext, OpError, encryption};
-use crate::store::{Content, KvError, Part, Stage, Unpacked, Unsealed, Version};
+use crate::store::{ContentBytes, KvError, Part, Stage, Unpacked, Unsealed, Version};
 
 /// A version whose bytes are read.
 pub(super) struct Readable<'a> {
-    pub bucket: &'a Opened<'a>,
+    pub bucket: &'a AuthorizedBucket<'a>,
     pub version: &'a Version,
     pub record: &'a ObjectRecord,
     /// Empty if they were not looked up yet.
@@ -25,7 +25,7 @@ pub(super) struct Readable<'a> {
 
 impl Readable<'_> {
     /// Reads `range` of the plaintext.
-    pub async fn read(&self, ctx: &OpContext, range: Range<u64>) -> Result<Content, OpError> {
+    pub async fn read(&self, ctx: &OpContext, range: Range<u64>) -> Result<ContentBytes, OpError> {
         if self.record.encryption.is_none() && self.record.compression.is_none() {
             let content = self.bucket.store().fetch(self.version, range).await;
             return content.map_err(|error| self.failed(error));
@@ -34,7 +34,7 @@ impl Readable<'_> {
         Box::pin(self.decode(ctx, range)).await
     }
 
-    async fn decode(&self, ctx: &OpContext, range: Range<u64>) -> Result<Content, OpError> {
+    async fn decode(&self, ctx: &OpContext, range: Range<u64>) -> Result<ContentBytes, OpError> {
         let (version, record) = (self.version, self.record);
         let data_key = match &record.encryption {
             None => None,
@@ -51,8 +51,8 @@ impl Readable<'_> {
             }
         };
         let stretches = self.stretches().await?;
-        let sealed = || stretches.iter().map(Stretch::sealed).collect();
-        let packed = || stretches.iter().map(Stretch::packed).collect();
+        let sealed = || stretches.iter().map(PartLayout::sealed).collect();
+        let packed = || stretches.iter().map(PartLayout::packed).collect();
         let key = String::from_utf8_lossy(&version.key).into_owned();
 
         let stored = self.bucket.store().stored(version);
@@ -70,10 +70,10 @@ impl Readable<'_> {
         content.map_err(|error| self.failed(error))
     }
 
-    async fn stretches(&self) -> Result<Vec<Stretch>, OpError> {
+    async fn stretches(&self) -> Result<Vec<PartLayout>, OpError> {
         let (version, record) = (self.version, self.record);
         if version.parts == 0 {
-            return Ok(vec![Stretch::of_object(record, version.new.size)]);
+            return Ok(vec![PartLayout::of_object(record, version.new.size)]);
         }
         let looked_up;
         let parts = match self.parts.is_empty() {
@@ -85,7 +85,7 @@ impl Readable<'_> {
             false => self.parts,
         };
         let stretch = |part: &Part| {
-            let stretch = Stretch::of_part(part, record.encryption.is_some());
+            let stretch = PartLayout::of_part(part, record.encryption.is_some());
             stretch.map_err(|what| {
                 let what = format!("part {}: {what}", part.number);
                 self.failed(KvError::Damaged(what))
@@ -101,7 +101,7 @@ impl Readable<'_> {
 }
 
 /// The layout of an object, or of one part, at each decoding stage.
-struct Stretch {
+struct PartLayout {
     /// Number and salt of an encrypted part.
     part: Option<(u32, KeySalt)>,
     codec: Option<Codec>,
@@ -111,9 +111,9 @@ struct Stretch {
     plain: u64,
 }
 
-impl Stretch {
-    fn of_object(record: &ObjectRecord, stored: u64) -> Stretch {
-        Stretch {
+impl PartLayout {
+    fn of_object(record: &ObjectRecord, stored: u64) -> PartLayout {
+        PartLayout {
             part: None,
             codec: record.compression.and_then(|compression| compression.codec),
             opened: record.unsealed(stored),
@@ -121,12 +121,12 @@ impl Stretch {
         }
     }
 
-    fn of_part(part: &Part, encrypted: bool) -> Result<Stretch, String> {
+    fn of_part(part: &Part, encrypted: bool) -> Result<PartLayout, String> {
         let record = PartRecord::decode(&part.meta).map_err(|error| error.to_string())?;
         if encrypted && record.salt.is_none() {
             return Err("it has no salt".to_owned());
         }
-        Ok(Stretch {
+        Ok(PartLayout {
             part: record.salt.map(|salt| (part.number, salt)),
             codec: record.compression.and_then(|compression| compression.codec),
             opened: record.unsealed(part.size),
@@ -134,15 +134,15 @@ impl Stretch {
         })
     }
 
-    fn sealed(&self) -> pieces::Stretch {
-        pieces::Stretch {
+    fn sealed(&self) -> pieces::EncryptedStretch {
+        pieces::EncryptedStretch {
             part: self.part,
             plain: self.opened,
         }
     }
 
-    fn packed(&self) -> compression::Stretch {
-        compression::Stretch {
+    fn packed(&self) -> compression::CompressedStretch {
+        compression::CompressedStretch {
             codec: self.codec,
             plain: self.plain,
             packed: self.opened,

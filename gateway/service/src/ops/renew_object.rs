@@ -6,7 +6,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::name::ObjectKey;
 
-use crate::ops::door::{self, Actions};
+use crate::ops::authorize::{self, Actions};
 use crate::ops::{OpContext, OpError};
 use crate::store::{Conditions, Revision};
 use crate::tenancy::bucket::BucketRef;
@@ -30,7 +30,7 @@ pub async fn renew_object(
 ) -> Result<Revision, OpError> {
     let action = Actions::from(Action::PutObject);
     let action = action.and_if(request.ttl.is_some(), Action::DeleteObject);
-    let bucket = door::open(ctx, caller, action, &request.bucket, Some(&request.key)).await?;
+    let bucket = authorize::open(ctx, caller, action, &request.bucket, Some(&request.key)).await?;
     let key = ObjectKey::new(request.key)?;
     let (name, revision) = (key.to_bytes(), request.conditions.if_match_revision);
     let conditions = Conditions {

@@ -17,14 +17,14 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::name::ObjectKey;
 
-use crate::ops::door::{self, Opened, Visit};
+use crate::ops::authorize::{self, AuthorizedBucket, ResolvedBucket};
 use crate::ops::new_object::{self, NewObject};
 use crate::ops::object_lock::check_lock;
 use crate::ops::put_object::{self, PutObject, StoredObject};
 use crate::ops::{OpContext, OpError};
 use crate::store::{
-    Bucket, BucketId, Change, Check, Conditions, KvError, MAX_INLINE_TOGETHER, Must, NewContent,
-    Refusal, Revision, Store, TransactWrite, VersionSelector,
+    Bucket, BucketId, Check, Conditions, GatewayStore, KeyCondition, KvError, MAX_INLINE_TOGETHER,
+    NewContent, Refusal, Revision, TransactChange, TransactWrite, VersionSelector,
 };
 use crate::tenancy::bucket::BucketRef;
 
@@ -65,10 +65,10 @@ impl KeyCheck {
         let key = bytes::Bytes::from(self.key);
         Check {
             must: match self.must {
-                KeyMust::BePresent => Must::BePresent,
-                KeyMust::BeAbsent => Must::BeAbsent,
+                KeyMust::BePresent => KeyCondition::BePresent,
+                KeyMust::BeAbsent => KeyCondition::BeAbsent,
                 KeyMust::HaveRevision(revision) => {
-                    Must::HaveVersion(revision.version_of(bucket.id, &key))
+                    KeyCondition::HaveVersion(revision.version_of(bucket.id, &key))
                 }
             },
             bucket,
@@ -95,7 +95,7 @@ impl KeyWrite {
 
 /// An item of a transaction, identified by its index in the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Item {
+pub enum TransactItem {
     Check(usize),
     Write(usize),
 }
@@ -104,7 +104,7 @@ pub enum Item {
 #[derive(Debug)]
 pub struct TransactError {
     /// `None` if no single item caused the error. A failed check is `OpError::Precondition`.
-    pub item: Option<Item>,
+    pub item: Option<TransactItem>,
     pub error: OpError,
 }
 
@@ -114,7 +114,7 @@ impl TransactError {
     }
 }
 
-fn blame<E: Into<OpError>>(item: Item) -> impl Fn(E) -> TransactError {
+fn blame<E: Into<OpError>>(item: TransactItem) -> impl Fn(E) -> TransactError {
     move |error| TransactError {
         item: Some(item),
         error: error.into(),
@@ -122,16 +122,16 @@ fn blame<E: Into<OpError>>(item: Item) -> impl Fn(E) -> TransactError {
 }
 
 /// An authorized write.
-enum Decided<'a> {
+enum AuthorizedWrite<'a> {
     Put(NewObject<'a>, Box<PutObject>),
-    Delete(Opened<'a>, ObjectKey),
+    Delete(AuthorizedBucket<'a>, ObjectKey),
 }
 
-impl<'a> Decided<'a> {
-    fn bucket(&self) -> &Opened<'a> {
+impl<'a> AuthorizedWrite<'a> {
+    fn bucket(&self) -> &AuthorizedBucket<'a> {
         match self {
-            Decided::Put(object, _) => &object.bucket,
-            Decided::Delete(bucket, _) => bucket,
+            AuthorizedWrite::Put(object, _) => &object.bucket,
+            AuthorizedWrite::Delete(bucket, _) => bucket,
         }
     }
 }
@@ -149,17 +149,17 @@ pub async fn transact(
     let mut stores = Vec::with_capacity(checks.len() + writes.len());
     let mut decided_checks = Vec::with_capacity(checks.len());
     for (number, check) in checks.into_iter().enumerate() {
-        let visit = visit(&buckets, &check.bucket).map_err(blame(Item::Check(number)))?;
+        let visit = visit(&buckets, &check.bucket).map_err(blame(TransactItem::Check(number)))?;
         let opened = decide_check(visit, &check.key).await;
-        let opened = opened.map_err(blame(Item::Check(number)))?;
+        let opened = opened.map_err(blame(TransactItem::Check(number)))?;
         stores.push((opened.id, opened.store().clone()));
         decided_checks.push(check.of(opened.into_facts()));
     }
     let mut decided_writes = Vec::with_capacity(writes.len());
     for (number, write) in writes.into_iter().enumerate() {
-        let visit = visit(&buckets, write.bucket()).map_err(blame(Item::Write(number)))?;
+        let visit = visit(&buckets, write.bucket()).map_err(blame(TransactItem::Write(number)))?;
         let decided = decide_write(caller, visit, write);
-        let decided = decided.map_err(blame(Item::Write(number)))?;
+        let decided = decided.map_err(blame(TransactItem::Write(number)))?;
         let bucket = decided.bucket();
         stores.push((bucket.id, bucket.store().clone()));
         decided_writes.push(decided);
@@ -171,7 +171,7 @@ pub async fn transact(
     let written = store.kv().transact(decided_checks, writes).await;
     let written = written.map_err(|error| match error {
         KvError::Refused(Refusal::CheckFailed(number)) => TransactError {
-            item: Some(Item::Check(number as usize)),
+            item: Some(TransactItem::Check(number as usize)),
             error: OpError::Precondition {
                 condition: "a check of the transaction",
             },
@@ -194,15 +194,15 @@ fn check_shape(checks: &[KeyCheck], writes: &[KeyWrite]) -> Result<(), TransactE
     for (number, write) in writes.iter().enumerate() {
         if !seen.insert((&write.bucket().name, write.key())) {
             let what = "the transaction writes this key twice".to_owned();
-            return Err(blame(Item::Write(number))(OpError::Request(what)));
+            return Err(blame(TransactItem::Write(number))(OpError::Request(what)));
         }
     }
     Ok(())
 }
 
-type Buckets<'a> = Vec<(BucketRef, Visit<'a>)>;
+type Buckets<'a> = Vec<(BucketRef, ResolvedBucket<'a>)>;
 
-fn visit<'a>(buckets: &Buckets<'a>, asked: &BucketRef) -> Result<Visit<'a>, OpError> {
+fn visit<'a>(buckets: &Buckets<'a>, asked: &BucketRef) -> Result<ResolvedBucket<'a>, OpError> {
     let found = buckets.iter().find(|(known, _)| known == asked);
     found
         .map(|(_, visit)| visit.clone())
@@ -212,12 +212,12 @@ fn visit<'a>(buckets: &Buckets<'a>, asked: &BucketRef) -> Result<Visit<'a>, OpEr
 }
 
 /// The buckets, each with the first item that names it.
-fn buckets_of(checks: &[KeyCheck], writes: &[KeyWrite]) -> Vec<(Item, BucketRef)> {
+fn buckets_of(checks: &[KeyCheck], writes: &[KeyWrite]) -> Vec<(TransactItem, BucketRef)> {
     let of_checks = checks.iter().map(|check| &check.bucket).enumerate();
-    let of_checks = of_checks.map(|(number, bucket)| (Item::Check(number), bucket));
+    let of_checks = of_checks.map(|(number, bucket)| (TransactItem::Check(number), bucket));
     let of_writes = writes.iter().map(KeyWrite::bucket).enumerate();
-    let of_writes = of_writes.map(|(number, bucket)| (Item::Write(number), bucket));
-    let mut named: Vec<(Item, BucketRef)> = Vec::new();
+    let of_writes = of_writes.map(|(number, bucket)| (TransactItem::Write(number), bucket));
+    let mut named: Vec<(TransactItem, BucketRef)> = Vec::new();
     for (item, bucket) in of_checks.chain(of_writes) {
         if named.iter().all(|(_, known)| known != bucket) {
             named.push((item, bucket.clone()));
@@ -229,18 +229,21 @@ fn buckets_of(checks: &[KeyCheck], writes: &[KeyWrite]) -> Vec<(Item, BucketRef)
 async fn find_buckets<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
-    named: Vec<(Item, BucketRef)>,
+    named: Vec<(TransactItem, BucketRef)>,
 ) -> Result<Buckets<'a>, TransactError> {
     let mut found = Vec::with_capacity(named.len());
     for (item, bucket) in named {
-        let visit = door::find(ctx, caller, &bucket).await;
+        let visit = authorize::find(ctx, caller, &bucket).await;
         found.push((bucket, visit.map_err(blame(item))?));
     }
     Ok(found)
 }
 
 /// Authorizes a check, which reveals the key's state to the caller.
-async fn decide_check<'a>(visit: Visit<'a>, key: &str) -> Result<Opened<'a>, OpError> {
+async fn decide_check<'a>(
+    visit: ResolvedBucket<'a>,
+    key: &str,
+) -> Result<AuthorizedBucket<'a>, OpError> {
     let name = ObjectKey::new(key)?.to_bytes();
     let bucket = visit.open_version(Action::GetObject.into(), key)?;
     if bucket.is_undecided() {
@@ -254,26 +257,26 @@ async fn decide_check<'a>(visit: Visit<'a>, key: &str) -> Result<Opened<'a>, OpE
 
 fn decide_write<'a>(
     caller: &Caller,
-    visit: Visit<'a>,
+    visit: ResolvedBucket<'a>,
     write: KeyWrite,
-) -> Result<Decided<'a>, OpError> {
+) -> Result<AuthorizedWrite<'a>, OpError> {
     Ok(match write {
         KeyWrite::Put(put) => {
             ObjectKey::new(put.key.as_str())?;
             let object = new_object::open_in(visit, caller, put.wanted())?;
             check_lock(&object.bucket, &put.lock)?;
-            Decided::Put(object, put)
+            AuthorizedWrite::Put(object, put)
         }
         KeyWrite::Delete { key, .. } => {
             let bucket = visit.open(Action::DeleteObject, Some(&key))?;
-            Decided::Delete(bucket, ObjectKey::new(key)?)
+            AuthorizedWrite::Delete(bucket, ObjectKey::new(key)?)
         }
     })
 }
 
 /// Returns one store for all items. If a bucket changes before the commit, each item in it is
 /// reauthorized.
-fn together(stores: Vec<(BucketId, Store)>) -> Option<Store> {
+fn together(stores: Vec<(BucketId, GatewayStore)>) -> Option<GatewayStore> {
     let (_, first) = stores.first()?.clone();
     let still_may = move |changed: &Bucket| {
         let mut in_it = stores.iter().filter(|(bucket, _)| *bucket == changed.id);
@@ -285,8 +288,8 @@ fn together(stores: Vec<(BucketId, Store)>) -> Option<Store> {
 /// Stores the values without making them visible. On error, all of them are abandoned.
 async fn store_values(
     ctx: &OpContext,
-    store: &Store,
-    decided: Vec<Decided<'_>>,
+    store: &GatewayStore,
+    decided: Vec<AuthorizedWrite<'_>>,
 ) -> Result<Vec<TransactWrite>, TransactError> {
     let values = decided.into_iter().map(|write| store_value(ctx, write));
     // Wait for all of them, even after an error, so that every stored value can be abandoned.
@@ -295,7 +298,7 @@ async fn store_values(
     for (number, stored) in stored.into_iter().enumerate() {
         match stored {
             Ok(write) => writes.push(write),
-            Err(error) => _ = failed.get_or_insert(blame(Item::Write(number))(error)),
+            Err(error) => _ = failed.get_or_insert(blame(TransactItem::Write(number))(error)),
         }
     }
     if failed.is_none() {
@@ -308,37 +311,40 @@ async fn store_values(
         return Ok(writes);
     };
     for write in writes {
-        if let Change::Put(_, content) = write.change {
+        if let TransactChange::Put(_, content) = write.change {
             store.kv().abandon(content).await;
         }
     }
     Err(failed)
 }
 
-async fn store_value(ctx: &OpContext, write: Decided<'_>) -> Result<TransactWrite, OpError> {
+async fn store_value(
+    ctx: &OpContext,
+    write: AuthorizedWrite<'_>,
+) -> Result<TransactWrite, OpError> {
     Ok(match write {
-        Decided::Put(object, put) => {
+        AuthorizedWrite::Put(object, put) => {
             let StoredObject {
                 key, new, content, ..
             } = put_object::store(ctx, &object, *put).await?;
             TransactWrite {
                 bucket: object.bucket.into_facts(),
                 key: key.to_bytes(),
-                change: Change::Put(new, content),
+                change: TransactChange::Put(new, content),
             }
         }
-        Decided::Delete(bucket, key) => TransactWrite {
+        AuthorizedWrite::Delete(bucket, key) => TransactWrite {
             bucket: bucket.into_facts(),
             key: key.to_bytes(),
-            change: Change::Delete,
+            change: TransactChange::Delete,
         },
     })
 }
 
 /// Stages the largest values in their groups until the rest fit in the transaction's entries.
-async fn send_ahead(store: &Store, writes: &mut [TransactWrite]) -> Result<(), KvError> {
+async fn send_ahead(store: &GatewayStore, writes: &mut [TransactWrite]) -> Result<(), KvError> {
     let inline = |write: &TransactWrite| match &write.change {
-        Change::Put(_, NewContent::Inline(bytes)) => bytes.len(),
+        TransactChange::Put(_, NewContent::Inline(bytes)) => bytes.len(),
         _ => 0,
     };
     let mut together: usize = writes.iter().map(inline).sum();
@@ -347,7 +353,7 @@ async fn send_ahead(store: &Store, writes: &mut [TransactWrite]) -> Result<(), K
         let Some(TransactWrite {
             bucket,
             key,
-            change: Change::Put(_, content),
+            change: TransactChange::Put(_, content),
         }) = longest
         else {
             break;
@@ -373,7 +379,7 @@ mod tests {
     use minikv_model::object::checksum::Algorithm;
 
     use super::*;
-    use crate::ops::lookups::{World, put};
+    use crate::ops::lookup_count_tests::{World, put};
     use crate::ops::usage;
 
     fn write(bucket: &str, key: &str, len: usize) -> KeyWrite {
@@ -412,7 +418,7 @@ mod tests {
             writes: vec![write("other", "a", 10)],
         };
         let failed = transact(&world.ctx, &world.who, request).await.unwrap_err();
-        assert_eq!(failed.item, Some(Item::Check(0)));
+        assert_eq!(failed.item, Some(TransactItem::Check(0)));
     }
 
     /// The large value is already on disk when the small one fails its checksum.
@@ -427,7 +433,7 @@ mod tests {
             writes: vec![write("other", "a", 300_000), KeyWrite::Put(Box::new(wrong))],
         };
         let failed = transact(&world.ctx, &world.who, request).await.unwrap_err();
-        assert_eq!(failed.item, Some(Item::Write(1)));
+        assert_eq!(failed.item, Some(TransactItem::Write(1)));
         let tenants = usage(&world.ctx, &world.who).await.unwrap();
         let all = tenants.iter().flat_map(|tenant| &tenant.buckets);
         let kept = all.map(|bucket| bucket.usage.reserved + bucket.usage.bytes);

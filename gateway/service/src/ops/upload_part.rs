@@ -9,10 +9,12 @@ use minikv_model::object::encryption::pieces::Sealer;
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::{PartRecord, UploadRecord};
 
-use crate::ops::door::{self, Opened};
+use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::{OpContext, OpError, encryption};
 use crate::store::payload::Payload;
-use crate::store::{Bucket, Coding, Hashing, NewPart, Part, Room, Store, Taken, UploadId};
+use crate::store::{
+    Bucket, Coding, GatewayStore, Hashing, NewPart, Part, QuotaAmount, StoredBody, UploadId,
+};
 use crate::tenancy::bucket::BucketRef;
 
 pub struct UploadPart {
@@ -44,28 +46,28 @@ pub async fn upload_part(
     request: UploadPart,
 ) -> Result<PartReply, OpError> {
     let bucket =
-        door::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
+        authorize::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let name = PartName {
         bucket: &bucket,
         key: &request.key,
         upload: &request.upload,
         number: request.number,
     };
-    let target = Target::find(ctx, name, request.customer_key.as_ref()).await?;
+    let target = PartTarget::find(ctx, name, request.customer_key.as_ref()).await?;
     target.write(request.payload).await
 }
 
 /// A part as identified in a request.
 pub(super) struct PartName<'a> {
-    pub bucket: &'a Opened<'a>,
+    pub bucket: &'a AuthorizedBucket<'a>,
     pub key: &'a str,
     pub upload: &'a str,
     pub number: i32,
 }
 
 /// A part of an open upload, about to be written.
-pub(super) struct Target<'a> {
-    bucket: &'a Opened<'a>,
+pub(super) struct PartTarget<'a> {
+    bucket: &'a AuthorizedBucket<'a>,
     key: ObjectKey,
     upload: UploadId,
     number: u32,
@@ -74,14 +76,14 @@ pub(super) struct Target<'a> {
     guarded: Option<(Guard, DataKey)>,
 }
 
-impl<'a> Target<'a> {
+impl<'a> PartTarget<'a> {
     /// Looks up the upload before the body arrives, so that an unknown upload or a wrong key is
     /// rejected early.
     pub(super) async fn find(
         ctx: &OpContext,
         name: PartName<'a>,
         customer_key: Option<&CustomerKey>,
-    ) -> Result<Target<'a>, OpError> {
+    ) -> Result<PartTarget<'a>, OpError> {
         let PartName {
             bucket,
             key,
@@ -104,7 +106,7 @@ impl<'a> Target<'a> {
             encryption::check_customer_keys_allowed(bucket)?;
         }
         let guard = record.object.encryption.map(|encryption| encryption.guard);
-        Ok(Target {
+        Ok(PartTarget {
             bucket,
             key,
             upload: id,
@@ -146,13 +148,15 @@ impl<'a> Target<'a> {
             codec: self.bucket.codec()?,
         };
         let (key, len) = (self.key.to_bytes(), coding.stored_len(&payload));
-        let has_room = store.kv().check_room(self.bucket, &key, Room::of_part(len));
+        let has_room = store
+            .kv()
+            .check_room(self.bucket, &key, QuotaAmount::of_part(len));
         let has_room = has_room.await;
         has_room.map_err(|error| failed(error.into()))?;
         let taken = store.take(payload, hashing, coding, open).await;
         let taken = taken.map_err(failed)?;
         let stored_len = taken.stored_len();
-        let Taken {
+        let StoredBody {
             content,
             digests,
             compression,
@@ -208,7 +212,7 @@ pub(super) struct OpenUpload {
 }
 
 pub(super) async fn find_upload(
-    bucket: &Opened<'_>,
+    bucket: &AuthorizedBucket<'_>,
     key: &ObjectKey,
     upload: &str,
 ) -> Result<OpenUpload, OpError> {
@@ -216,7 +220,7 @@ pub(super) async fn find_upload(
 }
 
 pub(super) async fn look_up_upload(
-    store: &Store,
+    store: &GatewayStore,
     bucket: &Bucket,
     key: &ObjectKey,
     upload: &str,

@@ -6,8 +6,8 @@ use minikv_model::object::encryption::keys::CustomerKey;
 
 use crate::ops::copy_object::{find_source, permit_source, readable};
 use crate::ops::error::while_replaced;
-use crate::ops::upload_part::{PartName, Target};
-use crate::ops::{CopySource, OpContext, OpError, PartReply, VersionName, door};
+use crate::ops::upload_part::{PartName, PartTarget};
+use crate::ops::{CopySource, OpContext, OpError, PartReply, VersionName, authorize};
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -38,14 +38,14 @@ pub async fn upload_part_copy(
     request: UploadPartCopy,
 ) -> Result<PartCopyReply, OpError> {
     let bucket =
-        door::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
+        authorize::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let name = PartName {
         bucket: &bucket,
         key: &request.key,
         upload: &request.upload,
         number: request.number,
     };
-    let target = Target::find(ctx, name, request.customer_key.as_ref()).await?;
+    let target = PartTarget::find(ctx, name, request.customer_key.as_ref()).await?;
     let source = permit_source(&bucket, &request.source).await?;
     let read = || async {
         let (version, record) = find_source(ctx, &source, &request.source).await?;

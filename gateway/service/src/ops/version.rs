@@ -11,7 +11,7 @@ use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::{ListedRecord, ObjectRecord, PartRecord, RecordError};
 use minikv_model::object::tags::Tags;
 
-use crate::ops::door::{self, Actions, Opened, Visit};
+use crate::ops::authorize::{self, Actions, AuthorizedBucket, ResolvedBucket};
 use crate::ops::{Marker, OpContext, OpError, VersionName};
 use crate::store::{Bucket, Part, Version, VersionSelector};
 use crate::tenancy::bucket::BucketRef;
@@ -27,15 +27,15 @@ pub struct VersionRef {
 
 /// A borrowed `VersionRef`.
 #[derive(Clone, Copy)]
-pub(super) struct Named<'a> {
+pub(super) struct BorrowedVersionRef<'a> {
     pub bucket: &'a BucketRef,
     pub key: &'a str,
     pub version: Option<&'a str>,
 }
 
 impl VersionRef {
-    pub(super) fn named(&self) -> Named<'_> {
-        Named {
+    pub(super) fn named(&self) -> BorrowedVersionRef<'_> {
+        BorrowedVersionRef {
             bucket: &self.bucket,
             key: &self.key,
             version: self.version.as_deref(),
@@ -45,7 +45,7 @@ impl VersionRef {
 
 /// A version that the caller may use, not looked up yet.
 pub(super) struct VersionAccess<'a> {
-    pub bucket: Opened<'a>,
+    pub bucket: AuthorizedBucket<'a>,
     pub key: ObjectKey,
     pub which: VersionSelector,
     /// `?versionId=` as given in the request.
@@ -61,17 +61,17 @@ impl<'a> VersionAccess<'a> {
         ctx: &'a OpContext,
         caller: &'a Caller,
         actions: VersionActions,
-        named: Named<'a>,
+        named: BorrowedVersionRef<'a>,
     ) -> Result<VersionAccess<'a>, OpError> {
-        let visit = door::find(ctx, caller, named.bucket).await?;
+        let visit = authorize::find(ctx, caller, named.bucket).await?;
         VersionAccess::within(visit, actions.map(Actions::from), named)
     }
 
     /// For a copy's source. Looks up its bucket unless it is the target bucket.
     pub async fn find_source(
-        target: &Opened<'a>,
+        target: &AuthorizedBucket<'a>,
         actions: VersionActions,
-        named: Named<'a>,
+        named: BorrowedVersionRef<'a>,
     ) -> Result<VersionAccess<'a>, OpError> {
         let visit = target.find_source(named.bucket).await?;
         let visit = visit.overriding([("versionId", named.version.map(str::to_owned))]);
@@ -80,9 +80,9 @@ impl<'a> VersionAccess<'a> {
 
     /// Like `find`, for a bucket that was already looked up.
     pub fn within(
-        visit: Visit<'a>,
+        visit: ResolvedBucket<'a>,
         actions: [Actions; 2],
-        named: Named<'a>,
+        named: BorrowedVersionRef<'a>,
     ) -> Result<VersionAccess<'a>, OpError> {
         let which = VersionName::select(named.version)?;
         let [on_newest, on_named] = actions;
@@ -192,7 +192,10 @@ fn damaged(bucket: &Bucket, version: &Version, error: &RecordError) -> OpError {
 }
 
 /// The parts that a version was uploaded in.
-pub(super) async fn parts_of(bucket: &Opened<'_>, version: &Version) -> Result<Vec<Part>, OpError> {
+pub(super) async fn parts_of(
+    bucket: &AuthorizedBucket<'_>,
+    version: &Version,
+) -> Result<Vec<Part>, OpError> {
     let parts = bucket.store().version_parts(version).await;
     let key = String::from_utf8_lossy(&version.key);
     parts.map_err(|error| OpError::reading(error, &bucket.name, &key))

@@ -21,7 +21,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::requester::Requester;
 
-use crate::ops::door::{self, Opened};
+use crate::ops::authorize::{self, AuthorizedBucket};
 use crate::ops::{OpContext, OpError, VersionName};
 use crate::store::{
     BucketId, ChangeFilter, ChangeKind, ChangesError, FeedToken, Followed, Follower, KeyChange,
@@ -36,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Marks a response that streams until the client disconnects. It holds no admission slot and
 /// counts as complete when it starts.
 #[derive(Clone, Copy, Debug)]
-pub struct Endless;
+pub struct UnboundedResponse;
 
 /// A client's position in a bucket's changes. Valid on every node and across restarts.
 ///
@@ -70,7 +70,7 @@ impl fmt::Display for WatchToken {
 
 /// Returns a token that precedes every change acknowledged from now on. The first call enables the
 /// feed.
-pub(super) async fn token_now(bucket: &Opened<'_>) -> Result<WatchToken, OpError> {
+pub(super) async fn token_now(bucket: &AuthorizedBucket<'_>) -> Result<WatchToken, OpError> {
     let now = bucket.store().kv().feed_now().await;
     Ok(WatchToken {
         bucket: bucket.id,
@@ -128,7 +128,7 @@ pub async fn watch_objects(
     caller: &Caller,
     request: WatchObjects,
 ) -> Result<ObjectWatch, OpError> {
-    let bucket = door::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
+    let bucket = authorize::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
     let after = match request.after {
         None => token_now(&bucket).await?,
         Some(token) if token.bucket == bucket.id => token,
@@ -209,10 +209,10 @@ impl ObjectWatch {
         &self,
         ctx: &'a OpContext,
         caller: &'a Caller,
-    ) -> Result<Opened<'a>, OpError> {
+    ) -> Result<AuthorizedBucket<'a>, OpError> {
         let until = clock::now() + TOKEN_INTERVAL;
         loop {
-            match door::open(ctx, caller, Action::ListBucket, &self.asked, None).await {
+            match authorize::open(ctx, caller, Action::ListBucket, &self.asked, None).await {
                 Ok(bucket) if bucket.id == self.id => return Ok(bucket),
                 Ok(_) => return Err(OpError::TokenTooOld),
                 Err(OpError::Unavailable(_)) if clock::now() < until => {
@@ -226,7 +226,7 @@ impl ObjectWatch {
 
 /// A watch requires only list permission, which reveals neither who wrote an object nor its
 /// metadata.
-fn hide_details(bucket: &Opened<'_>, change: &mut KeyChange, shows_requesters: bool) {
+fn hide_details(bucket: &AuthorizedBucket<'_>, change: &mut KeyChange, shows_requesters: bool) {
     if !shows_requesters {
         let method = Requester::decode(&change.origin).method;
         change.origin = Requester::encode("", None, method);
@@ -237,7 +237,7 @@ fn hide_details(bucket: &Opened<'_>, change: &mut KeyChange, shows_requesters: b
     }
 }
 
-async fn is_there(bucket: &Opened<'_>, change: &KeyChange) -> Result<bool, OpError> {
+async fn is_there(bucket: &AuthorizedBucket<'_>, change: &KeyChange) -> Result<bool, OpError> {
     let uncovered = match change.kind {
         ChangeKind::Put => return Ok(true),
         ChangeKind::Delete | ChangeKind::DeleteMarker => return Ok(false),

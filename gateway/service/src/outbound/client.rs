@@ -8,7 +8,7 @@
 //! * a guarded client never connects to an address that `address` rejects, and never sends a proxy
 //!   a name that resolves to one locally;
 //! * a request is sent at most once, and redirects are returned like any other response;
-//! * `Client::new`, which webhooks and traces use, is guarded and ignores proxies.
+//! * `OutboundClient::new`, which webhooks and traces use, is guarded and ignores proxies.
 //!
 //! Elsewhere: signing, retries and region redirects for S3 stores (`store`).
 #![allow(
@@ -124,7 +124,7 @@ impl Connector {
 }
 
 /// A pool of connections to one server. Cheap to create, because it connects lazily.
-pub struct Client {
+pub struct OutboundClient {
     url: TargetUrl,
     connector: Connector,
     proxy: Result<Option<Proxy>, String>,
@@ -132,13 +132,13 @@ pub struct Client {
     pool: Mutex<Vec<SendRequest<Outgoing>>>,
 }
 
-impl Client {
-    pub fn new(url: TargetUrl) -> Client {
-        Client::with(url, Connector::trusting(Trusted::system()))
+impl OutboundClient {
+    pub fn new(url: TargetUrl) -> OutboundClient {
+        OutboundClient::with(url, Connector::trusting(Trusted::system()))
     }
 
-    pub fn with(url: TargetUrl, connector: Connector) -> Client {
-        Client {
+    pub fn with(url: TargetUrl, connector: Connector) -> OutboundClient {
+        OutboundClient {
             proxy: connector.proxies.for_url(&url),
             url,
             connector,
@@ -151,12 +151,12 @@ impl Client {
     }
 
     /// A guarded client with the same settings, for a URL taken from a response.
-    pub fn redirected(&self, url: TargetUrl) -> Client {
+    pub fn redirected(&self, url: TargetUrl) -> OutboundClient {
         let connector = Connector {
             is_guarded: true,
             ..self.connector.clone()
         };
-        Client::with(url, connector)
+        OutboundClient::with(url, connector)
     }
 
     /// Posts a body to the URL. Any status other than a success is an error.

@@ -9,7 +9,7 @@ use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
 use super::address::TargetUrl;
-use super::client::{Client, SendError};
+use super::client::{OutboundClient, SendError};
 use super::tenants::AllowedTenants;
 use super::webhook::Post;
 use crate::tenancy::identity::sealed::{SealError, Sealed};
@@ -73,7 +73,7 @@ impl Definition {
                 self.url
             ))
         })?;
-        let client = Client::new(url);
+        let client = OutboundClient::new(url);
         Ok(Post { client, token })
     }
 }

@@ -11,17 +11,17 @@
 //!   log, `minikv target ls`);
 //! * without targets, the only work is reading two empty tables.
 //!
-//! Other ways of sending changes, such as replication, implement `lane::Receiver` and let `runner`
+//! Other ways of sending changes, such as replication, implement `delivery_queue::Receiver` and let `runner`
 //! start it.
 //!
 //! Elsewhere: the rules (`object::notification`), who may set them (`ops`), the event format
 //! (`object::s3_event`).
 
 pub mod address;
+mod attempt;
 pub mod client;
 mod definition;
-pub mod lane;
-mod pass;
+pub mod delivery_queue;
 pub mod progress;
 pub mod proxy;
 mod redirect;
@@ -45,13 +45,13 @@ use address::TargetUrl;
 use bytes::Bytes;
 use client::SendError;
 use definition::Definition;
-use lane::Counts;
+use delivery_queue::DeliveryCounts;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
 use minikv_model::object::dates::rfc3339;
 use minikv_model::object::notification::is_target_name;
 use parking_lot::Mutex;
-use rules::{ByTarget, KnownRules, by_target};
+use rules::{ByTarget, NotificationRulesCache, by_target};
 use schemars::JsonSchema;
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
@@ -76,9 +76,9 @@ pub struct Outbound {
 struct Inner {
     kv: Kv,
     ring: SharedRing,
-    rules: Arc<KnownRules>,
+    rules: Arc<NotificationRulesCache>,
     /// By target.
-    counts: Mutex<BTreeMap<String, Arc<Counts>>>,
+    counts: Mutex<BTreeMap<String, Arc<DeliveryCounts>>>,
     wake: Notify,
     is_stopping: AtomicBool,
 }
@@ -127,7 +127,7 @@ impl Outbound {
     pub fn new(kv: Kv, ring: SharedRing) -> Outbound {
         Outbound {
             inner: Arc::new(Inner {
-                rules: Arc::new(KnownRules::new(kv.clone())),
+                rules: Arc::new(NotificationRulesCache::new(kv.clone())),
                 kv,
                 ring,
                 counts: Mutex::default(),
@@ -148,7 +148,7 @@ impl Outbound {
         self.look();
     }
 
-    fn counts(&self, target: &str) -> Arc<Counts> {
+    fn counts(&self, target: &str) -> Arc<DeliveryCounts> {
         let mut counts = self.inner.counts.lock();
         counts.entry(target.to_owned()).or_default().clone()
     }
@@ -156,7 +156,7 @@ impl Outbound {
     pub fn delivered(&self) -> Vec<Delivered> {
         let now_ms = self.inner.kv.now_ms();
         let counts = self.inner.counts.lock();
-        let line = |(target, counts): (&String, &Arc<Counts>)| Delivered {
+        let line = |(target, counts): (&String, &Arc<DeliveryCounts>)| Delivered {
             target: target.clone(),
             delivered: counts.delivered.load(Ordering::Relaxed),
             failed: counts.failed.load(Ordering::Relaxed),

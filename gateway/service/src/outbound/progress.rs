@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 const TABLE: SharedTable = SharedTable::Deliveries;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Progress {
+pub struct DeliveryProgress {
     pub token: FeedToken,
-    pub told: Told,
+    pub told: DeliveryStatus,
 }
 
 /// The delivery status that `minikv target ls` shows.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Told {
+pub struct DeliveryStatus {
     /// The time of the oldest undelivered change, in ms since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind_since_ms: Option<u64>,
@@ -38,10 +38,10 @@ pub struct Told {
 struct Row {
     token: String,
     #[serde(flatten)]
-    told: Told,
+    told: DeliveryStatus,
 }
 
-impl Progress {
+impl DeliveryProgress {
     pub fn encode(&self) -> Bytes {
         let row = Row {
             token: BASE64URL.encode(self.token.to_bytes()),
@@ -51,10 +51,10 @@ impl Progress {
     }
 
     /// Returns `None` if the row cannot be decoded.
-    pub fn decode(row: &[u8]) -> Option<Progress> {
+    pub fn decode(row: &[u8]) -> Option<DeliveryProgress> {
         let row: Row = serde_json::from_slice(row).ok()?;
         let token = BASE64URL.decode(row.token).ok()?;
-        Some(Progress {
+        Some(DeliveryProgress {
             token: FeedToken::parse(&token).ok()?,
             told: row.told,
         })
@@ -62,21 +62,21 @@ impl Progress {
 }
 
 /// Returns the progress and the revision to use for the next write.
-pub async fn read(kv: &Kv, target: &str) -> Result<(Option<Progress>, u64), KvError> {
+pub async fn read(kv: &Kv, target: &str) -> Result<(Option<DeliveryProgress>, u64), KvError> {
     let row = kv.shared_row(TABLE, target.as_bytes()).await?;
     Ok(row.map_or((None, 0), |row| {
-        (Progress::decode(&row.value), row.revision)
+        (DeliveryProgress::decode(&row.value), row.revision)
     }))
 }
 
 /// Returns the progress of all targets. Rows with a `/` in their name belong to replication and are
 /// excluded.
-pub async fn all(kv: &Kv) -> Result<Vec<(String, Option<Progress>)>, KvError> {
+pub async fn all(kv: &Kv) -> Result<Vec<(String, Option<DeliveryProgress>)>, KvError> {
     let rows = kv.shared_rows(TABLE).await?.into_iter();
     let rows = rows.filter(|(name, _)| !name.contains(&b'/'));
     let rows = rows.map(|(name, row)| {
         let name = String::from_utf8_lossy(&name).into_owned();
-        (name, Progress::decode(&row))
+        (name, DeliveryProgress::decode(&row))
     });
     Ok(rows.collect())
 }
@@ -86,10 +86,10 @@ pub async fn write(
     kv: &Kv,
     target: &str,
     revision: u64,
-    progress: Option<&Progress>,
+    progress: Option<&DeliveryProgress>,
 ) -> Result<bool, KvError> {
     let key = Bytes::copy_from_slice(target.as_bytes());
-    let row = progress.map(Progress::encode);
+    let row = progress.map(DeliveryProgress::encode);
     kv.put_shared_row(TABLE, key, revision, row).await
 }
 
@@ -100,14 +100,14 @@ mod tests {
     /// Another version of minikv may read this row.
     #[test]
     fn progress_row_format_is_stable() {
-        let progress = Progress {
-            told: Told {
+        let progress = DeliveryProgress {
+            told: DeliveryStatus {
                 behind_since_ms: Some(5),
                 error: Some("no".to_owned()),
                 gaps: 1,
                 gap_ms: Some(3),
             },
-            ..Progress::default()
+            ..DeliveryProgress::default()
         };
         let text = String::from_utf8_lossy(&progress.encode()).into_owned();
         let (token, told) = text.split_once(',').unwrap_or_default();
@@ -116,7 +116,7 @@ mod tests {
             told,
             r#""behind_since_ms":5,"error":"no","gaps":1,"gap_ms":3}"#
         );
-        assert_eq!(Progress::decode(text.as_bytes()), Some(progress));
-        assert_eq!(Progress::decode(b"{}"), None);
+        assert_eq!(DeliveryProgress::decode(text.as_bytes()), Some(progress));
+        assert_eq!(DeliveryProgress::decode(b"{}"), None);
     }
 }

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::HeaderValue;
 use minikv_model::auth::canonical::decode;
-use minikv_model::config::{Environment, Network};
+use minikv_model::config::{Environment, IpNetwork};
 
 use super::address::TargetUrl;
 
@@ -112,7 +112,7 @@ fn matches(entry: &str, url: &TargetUrl) -> bool {
     patterns.any(|pattern| match url.host().parse::<IpAddr>() {
         _ if pattern == "*" => true,
         Ok(address) => {
-            let network = pattern.trim_matches(['[', ']']).parse::<Network>();
+            let network = pattern.trim_matches(['[', ']']).parse::<IpNetwork>();
             network.is_ok_and(|network| network.contains(address))
         }
         Err(_) => {

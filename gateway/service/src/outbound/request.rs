@@ -19,7 +19,7 @@ pub(super) enum RequestBody {
     Stream(Option<Outgoing>),
 }
 
-pub struct Ask {
+pub struct StoreRequest {
     pub(super) method: Method,
     /// Path and query.
     pub(super) uri: String,
@@ -33,10 +33,10 @@ pub struct Ask {
     is_idempotent: bool,
 }
 
-impl Ask {
+impl StoreRequest {
     /// `uri`: path and query, already escaped.
-    pub fn new(method: Method, uri: String) -> Ask {
-        Ask {
+    pub fn new(method: Method, uri: String) -> StoreRequest {
+        StoreRequest {
             method,
             uri,
             headers: HeaderMap::new(),
@@ -50,22 +50,22 @@ impl Ask {
     }
 
     /// A service-level request, not addressed to a bucket.
-    pub fn service(method: Method) -> Ask {
-        Ask::new(method, "/".to_owned())
+    pub fn service(method: Method) -> StoreRequest {
+        StoreRequest::new(method, "/".to_owned())
     }
 
-    pub fn bucket(method: Method, bucket: &str) -> Ask {
-        Ask::new(method, format!("/{}", encode(bucket, false)))
+    pub fn bucket(method: Method, bucket: &str) -> StoreRequest {
+        StoreRequest::new(method, format!("/{}", encode(bucket, false)))
     }
 
-    pub fn key(method: Method, bucket: &str, key: &str) -> Ask {
-        Ask::new(
+    pub fn key(method: Method, bucket: &str, key: &str) -> StoreRequest {
+        StoreRequest::new(
             method,
             format!("/{}/{}", encode(bucket, false), encode(key, true)),
         )
     }
 
-    pub fn query(mut self, name: &str, value: &str) -> Ask {
+    pub fn query(mut self, name: &str, value: &str) -> StoreRequest {
         let separator = if self.uri.contains('?') { '&' } else { '?' };
         let pair = format!(
             "{separator}{}={}",
@@ -77,32 +77,36 @@ impl Ask {
     }
 
     /// An invalid header value is omitted.
-    pub fn header(mut self, name: &'static str, value: &str) -> Ask {
+    pub fn header(mut self, name: &'static str, value: &str) -> StoreRequest {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers.insert(HeaderName::from_static(name), value);
         }
         self
     }
 
-    pub fn headers(mut self, headers: HeaderMap) -> Ask {
+    pub fn headers(mut self, headers: HeaderMap) -> StoreRequest {
         self.headers.extend(headers);
         self
     }
 
     /// A body that can be read only once. The caller retries the request.
-    pub fn stream(mut self, body: Outgoing, len: u64) -> Ask {
+    pub fn stream(mut self, body: Outgoing, len: u64) -> StoreRequest {
         (self.body, self.len) = (RequestBody::Stream(Some(body)), len);
         self
     }
 
     /// A body that `make` produces for each attempt.
-    pub fn replayable(mut self, make: impl Fn() -> Outgoing + Send + 'static, len: u64) -> Ask {
+    pub fn replayable(
+        mut self,
+        make: impl Fn() -> Outgoing + Send + 'static,
+        len: u64,
+    ) -> StoreRequest {
         (self.body, self.len) = (RequestBody::Replayable(Box::new(make)), len);
         self
     }
 
     /// A document, with the MD5 that some calls need.
-    pub fn xml(self, text: String) -> Ask {
+    pub fn xml(self, text: String) -> StoreRequest {
         let md5 = BASE64.encode(Md5::digest(&text));
         let bytes = Bytes::from(text);
         let len = bytes.len() as u64;
@@ -112,19 +116,19 @@ impl Ask {
     }
 
     /// Marks a request as not idempotent. The caller checks its outcome before it retries.
-    pub fn once(mut self) -> Ask {
+    pub fn once(mut self) -> StoreRequest {
         self.is_idempotent = false;
         self
     }
 
     /// Signs for this service, and with this SHA-256 of the body.
-    pub fn signed_for(mut self, service: &'static str, sha256: Option<String>) -> Ask {
+    pub fn signed_for(mut self, service: &'static str, sha256: Option<String>) -> StoreRequest {
         (self.service, self.sha256) = (service, sha256);
         self
     }
 
     /// Allows a response of up to this many bytes.
-    pub fn response_limit(mut self, bytes: usize) -> Ask {
+    pub fn response_limit(mut self, bytes: usize) -> StoreRequest {
         self.response_limit = bytes;
         self
     }

@@ -4,7 +4,7 @@
 //! * every request ends: it succeeds, fails permanently, or runs out of attempts;
 //! * pauses double up to a limit, have jitter, and use the injected clock.
 //!
-//! Elsewhere: which requests may be repeated (`store`), and the delivery queue that waits for a site that stays down (`lane`).
+//! Elsewhere: which requests may be repeated (`store`), and the delivery queue that waits for a site that stays down (`delivery_queue`).
 
 use std::time::Duration;
 

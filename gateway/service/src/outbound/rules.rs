@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use minikv_base::ids::{BucketId, TenantId};
 use minikv_cluster::kv::{Bucket, FeedToken, KeyChange, Kv, KvError, SharedTable, Versioning};
-use minikv_model::object::notification::{self, Rule};
+use minikv_model::object::notification::{self, NotificationRule};
 use minikv_model::object::s3_event::EventName;
 use tokio::sync::Mutex;
 
@@ -18,17 +18,17 @@ use crate::tenancy::tenant::own_name;
 
 /// A bucket with rules for one target.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Source {
+pub struct SubscribedBucket {
     /// The bucket name as its users know it.
     pub name: String,
     pub owner: String,
     pub has_versions: bool,
     tenant: TenantId,
-    rules: Vec<Rule>,
+    rules: Vec<NotificationRule>,
 }
 
-pub type Sources = BTreeMap<BucketId, Source>;
-pub type ByTarget = BTreeMap<String, Sources>;
+pub type SubscribedBuckets = BTreeMap<BucketId, SubscribedBucket>;
+pub type ByTarget = BTreeMap<String, SubscribedBuckets>;
 
 pub fn by_target(buckets: &[Bucket]) -> ByTarget {
     let mut targets = ByTarget::new();
@@ -43,13 +43,15 @@ pub fn by_target(buckets: &[Bucket]) -> ByTarget {
         for rule in rules {
             let Ok(target) = rule.target() else { continue };
             let sources = targets.entry(target.to_owned()).or_default();
-            let source = sources.entry(bucket.id).or_insert_with(|| Source {
-                name: own_name(&bucket.name).to_owned(),
-                owner: bucket.owner.clone(),
-                has_versions: bucket.versioning != Versioning::Off,
-                tenant: bucket.tenant,
-                rules: Vec::new(),
-            });
+            let source = sources
+                .entry(bucket.id)
+                .or_insert_with(|| SubscribedBucket {
+                    name: own_name(&bucket.name).to_owned(),
+                    owner: bucket.owner.clone(),
+                    has_versions: bucket.versioning != Versioning::Off,
+                    tenant: bucket.tenant,
+                    rules: Vec::new(),
+                });
             source.rules.push(rule);
         }
     }
@@ -57,14 +59,14 @@ pub fn by_target(buckets: &[Bucket]) -> ByTarget {
 }
 
 /// The buckets that may use a target with this restriction.
-pub fn allowed(sources: &Sources, tenants: &AllowedTenants) -> Sources {
+pub fn allowed(sources: &SubscribedBuckets, tenants: &AllowedTenants) -> SubscribedBuckets {
     let mut allowed = sources.clone();
     allowed.retain(|_, source| tenants.allows(source.tenant));
     allowed
 }
 
 /// The earliest feed position at which any of the rules starts.
-pub fn beginning(sources: &Sources) -> FeedToken {
+pub fn beginning(sources: &SubscribedBuckets) -> FeedToken {
     let rules = sources.values().flat_map(|source| &source.rules);
     let since = rules.map(|rule| rule.since.clone());
     since
@@ -73,12 +75,12 @@ pub fn beginning(sources: &Sources) -> FeedToken {
 }
 
 /// How many rules there are.
-pub fn count(sources: &Sources) -> usize {
+pub fn count(sources: &SubscribedBuckets) -> usize {
     sources.values().map(|source| source.rules.len()).sum()
 }
 
 /// Up to `most` bucket names, for messages.
-pub fn names(sources: &Sources, most: usize) -> Vec<String> {
+pub fn names(sources: &SubscribedBuckets, most: usize) -> Vec<String> {
     let names = sources.values().map(|source| source.name.clone());
     names.take(most).collect()
 }
@@ -86,9 +88,9 @@ pub fn names(sources: &Sources, most: usize) -> Vec<String> {
 /// The rule that matches a change. A rule that names the event takes precedence over a `Put` rule
 /// from before cluster version 7.
 pub fn rule_of<'a>(
-    sources: &'a Sources,
+    sources: &'a SubscribedBuckets,
     change: &KeyChange,
-) -> Option<(&'a Source, &'a Rule, EventName)> {
+) -> Option<(&'a SubscribedBucket, &'a NotificationRule, EventName)> {
     let event = EventName::of(change)?;
     let source = sources.get(&change.bucket)?;
     let matching = source.rules.iter().filter(|rule| rule.wants(event, change));
@@ -97,15 +99,15 @@ pub fn rule_of<'a>(
 }
 
 /// A cache of the most recently read rules.
-pub struct KnownRules {
+pub struct NotificationRulesCache {
     kv: Kv,
     /// The rules, with group 0's applied index from before they were read.
     known: Mutex<Option<(u64, Arc<ByTarget>)>>,
 }
 
-impl KnownRules {
-    pub fn new(kv: Kv) -> KnownRules {
-        KnownRules {
+impl NotificationRulesCache {
+    pub fn new(kv: Kv) -> NotificationRulesCache {
+        NotificationRulesCache {
             kv,
             known: Mutex::default(),
         }
@@ -153,10 +155,10 @@ mod tests {
     use super::*;
 
     fn bucket(id: u64, name: &str, targets: &[&str]) -> Bucket {
-        let rule = |target: &&str| Rule {
+        let rule = |target: &&str| NotificationRule {
             id: (*target).to_owned(),
             arn: format!("arn:minikv:sqs::{target}:webhook"),
-            ..Rule::default()
+            ..NotificationRule::default()
         };
         let settings = BucketSettings {
             notifications: targets.iter().map(rule).collect(),
@@ -203,11 +205,11 @@ mod tests {
 
     #[test]
     fn rule_that_names_the_event_takes_precedence_over_an_old_put_rule() {
-        let rule = |event: &str, exact_put| Rule {
+        let rule = |event: &str, exact_put| NotificationRule {
             id: event.to_owned(),
             events: vec![format!("s3:ObjectCreated:{event}")],
             exact_put,
-            ..Rule::default()
+            ..NotificationRule::default()
         };
         let mut sources = by_target(&[bucket(7, "photos", &["a"])])
             .remove("a")

@@ -20,9 +20,9 @@ use minikv_cluster::kv::{KvError, SharedTable};
 
 use super::Outbound;
 use super::definition::Definition;
-use super::lane::Lane;
-use super::progress::{self, Progress};
-use super::rules::{self, Sources};
+use super::delivery_queue::DeliveryQueue;
+use super::progress::{self, DeliveryProgress};
+use super::rules::{self, SubscribedBuckets};
 use super::webhook::Webhook;
 
 /// The maximum delay before a change made on another node is noticed. Nothing is lost, because each
@@ -32,7 +32,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 struct Running {
     /// The target's row when the queue was started.
     definition: Bytes,
-    lane: Arc<Lane>,
+    lane: Arc<DeliveryQueue>,
     work: JoinHandle<()>,
 }
 
@@ -116,13 +116,13 @@ impl Outbound {
         &self,
         name: &str,
         row: Bytes,
-        sources: &Sources,
+        sources: &SubscribedBuckets,
         region: &Arc<str>,
     ) -> Result<Option<Running>, KvError> {
         let kv = &self.inner.kv;
         let (kept, revision) = progress::read(kv, name).await?;
         let kept = kept.unwrap_or_default();
-        let mut progress = Progress {
+        let mut progress = DeliveryProgress {
             // A rule that was deleted and recreated starts no earlier than its recreation.
             token: kept.token.later(&rules::beginning(sources)),
             told: kept.told,
@@ -152,7 +152,13 @@ impl Outbound {
             self.inner.rules.clone(),
         );
         let (counts, at) = (self.counts(name), (progress, revision));
-        let lane = Arc::new(Lane::new(kv.clone(), name, Arc::new(webhook), counts, at));
+        let lane = Arc::new(DeliveryQueue::new(
+            kv.clone(),
+            name,
+            Arc::new(webhook),
+            counts,
+            at,
+        ));
         Ok(Some(Running {
             definition: row,
             work: task::spawn(lane.clone().follow()),

@@ -23,10 +23,10 @@ use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
 
 use super::address::{self, TargetUrl};
-use super::client::{self, Client, Connector};
+use super::client::{self, Connector, OutboundClient};
 use super::proxy::Proxies;
 use super::retry::RetryPolicy;
-use super::store::{Ask, Credentials, Store, StoreError};
+use super::store::{RemoteStore, StoreCredentials, StoreError, StoreRequest};
 use super::tenants::AllowedTenants;
 use super::trust::Trusted;
 use super::{MAX_TRIES, Outbound, too_fast};
@@ -149,7 +149,7 @@ impl Site {
         serde_json::from_slice(row).ok()
     }
 
-    fn store(&self, name: &str, ring: &KeyRing) -> Result<Store, String> {
+    fn store(&self, name: &str, ring: &KeyRing) -> Result<RemoteStore, String> {
         let url = TargetUrl::parse(&self.endpoint).map_err(|error| error.to_string())?;
         let holder = holder(name, &self.endpoint, &self.access_key);
         let secret_key = self.secret_key.open(&holder, ring).map_err(|_| {
@@ -164,14 +164,14 @@ impl Site {
             proxies: Proxies::of(&environment),
             ..Connector::trusting(trusted.unwrap_or_else(Trusted::system))
         };
-        let keys = Credentials {
+        let keys = StoreCredentials {
             access_key: self.access_key.clone(),
             secret_key,
             session_token: None,
         };
         let policy = RetryPolicy::for_transfers(&environment)?;
-        Ok(Store::with(
-            Client::with(url, connector),
+        Ok(RemoteStore::with(
+            OutboundClient::with(url, connector),
             Some(keys),
             self.region.clone(),
             policy,
@@ -204,7 +204,7 @@ impl Outbound {
         Ok((Site::decode(&row).ok_or_else(unreadable)?, row))
     }
 
-    pub(crate) fn store_of(&self, name: &str, site: &Site) -> Result<Store, ChangeError> {
+    pub(crate) fn store_of(&self, name: &str, site: &Site) -> Result<RemoteStore, ChangeError> {
         let ring = self.inner.ring.read().clone();
         site.store(name, &ring).map_err(ChangeError::Invalid)
     }
@@ -214,7 +214,7 @@ impl Outbound {
         &self,
         name: &str,
         tenant: TenantId,
-    ) -> Result<(Store, Bytes), ChangeError> {
+    ) -> Result<(RemoteStore, Bytes), ChangeError> {
         let (site, row) = self.read_site(name).await?;
         if !site.tenants.allows(tenant) {
             return Err(restricted(name));
@@ -339,7 +339,7 @@ impl Outbound {
     pub async fn test_site(&self, name: &str) -> Result<(), SiteError> {
         let (site, _) = self.read_site(name).await?;
         let store = self.store_of(name, &site)?.brief();
-        match store.call(Ask::service(Method::GET)).await {
+        match store.call(StoreRequest::service(Method::GET)).await {
             // The key is valid. It does not need permission to list all buckets.
             Err(refused) if refused.code() == "AccessDenied" => Ok(()),
             asked => Ok(asked.map(drop)?),

@@ -24,10 +24,10 @@ use parking_lot::Mutex;
 use secrecy::{ExposeSecret, SecretString};
 
 use super::address::TargetUrl;
-use super::client::{Client, Outgoing, SendError, whole};
+use super::client::{OutboundClient, Outgoing, SendError, whole};
 use super::redirect::Redirect;
-pub use super::request::Ask;
 use super::request::RequestBody;
+pub use super::request::StoreRequest;
 use super::retry::{Backoff, RetryPolicy, Transient};
 use super::stall::{Activity, ResponseBody};
 use super::xml::Element;
@@ -63,7 +63,7 @@ fn refusal(status: StatusCode, code: &str, message: &str) -> String {
 }
 
 impl StoreError {
-    fn refused(status: StatusCode, Answer { headers, body }: Answer) -> StoreError {
+    fn refused(status: StatusCode, StoreResponse { headers, body }: StoreResponse) -> StoreError {
         let xml = xml_of(&body);
         StoreError::Refused {
             status,
@@ -121,12 +121,12 @@ impl StoreError {
     }
 }
 
-pub struct Answer {
+pub struct StoreResponse {
     pub headers: HeaderMap,
     pub body: Bytes,
 }
 
-impl Answer {
+impl StoreResponse {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
@@ -142,7 +142,7 @@ fn xml_of(body: &[u8]) -> Element {
     text.and_then(Element::parse).unwrap_or_default()
 }
 
-pub struct Credentials {
+pub struct StoreCredentials {
     pub access_key: String,
     pub secret_key: SecretString,
     pub session_token: Option<SecretString>,
@@ -151,7 +151,7 @@ pub struct Credentials {
 /// Where a bucket's requests go, and the region they are signed for.
 #[derive(Clone)]
 struct Route {
-    client: Arc<Client>,
+    client: Arc<OutboundClient>,
     region: String,
 }
 
@@ -168,9 +168,9 @@ struct Attempts {
 }
 
 /// An S3 store. It connects on the first request.
-pub struct Store {
+pub struct RemoteStore {
     /// `None`: requests are not signed.
-    keys: Option<Credentials>,
+    keys: Option<StoreCredentials>,
     policy: RetryPolicy,
     routes: Mutex<Routes>,
     /// Set once the store has responded. Its address is then known to be right, so retries wait out
@@ -178,16 +178,16 @@ pub struct Store {
     is_known: AtomicBool,
 }
 
-impl Store {
+impl RemoteStore {
     /// `region` is used until the store reports another one.
     pub fn with(
-        client: Client,
-        keys: Option<Credentials>,
+        client: OutboundClient,
+        keys: Option<StoreCredentials>,
         region: String,
         policy: RetryPolicy,
-    ) -> Store {
+    ) -> RemoteStore {
         let client = Arc::new(client);
-        Store {
+        RemoteStore {
             keys,
             policy,
             routes: Mutex::new(Routes {
@@ -202,19 +202,19 @@ impl Store {
         self.policy
     }
 
-    pub fn with_policy(self, policy: RetryPolicy) -> Store {
-        Store { policy, ..self }
+    pub fn with_policy(self, policy: RetryPolicy) -> RemoteStore {
+        RemoteStore { policy, ..self }
     }
 
     /// The same store with few attempts, for a check that a client waits for.
-    pub fn brief(self) -> Store {
+    pub fn brief(self) -> RemoteStore {
         let policy = self.policy.brief();
         self.with_policy(policy)
     }
 
     /// Returns the whole response. Any status other than a success is an error. A truncated
     /// response is also retried.
-    pub async fn call(&self, mut ask: Ask) -> Result<Answer, StoreError> {
+    pub async fn call(&self, mut ask: StoreRequest) -> Result<StoreResponse, StoreError> {
         let mut attempts = self.attempts();
         // Some calls respond with 200 before they know their outcome. The content of an object may be anything.
         let may_be_error = ask.method != Method::GET || ask.bucket_and_key().1.is_empty();
@@ -235,12 +235,15 @@ impl Store {
     }
 
     /// Returns after the head of the response; the caller reads the body. Any status other than a success is an error.
-    pub async fn open(&self, mut ask: Ask) -> Result<Response<Incoming>, StoreError> {
+    pub async fn open(&self, mut ask: StoreRequest) -> Result<Response<Incoming>, StoreError> {
         self.begin(&mut ask, &mut self.attempts()).await
     }
 
     /// Sends the request once. Any status is a response.
-    pub async fn try_once(&self, mut ask: Ask) -> Result<(StatusCode, Answer), SendError> {
+    pub async fn try_once(
+        &self,
+        mut ask: StoreRequest,
+    ) -> Result<(StatusCode, StoreResponse), SendError> {
         let (route, timeout) = (self.route(ask.bucket_and_key().0), self.policy.timeout());
         let (head, body) = self.send(&mut ask, &route, timeout).await?.into_parts();
         let status = head.status;
@@ -259,7 +262,7 @@ impl Store {
 
     async fn begin(
         &self,
-        ask: &mut Ask,
+        ask: &mut StoreRequest,
         attempts: &mut Attempts,
     ) -> Result<Response<Incoming>, StoreError> {
         let bucket = ask.bucket_and_key().0.to_owned();
@@ -360,7 +363,7 @@ impl Store {
 
     async fn send(
         &self,
-        ask: &mut Ask,
+        ask: &mut StoreRequest,
         route: &Route,
         timeout: Option<Duration>,
     ) -> Result<Response<Incoming>, SendError> {
@@ -378,7 +381,11 @@ impl Store {
         Ok(response)
     }
 
-    fn request(&self, ask: &mut Ask, route: &Route) -> Result<Request<Outgoing>, SendError> {
+    fn request(
+        &self,
+        ask: &mut StoreRequest,
+        route: &Route,
+    ) -> Result<Request<Outgoing>, SendError> {
         let request = Request::builder().method(ask.method.clone()).uri(&ask.uri);
         let (mut parts, ()) = request.body(()).map_err(SendError::Request)?.into_parts();
         parts.headers = ask.headers.clone();
@@ -427,7 +434,7 @@ impl Store {
 
 impl Routes {
     /// Buckets at the same endpoint share its connections.
-    fn client_for(&self, url: TargetUrl) -> Arc<Client> {
+    fn client_for(&self, url: TargetUrl) -> Arc<OutboundClient> {
         let mut all = std::iter::once(&self.default).chain(self.by_bucket.values());
         match all.find(|route| route.client.url().host_and_port() == url.host_and_port()) {
             Some(route) => route.client.clone(),
@@ -436,8 +443,8 @@ impl Routes {
     }
 }
 
-async fn read(head: Parts, body: ResponseBody, limit: usize) -> Result<Answer, SendError> {
-    Ok(Answer {
+async fn read(head: Parts, body: ResponseBody, limit: usize) -> Result<StoreResponse, SendError> {
+    Ok(StoreResponse {
         body: body.collect(limit).await?,
         headers: head.headers,
     })
@@ -460,7 +467,7 @@ async fn refusal_of(
         Err(error) => return error.into(),
     };
     let headers = head.headers;
-    StoreError::refused(head.status, Answer { headers, body })
+    StoreError::refused(head.status, StoreResponse { headers, body })
 }
 
 /// Looks for the tag first, so that a listing is not parsed twice.

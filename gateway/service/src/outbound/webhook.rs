@@ -14,14 +14,14 @@ use minikv_model::object::s3_event::S3Event;
 use parking_lot::RwLock;
 use secrecy::{ExposeSecret, SecretString};
 
-use super::client::{Client, SendError};
-use super::lane::Receiver;
-use super::rules::{KnownRules, Sources, allowed, rule_of};
+use super::client::{OutboundClient, SendError};
+use super::delivery_queue::Receiver;
+use super::rules::{NotificationRulesCache, SubscribedBuckets, allowed, rule_of};
 use super::tenants::AllowedTenants;
 
 /// Posts JSON to a target, with its token.
 pub struct Post {
-    pub client: Client,
+    pub client: OutboundClient,
     pub token: Option<SecretString>,
 }
 
@@ -45,9 +45,9 @@ pub struct Webhook {
     post: Post,
     tenants: AllowedTenants,
     region: Arc<str>,
-    rules: Arc<KnownRules>,
+    rules: Arc<NotificationRulesCache>,
     /// The buckets whose rules refer to this target.
-    sources: RwLock<Arc<Sources>>,
+    sources: RwLock<Arc<SubscribedBuckets>>,
 }
 
 impl Webhook {
@@ -56,7 +56,7 @@ impl Webhook {
         post: Post,
         tenants: AllowedTenants,
         region: Arc<str>,
-        rules: Arc<KnownRules>,
+        rules: Arc<NotificationRulesCache>,
     ) -> Webhook {
         Webhook {
             target: target.to_owned(),
@@ -73,7 +73,7 @@ impl Webhook {
 impl Receiver for Webhook {
     async fn refresh(&self) -> Result<bool, KvError> {
         let rules = self.rules.now().await?;
-        let none = Sources::new();
+        let none = SubscribedBuckets::new();
         let tenants = self.rules.tenants_of(&self.target).await?;
         if tenants.is_some_and(|tenants| tenants != self.tenants) {
             // The runner replaces this webhook. Until then, events are neither sent nor skipped.

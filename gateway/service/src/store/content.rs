@@ -12,10 +12,10 @@ use futures::{StreamExt, stream};
 use minikv_cluster::kv::{ContentStream, KvError};
 use minikv_model::object::checksum::Claims;
 
-use super::payload::{Payload, PayloadError, Source};
+use super::payload::{Payload, PayloadError, PayloadSource};
 
 /// The bytes of a version that is being read.
-pub enum Content {
+pub enum ContentBytes {
     /// All bytes are in memory.
     Bytes(Bytes),
     /// The first bytes are in memory, and the rest are streamed.
@@ -42,11 +42,11 @@ pub(super) trait Decoder: Send + 'static {
     fn is_done(&self) -> bool;
 }
 
-impl Content {
+impl ContentBytes {
     pub fn len(&self) -> u64 {
         match self {
-            Content::Bytes(bytes) => bytes.len() as u64,
-            Content::Stream { len, .. } => *len,
+            ContentBytes::Bytes(bytes) => bytes.len() as u64,
+            ContentBytes::Stream { len, .. } => *len,
         }
     }
 
@@ -56,11 +56,11 @@ impl Content {
     }
 
     /// Wraps a stream of `len` bytes, where `len` is at least one. Waits for the first bytes.
-    pub(super) async fn begin(mut rest: ContentStream, len: u64) -> Result<Content, KvError> {
+    pub(super) async fn begin(mut rest: ContentStream, len: u64) -> Result<ContentBytes, KvError> {
         let first = rest.next().await.unwrap_or_else(|| Err(short()))?;
         match first.len() as u64 == len {
-            true => Ok(Content::Bytes(first)),
-            false => Ok(Content::Stream { first, rest, len }),
+            true => Ok(ContentBytes::Bytes(first)),
+            false => Ok(ContentBytes::Stream { first, rest, len }),
         }
     }
 
@@ -72,7 +72,7 @@ impl Content {
         decoder: D,
         len: u64,
         key: &str,
-    ) -> Result<Content, KvError> {
+    ) -> Result<ContentBytes, KvError> {
         let state = (self.into_stream(), decoder, key.to_owned());
         let decoded = stream::try_unfold(state, |(mut coded, mut decoder, key)| async move {
             loop {
@@ -87,14 +87,14 @@ impl Content {
                 }
             }
         });
-        Content::begin(decoded.boxed(), len).await
+        ContentBytes::begin(decoded.boxed(), len).await
     }
 
     /// Collects all bytes in memory. Use only for small content.
     pub async fn collect(self) -> Result<Bytes, KvError> {
         match self {
-            Content::Bytes(bytes) => Ok(bytes),
-            Content::Stream {
+            ContentBytes::Bytes(bytes) => Ok(bytes),
+            ContentBytes::Stream {
                 first,
                 mut rest,
                 len,
@@ -111,8 +111,8 @@ impl Content {
 
     fn into_stream(self) -> ContentStream {
         match self {
-            Content::Bytes(bytes) => stream::once(async { Ok(bytes) }).boxed(),
-            Content::Stream { first, rest, .. } => {
+            ContentBytes::Bytes(bytes) => stream::once(async { Ok(bytes) }).boxed(),
+            ContentBytes::Stream { first, rest, .. } => {
                 stream::once(async { Ok(first) }).chain(rest).boxed()
             }
         }
@@ -121,8 +121,8 @@ impl Content {
     /// Converts content that was read into a payload to write, for a copy.
     pub fn into_payload(self) -> Payload {
         match self {
-            Content::Bytes(bytes) => Payload::from_bytes(bytes),
-            Content::Stream { first, rest, len } => Payload::new(
+            ContentBytes::Bytes(bytes) => Payload::from_bytes(bytes),
+            ContentBytes::Stream { first, rest, len } => Payload::new(
                 Reread {
                     first: Some(first),
                     rest,
@@ -146,7 +146,7 @@ struct Reread {
     left: u64,
 }
 
-impl Source for Reread {
+impl PayloadSource for Reread {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
         let next = match self.first.take() {
             Some(first) => Some(Ok(first)),

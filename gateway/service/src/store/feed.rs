@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use minikv_base::env::{clock, task};
 use minikv_cluster::kv::{
-    ChangeFilter, Changed, ChangesError, ChangesPage, FeedToken, KeyChange, Kv,
+    ChangeFilter, ChangeNotifier, ChangesError, ChangesPage, FeedToken, KeyChange, Kv,
 };
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
-use super::Store;
+use super::GatewayStore;
 
 /// Changes read per page.
 const PAGE: usize = 1_000;
@@ -113,7 +113,7 @@ impl Tail {
     }
 }
 
-async fn run(tail: Weak<Tail>, mut news: Changed) {
+async fn run(tail: Weak<Tail>, mut news: ChangeNotifier) {
     while let Some(reader) = tail.upgrade()
         && let Some(from) = reader.next()
     {
@@ -159,7 +159,7 @@ pub struct Follower {
     pages: Option<Pages>,
 }
 
-impl Store {
+impl GatewayStore {
     pub fn follow(&self, filter: ChangeFilter, after: FeedToken) -> Follower {
         Follower {
             tail: self.tail.clone(),

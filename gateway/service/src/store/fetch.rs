@@ -14,23 +14,24 @@ use std::ops::Range;
 use bytes::Bytes;
 use minikv_cluster::kv::{KvError, Version};
 
-use super::Store;
-use super::content::{Content, short};
+use super::GatewayStore;
+use super::content::{ContentBytes, short};
 
 /// A source of bytes from which any range can be read.
 pub trait Stage: Sync {
     /// Reads the bytes in `range`.
-    fn read(&self, range: Range<u64>) -> impl Future<Output = Result<Content, KvError>> + Send;
+    fn read(&self, range: Range<u64>)
+    -> impl Future<Output = Result<ContentBytes, KvError>> + Send;
 }
 
 /// The bytes of a version as they are stored on disk.
-pub struct Stored<'a> {
-    store: &'a Store,
+pub struct StoredBytes<'a> {
+    store: &'a GatewayStore,
     version: &'a Version,
 }
 
-impl Stage for Stored<'_> {
-    async fn read(&self, range: Range<u64>) -> Result<Content, KvError> {
+impl Stage for StoredBytes<'_> {
+    async fn read(&self, range: Range<u64>) -> Result<ContentBytes, KvError> {
         if range.end > self.version.new.size {
             return Err(short());
         }
@@ -38,20 +39,24 @@ impl Stage for Stored<'_> {
     }
 }
 
-impl Store {
+impl GatewayStore {
     /// The first stage of reading a version.
-    pub fn stored<'a>(&'a self, version: &'a Version) -> Stored<'a> {
-        Stored {
+    pub fn stored<'a>(&'a self, version: &'a Version) -> StoredBytes<'a> {
+        StoredBytes {
             store: self,
             version,
         }
     }
 
     /// Reads `range` of a version. The range must be within `0..size`.
-    pub async fn fetch(&self, version: &Version, range: Range<u64>) -> Result<Content, KvError> {
+    pub async fn fetch(
+        &self,
+        version: &Version,
+        range: Range<u64>,
+    ) -> Result<ContentBytes, KvError> {
         let len = range.end - range.start;
         if len == 0 {
-            return Ok(Content::Bytes(Bytes::new()));
+            return Ok(ContentBytes::Bytes(Bytes::new()));
         }
         if version.new.size <= self.kv().inline_limit() as u64
             && let Some(bytes) = self.kv().inline_content(version).await?
@@ -62,10 +67,10 @@ impl Store {
                     "the content length does not match its record".to_owned(),
                 ));
             }
-            return Ok(Content::Bytes(
+            return Ok(ContentBytes::Bytes(
                 bytes.slice(range.start as usize..range.end as usize),
             ));
         }
-        Content::begin(self.kv().content(version, range), len).await
+        ContentBytes::begin(self.kv().content(version, range), len).await
     }
 }

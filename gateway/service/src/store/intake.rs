@@ -31,9 +31,9 @@ use minikv_cluster::kv::{KvError, NewContent, StageWriter};
 use minikv_model::object::checksum::{Algorithm, ChecksumError, Digests, Hasher};
 use minikv_model::object::compression::{Codec, Compression, Packer, is_worth_it};
 use minikv_model::object::encryption::pieces::{Sealer, plain_len, sealed_len};
-use minikv_model::object::put_plan::{PutPlan, TooLarge};
+use minikv_model::object::put_plan::{BodyTooLarge, PutPlan};
 
-use super::Store;
+use super::GatewayStore;
 use super::encoder::Encoder;
 use super::md5::Hashers;
 use super::payload::{Beginning, Payload, PayloadError, join};
@@ -51,7 +51,7 @@ pub enum IntakeError {
     #[error(transparent)]
     Kv(#[from] KvError),
     #[error(transparent)]
-    TooLarge(#[from] TooLarge),
+    TooLarge(#[from] BodyTooLarge),
 }
 
 impl From<PayloadError> for IntakeError {
@@ -102,7 +102,7 @@ impl Coding {
 }
 
 /// A body that is stored but not committed.
-pub struct Taken {
+pub struct StoredBody {
     pub content: NewContent,
     /// Digests of the plain bytes.
     pub digests: Digests,
@@ -110,7 +110,7 @@ pub struct Taken {
     pub compression: Option<Compression>,
 }
 
-impl Taken {
+impl StoredBody {
     /// Bytes after compression and encryption.
     pub fn stored_len(&self) -> u64 {
         match &self.content {
@@ -125,8 +125,8 @@ const SHORTEST: u64 = 256;
 /// Longer bodies are compressed on a blocking thread.
 const AT_ONCE: usize = 16 << 10;
 
-impl Store {
-    /// Stores a body without making it visible. `open` opens a stage for the given length, if
+impl GatewayStore {
+    /// Stores a body without making it visible. `decrypt` opens a stage for the given length, if
     /// known. It is called only if a stage is needed, and before the whole body has arrived.
     pub async fn take<O, F>(
         &self,
@@ -134,7 +134,7 @@ impl Store {
         hashing: Hashing,
         coding: Coding,
         open: O,
-    ) -> Result<Taken, IntakeError>
+    ) -> Result<StoredBody, IntakeError>
     where
         O: FnOnce(Option<u64>) -> F,
         F: Future<Output = Result<StageWriter, KvError>>,
@@ -188,7 +188,7 @@ impl Store {
         codec: Codec,
         sealer: Option<Sealer>,
         open: O,
-    ) -> Result<Taken, IntakeError>
+    ) -> Result<StoredBody, IntakeError>
     where
         O: FnOnce(Option<u64>) -> F,
         F: Future<Output = Result<StageWriter, KvError>>,
@@ -238,7 +238,7 @@ async fn staged(
     encoder: Encoder,
     hashers: &Arc<Hashers>,
     opening: impl Future<Output = Result<StageWriter, KvError>>,
-) -> Result<Taken, IntakeError> {
+) -> Result<StoredBody, IntakeError> {
     // Opens the stage while the first bytes arrive. If that fails, it does not wait for them.
     let (stage, first) = match select(pin!(opening), pin!(payload.begin(BEGINNING))).await {
         Either::Left((stage, reading)) => (stage?, reading.await),
@@ -255,7 +255,7 @@ async fn undeclared<F>(
     hashers: &Arc<Hashers>,
     limit: usize,
     open: impl FnOnce(Option<u64>) -> F,
-) -> Result<Taken, IntakeError>
+) -> Result<StoredBody, IntakeError>
 where
     F: Future<Output = Result<StageWriter, KvError>>,
 {
@@ -278,7 +278,7 @@ async fn finish_packed<O, F>(
     mut payload: Payload,
     mut encoder: Encoder,
     open: O,
-) -> Result<Taken, IntakeError>
+) -> Result<StoredBody, IntakeError>
 where
     O: FnOnce(Option<u64>) -> F,
     F: Future<Output = Result<StageWriter, KvError>>,
@@ -310,7 +310,7 @@ where
             }
         }
     };
-    Ok(Taken {
+    Ok(StoredBody {
         content,
         digests,
         compression: encoded.compression,
@@ -322,7 +322,7 @@ async fn inline(
     len: usize,
     encoder: Encoder,
     hashers: &Hashers,
-) -> Result<Taken, IntakeError> {
+) -> Result<StoredBody, IntakeError> {
     let mut bytes = Bytes::new();
     let mut collected = BytesMut::new();
     while let Some(piece) = payload.next().await {
@@ -352,7 +352,7 @@ fn finish_inline(
     md5: Md5State,
     mut payload: Payload,
     encoder: Encoder,
-) -> Result<Taken, IntakeError> {
+) -> Result<StoredBody, IntakeError> {
     let Encoder {
         mut hasher, sealer, ..
     } = encoder;
@@ -363,7 +363,7 @@ fn finish_inline(
         None => bytes,
         Some(sealer) => sealer.seal_all(&bytes),
     };
-    Ok(Taken {
+    Ok(StoredBody {
         content: NewContent::Inline(bytes),
         digests,
         compression: None,

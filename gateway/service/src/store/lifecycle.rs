@@ -11,23 +11,23 @@ use minikv_cluster::kv::Bucket;
 use minikv_cluster::kv::lifecycle::{Due, Lifecycle, Rank, Rules, StoredVersion, UnreadableRules};
 use minikv_model::object::bucket_settings::ObjectSettings;
 use minikv_model::object::lifecycle;
-use minikv_model::object::lifecycle::due::Subject;
+use minikv_model::object::lifecycle::due::LifecycleCandidate;
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::tags::Tags;
 
 /// Reads rules. Tests use shorter days.
 #[derive(Debug)]
-pub struct Calendar {
+pub struct LifecycleEvaluator {
     day: Duration,
 }
 
-impl Calendar {
-    pub fn new(day: Duration) -> Calendar {
-        Calendar { day }
+impl LifecycleEvaluator {
+    pub fn new(day: Duration) -> LifecycleEvaluator {
+        LifecycleEvaluator { day }
     }
 }
 
-impl Lifecycle for Calendar {
+impl Lifecycle for LifecycleEvaluator {
     fn rules(&self, bucket: &Bucket) -> Result<Option<Arc<dyn Rules>>, UnreadableRules> {
         let settings = ObjectSettings::decode(&bucket.settings);
         let rules = settings.and_then(|settings| settings.lifecycle());
@@ -80,7 +80,7 @@ impl Rules for BucketRules {
             return due.then_some(Due { newer: 0 });
         }
         let tags = Tags::decode(version.tags).ok()?;
-        let subject = Subject {
+        let subject = LifecycleCandidate {
             key,
             tags: &tags,
             size: self.size(version)?,
@@ -116,7 +116,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use minikv_base::ids::{BucketId, TenantId};
     use minikv_model::object::bucket_settings::BucketSettings;
-    use minikv_model::object::lifecycle::{Expiration, Filter, Rule};
+    use minikv_model::object::lifecycle::{BucketLifecycleRule, Expiration, Filter};
 
     use super::*;
 
@@ -134,7 +134,7 @@ mod tests {
         }
     }
 
-    fn rules(rule: Rule) -> Arc<dyn Rules> {
+    fn rules(rule: BucketLifecycleRule) -> Arc<dyn Rules> {
         let settings = BucketSettings {
             lifecycle: Some(lifecycle::Lifecycle {
                 rules: vec![rule],
@@ -142,13 +142,13 @@ mod tests {
             }),
             ..BucketSettings::default()
         };
-        let calendar = Calendar::new(Duration::from_secs(1));
+        let calendar = LifecycleEvaluator::new(Duration::from_secs(1));
         calendar.rules(&bucket(settings.encode())).unwrap().unwrap()
     }
 
     #[test]
     fn unreadable_rules_delete_nothing() {
-        let calendar = Calendar::new(Duration::from_secs(1));
+        let calendar = LifecycleEvaluator::new(Duration::from_secs(1));
         assert!(calendar.rules(&bucket(Bytes::new())).unwrap().is_none());
         let damaged = calendar.rules(&bucket(Bytes::from_static(&[0xff, 1, 2])));
         assert!(
@@ -163,12 +163,12 @@ mod tests {
     /// Unreadable tags or an unreadable record never cause a deletion.
     #[test]
     fn unreadable_version_is_not_deleted() {
-        let rule = Rule {
+        let rule = BucketLifecycleRule {
             enabled: true,
             expiration: Some(Expiration::Days(1)),
-            ..Rule::default()
+            ..BucketLifecycleRule::default()
         };
-        let by_size = Rule {
+        let by_size = BucketLifecycleRule {
             filter: Filter {
                 larger_than: Some(0),
                 ..Filter::default()
@@ -184,7 +184,9 @@ mod tests {
             tags,
             rank: Rank::Newest,
         };
-        let due = |rule: &Rule, aging| rules(rule.clone()).due(1_000_000, &aging).is_some();
+        let due = |rule: &BucketLifecycleRule, aging| {
+            rules(rule.clone()).due(1_000_000, &aging).is_some()
+        };
         assert!(due(&rule, aging(&good, &good)));
         assert!(due(&rule, aging(&bad, &good)), "no rule looks at it");
         assert!(due(&by_size, aging(&good, &good)));

@@ -3,9 +3,9 @@
 
 use minikv_cluster::kv::{Bucket, KvError, Part, Upload, UploadId, Version, VersionSelector};
 
-use super::Store;
+use super::GatewayStore;
 
-impl Store {
+impl GatewayStore {
     /// A bucket's state. `None` is returned only after a linearizable read.
     pub async fn bucket(&self, name: &str) -> Result<Option<Bucket>, KvError> {
         #[cfg(test)]
@@ -72,7 +72,7 @@ pub(crate) struct Lookups {
 }
 
 #[cfg(test)]
-impl Store {
+impl GatewayStore {
     /// The lookups since the last call.
     pub(crate) fn take_lookups(&self) -> Lookups {
         std::mem::take(&mut self.lookups.lock())

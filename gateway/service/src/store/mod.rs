@@ -5,6 +5,7 @@
 //! listing), `lookup`.
 
 mod content;
+mod decrypt;
 mod encoder;
 mod feed;
 mod fetch;
@@ -12,7 +13,6 @@ mod intake;
 pub mod lifecycle;
 mod lookup;
 mod md5;
-mod open;
 pub mod payload;
 mod scan;
 mod staging;
@@ -20,29 +20,29 @@ mod unpack;
 
 use std::sync::Arc;
 
-pub use content::Content;
+pub use content::ContentBytes;
+pub use decrypt::Unsealed;
 pub use feed::{Followed, Follower};
-pub use fetch::{Stage, Stored};
-pub use intake::{Coding, Hashing, IntakeError, Taken};
+pub use fetch::{Stage, StoredBytes};
+pub use intake::{Coding, Hashing, IntakeError, StoredBody};
 #[cfg(test)]
 pub(crate) use lookup::Lookups;
 pub use minikv_base::ids::{BucketId, TenantId, UploadId, VersionId};
 use minikv_cluster::kv::Kv;
 pub use minikv_cluster::kv::{
-    AccountId, Bucket, BucketLock, Change, ChangeCause, ChangeFilter, ChangeKind, ChangesError,
-    Check, Completed, Conditions, CreateBucket, CreateBucketError, Credentials, DefaultRetention,
-    Deleted, FeedToken, KeyChange, KvError, Limit, ListItem, ListPoint, ListRequest, Lock,
-    LockChange, LockMode, MAX_INLINE_TOGETHER, Must, NewContent, NewPart, NewVersion, Part, Period,
-    Recheck, Refusal, Retention, Revision, Room, TenantUsage, TransactWrite, Upload, UploadsItem,
-    UploadsRequest, Usage, Version, VersionSelector, Versioning, Written,
+    AccountId, Bucket, BucketLock, ChangeCause, ChangeFilter, ChangeKind, ChangesError, Check,
+    Completed, Conditions, CreateBucket, CreateBucketError, Credentials, DefaultRetention, Deleted,
+    FeedToken, KeyChange, KeyCondition, KvError, Limit, ListItem, ListPoint, ListRequest, Lock,
+    LockChange, LockMode, MAX_INLINE_TOGETHER, NewContent, NewPart, NewVersion, Part, Period,
+    QuotaAmount, Recheck, Refusal, Retention, Revision, TenantUsage, TransactChange, TransactWrite,
+    Upload, UploadsItem, UploadsRequest, Usage, Version, VersionSelector, Versioning, Written,
 };
-pub use open::Unsealed;
-pub use scan::{Parts, Scanned, ScannedUploads};
+pub use scan::{Scanned, ScannedUploads, UploadPartList};
 pub use unpack::Unpacked;
 
 /// The core, with what the gateway adds to it. Cheap to clone.
 #[derive(Clone)]
-pub struct Store {
+pub struct GatewayStore {
     kv: Kv,
     hashers: Arc<md5::Hashers>,
     /// Shared by all followers of the change feed.
@@ -51,10 +51,10 @@ pub struct Store {
     lookups: Arc<parking_lot::Mutex<lookup::Lookups>>,
 }
 
-impl Store {
-    pub fn local(kv: Kv) -> Store {
+impl GatewayStore {
+    pub fn local(kv: Kv) -> GatewayStore {
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
-        Store {
+        GatewayStore {
             tail: Arc::new(feed::Tail::new(kv.clone())),
             kv,
             hashers: Arc::new(md5::Hashers::new(cores)),
@@ -65,15 +65,15 @@ impl Store {
 
     /// The same store, whose writes call `recheck` before they are replanned for a bucket that
     /// changed.
-    pub fn with_recheck(&self, recheck: Recheck) -> Store {
-        Store {
+    pub fn with_recheck(&self, recheck: Recheck) -> GatewayStore {
+        GatewayStore {
             kv: self.kv.with_recheck(recheck),
             ..self.clone()
         }
     }
 
     /// The same store, whose writes record `origin` in the change feed.
-    pub fn with_origin(mut self, origin: bytes::Bytes) -> Store {
+    pub fn with_origin(mut self, origin: bytes::Bytes) -> GatewayStore {
         self.kv = self.kv.with_origin(origin);
         self
     }

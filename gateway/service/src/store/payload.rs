@@ -1,6 +1,6 @@
 //! The body of a request: its bytes, its declared length, its checksums.
 //!
-//! [`Source`] hides where the bytes come from: a socket, a test or a simulated client. Always true:
+//! [`PayloadSource`] hides where the bytes come from: a socket, a test or a simulated client. Always true:
 //! a payload yields exactly the declared number of bytes, or ends with an error.
 
 use std::collections::VecDeque;
@@ -42,7 +42,7 @@ pub enum PayloadError {
     Source(KvError),
 }
 
-pub trait Source: Send {
+pub trait PayloadSource: Send {
     /// The next bytes, never empty. Not called again after an error or the end.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>>;
 
@@ -53,7 +53,7 @@ pub trait Source: Send {
 }
 
 pub struct Payload {
-    source: Box<dyn Source>,
+    source: Box<dyn PayloadSource>,
     /// Declared length in bytes.
     pub len: Option<u64>,
     /// Checksums that the client sent.
@@ -62,7 +62,7 @@ pub struct Payload {
 
 impl Payload {
     /// `source` must yield exactly `len` bytes or an error.
-    pub fn new(source: impl Source + 'static, len: Option<u64>, claims: Claims) -> Payload {
+    pub fn new(source: impl PayloadSource + 'static, len: Option<u64>, claims: Claims) -> Payload {
         Payload {
             source: Box::new(source),
             len,
@@ -159,7 +159,7 @@ struct Lent {
     taken: Option<Payload>,
 }
 
-impl Source for Lent {
+impl PayloadSource for Lent {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
         if self.taken.is_none() {
             self.taken = self.loan.take();
@@ -178,7 +178,7 @@ impl Source for Lent {
 
 struct Pieces(VecDeque<Bytes>);
 
-impl Source for Pieces {
+impl PayloadSource for Pieces {
     fn poll_next(&mut self, _: &mut Context<'_>) -> Poll<Option<Result<Bytes, PayloadError>>> {
         Poll::Ready(self.0.pop_front().map(Ok))
     }

@@ -7,7 +7,7 @@ use minikv_cluster::kv::{
     Bucket, KvError, ListItem, ListPoint, ListRequest, Part, UploadId, UploadsItem, UploadsRequest,
 };
 
-use super::Store;
+use super::GatewayStore;
 
 #[derive(Debug, Default)]
 pub struct Scanned {
@@ -27,14 +27,14 @@ pub struct ScannedUploads {
 
 /// All parts of an upload at one counter value.
 #[derive(Debug, Default)]
-pub struct Parts {
+pub struct UploadPartList {
     /// The upload's counter while the parts were read.
     pub counter: u64,
     /// Ascending by number.
     pub parts: Vec<Part>,
 }
 
-impl Store {
+impl GatewayStore {
     /// Up to `request.max` entries, 1 to 1000.
     pub async fn scan(
         &self,
@@ -80,9 +80,9 @@ impl Store {
         bucket: &Bucket,
         key: &[u8],
         upload: UploadId,
-    ) -> Result<Parts, KvError> {
+    ) -> Result<UploadPartList, KvError> {
         for _ in 0..16 {
-            let mut all = Parts::default();
+            let mut all = UploadPartList::default();
             let mut after = 0;
             loop {
                 let page = self.kv().parts(bucket, key, upload, after, 1_000).await?;

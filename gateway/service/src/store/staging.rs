@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use minikv_base::env::task;
-use minikv_base::steps::{self, Step};
+use minikv_base::steps::{self, WaitStep};
 use minikv_cluster::kv::{KvError, NewContent, StageWriter};
 use minikv_model::object::checksum::Digests;
 use minikv_model::object::compression::Compression;
-use minikv_model::object::put_plan::{MAX_BODY, TooLarge};
+use minikv_model::object::put_plan::{BodyTooLarge, MAX_BODY};
 
 use super::encoder::{Encoded, Encoder};
-use super::intake::{IntakeError, Taken};
+use super::intake::{IntakeError, StoredBody};
 use super::md5::{Hashers, Md5Stream};
 use super::payload::{Beginning, Payload, PayloadError};
 
@@ -48,13 +48,13 @@ impl Staging {
         mut self,
         mut payload: Payload,
         first: Result<Beginning, PayloadError>,
-    ) -> Result<Taken, IntakeError> {
+    ) -> Result<StoredBody, IntakeError> {
         let pumped = match first {
             Ok(first) => self.pump(&mut payload, first).await,
             Err(error) => Err(error.into()),
         };
         match pumped {
-            Ok((digests, compression)) => Ok(Taken {
+            Ok((digests, compression)) => Ok(StoredBody {
                 content: NewContent::Staged(self.stage.finish().await?),
                 digests,
                 compression,
@@ -93,7 +93,7 @@ impl Staging {
         }
         // Flush first, because the last frame may be hashed with others in the meantime.
         self.stage.flush().await?;
-        hasher.set_md5(steps::waits(Step::Encode, None, self.md5.so_far()).await?);
+        hasher.set_md5(steps::waits(WaitStep::Encode, None, self.md5.so_far()).await?);
         Ok((hasher.finish(&payload.take_trailer())?, compression))
     }
 
@@ -132,10 +132,10 @@ impl Staging {
     }
 
     /// Checks the length of a body that declared none.
-    fn count(&mut self, len: usize) -> Result<(), TooLarge> {
+    fn count(&mut self, len: usize) -> Result<(), BodyTooLarge> {
         self.taken += len as u64;
         if self.taken > MAX_BODY {
-            Err(TooLarge)
+            Err(BodyTooLarge)
         } else {
             Ok(())
         }
@@ -154,7 +154,7 @@ impl Staging {
                 (encoder, sealed)
             }));
         }
-        steps::waits(Step::Encode, None, self.md5.add(frame)).await?;
+        steps::waits(WaitStep::Encode, None, self.md5.add(frame)).await?;
         Ok(())
     }
 
@@ -164,7 +164,7 @@ impl Staging {
         match (self.encoder.take(), self.job.take()) {
             (Some(encoder), _) => Ok(encoder),
             (None, Some(job)) => {
-                let encoded = steps::waits(Step::Encode, None, job).await;
+                let encoded = steps::waits(WaitStep::Encode, None, job).await;
                 let (encoder, sealed) = encoded.map_err(|_| lost())?;
                 if !sealed.is_empty() {
                     self.stage.write(sealed).await?;

@@ -7,21 +7,21 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use minikv_cluster::kv::KvError;
-use minikv_model::object::compression::{BadBlock, Stretch, Tables, Unpacker};
+use minikv_model::object::compression::{BadBlock, CompressedStretch, Tables, Unpacker};
 
-use super::content::{Content, Decoder};
+use super::content::{ContentBytes, Decoder};
 use super::fetch::Stage;
 
 /// The plain bytes of a compressed stage.
 pub struct Unpacked<S> {
     packed: S,
-    stretches: Vec<Stretch>,
+    stretches: Vec<CompressedStretch>,
     key: String,
 }
 
 impl<S: Stage> Unpacked<S> {
     /// `key` is the object's name, for errors.
-    pub fn new(packed: S, stretches: Vec<Stretch>, key: String) -> Unpacked<S> {
+    pub fn new(packed: S, stretches: Vec<CompressedStretch>, key: String) -> Unpacked<S> {
         Unpacked {
             packed,
             stretches,
@@ -33,7 +33,7 @@ impl<S: Stage> Unpacked<S> {
         KvError::Damaged(format!("{}: {what}", self.key))
     }
 
-    async fn read_packed(&self, range: Range<u64>) -> Result<Content, KvError> {
+    async fn read_packed(&self, range: Range<u64>) -> Result<ContentBytes, KvError> {
         let whole: u64 = self.stretches.iter().map(|stretch| stretch.packed).sum();
         if range.start >= range.end || range.end > whole {
             return Err(self.damaged("its compressed content is shorter than its record says"));
@@ -43,10 +43,10 @@ impl<S: Stage> Unpacked<S> {
 }
 
 impl<S: Stage> Stage for Unpacked<S> {
-    async fn read(&self, range: Range<u64>) -> Result<Content, KvError> {
+    async fn read(&self, range: Range<u64>) -> Result<ContentBytes, KvError> {
         let len = range.end - range.start;
         if len == 0 {
-            return Ok(Content::Bytes(Bytes::new()));
+            return Ok(ContentBytes::Bytes(Bytes::new()));
         }
         let tables = Tables::new(self.stretches.iter().copied(), &range);
         let mut tables =

@@ -31,7 +31,7 @@ const MOST: usize = 200_000;
 
 /// Bytes and objects, as quotas count them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Stored(pub u64, pub u64);
+pub struct StoredUsage(pub u64, pub u64);
 
 /// Times are in seconds since 1970.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -41,8 +41,8 @@ pub struct Sample {
     pub requests: u64,
     pub since: u64,
     /// Keyed by ID. IDs are never reused.
-    pub tenants: BTreeMap<u64, Stored>,
-    pub buckets: BTreeMap<u64, Stored>,
+    pub tenants: BTreeMap<u64, StoredUsage>,
+    pub buckets: BTreeMap<u64, StoredUsage>,
 }
 
 impl Sample {
@@ -50,7 +50,7 @@ impl Sample {
     pub fn of(at: u64, (requests, since): (u64, u64), tenants: &[TenantUsage]) -> Sample {
         let stored = |usage: &crate::store::Usage| {
             let counted = usage.counted();
-            Stored(counted.bytes, counted.objects)
+            StoredUsage(counted.bytes, counted.objects)
         };
         let buckets = tenants.iter().flat_map(|tenant| &tenant.buckets);
         Sample {
@@ -92,7 +92,7 @@ impl Sample {
 
 /// The subject of a history.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Whose {
+pub enum HistoryScope {
     Tenants(Vec<TenantId>),
     Bucket(BucketId),
 }
@@ -101,7 +101,7 @@ pub enum Whose {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
     pub at: u64,
-    pub stored: Stored,
+    pub stored: StoredUsage,
     /// From `since` to `at`.
     pub requests: u64,
     pub since: u64,
@@ -179,21 +179,23 @@ impl History {
     }
 
     /// One point per sample. A bucket's usage is zero before its creation.
-    pub fn points(&self, whose: &Whose) -> Vec<Point> {
-        let mut tenants: BTreeMap<u64, Stored> = BTreeMap::new();
-        let mut bucket = Stored::default();
+    pub fn points(&self, whose: &HistoryScope) -> Vec<Point> {
+        let mut tenants: BTreeMap<u64, StoredUsage> = BTreeMap::new();
+        let mut bucket = StoredUsage::default();
         let samples = self.samples.iter();
         let points = samples.map(|sample| {
             let stored = match whose {
-                Whose::Bucket(id) => {
+                HistoryScope::Bucket(id) => {
                     bucket = sample.buckets.get(&id.0).copied().unwrap_or(bucket);
                     bucket
                 }
-                Whose::Tenants(ids) => {
+                HistoryScope::Tenants(ids) => {
                     let changed = sample.tenants.iter();
                     tenants.extend(changed.filter(|(id, _)| ids.contains(&TenantId(**id))));
-                    let add = |sum: Stored, one: &Stored| Stored(sum.0 + one.0, sum.1 + one.1);
-                    tenants.values().fold(Stored::default(), add)
+                    let add = |sum: StoredUsage, one: &StoredUsage| {
+                        StoredUsage(sum.0 + one.0, sum.1 + one.1)
+                    };
+                    tenants.values().fold(StoredUsage::default(), add)
                 }
             };
             Point {
@@ -215,18 +217,20 @@ mod tests {
 
     fn sample(at: u64, requests: u64, buckets: &[(u64, u64)]) -> Sample {
         let sum = buckets.iter().map(|(_, bytes)| bytes).sum();
-        let buckets = buckets.iter().map(|(id, bytes)| (*id, Stored(*bytes, 1)));
-        let buckets: BTreeMap<u64, Stored> = buckets.collect();
+        let buckets = buckets
+            .iter()
+            .map(|(id, bytes)| (*id, StoredUsage(*bytes, 1)));
+        let buckets: BTreeMap<u64, StoredUsage> = buckets.collect();
         Sample {
             at,
             requests,
             since: at - STEP,
-            tenants: BTreeMap::from([(1, Stored(sum, buckets.len() as u64))]),
+            tenants: BTreeMap::from([(1, StoredUsage(sum, buckets.len() as u64))]),
             buckets,
         }
     }
 
-    fn bytes(history: &History, whose: &Whose) -> Vec<(u64, u64)> {
+    fn bytes(history: &History, whose: &HistoryScope) -> Vec<(u64, u64)> {
         let points = history.points(whose).into_iter();
         points.map(|point| (point.at, point.stored.0)).collect()
     }
@@ -238,11 +242,11 @@ mod tests {
         assert!(!history.add(sample(1_200, 0, &[(7, 100), (8, 5)])));
         assert!(history.add(sample(1_800, 2, &[(7, 300), (8, 5)])));
         assert_eq!(history.samples[1].buckets.len(), 1);
-        let idle = bytes(&history, &Whose::Bucket(BucketId(8)));
+        let idle = bytes(&history, &HistoryScope::Bucket(BucketId(8)));
         assert_eq!(idle, [(600, 5), (1_800, 5)]);
-        let all = Whose::Tenants(vec![TenantId(1)]);
+        let all = HistoryScope::Tenants(vec![TenantId(1)]);
         assert_eq!(bytes(&history, &all), [(600, 105), (1_800, 305)]);
-        let others = Whose::Tenants(vec![TenantId(2)]);
+        let others = HistoryScope::Tenants(vec![TenantId(2)]);
         assert_eq!(bytes(&history, &others), [(600, 0), (1_800, 0)]);
     }
 
@@ -253,7 +257,7 @@ mod tests {
         history.add(sample(600, 0, &[(7, 100), (8, 5)]));
         history.add(sample(1_200, 0, &[(8, 5)]));
         assert_eq!(history.samples[0].buckets.len(), 1);
-        let all = Whose::Tenants(vec![TenantId(1)]);
+        let all = HistoryScope::Tenants(vec![TenantId(1)]);
         assert_eq!(bytes(&history, &all), [(600, 105), (1_200, 5)]);
     }
 
@@ -266,7 +270,7 @@ mod tests {
             // The second bucket never changes.
             history.add(sample(began + step * STEP, 1, &[(7, step), (8, 5)]));
         }
-        let points = history.points(&Whose::Bucket(BucketId(7)));
+        let points = history.points(&HistoryScope::Bucket(BucketId(7)));
         let (day, weeks) = (DAY / STEP, (LONGEST - DAY) / LONG_STEP);
         let expected = day + weeks..=day + weeks + 4;
         assert!(
@@ -283,7 +287,7 @@ mod tests {
         assert!(points.windows(2).all(|two| two[0].at == two[1].since));
         let requests: u64 = points.iter().map(|point| point.requests).sum();
         assert_eq!(requests, steps + 1);
-        let idle = bytes(&history, &Whose::Bucket(BucketId(8)));
+        let idle = bytes(&history, &HistoryScope::Bucket(BucketId(8)));
         assert!(idle.iter().all(|(_, bytes)| *bytes == 5));
     }
 
@@ -296,8 +300,8 @@ mod tests {
         }
         let len: usize = history.samples.iter().map(Sample::len).sum();
         assert!((1_000..=2_000).contains(&len), "{len}");
-        let last = history.points(&Whose::Bucket(BucketId(99))).pop();
-        assert_eq!(last.map(|point| point.stored), Some(Stored(50, 1)));
+        let last = history.points(&HistoryScope::Bucket(BucketId(99))).pop();
+        assert_eq!(last.map(|point| point.stored), Some(StoredUsage(50, 1)));
     }
 
     #[test]
@@ -306,7 +310,7 @@ mod tests {
         history.add(sample(600, 0, &[(7, 1)]));
         history.add(sample(7_200, 0, &[(7, 2)]));
         history.add(sample(1_200, 0, &[(7, 3)]));
-        let found = bytes(&history, &Whose::Bucket(BucketId(7)));
+        let found = bytes(&history, &HistoryScope::Bucket(BucketId(7)));
         assert_eq!(found, [(600, 1), (1_200, 3)]);
     }
 
@@ -323,7 +327,7 @@ mod tests {
     fn file_format_is_stable() {
         const GOLDEN: &str = r#"{"samples":[{"at":1798120800,"requests":12,"since":1798120200,"tenants":{"1":[1048576,3]},"buckets":{"7":[1048576,3]}}]}"#;
         let history: History = serde_json::from_str(GOLDEN).unwrap_or_default();
-        let whose = Whose::Bucket(BucketId(7));
+        let whose = HistoryScope::Bucket(BucketId(7));
         assert_eq!(bytes(&history, &whose), [(1_798_120_800, 1 << 20)]);
         assert_eq!(
             serde_json::to_string(&history).ok().as_deref(),

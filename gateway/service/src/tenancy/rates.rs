@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::ids::TenantId;
-use minikv_model::auth::principal::{Principal, Role};
+use minikv_model::auth::principal::{Principal, PrincipalRole};
 use parking_lot::Mutex;
 
 const SECOND: u64 = 1_000_000_000;
@@ -34,7 +34,7 @@ pub struct Rates {
 /// The caller has exceeded its rate limit. It may retry after this time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("Please reduce your request rate.")]
-pub struct TooFast(pub Duration);
+pub struct RateLimited(pub Duration);
 
 impl Rates {
     pub fn new(limits: RateLimits) -> Rates {
@@ -45,8 +45,10 @@ impl Rates {
     }
 
     /// Counts a request from this caller, or rejects it.
-    pub fn take(&self, caller: &Principal) -> Result<(), TooFast> {
-        if (self.keys.interval == 0 && self.tenants.interval == 0) || caller.role == Role::Nobody {
+    pub fn take(&self, caller: &Principal) -> Result<(), RateLimited> {
+        if (self.keys.interval == 0 && self.tenants.interval == 0)
+            || caller.role == PrincipalRole::Nobody
+        {
             return Ok(());
         }
         let now = clock::now().nanos();
@@ -70,7 +72,7 @@ impl<K: Clone + Eq + Hash> Rate<K> {
         }
     }
 
-    fn take(&self, who: &K, now: u64) -> Result<(), TooFast> {
+    fn take(&self, who: &K, now: u64) -> Result<(), RateLimited> {
         if self.interval == 0 {
             return Ok(());
         }
@@ -81,7 +83,7 @@ impl<K: Clone + Eq + Hash> Rate<K> {
         };
         let next = now.max(*until) + self.interval;
         match next - now {
-            ahead if ahead > SECOND => Err(TooFast(Duration::from_nanos(ahead - SECOND))),
+            ahead if ahead > SECOND => Err(RateLimited(Duration::from_nanos(ahead - SECOND))),
             _ => {
                 *until = next;
                 Ok(())
@@ -112,7 +114,7 @@ mod tests {
             "idle time earns at most one second's burst"
         );
         let refused = rate.take(&"a".to_owned(), start + 60 * SECOND);
-        assert_eq!(refused, Err(TooFast(Duration::from_millis(10))));
+        assert_eq!(refused, Err(RateLimited(Duration::from_millis(10))));
     }
 
     #[test]

@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use minikv_model::auth::principal::{Principal, Role};
+use minikv_model::auth::principal::{Principal, PrincipalRole};
 use serde::{Deserialize, Serialize};
 
 /// Whether a tenant belongs to the server itself, like the one that stores the audit trail. Such a
@@ -55,7 +55,7 @@ pub fn directory_name<'a>(who: &Principal, name: &'a str) -> Option<Cow<'a, str>
 
 /// Root manages all buckets, and uses their directory names.
 fn is_root(who: &Principal) -> bool {
-    who.role == Role::Root
+    who.role == PrincipalRole::Root
 }
 
 /// The tenant's own name for the bucket whose directory name is `name`.

@@ -31,13 +31,13 @@ struct Parent {
 
 /// Generates span IDs. They are random enough not to collide with those of another process, and
 /// need no system call.
-pub struct Numbers {
+pub struct SpanIdGenerator {
     next: AtomicU64,
 }
 
-impl Numbers {
-    pub fn new() -> Numbers {
-        Numbers {
+impl SpanIdGenerator {
+    pub fn new() -> SpanIdGenerator {
+        SpanIdGenerator {
             next: AtomicU64::new(random::u64()),
         }
     }
@@ -60,7 +60,7 @@ pub fn mixed(number: u64) -> u64 {
 }
 
 /// The span of a request. `None`: it is not traced.
-pub fn span(headers: &HeaderMap, sampler: Sampler, numbers: &Numbers) -> Option<Box<Span>> {
+pub fn span(headers: &HeaderMap, sampler: Sampler, numbers: &SpanIdGenerator) -> Option<Box<Span>> {
     let parent = parent(headers);
     let trace = match &parent {
         Some(parent) => parent.trace,
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn request_joins_the_trace_of_its_caller() {
-        let numbers = Numbers::new();
+        let numbers = SpanIdGenerator::new();
         let sent = headers(&format!("00-{TRACE}-00f067aa0ba902b7-01"));
         let joined = span(&sent, ALL, &numbers).unwrap();
         assert_eq!(format!("{:032x}", joined.trace), TRACE);
@@ -182,7 +182,7 @@ mod tests {
             let mut sent = headers("x");
             sent.insert("traceparent", value);
             assert_eq!(parent(&sent), None, "{bad}");
-            let begun = span(&sent, ALL, &Numbers::new()).unwrap();
+            let begun = span(&sent, ALL, &SpanIdGenerator::new()).unwrap();
             assert_eq!((begun.parent, &*begun.state), (None, ""), "{bad}");
         }
         let later = headers(&format!("01-{TRACE}-{own}-01-more"));
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn sampling_follows_the_configured_ratio() {
-        let numbers = Numbers::new();
+        let numbers = SpanIdGenerator::new();
         let traced = |ratio| {
             let sampler = Sampler {
                 asks_parent: true,

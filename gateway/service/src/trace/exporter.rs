@@ -21,11 +21,11 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;
 
-use super::context::{Numbers, Span, span};
+use super::context::{Span, SpanIdGenerator, span};
 use super::otlp::{self, Resource, Writer};
-use super::{Handled, Named};
+use super::{BucketKeyResolver, RequestRecord};
 use crate::outbound::address::TargetUrl;
-use crate::outbound::client::{Client, SendError};
+use crate::outbound::client::{OutboundClient, SendError};
 
 /// Maximum requests per message.
 const MAX_TOGETHER: usize = 512;
@@ -35,7 +35,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Requests whose traces were sent or dropped since startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Counts {
+pub struct ExportCounts {
     pub sent: u64,
     pub lost: u64,
 }
@@ -46,10 +46,10 @@ pub struct Exporter(Arc<Inner>);
 struct Inner {
     telemetry: Telemetry,
     resource: Resource,
-    named: Arc<Named>,
+    named: Arc<BucketKeyResolver>,
     scheme: &'static str,
-    numbers: Numbers,
-    queue: Mutex<VecDeque<Handled>>,
+    numbers: SpanIdGenerator,
+    queue: Mutex<VecDeque<RequestRecord>>,
     /// Notified when a message is full or the server is stopping.
     is_due: Notify,
     stopping: AtomicBool,
@@ -64,7 +64,7 @@ impl Exporter {
         telemetry: &Telemetry,
         node: u64,
         https: bool,
-        named: Arc<Named>,
+        named: Arc<BucketKeyResolver>,
     ) -> Option<Exporter> {
         let url = match TargetUrl::parse(telemetry.endpoint.as_deref()?) {
             Ok(url) => url,
@@ -86,7 +86,7 @@ impl Exporter {
             resource: otlp::resource(&resource),
             named,
             scheme: if https { "https" } else { "http" },
-            numbers: Numbers::new(),
+            numbers: SpanIdGenerator::new(),
             queue: Mutex::default(),
             is_due: Notify::new(),
             stopping: AtomicBool::new(false),
@@ -94,7 +94,7 @@ impl Exporter {
             sent: AtomicU64::new(0),
             lost: AtomicU64::new(0),
         }));
-        task::spawn(exporter.clone().run(Client::new(url)));
+        task::spawn(exporter.clone().run(OutboundClient::new(url)));
         Some(exporter)
     }
 
@@ -102,7 +102,7 @@ impl Exporter {
         span(headers, self.0.telemetry.sampler, &self.0.numbers)
     }
 
-    pub fn add(&self, request: &Handled) {
+    pub fn add(&self, request: &RequestRecord) {
         let request = request.clone();
         let mut queue = self.0.queue.lock();
         if queue.len() >= self.0.telemetry.max_queue {
@@ -116,8 +116,8 @@ impl Exporter {
         }
     }
 
-    pub fn counts(&self) -> Counts {
-        Counts {
+    pub fn counts(&self) -> ExportCounts {
+        ExportCounts {
             sent: self.0.sent.load(Ordering::Relaxed),
             lost: self.0.lost.load(Ordering::Relaxed),
         }
@@ -140,7 +140,7 @@ impl Exporter {
         self.0.stopping.load(Ordering::Acquire)
     }
 
-    async fn run(self, client: Client) {
+    async fn run(self, client: OutboundClient) {
         let mut is_failing = false;
         loop {
             let is_last = self.is_stopping();
@@ -172,13 +172,17 @@ impl Exporter {
         }
     }
 
-    fn next(&self) -> Option<Vec<Handled>> {
+    fn next(&self) -> Option<Vec<RequestRecord>> {
         let mut queue = self.0.queue.lock();
         let count = queue.len().min(MAX_TOGETHER);
         (count > 0).then(|| queue.drain(..count).collect())
     }
 
-    async fn send(&self, client: &Client, requests: &[Handled]) -> Result<(), SendError> {
+    async fn send(
+        &self,
+        client: &OutboundClient,
+        requests: &[RequestRecord],
+    ) -> Result<(), SendError> {
         let writer = Writer {
             resource: &self.0.resource,
             named: &*self.0.named,

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use context::Span;
-pub use exporter::Counts;
+pub use exporter::ExportCounts;
 use exporter::Exporter;
 use http::header::HOST;
 use http::{Method, Request};
@@ -33,7 +33,7 @@ use minikv_model::auth::caller::ClientAddress;
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::Telemetry;
 use recent::Recent;
-pub use recent::{KEPT, Memory};
+pub use recent::{KEPT, RecentCoverage};
 
 use crate::tenancy::audit::record::{Traffic, cut};
 
@@ -41,11 +41,11 @@ use crate::tenancy::audit::record::{Traffic, cut};
 pub const MESSAGE: &str = "message";
 
 /// Extracts a request's bucket and key from its host and path.
-pub type Named = dyn Fn(&str, &str) -> (String, String) + Send + Sync;
+pub type BucketKeyResolver = dyn Fn(&str, &str) -> (String, String) + Send + Sync;
 
 /// The record of a request, created when its head arrives. Cheap: three allocations.
 #[derive(Clone, Debug)]
-pub struct Handled {
+pub struct RequestRecord {
     pub recording: Arc<Recording>,
     pub method: Method,
     /// As it was sent.
@@ -78,7 +78,7 @@ pub struct Handled {
 pub struct Requests {
     recent: Recent,
     exporter: Option<Exporter>,
-    named: Arc<Named>,
+    named: Arc<BucketKeyResolver>,
 }
 
 impl Default for Requests {
@@ -91,7 +91,12 @@ impl Default for Requests {
 
 impl Requests {
     /// `node`: this server's ID in the resource of its traces.
-    pub fn start(telemetry: &Telemetry, node: u64, https: bool, named: Arc<Named>) -> Requests {
+    pub fn start(
+        telemetry: &Telemetry,
+        node: u64,
+        https: bool,
+        named: Arc<BucketKeyResolver>,
+    ) -> Requests {
         Requests {
             recent: Recent::default(),
             exporter: Exporter::start(telemetry, node, https, named.clone()),
@@ -99,12 +104,12 @@ impl Requests {
         }
     }
 
-    pub fn begin<B>(&self, request: &Request<B>) -> Box<Handled> {
+    pub fn begin<B>(&self, request: &Request<B>) -> Box<RequestRecord> {
         let host = request.headers().get(HOST);
         let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
         let client = request.extensions().get::<ClientAddress>();
         let exporter = self.exporter.as_ref();
-        Box::new(Handled {
+        Box::new(RequestRecord {
             recording: Recording::begin(),
             method: request.method().clone(),
             host: cut(host).into(),
@@ -124,7 +129,7 @@ impl Requests {
         })
     }
 
-    pub fn end(&self, handled: Box<Handled>) {
+    pub fn end(&self, handled: Box<RequestRecord>) {
         if let (Some(exporter), Some(_)) = (&self.exporter, &handled.span) {
             exporter.add(&handled);
         }
@@ -135,16 +140,16 @@ impl Requests {
     }
 
     /// Finds a recent request.
-    pub fn find(&self, number: u64) -> Option<Handled> {
+    pub fn find(&self, number: u64) -> Option<RequestRecord> {
         self.recent.find(number)
     }
 
-    pub fn memory(&self) -> Memory {
+    pub fn memory(&self) -> RecentCoverage {
         self.recent.memory()
     }
 
     /// Bucket and key, as the request names them. Either may be empty.
-    pub fn names(&self, handled: &Handled) -> (String, String) {
+    pub fn names(&self, handled: &RequestRecord) -> (String, String) {
         handled.names(&*self.named)
     }
 
@@ -153,7 +158,7 @@ impl Requests {
     }
 
     /// How many traces the collector accepted, and how many were dropped.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> ExportCounts {
         let counts = self.exporter.as_ref().map(Exporter::counts);
         counts.unwrap_or_default()
     }
@@ -166,8 +171,8 @@ impl Requests {
     }
 }
 
-impl Handled {
-    fn names(&self, named: &Named) -> (String, String) {
+impl RequestRecord {
+    fn names(&self, named: &BucketKeyResolver) -> (String, String) {
         match &self.named {
             Some(named) => (**named).clone(),
             None => named(&self.host, &self.path),

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use minikv_base::env::clock::Instant;
-use minikv_base::steps::Line;
+use minikv_base::steps::StepTiming;
 use prost::Message;
 
 use super::context::{Span as Context, mixed};
-use super::{Handled, Named};
+use super::{BucketKeyResolver, RequestRecord};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportRequest {
@@ -152,7 +152,7 @@ pub fn resource(attributes: &BTreeMap<String, String>) -> Resource {
 /// Converts requests into spans.
 pub struct Writer<'a> {
     pub resource: &'a Resource,
-    pub named: &'a Named,
+    pub named: &'a BucketKeyResolver,
     pub scheme: &'static str,
     /// The same moment on the monotonic clock and the wall clock.
     pub now: Instant,
@@ -160,7 +160,7 @@ pub struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub fn message(&self, requests: &[Handled]) -> ExportRequest {
+    pub fn message(&self, requests: &[RequestRecord]) -> ExportRequest {
         let spans = requests.iter().flat_map(|request| {
             let span = request.span.as_deref();
             span.map_or_else(Vec::new, |span| self.spans(request, span))
@@ -179,7 +179,7 @@ impl Writer<'_> {
         }
     }
 
-    fn spans(&self, request: &Handled, context: &Context) -> Vec<Span> {
+    fn spans(&self, request: &RequestRecord, context: &Context) -> Vec<Span> {
         let ago = self.now.since(request.recording.began());
         let began = nanos(Duration::from_millis(self.now_unix_ms)).saturating_sub(nanos(ago));
         let at = |after: Duration| began + nanos(after);
@@ -221,7 +221,7 @@ impl Writer<'_> {
         std::iter::once(root).chain(steps).collect()
     }
 
-    fn attributes(&self, request: &Handled) -> Vec<KeyValue> {
+    fn attributes(&self, request: &RequestRecord) -> Vec<KeyValue> {
         let mut all = vec![
             attribute("http.request.method", request.method.as_str()),
             attribute("url.scheme", self.scheme),
@@ -260,7 +260,7 @@ impl Writer<'_> {
 }
 
 /// A low-cardinality span name, as OpenTelemetry requires.
-fn name(request: &Handled) -> String {
+fn name(request: &RequestRecord) -> String {
     match &request.route {
         Some(route) => format!("{} {route}", request.method),
         None => request.api.to_owned(),
@@ -268,7 +268,7 @@ fn name(request: &Handled) -> String {
 }
 
 /// A rejection (4xx) is not a server error.
-fn status(request: &Handled) -> Option<Status> {
+fn status(request: &RequestRecord) -> Option<Status> {
     let message = match request.status {
         0 => "ClientLeft",
         500.. => request.error.unwrap_or("InternalError"),
@@ -280,7 +280,7 @@ fn status(request: &Handled) -> Option<Status> {
     })
 }
 
-fn of_step(line: &Line) -> Vec<KeyValue> {
+fn of_step(line: &StepTiming) -> Vec<KeyValue> {
     let mut all = Vec::new();
     if let Some(group) = line.group {
         all.push(attribute("minikv.group", u64::from(group.0)));

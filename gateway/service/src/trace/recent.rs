@@ -11,7 +11,7 @@ use std::time::Duration;
 use minikv_base::env::clock::{self, Instant};
 use parking_lot::Mutex;
 
-use super::Handled;
+use super::RequestRecord;
 
 /// Requests kept of each kind.
 pub const KEPT: usize = 1024;
@@ -25,7 +25,7 @@ pub struct Recent {
 
 /// How far back the kept requests reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Memory {
+pub struct RecentCoverage {
     /// Failed or slow requests.
     pub notable: Duration,
     pub others: Duration,
@@ -42,7 +42,7 @@ impl Default for Recent {
 }
 
 struct Ring {
-    places: Box<[Mutex<Option<Box<Handled>>>]>,
+    places: Box<[Mutex<Option<Box<RequestRecord>>>]>,
     next: AtomicUsize,
 }
 
@@ -56,17 +56,17 @@ impl Default for Ring {
 }
 
 impl Ring {
-    fn add(&self, handled: Box<Handled>) {
+    fn add(&self, handled: Box<RequestRecord>) {
         let place = self.next.fetch_add(1, Ordering::Relaxed) % KEPT;
         // The replaced entry is dropped after the lock is released.
         let _before = self.places[place].lock().replace(handled);
     }
 
-    fn find(&self, number: u64) -> Option<Handled> {
+    fn find(&self, number: u64) -> Option<RequestRecord> {
         self.places.iter().find_map(|place| {
             let place = place.lock();
             let found = place.as_ref()?;
-            (found.recording.number() == number).then(|| Handled::clone(found))
+            (found.recording.number() == number).then(|| RequestRecord::clone(found))
         })
     }
 
@@ -74,13 +74,13 @@ impl Ring {
     fn since(&self) -> Option<Instant> {
         let next = self.next.load(Ordering::Relaxed);
         let oldest = self.places[next % KEPT].lock();
-        let ended = |oldest: &Handled| oldest.recording.began() + oldest.took;
+        let ended = |oldest: &RequestRecord| oldest.recording.began() + oldest.took;
         oldest.as_deref().map(ended)
     }
 }
 
 impl Recent {
-    pub fn add(&self, handled: Box<Handled>) {
+    pub fn add(&self, handled: Box<RequestRecord>) {
         let is_notable = handled.status == 0
             || (handled.status >= 400 && handled.status != 404)
             || handled.answered_after >= SLOW;
@@ -91,14 +91,14 @@ impl Recent {
         ring.add(handled);
     }
 
-    pub fn find(&self, number: u64) -> Option<Handled> {
+    pub fn find(&self, number: u64) -> Option<RequestRecord> {
         let found = self.notable.find(number);
         found.or_else(|| self.others.find(number))
     }
 
-    pub fn memory(&self) -> Memory {
+    pub fn memory(&self) -> RecentCoverage {
         let known = |ring: &Ring| ring.since().unwrap_or(self.begun).elapsed();
-        Memory {
+        RecentCoverage {
             notable: known(&self.notable),
             others: known(&self.others),
         }

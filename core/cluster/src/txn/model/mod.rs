@@ -18,15 +18,15 @@ use std::collections::BTreeSet;
 use minikv_base::ids::{BucketId, GroupId, TxnId, VShard};
 use minikv_base::types::{VersionSelector, Versioning};
 use minikv_proto::entry as wire;
-use minikv_state::answer::{Answer, Done};
+use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::{self, Body, Entry};
 use minikv_state::intent::{TxnRef, TxnState, txn_name};
 use minikv_state::read::{self, Decisions, Lookup};
 use minikv_state::tests::world::{World, described};
 
-use super::coordinator::{Coordinator, Event, Outcome, Step};
+use super::coordinator::{Coordinator, CoordinatorStep, Event, TxnOutcome};
 use super::participant::Vote;
-use super::recovery::{Known, Next, next_step};
+use super::recovery::{ObservedTxn, RecoveryStep, next_step};
 
 mod search;
 
@@ -51,7 +51,7 @@ struct Faults {
 struct Run {
     txn: TxnRef,
     coordinator: Option<Coordinator>,
-    outcome: Option<Outcome>,
+    outcome: Option<TxnOutcome>,
     /// In each group: the session of its gateway, the next sequence, and the open ones.
     sessions: [(u64, u64, BTreeSet<u64>); 2],
 }
@@ -63,7 +63,7 @@ enum Message {
     Entry {
         run: usize,
         group: usize,
-        step: Step,
+        step: CoordinatorStep,
         entry: Box<Entry>,
         payload: usize,
         counts: bool,
@@ -135,16 +135,16 @@ impl Model {
 
     // ---- the driver ----
 
-    fn send(&mut self, run: usize, steps: Vec<Step>) {
+    fn send(&mut self, run: usize, steps: Vec<CoordinatorStep>) {
         for step in steps {
             let home = at(self.runs[run].txn.id.coordinator);
             let (group, counts) = match &step {
-                Step::Begin => (home, true),
-                Step::Commit => (home, true),
-                Step::Abort | Step::Drop => (home, false),
-                Step::Prepare(group) => (at(*group), true),
-                Step::Finish(group, _) => (at(*group), false),
-                Step::Resolve(group, _) => (at(*group), false),
+                CoordinatorStep::Begin => (home, true),
+                CoordinatorStep::Commit => (home, true),
+                CoordinatorStep::Abort | CoordinatorStep::Drop => (home, false),
+                CoordinatorStep::Prepare(group) => (at(*group), true),
+                CoordinatorStep::Finish(group, _) => (at(*group), false),
+                CoordinatorStep::Resolve(group, _) => (at(*group), false),
             };
             let (body, payload) = self.body(run, group, &step);
             let mut entry = Entry {
@@ -157,7 +157,7 @@ impl Model {
                 let (session, next, open) = &mut self.runs[run].sessions[group];
                 // The sequence of `pending` identifies the transaction, so it stays the same when
                 // `pending` is proposed again.
-                let sequence = if step == Step::Begin {
+                let sequence = if step == CoordinatorStep::Begin {
                     1
                 } else {
                     (*next).max(2)
@@ -182,7 +182,7 @@ impl Model {
         }
     }
 
-    fn body(&self, run: usize, group: usize, step: &Step) -> (Option<Body>, usize) {
+    fn body(&self, run: usize, group: usize, step: &CoordinatorStep) -> (Option<Body>, usize) {
         let txn = &self.runs[run].txn;
         let name = Some(txn_name(txn.id));
         let data = format!("t{run}");
@@ -203,7 +203,7 @@ impl Model {
             })
         };
         match step {
-            Step::Begin => {
+            CoordinatorStep::Begin => {
                 let pending = wire::Pending {
                     txn: Some(txn.to_row()),
                     deadline_ms: 0,
@@ -211,35 +211,35 @@ impl Model {
                 };
                 (Some(Body::Pending(pending)), data.len())
             }
-            Step::Prepare(_) => (
+            CoordinatorStep::Prepare(_) => (
                 Some(Body::Prepare(wire::Prepare {
                     txn: Some(txn.to_row()),
                     part: part(),
                 })),
                 data.len(),
             ),
-            Step::Commit => (Some(Body::Commit(wire::Commit { txn: name })), 0),
-            Step::Abort => (
+            CoordinatorStep::Commit => (Some(Body::Commit(wire::Commit { txn: name })), 0),
+            CoordinatorStep::Abort => (
                 Some(Body::Aborted(wire::Aborted {
                     txn: Some(txn.to_row()),
                 })),
                 0,
             ),
-            Step::Finish(_, committed) => (
+            CoordinatorStep::Finish(_, committed) => (
                 Some(Body::Finish(wire::Finish {
                     txn: name,
                     committed: *committed,
                 })),
                 0,
             ),
-            Step::Drop => (
+            CoordinatorStep::Drop => (
                 Some(Body::DropTxn(wire::DropTxn {
                     txn: name,
                     confirmed: vec![1, 2],
                 })),
                 0,
             ),
-            Step::Resolve(..) => (None, 0),
+            CoordinatorStep::Resolve(..) => (None, 0),
         }
     }
 
@@ -254,7 +254,7 @@ impl Model {
             Message::Entry {
                 run,
                 group,
-                step: Step::Resolve(at_group, other),
+                step: CoordinatorStep::Resolve(at_group, other),
                 ..
             } => {
                 self.recover(group, &other.0, false);
@@ -271,16 +271,18 @@ impl Model {
                 assert_eq!(entry.payload_len as usize, payload);
                 let answer = self.commit(run, group, &entry);
                 let event = match step {
-                    Step::Begin | Step::Prepare(_) => {
+                    CoordinatorStep::Begin | CoordinatorStep::Prepare(_) => {
                         Some(Event::Voted(GROUPS[group], Vote::of(answer.clone()).0))
                     }
-                    Step::Commit | Step::Abort => Some(Event::Decided(decided(&answer))),
-                    Step::Finish(of, _) => Some(Event::Finished(of)),
-                    Step::Drop | Step::Resolve(..) => None,
+                    CoordinatorStep::Commit | CoordinatorStep::Abort => {
+                        Some(Event::Decided(decided(&answer)))
+                    }
+                    CoordinatorStep::Finish(of, _) => Some(Event::Finished(of)),
+                    CoordinatorStep::Drop | CoordinatorStep::Resolve(..) => None,
                 };
                 // A retryable result leaves its sequence open, and the same step is redelivered
                 // under it.
-                if let (Some(command), Answer::Done(_) | Answer::Refused(_)) =
+                if let (Some(command), ApplyResult::Done(_) | ApplyResult::Refused(_)) =
                     (entry.command, &answer)
                 {
                     self.runs[run].sessions[group].2.remove(&command.sequence);
@@ -307,7 +309,7 @@ impl Model {
         let reaction = machine.on(event);
         if let Some(outcome) = reaction.outcome {
             assert!(self.runs[run].outcome.is_none(), "answered twice");
-            let again = matches!(outcome, Outcome::Retry { .. }) && self.faults.retries > 0;
+            let again = matches!(outcome, TxnOutcome::Retry { .. }) && self.faults.retries > 0;
             self.runs[run].outcome = Some(outcome);
             if again {
                 self.faults.retries -= 1;
@@ -322,7 +324,7 @@ impl Model {
     }
 
     /// Commits and applies an entry.
-    fn commit(&mut self, run: usize, group: usize, entry: &Entry) -> Answer {
+    fn commit(&mut self, run: usize, group: usize, entry: &Entry) -> ApplyResult {
         let name = self.runs[run].txn.id;
         let committed_before = self.record(name) == Some(TxnState::Committed);
         let answer = self.groups[group].apply(entry).answer;
@@ -344,14 +346,14 @@ impl Model {
             .unwrap()
             .is_some();
         let known = match self.record(txn.id) {
-            Some(state) => Known::Record(state),
-            None if there => Known::NoRecordButIntent,
+            Some(state) => ObservedTxn::Record(state),
+            None if there => ObservedTxn::NoRecordButIntent,
             None => return,
         };
         let committed = match next_step(known, may_wait) {
-            Next::Wait | Next::CheckIntent => return,
-            Next::Finish { committed } => committed,
-            Next::Abort => {
+            RecoveryStep::Wait | RecoveryStep::CheckIntent => return,
+            RecoveryStep::Finish { committed } => committed,
+            RecoveryStep::Abort => {
                 let body = Body::Aborted(wire::Aborted {
                     txn: Some(txn.to_row()),
                 });
@@ -374,7 +376,7 @@ impl Model {
             choices.push(Choice::Deliver(n));
             let (copied, lost) = match message {
                 Message::Entry { counts, step, .. } => {
-                    (!matches!(step, Step::Resolve(..)), *counts)
+                    (!matches!(step, CoordinatorStep::Resolve(..)), *counts)
                 }
                 Message::Event { event, .. } => {
                     (false, matches!(event, Event::Voted(..) | Event::Decided(_)))
@@ -426,7 +428,7 @@ impl Model {
                     Message::Entry {
                         run, group, step, ..
                     } => match step {
-                        Step::Commit => (run, Event::Decided(None)),
+                        CoordinatorStep::Commit => (run, Event::Decided(None)),
                         _ => (run, Event::Voted(GROUPS[group], Vote::Unknown)),
                     },
                     Message::Event {
@@ -505,8 +507,8 @@ impl Model {
         }
         for (n, run) in self.runs.iter().enumerate() {
             match &run.outcome {
-                Some(Outcome::Committed) => assert!(self.committed.contains(&n)),
-                Some(Outcome::Unknown) | None => {}
+                Some(TxnOutcome::Committed) => assert!(self.committed.contains(&n)),
+                Some(TxnOutcome::Unknown) | None => {}
                 Some(_) => assert!(
                     !self.committed.contains(&n),
                     "committed, but reported as not committed"
@@ -612,10 +614,10 @@ fn at(group: GroupId) -> usize {
     usize::from(group.0) - 1
 }
 
-fn decided(answer: &Answer) -> Option<TxnState> {
+fn decided(answer: &ApplyResult) -> Option<TxnState> {
     match answer {
-        Answer::Done(Done::Txn(state)) => Some(*state),
-        Answer::Refused(minikv_base::types::Refusal::Aborted) => Some(TxnState::Aborted),
+        ApplyResult::Done(Done::Txn(state)) => Some(*state),
+        ApplyResult::Refused(minikv_base::types::Refusal::Aborted) => Some(TxnState::Aborted),
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use minikv_state::tests::world::Dice;
 
 use super::{Choice, Faults, Model};
-use crate::txn::coordinator::Outcome;
+use crate::txn::coordinator::TxnOutcome;
 
 /// Tries every order. Returns the number of distinct states, and how many runs ended with each
 /// combination of outcomes.
@@ -39,15 +39,15 @@ fn explore(transactions: usize, faults: Faults) -> (usize, BTreeMap<String, usiz
     (seen.len(), ends)
 }
 
-fn name_of(outcome: Option<&Outcome>) -> &'static str {
+fn name_of(outcome: Option<&TxnOutcome>) -> &'static str {
     match outcome {
         None => "dead",
-        Some(Outcome::Committed) => "committed",
-        Some(Outcome::Refused(..)) => "refused",
-        Some(Outcome::Retry { .. }) => "retry",
-        Some(Outcome::NoRoom(_)) => "no space",
-        Some(Outcome::Unreachable(_)) => "unreachable",
-        Some(Outcome::Unknown) => "unknown",
+        Some(TxnOutcome::Committed) => "committed",
+        Some(TxnOutcome::Refused(..)) => "refused",
+        Some(TxnOutcome::Retry { .. }) => "retry",
+        Some(TxnOutcome::NoRoom(_)) => "no space",
+        Some(TxnOutcome::Unreachable(_)) => "unreachable",
+        Some(TxnOutcome::Unknown) => "unknown",
     }
 }
 

@@ -7,33 +7,39 @@
 use std::sync::Arc;
 
 use minikv_base::env::task;
-use minikv_cluster::store::Store;
+use minikv_cluster::store::LocalStore;
 use minikv_storage::engine::EngineError;
-use minikv_storage::engine::places::Places;
-use minikv_storage::log::{Cause, Item, Liveness, Place, Stream};
+use minikv_storage::engine::location_index::LocationIndex;
+use minikv_storage::log::{Cause, Liveness, LogItem, LogLocation, Stream};
 
 use super::plan::SegmentId;
 
 /// The location index, with one segment's items listed in advance. A stale list is harmless: items
 /// that have since been dropped or moved are skipped.
-pub(super) struct Listing {
-    places: Places,
-    items: Vec<(Item, Place)>,
+pub(super) struct SegmentListing {
+    places: LocationIndex,
+    items: Vec<(LogItem, LogLocation)>,
 }
 
-impl Listing {
-    pub(super) async fn of(store: &Arc<Store>, id: SegmentId) -> Result<Listing, EngineError> {
+impl SegmentListing {
+    pub(super) async fn of(
+        store: &Arc<LocalStore>,
+        id: SegmentId,
+    ) -> Result<SegmentListing, EngineError> {
         let store = store.clone();
         task::blocking(move || {
             let items = live_items(&store, id)?;
             let places = store.places.clone();
-            Ok(Listing { places, items })
+            Ok(SegmentListing { places, items })
         })
         .await
     }
 }
 
-fn live_items(store: &Store, id: SegmentId) -> Result<Vec<(Item, Place)>, EngineError> {
+fn live_items(
+    store: &LocalStore,
+    id: SegmentId,
+) -> Result<Vec<(LogItem, LogLocation)>, EngineError> {
     let (stream, number) = id;
     let mut items = Vec::new();
     for (item, position) in store.log.contents_blocking(stream, number) {
@@ -48,16 +54,16 @@ fn live_items(store: &Store, id: SegmentId) -> Result<Vec<(Item, Place)>, Engine
     Ok(all.into_values().flatten().collect())
 }
 
-impl Liveness for Listing {
+impl Liveness for SegmentListing {
     fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
         self.places.live_in(stream, segment)
     }
 
-    fn live_items(&self, _: Stream, _: u32) -> Result<Vec<(Item, Place)>, Cause> {
+    fn live_items(&self, _: Stream, _: u32) -> Result<Vec<(LogItem, LogLocation)>, Cause> {
         Ok(self.items.clone())
     }
 
-    fn relocate(&self, item: &Item, from: Place, to: Place) -> Result<bool, Cause> {
+    fn relocate(&self, item: &LogItem, from: LogLocation, to: LogLocation) -> Result<bool, Cause> {
         self.places.relocate(item, from, to)
     }
 }

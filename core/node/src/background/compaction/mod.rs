@@ -33,7 +33,7 @@ use minikv_cluster::store::log_failed;
 use minikv_storage::engine::unreadable;
 use minikv_storage::log::{Log, LogError, SegmentInfo, Stream};
 
-use self::listing::Listing;
+use self::listing::SegmentListing;
 pub(crate) use self::plan::Goal;
 use self::plan::{SegmentId, SegmentUsage};
 use crate::Node;
@@ -173,7 +173,7 @@ impl Node {
     async fn empty(&self, victim: &SegmentUsage) -> Result<bool, KvError> {
         let (stream, number) = victim.id;
         tracing::debug!(%stream, segment = number, live = victim.live.bytes, "emptying a segment");
-        let listing = Listing::of(&self.store, victim.id).await;
+        let listing = SegmentListing::of(&self.store, victim.id).await;
         let listing = listing.map_err(unreadable)?;
         match self.log.empty_segment(stream, number, &listing).await {
             Ok(moved) => {

@@ -10,7 +10,7 @@
 
 use std::cmp::Reverse;
 
-use minikv_storage::engine::place_ledger::LiveBytes;
+use minikv_storage::engine::location_ledger::LiveBytes;
 use minikv_storage::log::{self, Stream};
 
 /// While space is not short, garbage and unused ends together may reach the live bytes divided by this.

@@ -43,7 +43,7 @@ fn truncated_file_that_grows_again_reads_zeros() {
     sync(&file).unwrap();
     sync_dir(&disk, "/d").unwrap();
     assert_eq!(
-        disk.after_power_cut(&Choice::None)
+        disk.after_power_cut(&PowerCut::None)
             .contents("/d/f")
             .unwrap(),
         expected
@@ -132,7 +132,7 @@ fn preallocated_space_is_charged_once_at_allocation() {
             .all(|it| matches!(it, Unsynced::Page { .. }))
     );
     assert_eq!(
-        disk.after_power_cut(&Choice::None)
+        disk.after_power_cut(&PowerCut::None)
             .contents("/d/f")
             .unwrap(),
         vec![0; 60 * P]

@@ -12,7 +12,7 @@ fn unsynced_writes_survive_a_kill_but_not_a_power_cut() {
     assert_eq!(killed.contents("/d/f").unwrap(), page(b'b'));
     assert_eq!(
         killed
-            .after_power_cut(&Choice::None)
+            .after_power_cut(&PowerCut::None)
             .contents("/d/f")
             .unwrap(),
         page(b'a')
@@ -20,13 +20,13 @@ fn unsynced_writes_survive_a_kill_but_not_a_power_cut() {
     sync(&open(&killed, "/d/f")).unwrap();
     assert_eq!(
         killed
-            .after_power_cut(&Choice::None)
+            .after_power_cut(&PowerCut::None)
             .contents("/d/f")
             .unwrap(),
         page(b'b')
     );
     assert_eq!(
-        disk.after_power_cut(&Choice::None)
+        disk.after_power_cut(&PowerCut::None)
             .contents("/d/f")
             .unwrap(),
         page(b'a'),
@@ -48,12 +48,12 @@ fn synced_data_survives_every_power_cut() {
     let cuts = disk
         .power_cuts()
         .into_iter()
-        .chain((0..50).map(Choice::Random));
+        .chain((0..50).map(PowerCut::Random));
     for cut in cuts {
         let after = disk.after_power_cut(&cut);
         assert_eq!(after.contents("/d/f").unwrap(), expected, "{cut:?}");
         assert_eq!(
-            after.after_power_cut(&Choice::None).digest(),
+            after.after_power_cut(&PowerCut::None).digest(),
             after.digest(),
             "nothing is left to lose"
         );
@@ -73,49 +73,49 @@ fn power_cut_keeps_exactly_the_chosen_changes() {
         page,
     };
     assert_eq!(disk.power_cut_choices(), [of(0), of(1), of(2)]);
-    let left = |choice: Choice| {
+    let left = |choice: PowerCut| {
         let bytes = disk.after_power_cut(&choice).contents("/d/f").unwrap();
         // One letter for each 512 bytes.
         String::from_utf8(bytes.iter().step_by(512).copied().collect()).unwrap()
     };
     assert_eq!(
-        left(Choice::None),
+        left(PowerCut::None),
         "aaaaaaaa aaaaaaaa aaaaaaaa".replace(' ', "")
     );
     assert_eq!(
-        left(Choice::All),
+        left(PowerCut::All),
         "bbbbbbbb bbbbbbbb bbbbbbbb".replace(' ', "")
     );
     assert_eq!(
-        left(Choice::Prefix(1)),
+        left(PowerCut::Prefix(1)),
         "bbbbbbbb aaaaaaaa aaaaaaaa".replace(' ', "")
     );
     assert_eq!(
-        left(Choice::AllBut(1)),
+        left(PowerCut::AllBut(1)),
         "bbbbbbbb aaaaaaaa bbbbbbbb".replace(' ', "")
     );
     assert_eq!(
-        left(Choice::Torn {
+        left(PowerCut::Torn {
             page: 1,
             keep: 1100
         }),
         "bbbbbbbb bbaaaaaa aaaaaaaa".replace(' ', "")
     );
     assert_eq!(
-        left(Choice::Torn {
+        left(PowerCut::Torn {
             page: 1,
             keep: 4096
         }),
-        left(Choice::Prefix(2))
+        left(PowerCut::Prefix(2))
     );
     let fates = vec![Fate::Dropped, Fate::Sectors(0b1000_0001), Fate::Kept];
     assert_eq!(
-        left(Choice::Fates(fates)),
+        left(PowerCut::Fates(fates)),
         "aaaaaaaa baaaaaab bbbbbbbb".replace(' ', "")
     );
-    assert_eq!(left(Choice::Random(9)), left(Choice::Random(9)));
+    assert_eq!(left(PowerCut::Random(9)), left(PowerCut::Random(9)));
     let random: std::collections::BTreeSet<_> =
-        (0..200).map(|seed| left(Choice::Random(seed))).collect();
+        (0..200).map(|seed| left(PowerCut::Random(seed))).collect();
     assert!(random.len() > 50, "random cuts differ");
     assert_eq!(disk.power_cuts().len(), 1 + 3 + 2 + 9);
 }
@@ -128,9 +128,9 @@ fn page_written_twice_may_keep_its_intermediate_version() {
     write(&file, 0, "b").unwrap();
     write(&file, 1, "c").unwrap();
     let start = |choice| disk.after_power_cut(&choice).contents("/d/f").unwrap()[..3].to_vec();
-    assert_eq!(start(Choice::None), b"aaa");
-    assert_eq!(start(Choice::Prefix(1)), b"baa");
-    assert_eq!(start(Choice::All), b"bca");
+    assert_eq!(start(PowerCut::None), b"aaa");
+    assert_eq!(start(PowerCut::Prefix(1)), b"baa");
+    assert_eq!(start(PowerCut::All), b"bca");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn names_that_were_not_synced_may_vanish_or_stay() {
     env(&disk)
         .rename("/d/tmp".as_ref(), "/d/old".as_ref())
         .unwrap();
-    let names = |choice: &Choice| {
+    let names = |choice: &PowerCut| {
         let after = disk.after_power_cut(choice);
         let files: Vec<_> = after
             .files()
@@ -155,24 +155,24 @@ fn names_that_were_not_synced_may_vanish_or_stay() {
             String::from_utf8(after.contents("/d/old").unwrap()).unwrap(),
         )
     };
-    assert_eq!(names(&Choice::None), ("/d/old".into(), "old".into()));
+    assert_eq!(names(&PowerCut::None), ("/d/old".into(), "old".into()));
     assert_eq!(
-        names(&Choice::Prefix(1)),
+        names(&PowerCut::Prefix(1)),
         ("/d/old /d/tmp".into(), "old".into())
     );
-    assert_eq!(names(&Choice::All), ("/d/old".into(), "new".into()));
+    assert_eq!(names(&PowerCut::All), ("/d/old".into(), "new".into()));
     // The rename alone: it cannot have happened without the file.
-    assert_eq!(names(&Choice::AllBut(0)), ("/d/old".into(), "new".into()));
+    assert_eq!(names(&PowerCut::AllBut(0)), ("/d/old".into(), "new".into()));
     sync_dir(&disk, "/d").unwrap();
-    assert_eq!(names(&Choice::None), ("/d/old".into(), "new".into()));
+    assert_eq!(names(&PowerCut::None), ("/d/old".into(), "new".into()));
 
     env(&disk).remove("/d/old".as_ref()).unwrap();
     assert_eq!(
-        names(&Choice::None).1,
+        names(&PowerCut::None).1,
         "new",
         "a removal is not durable by itself either"
     );
-    assert!(disk.after_power_cut(&Choice::All).files().is_empty());
+    assert!(disk.after_power_cut(&PowerCut::All).files().is_empty());
 }
 
 /// After creating a directory the caller must sync its parents too.
@@ -185,11 +185,11 @@ fn unsynced_directory_is_lost_with_its_files() {
     sync(&file).unwrap();
     for dir in ["/d/a/b", "/d/a"] {
         sync_dir(&disk, dir).unwrap();
-        assert!(disk.after_power_cut(&Choice::None).files().is_empty());
+        assert!(disk.after_power_cut(&PowerCut::None).files().is_empty());
     }
     sync_dir(&disk, "/d").unwrap();
     assert_eq!(
-        disk.after_power_cut(&Choice::None)
+        disk.after_power_cut(&PowerCut::None)
             .contents("/d/a/b/f")
             .unwrap(),
         b"x"
@@ -209,7 +209,7 @@ fn rename_into_another_directory_never_leaves_two_names() {
     sync_dir(&disk, "/g").unwrap();
     sync_dir(&disk, "/d").unwrap();
     sync_dir(&disk, "/e").unwrap();
-    let after = disk.after_power_cut(&Choice::None);
+    let after = disk.after_power_cut(&PowerCut::None);
     let files: Vec<_> = after
         .files()
         .into_iter()
@@ -235,11 +235,11 @@ fn increased_length_is_durable_only_after_a_sync() {
     assert_eq!(disk.power_cut_choices(), [grown, written]);
     let left = |choice| disk.after_power_cut(&choice).contents("/d/f").unwrap();
     assert_eq!(
-        left(Choice::AllBut(0)),
+        left(PowerCut::AllBut(0)),
         page(b'a'),
         "the page arrived, the length did not"
     );
-    let grown_again = disk.after_power_cut(&Choice::AllBut(0));
+    let grown_again = disk.after_power_cut(&PowerCut::AllBut(0));
     open(&grown_again, "/d/f").set_len(2 * P as u64).unwrap();
     assert_eq!(
         grown_again.contents("/d/f").unwrap(),
@@ -247,17 +247,17 @@ fn increased_length_is_durable_only_after_a_sync() {
         "and it does not come back when the file grows again"
     );
     assert_eq!(
-        left(Choice::Prefix(1)),
+        left(PowerCut::Prefix(1)),
         [page(b'a'), page(0)].concat(),
         "the length arrived, the page did not"
     );
     sync(&file).unwrap();
-    assert_eq!(left(Choice::None), [page(b'a'), page(b'b')].concat());
+    assert_eq!(left(PowerCut::None), [page(b'a'), page(b'b')].concat());
     file.set_len(10).unwrap();
-    assert_eq!(left(Choice::None).len(), 2 * P);
-    assert_eq!(left(Choice::All).len(), 10);
+    assert_eq!(left(PowerCut::None).len(), 2 * P);
+    assert_eq!(left(PowerCut::All).len(), 10);
     sync(&file).unwrap();
-    assert_eq!(left(Choice::None).len(), 10);
+    assert_eq!(left(PowerCut::None).len(), 10);
 }
 
 /// One run of a workload gives all its crash states.
@@ -293,7 +293,7 @@ fn recorded_states_match_real_crashes() {
         );
         assert_eq!(state.digest(), hooked.lock()[op as usize]);
         for seed in 0..5 {
-            let choice = Choice::Random(seed);
+            let choice = PowerCut::Random(seed);
             assert_eq!(
                 state.after_power_cut(&choice).digest(),
                 crashed.after_power_cut(&choice).digest()
@@ -338,7 +338,7 @@ fn file_renamed_into_a_deleted_directory_does_not_reappear() {
     fs.rename("/d/f".as_ref(), "/d/e/f".as_ref()).unwrap();
     fs.remove("/d/e/f".as_ref()).unwrap();
     fs.remove("/d/e".as_ref()).unwrap();
-    assert!(disk.after_power_cut(&Choice::All).files().is_empty());
+    assert!(disk.after_power_cut(&PowerCut::All).files().is_empty());
     sync_dir(&disk, "/d").unwrap();
-    assert!(disk.after_power_cut(&Choice::None).files().is_empty());
+    assert!(disk.after_power_cut(&PowerCut::None).files().is_empty());
 }

@@ -13,13 +13,15 @@ fn data_lost_by_a_failed_sync_stays_readable_but_never_durable() {
     assert_eq!(disk.contents("/d/f").unwrap(), page(b'b'));
     sync(&file).unwrap();
     assert_eq!(
-        disk.after_power_cut(&Choice::None)
+        disk.after_power_cut(&PowerCut::None)
             .contents("/d/f")
             .unwrap(),
         page(b'a')
     );
     assert_eq!(
-        disk.after_power_cut(&Choice::All).contents("/d/f").unwrap(),
+        disk.after_power_cut(&PowerCut::All)
+            .contents("/d/f")
+            .unwrap(),
         page(b'b'),
         "or it did arrive"
     );
@@ -35,7 +37,7 @@ fn data_lost_by_a_failed_sync_stays_readable_but_never_durable() {
     write(&file, 0, "c").unwrap();
     sync(&file).unwrap();
     let saved = disk
-        .after_power_cut(&Choice::None)
+        .after_power_cut(&PowerCut::None)
         .contents("/d/f")
         .unwrap();
     assert_eq!(
@@ -53,7 +55,7 @@ fn failed_directory_sync_loses_its_entries() {
     disk.fail_next(OpKind::SyncDir, Fault::Enospc);
     assert_eq!(kind(sync_dir(&disk, "/d")), io::ErrorKind::StorageFull);
     sync_dir(&disk, "/d").unwrap();
-    assert!(disk.after_power_cut(&Choice::None).files().is_empty());
+    assert!(disk.after_power_cut(&PowerCut::None).files().is_empty());
 }
 
 #[test]
@@ -162,7 +164,7 @@ fn damage_is_silent_and_survives_everything() {
     );
     for disk in [
         &disk,
-        &disk.after_power_cut(&Choice::None),
+        &disk.after_power_cut(&PowerCut::None),
         &disk.after_kill(),
     ] {
         let bytes = disk.contents("/d/f").unwrap();
@@ -214,7 +216,7 @@ fn reads_and_writes_can_go_wrong_without_an_error() {
     disk.fail_next(OpKind::Sync, Fault::Lost);
     sync(&file).unwrap();
     assert_eq!(
-        disk.after_power_cut(&Choice::None)
+        disk.after_power_cut(&PowerCut::None)
             .contents("/d/f")
             .unwrap()[0],
         b'a',
@@ -244,7 +246,7 @@ fn hanging_sync_continues_when_released() {
             hanging.await.unwrap();
         }
         assert_eq!(
-            disk.after_power_cut(&Choice::None)
+            disk.after_power_cut(&PowerCut::None)
                 .contents("/d/f")
                 .unwrap()[..3],
             *b"baa"

@@ -52,7 +52,7 @@ fn copied(dir: &Path) -> PathBuf {
 /// A start after a checkpoint uses the database as it is; no row is read or written.
 fn current_database_is_reused<D: Database>() {
     sim::run(1, async {
-        let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
+        let (disk, dir, mut model) = (new_disk(), new_database_dir(), ExpectedRows::new());
         for round in 0..4 {
             let engine = open_at::<D>(&disk, &dir).await;
             assert_eq!(engine.rows_loaded(), 0);
@@ -79,7 +79,7 @@ fn current_database_is_reused<D: Database>() {
 /// rows are reloaded.
 fn stale_database_loads_only_the_newest_sstable<D: Database>() {
     sim::run(1, async {
-        let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
+        let (disk, dir, mut model) = (new_disk(), new_database_dir(), ExpectedRows::new());
         let engine = open_at::<D>(&disk, &dir).await;
         fill(&engine, &mut model, 0, 500);
         engine.checkpoint(None).await.unwrap();
@@ -112,7 +112,7 @@ fn stale_database_loads_only_the_newest_sstable<D: Database>() {
 /// the merged ones.
 fn merged_sstables_do_not_make_a_database_stale<D: Database>() {
     sim::run(1, async {
-        let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
+        let (disk, dir, mut model) = (new_disk(), new_database_dir(), ExpectedRows::new());
         let engine = open_at::<D>(&disk, &dir).await;
         for round in 0..3 {
             fill(&engine, &mut model, round * 100, 100);
@@ -145,7 +145,7 @@ fn merged_sstables_do_not_make_a_database_stale<D: Database>() {
 /// A data directory restored from a backup, a database of another store, or one that is older than the store.
 fn foreign_database_is_loaded_again<D: Database>() {
     sim::run(1, async {
-        let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
+        let (disk, dir, mut model) = (new_disk(), new_database_dir(), ExpectedRows::new());
         let engine = open_at::<D>(&disk, &dir).await;
         fill(&engine, &mut model, 0, 200);
         engine.checkpoint(None).await.unwrap();
@@ -159,7 +159,7 @@ fn foreign_database_is_loaded_again<D: Database>() {
         drop(restored);
         let other_disk = new_disk();
         let other = open_at::<D>(&other_disk, &copied(&dir)).await;
-        same(&other, &Model::new());
+        same(&other, &ExpectedRows::new());
     });
 }
 
@@ -167,7 +167,7 @@ fn foreign_database_is_loaded_again<D: Database>() {
 /// correct rows or an error.
 fn damaged_database_is_loaded_again_or_fails<D: Database>() {
     sim::run(1, async {
-        let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
+        let (disk, dir, mut model) = (new_disk(), new_database_dir(), ExpectedRows::new());
         let engine = open_at::<D>(&disk, &dir).await;
         fill(&engine, &mut model, 0, 2000);
         engine.checkpoint(None).await.unwrap();
@@ -261,7 +261,7 @@ fn rows_never_depend_on_the_database_found<D: Database>() {
         sim::run(1, async {
             let (disk, mut dir) = (new_disk(), new_database_dir());
             let mut engine = open_at::<D>(&disk, &dir).await;
-            let (mut model, mut durable) = (Model::new(), Model::new());
+            let (mut model, mut durable) = (ExpectedRows::new(), ExpectedRows::new());
             let (mut views, mut copies) = (Vec::new(), Vec::new());
             for step in steps {
                 match step {
@@ -298,7 +298,7 @@ fn rows_never_depend_on_the_database_found<D: Database>() {
             views.push((engine.view(), model));
             for (view, model) in &views {
                 same(&**view, model);
-                let later: Model = model.range(b"150".to_vec()..b"250".to_vec()).map(|(k, v)| (k.clone(), v.clone())).collect();
+                let later: ExpectedRows = model.range(b"150".to_vec()..b"250".to_vec()).map(|(k, v)| (k.clone(), v.clone())).collect();
                 assert_eq!(range(&**view, b"150", b"250"), later);
             }
             assert_eq!(engine.digest(), digest::recompute(&engine).unwrap());
@@ -309,7 +309,7 @@ fn rows_never_depend_on_the_database_found<D: Database>() {
 /// Engines take turns on one store and find databases left by the others. Mark, digest and rows
 /// stay correct.
 fn engines_take_turns<D: Database>() {
-    async fn turn(engine: impl Engine, model: &mut Model, round: u32) {
+    async fn turn(engine: impl Engine, model: &mut ExpectedRows, round: u32) {
         same(&engine, model);
         assert_eq!(engine.digest(), digest::recompute(&engine).unwrap());
         fill(&engine, model, round * 60, 100);
@@ -317,7 +317,7 @@ fn engines_take_turns<D: Database>() {
         same(&engine, model);
     }
     sim::run(1, async {
-        let (disk, dir, mut model) = (new_disk(), new_database_dir(), Model::new());
+        let (disk, dir, mut model) = (new_disk(), new_database_dir(), ExpectedRows::new());
         for round in 0..4 {
             turn(open::<Native>(&disk, false).await, &mut model, round * 3).await;
             turn(open_at::<D>(&disk, &dir).await, &mut model, round * 3 + 1).await;

@@ -1,7 +1,7 @@
 //! Crash and corruption tests: an engine recovers the old or the new checkpoint, and errors name
 //! the damaged files.
 
-use minikv_sim::{self as sim, Choice, Fault, OpKind};
+use minikv_sim::{self as sim, Fault, OpKind, PowerCut};
 
 use super::*;
 use crate::engine::digest;
@@ -10,19 +10,19 @@ use crate::engine::digest;
 /// have returned by then.
 struct Promise {
     from_op: u64,
-    states: Vec<(Option<Bytes>, Model)>,
+    states: Vec<(Option<Bytes>, ExpectedRows)>,
 }
 
 /// Several checkpoints with merges in between; the disk records each operation.
-async fn workload<S: Subject>(disk: &SimDisk, twins: bool) -> Vec<Promise> {
+async fn workload<S: EngineUnderTest>(disk: &SimDisk, twins: bool) -> Vec<Promise> {
     disk.record_states(true);
     let mut promises = vec![Promise {
         from_op: 0,
-        states: vec![(None, Model::new())],
+        states: vec![(None, ExpectedRows::new())],
     }];
     let engine: S = open(disk, twins).await;
-    let mut model = Model::new();
-    let mut durable = (None, Model::new());
+    let mut model = ExpectedRows::new();
+    let mut durable = (None, ExpectedRows::new());
     for round in 0..3u32 {
         for n in 0..5u32 {
             let key = format!("k{}", (round * 3 + n) % 8);
@@ -57,7 +57,7 @@ async fn workload<S: Subject>(disk: &SimDisk, twins: bool) -> Vec<Promise> {
 }
 
 /// After a crash the engine has exactly a promised checkpoint, and accepts writes.
-fn recovered<S: Subject>(disk: &SimDisk, twins: bool, promised: &Promise, context: &str) {
+fn recovered<S: EngineUnderTest>(disk: &SimDisk, twins: bool, promised: &Promise, context: &str) {
     sim::run(8, async {
         let engine: S = open(disk, twins).await;
         let found = (engine.applied(), all(&engine));
@@ -90,7 +90,7 @@ fn recovered<S: Subject>(disk: &SimDisk, twins: bool, promised: &Promise, contex
 
 /// Power fails, or the process dies, at every operation of opening, checkpoints and a merge. Any part of the unsynced
 /// bytes may survive.
-fn crash_anywhere_leaves_the_old_checkpoint_or_the_new_one<S: Subject>() {
+fn crash_anywhere_leaves_the_old_checkpoint_or_the_new_one<S: EngineUnderTest>() {
     for twins in [false, true] {
         let disk = new_disk();
         let promises = sim::run(7, workload::<S>(&disk, twins));
@@ -101,10 +101,10 @@ fn crash_anywhere_leaves_the_old_checkpoint_or_the_new_one<S: Subject>() {
                 .rfind(|promise| promise.from_op <= op)
                 .unwrap();
             let killed = disk.state_before(op).unwrap();
-            let cuts: Vec<Choice> = killed
+            let cuts: Vec<PowerCut> = killed
                 .power_cuts()
                 .into_iter()
-                .chain((0..8).map(Choice::Random))
+                .chain((0..8).map(PowerCut::Random))
                 .collect();
             for cut in &cuts {
                 let after = killed.after_power_cut(cut);
@@ -134,7 +134,7 @@ fn crash_anywhere_leaves_the_old_checkpoint_or_the_new_one<S: Subject>() {
 
 /// Seed 8004099: the process dies between writing the two copies of CURRENT, and again during
 /// startup. Then the newer copy is corrupted.
-fn one_copy_of_current_is_enough_after_two_crashes<S: Subject>() {
+fn one_copy_of_current_is_enough_after_two_crashes<S: EngineUnderTest>() {
     let disk = new_disk();
     let promises = sim::run(7, workload::<S>(&disk, true));
     let (current, twin) = (format!("{DIR}/CURRENT"), format!("{DIR}/CURRENT.twin"));
@@ -162,28 +162,29 @@ fn one_copy_of_current_is_enough_after_two_crashes<S: Subject>() {
 /// Power fails, or the process dies, at every operation of installing another replica's checkpoint.
 /// Afterward the engine has the complete old state or the complete new one, and always the new one
 /// once the call has returned.
-fn crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one<S: Subject>() {
+fn crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one<S: EngineUnderTest>() {
     for twins in [false, true] {
         let (disk, source_disk) = (new_disk(), new_disk());
         let (begun, old, new) = sim::run(7, async {
-            let (source, mut model): (S, _) = (open(&source_disk, twins).await, Model::new());
+            let (source, mut model): (S, _) =
+                (open(&source_disk, twins).await, ExpectedRows::new());
             for round in 0..2 {
                 fill(&source, &mut model, round * 20, 30);
                 source.checkpoint(None).await.unwrap();
             }
             let target: S = open(&disk, twins).await;
-            let mut own = Model::new();
+            let mut own = ExpectedRows::new();
             fill(&target, &mut own, 500, 20);
             target.checkpoint(None).await.unwrap();
             let old = (target.applied(), own);
             put(&target, "overlay", "is in the log only");
             disk.record_states(true);
             let begun = disk.op_count();
-            super::behaviour::install(&source.export(), &disk, &target).await;
+            super::behavior::install(&source.export(), &disk, &target).await;
             (begun, old, (source.applied(), model))
         });
         assert_ne!(old.0, new.0);
-        let promise = |states: &[&(Option<Bytes>, Model)]| Promise {
+        let promise = |states: &[&(Option<Bytes>, ExpectedRows)]| Promise {
             from_op: begun,
             states: states.iter().map(|state| (*state).clone()).collect(),
         };
@@ -202,7 +203,7 @@ fn crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one<S: Subject>(
         for op in begun..disk.op_count() {
             let killed = disk.state_before(op).unwrap();
             let cuts = killed.power_cuts().into_iter();
-            for cut in cuts.chain((0..8).map(Choice::Random)) {
+            for cut in cuts.chain((0..8).map(PowerCut::Random)) {
                 let context = format!("twins {twins}, op {op}, {cut:?}");
                 judge(killed.after_power_cut(&cut), &either, context);
             }
@@ -223,7 +224,7 @@ fn crash_anywhere_in_an_install_leaves_the_old_state_or_the_new_one<S: Subject>(
 
 /// After a process kill the last renames may be in the page cache only. Power fails at every operation of the next
 /// open: the store has a promised checkpoint, none of its files is missing, and no old name has replaced a newer one.
-fn power_cut_while_opening_after_a_kill_loses_no_checkpoint<S: Subject>() {
+fn power_cut_while_opening_after_a_kill_loses_no_checkpoint<S: EngineUnderTest>() {
     for twins in [false, true] {
         let disk = new_disk();
         let promises = sim::run(7, workload::<S>(&disk, twins));
@@ -254,8 +255,8 @@ fn power_cut_while_opening_after_a_kill_loses_no_checkpoint<S: Subject>() {
 }
 
 /// Creates a store with two SSTables and closes it.
-async fn two_runs<S: Subject>(disk: &SimDisk, twins: bool) -> Model {
-    let (engine, mut model): (S, _) = (open(disk, twins).await, Model::new());
+async fn two_runs<S: EngineUnderTest>(disk: &SimDisk, twins: bool) -> ExpectedRows {
+    let (engine, mut model): (S, _) = (open(disk, twins).await, ExpectedRows::new());
     fill(&engine, &mut model, 0, 150);
     engine.checkpoint(None).await.unwrap();
     fill(&engine, &mut model, 100, 150);
@@ -271,10 +272,10 @@ fn files(disk: &SimDisk, part: &str) -> Vec<(PathBuf, u64)> {
 }
 
 /// Reads everything and fails the test on a wrong row. Returns `None` if a read reported damage.
-async fn read_all<S: Subject>(
+async fn read_all<S: EngineUnderTest>(
     disk: &SimDisk,
     twins: bool,
-    model: &Model,
+    model: &ExpectedRows,
 ) -> Result<Option<S>, EngineError> {
     let mut options = options(disk, twins);
     options.if_missing = IfMissing::Fail;
@@ -319,7 +320,7 @@ async fn read_all<S: Subject>(
 
 /// One bit flips in a store without mirror copies. Reads return the correct rows or an error that
 /// names the file.
-fn flipped_bit_without_a_mirror_never_returns_a_wrong_row<S: Subject>() {
+fn flipped_bit_without_a_mirror_never_returns_a_wrong_row<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
         let model = two_runs::<S>(&disk, false).await;
@@ -356,7 +357,7 @@ fn flipped_bit_without_a_mirror_never_returns_a_wrong_row<S: Subject>() {
 
 /// With mirror copies, one damaged copy is harmless: every read succeeds, the damage is reported,
 /// and repair removes it.
-fn flipped_bit_with_a_mirror_is_masked_and_repaired<S: Subject>() {
+fn flipped_bit_with_a_mirror_is_masked_and_repaired<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
         let model = two_runs::<S>(&disk, true).await;
@@ -394,7 +395,7 @@ fn flipped_bit_with_a_mirror_is_masked_and_repaired<S: Subject>() {
 
 /// Both copies are damaged. If in different blocks, each block still has one intact copy. If in the
 /// same block, the error names the file.
-fn damaged_copies_repair_each_other_unless_the_same_block_is_hit<S: Subject>() {
+fn damaged_copies_repair_each_other_unless_the_same_block_is_hit<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
         let model = two_runs::<S>(&disk, true).await;
@@ -425,19 +426,19 @@ fn damaged_copies_repair_each_other_unless_the_same_block_is_hit<S: Subject>() {
 }
 
 /// Repeating a failed directory fsync would not recover the entry that it lost.
-fn store_whose_directory_failed_to_sync_is_durable_at_the_next_attempt<S: Subject>() {
+fn store_whose_directory_failed_to_sync_is_durable_at_the_next_attempt<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
         disk.fail_next(OpKind::SyncDir, Fault::Eio);
         assert!(S::open(options(&disk, true)).await.is_err());
         let model = two_runs::<S>(&disk, true).await;
-        let engine: S = open(&disk.after_power_cut(&Choice::None), true).await;
+        let engine: S = open(&disk.after_power_cut(&PowerCut::None), true).await;
         assert_eq!(all(&engine), model);
     });
 }
 
 /// A missing file is damage, never an empty store. If it has a mirror copy, it is restored.
-fn missing_file_is_damage_or_repaired<S: Subject>() {
+fn missing_file_is_damage_or_repaired<S: EngineUnderTest>() {
     sim::run(1, async {
         for twins in [false, true] {
             let disk = new_disk();
@@ -469,7 +470,7 @@ fn missing_file_is_damage_or_repaired<S: Subject>() {
 }
 
 /// All files of a group are gone. Only a caller that knows that the store must exist can tell it from a new one.
-fn lost_directory_is_not_a_new_store<S: Subject>() {
+fn lost_directory_is_not_a_new_store<S: EngineUnderTest>() {
     sim::run(1, async {
         let mut options = options(&new_disk(), false);
         options.if_missing = IfMissing::Fail;
@@ -490,7 +491,7 @@ fn lost_directory_is_not_a_new_store<S: Subject>() {
 }
 
 /// A group grows from one voter to three and shrinks again, so mirror copies are removed and added.
-fn mirror_copies_can_be_switched_on_and_off<S: Subject>() {
+fn mirror_copies_can_be_switched_on_and_off<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
         let model = two_runs::<S>(&disk, false).await;
@@ -508,7 +509,7 @@ fn mirror_copies_can_be_switched_on_and_off<S: Subject>() {
 
 /// A disk that returns bytes from the wrong offset, or fails the read, causes the same errors as
 /// corrupt bytes.
-fn misdirected_and_failing_reads_are_detected<S: Subject>() {
+fn misdirected_and_failing_reads_are_detected<S: EngineUnderTest>() {
     sim::run(1, async {
         for (fault, twins) in [
             (Fault::Misdirect(8192), true),

@@ -1,13 +1,13 @@
 //! Conformance tests for the guarantees of every engine. They run on each engine, on the simulated
 //! disk.
 //!
-//! `behaviour`: what callers see. `faults`: crashes and damage. `databases`: databases that are
+//! `behavior`: what callers see. `faults`: crashes and damage. `databases`: databases that are
 //! stale, damaged or from another store at startup. (The simulated disk holds no databases, so in
 //! the other tests each open builds one from the SSTables.)
 
 #![allow(clippy::unwrap_used)]
 
-mod behaviour;
+mod behavior;
 mod databases;
 mod faults;
 
@@ -28,15 +28,15 @@ use super::merge::Merger;
 use super::native::Native;
 use super::run_store::{IfMissing, RunStore, StoreOptions};
 use super::table::Database;
-use super::{Batch, Engine, EngineError, View};
+use super::{Engine, EngineBatch, EngineError, View};
 
 /// An engine under test.
-pub trait Subject: Engine + Clone + Sized {
+pub trait EngineUnderTest: Engine + Clone + Sized {
     fn open(options: StoreOptions) -> BoxFuture<'static, Result<Self, EngineError>>;
     fn store(&self) -> &Arc<RunStore>;
 }
 
-impl Subject for Native {
+impl EngineUnderTest for Native {
     fn open(options: StoreOptions) -> BoxFuture<'static, Result<Native, EngineError>> {
         // Merges run only when a test requests them.
         Native::open(options, OverlayBudget::new(64 << 20), Merger::new(0)).boxed()
@@ -46,7 +46,7 @@ impl Subject for Native {
     }
 }
 
-impl Subject for Memory {
+impl EngineUnderTest for Memory {
     fn open(options: StoreOptions) -> BoxFuture<'static, Result<Memory, EngineError>> {
         Memory::open(options).boxed()
     }
@@ -80,7 +80,7 @@ pub fn open_in<D: Database>(
     DatabaseEngine::open(options, budget, merger, database).boxed()
 }
 
-impl<D: Database> Subject for DatabaseEngine<D> {
+impl<D: Database> EngineUnderTest for DatabaseEngine<D> {
     fn open(options: StoreOptions) -> BoxFuture<'static, Result<DatabaseEngine<D>, EngineError>> {
         open_in(options, new_database_dir())
     }
@@ -89,7 +89,7 @@ impl<D: Database> Subject for DatabaseEngine<D> {
     }
 }
 
-pub type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+pub type ExpectedRows = BTreeMap<Vec<u8>, Vec<u8>>;
 pub const DIR: &str = "/data/g1";
 /// The directory that receives checkpoints from other replicas.
 pub const ARRIVALS: &str = "/data/in";
@@ -110,13 +110,13 @@ pub fn new_disk() -> SimDisk {
     disk
 }
 
-pub async fn open<S: Subject>(disk: &SimDisk, twins: bool) -> S {
+pub async fn open<S: EngineUnderTest>(disk: &SimDisk, twins: bool) -> S {
     S::open(options(disk, twins)).await.unwrap()
 }
 
-pub fn batch(changes: &[(&[u8], Option<&[u8]>)], applied: &str) -> Batch {
+pub fn batch(changes: &[(&[u8], Option<&[u8]>)], applied: &str) -> EngineBatch {
     let own = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
-    Batch {
+    EngineBatch {
         changes: changes
             .iter()
             .map(|(key, row)| (own(key), row.map(own)))
@@ -132,11 +132,11 @@ pub fn put(engine: &dyn Engine, key: &str, row: &str) {
         .unwrap();
 }
 
-pub fn all(view: &dyn View) -> Model {
+pub fn all(view: &dyn View) -> ExpectedRows {
     range(view, b"", b"")
 }
 
-pub fn range(view: &dyn View, from: &[u8], to: &[u8]) -> Model {
+pub fn range(view: &dyn View, from: &[u8], to: &[u8]) -> ExpectedRows {
     let rows: Vec<_> = view.scan(from, to).map(|row| row.unwrap()).collect();
     assert!(
         rows.windows(2).all(|two| two[0].0 < two[1].0),
@@ -147,7 +147,7 @@ pub fn range(view: &dyn View, from: &[u8], to: &[u8]) -> Model {
         .collect()
 }
 
-pub fn same(view: &dyn View, model: &Model) {
+pub fn same(view: &dyn View, model: &ExpectedRows) {
     assert_eq!(&all(view), model);
     for (key, row) in model {
         assert_eq!(view.get(key).unwrap().as_deref(), Some(&row[..]));
@@ -155,7 +155,7 @@ pub fn same(view: &dyn View, model: &Model) {
 }
 
 /// Writes many rows of varying size, so that SSTables have several blocks.
-pub fn fill(engine: &dyn Engine, model: &mut Model, from: u32, count: u32) {
+pub fn fill(engine: &dyn Engine, model: &mut ExpectedRows, from: u32, count: u32) {
     for n in from..from + count {
         let key = format!("key/{:06}", n.wrapping_mul(7919) % 1_000_000).into_bytes();
         let row = vec![n as u8; (n as usize * 37) % 600];
@@ -167,7 +167,7 @@ pub fn fill(engine: &dyn Engine, model: &mut Model, from: u32, count: u32) {
 }
 
 /// Waits for the merges that are due.
-pub async fn merge<S: Subject>(engine: &S) {
+pub async fn merge<S: EngineUnderTest>(engine: &S) {
     while engine.store().merge_once(0).await.unwrap() {}
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minikv_base::env::{clock, task};
 use minikv_base::ids::PayloadId;
-use minikv_sim::{self as sim, Choice, OpKind, SimDisk};
+use minikv_sim::{self as sim, OpKind, PowerCut, SimDisk};
 use parking_lot::Mutex;
 
 use super::harness::*;
@@ -13,21 +13,21 @@ use crate::log::*;
 
 /// An in-memory location index with a durable copy.
 #[derive(Default)]
-pub struct Table {
-    now: Mutex<BTreeMap<Item, Place>>,
-    durable: Mutex<(BTreeMap<Item, Place>, CompleteUpTo)>,
+pub struct TestLocationIndex {
+    now: Mutex<BTreeMap<LogItem, LogLocation>>,
+    durable: Mutex<(BTreeMap<LogItem, LogLocation>, CompleteUpTo)>,
 }
 
-impl Table {
-    fn set(&self, item: Item, place: Place) {
+impl TestLocationIndex {
+    fn set(&self, item: LogItem, place: LogLocation) {
         self.now.lock().insert(item, place);
     }
 
-    fn drop_item(&self, item: &Item) {
+    fn drop_item(&self, item: &LogItem) {
         self.now.lock().remove(item);
     }
 
-    fn get(&self, item: &Item) -> Option<Place> {
+    fn get(&self, item: &LogItem) -> Option<LogLocation> {
         self.now.lock().get(item).copied()
     }
 
@@ -36,7 +36,8 @@ impl Table {
     }
 
     fn durable_names(&self, stream: Stream, segment: u32) -> bool {
-        let named = |place: &Place| (place.stream, place.position.segment()) == (stream, segment);
+        let named =
+            |place: &LogLocation| (place.stream, place.position.segment()) == (stream, segment);
         self.durable.lock().0.values().any(named)
     }
 
@@ -48,14 +49,19 @@ impl Table {
     }
 }
 
-impl Liveness for Table {
+impl Liveness for TestLocationIndex {
     fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
         let items = self.live_items(stream, segment).unwrap();
         let bytes = items.iter().map(|(_, place)| u64::from(place.len)).sum();
         (bytes, items.len() as u64)
     }
-    fn live_items(&self, stream: Stream, segment: u32) -> Result<Vec<(Item, Place)>, Cause> {
-        let here = |place: &Place| (place.stream, place.position.segment()) == (stream, segment);
+    fn live_items(
+        &self,
+        stream: Stream,
+        segment: u32,
+    ) -> Result<Vec<(LogItem, LogLocation)>, Cause> {
+        let here =
+            |place: &LogLocation| (place.stream, place.position.segment()) == (stream, segment);
         let now = self.now.lock();
         Ok(now
             .iter()
@@ -63,7 +69,7 @@ impl Liveness for Table {
             .filter(|(_, p)| here(p))
             .collect())
     }
-    fn relocate(&self, item: &Item, from: Place, to: Place) -> Result<bool, Cause> {
+    fn relocate(&self, item: &LogItem, from: LogLocation, to: LogLocation) -> Result<bool, Cause> {
         let mut now = self.now.lock();
         match now.get_mut(item) {
             Some(place) if *place == from => *place = to,
@@ -74,7 +80,7 @@ impl Liveness for Table {
 }
 
 /// One full round: move live items out of the segments, checkpoint, delete the segments.
-async fn compact(log: &Log, table: &Table) -> Result<u64, LogError> {
+async fn compact(log: &Log, table: &TestLocationIndex) -> Result<u64, LogError> {
     let mut moved = 0;
     for (victim, _) in log.victims(table, 0.6) {
         let done = log
@@ -96,8 +102,8 @@ async fn compact(log: &Log, table: &Table) -> Result<u64, LogError> {
     Ok(moved)
 }
 
-fn payload_item(index: u64) -> Item {
-    Item::Payload(PayloadId {
+fn payload_item(index: u64) -> LogItem {
+    LogItem::Payload(PayloadId {
         group: G1,
         index,
         term: 1,
@@ -105,7 +111,7 @@ fn payload_item(index: u64) -> Item {
 }
 
 /// Writes an entry with a payload and a frame, and puts them into the table.
-async fn write(log: &Log, table: &Table, index: u64) {
+async fn write(log: &Log, table: &TestLocationIndex, index: u64) {
     log.appended(G1, vec![entry(1, index, 40, 2000)])
         .await
         .unwrap();
@@ -122,7 +128,7 @@ async fn write(log: &Log, table: &Table, index: u64) {
     table.set(frame_item(index as u32), written.places[0]);
 }
 
-async fn expect(log: &Log, table: &Table, index: u64) {
+async fn expect(log: &Log, table: &TestLocationIndex, index: u64) {
     let item = payload_item(index);
     let bytes = log.read(table.get(&item).unwrap(), &item).await.unwrap();
     assert_eq!(bytes, entry(1, index, 40, 2000).payload());
@@ -132,7 +138,7 @@ async fn expect(log: &Log, table: &Table, index: u64) {
 }
 
 /// Overwrites most of the items.
-async fn fill(log: &Log, table: &Table, indexes: std::ops::Range<u64>) -> Vec<u64> {
+async fn fill(log: &Log, table: &TestLocationIndex, indexes: std::ops::Range<u64>) -> Vec<u64> {
     let mut live = Vec::new();
     for index in indexes {
         write(log, table, index).await;
@@ -149,7 +155,7 @@ async fn fill(log: &Log, table: &Table, indexes: std::ops::Range<u64>) -> Vec<u6
 #[test]
 fn dead_segments_are_deleted_and_live_items_stay_readable() {
     let disk = disk(1);
-    let table = Table::default();
+    let table = TestLocationIndex::default();
     let live = sim::run(1, async {
         let log = open(&disk).await.log;
         let live = fill(&log, &table, 0..100).await;
@@ -176,7 +182,7 @@ fn dead_segments_are_deleted_and_live_items_stay_readable() {
         }
         live
     });
-    let disk = disk.after_power_cut(&Choice::None);
+    let disk = disk.after_power_cut(&PowerCut::None);
     let complete = table.durable.lock().1;
     assert!(complete.meta > Position::new(2, 0) && complete.blob > Position::new(2, 0));
     sim::run(1, async {
@@ -203,7 +209,7 @@ fn segments_with_unpurged_entries_are_never_deleted() {
                 .unwrap();
         }
         log.purged(G1, id(1, 29)).await.unwrap();
-        let table = Table::default();
+        let table = TestLocationIndex::default();
         assert!(log.victims(&table, 1.0).len() < log.segments().len() - 3);
         let current = log.durable_end(Stream::Meta).segment();
         let mut kept = Vec::new();
@@ -228,7 +234,7 @@ fn reader_of_an_unlinked_segment_finishes() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
-        let table = Table::default();
+        let table = TestLocationIndex::default();
         fill(&log, &table, 0..30).await;
         log.purged(G1, id(1, 29)).await.unwrap();
         let old = table.get(&frame_item(0)).unwrap();
@@ -253,7 +259,7 @@ fn compaction_never_resurrects_a_dropped_item() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
-        let table = std::sync::Arc::new(Table::default());
+        let table = std::sync::Arc::new(TestLocationIndex::default());
         fill(&log, &table, 0..20).await;
         disk.fail_next_on(OpKind::Sync, "blob", sim::Fault::Hang);
         let (moving, with) = (std::sync::Arc::clone(&log), std::sync::Arc::clone(&table));
@@ -276,7 +282,7 @@ fn damaged_items_are_not_moved() {
     let disk = disk(1);
     sim::run(1, async {
         let log = open(&disk).await.log;
-        let table = Table::default();
+        let table = TestLocationIndex::default();
         fill(&log, &table, 0..20).await;
         let place = table.get(&frame_item(0)).unwrap();
         let path = dir().join("blob-0000000001.seg");
@@ -346,7 +352,7 @@ fn index_is_complete_only_up_to_recorded_locations() {
 #[test]
 fn crash_at_any_point_of_compaction_loses_nothing() {
     let start = disk(1);
-    let table = Table::default();
+    let table = TestLocationIndex::default();
     let live = sim::run(1, async {
         let log = open(&start).await.log;
         let live = fill(&log, &table, 0..30).await;
@@ -378,8 +384,8 @@ fn crash_at_any_point_of_compaction_loses_nothing() {
         run(&disk);
         for after in [
             disk.after_kill(),
-            disk.after_power_cut(&Choice::None),
-            disk.after_power_cut(&Choice::Random(op)),
+            disk.after_power_cut(&PowerCut::None),
+            disk.after_power_cut(&PowerCut::Random(op)),
         ] {
             let complete = table.durable.lock().1;
             sim::run(1, async {

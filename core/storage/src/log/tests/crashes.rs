@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_sim::{self as sim, Choice, Fault, OpKind, SimDisk};
+use minikv_sim::{self as sim, Fault, OpKind, PowerCut, SimDisk};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -14,17 +14,21 @@ use super::harness::*;
 use crate::log::*;
 
 /// The disk just before an operation, and the steps acknowledged by then.
-pub struct Moment {
+pub struct CrashPoint {
     pub disk: SimDisk,
     pub acked: Vec<bool>,
 }
 
 /// Runs a history once, on `disk`, and keeps the disk as it was before every operation.
-pub fn moments(disk: &SimDisk, options: &LogOptions, history: &[Vec<Step>]) -> Vec<Moment> {
+pub fn moments(
+    disk: &SimDisk,
+    options: &LogOptions,
+    history: &[Vec<LogOperation>],
+) -> Vec<CrashPoint> {
     let acked = Acked::default();
-    let moments: Arc<Mutex<Vec<Moment>>> = Arc::default();
-    let keep = |moments: &Arc<Mutex<Vec<Moment>>>, acked: &Acked, disk: &SimDisk| {
-        moments.lock().push(Moment {
+    let moments: Arc<Mutex<Vec<CrashPoint>>> = Arc::default();
+    let keep = |moments: &Arc<Mutex<Vec<CrashPoint>>>, acked: &Acked, disk: &SimDisk| {
+        moments.lock().push(CrashPoint {
             disk: disk.after_kill(),
             acked: acked.now(),
         });
@@ -43,14 +47,14 @@ pub fn moments(disk: &SimDisk, options: &LogOptions, history: &[Vec<Step>]) -> V
 
 /// Recovers from every crash that `moment` can end in, and from a crash at every operation of some recoveries.
 fn survive(
-    moment: &Moment,
-    history: &[Vec<Step>],
+    moment: &CrashPoint,
+    history: &[Vec<LogOperation>],
     deep: bool,
     done: &mut HashSet<(u128, Vec<bool>)>,
 ) -> usize {
-    let mut cuts: Vec<Option<Choice>> = vec![None];
+    let mut cuts: Vec<Option<PowerCut>> = vec![None];
     cuts.extend(moment.disk.power_cuts().into_iter().map(Some));
-    cuts.extend((0..3).map(|seed| Some(Choice::Random(seed))));
+    cuts.extend((0..3).map(|seed| Some(PowerCut::Random(seed))));
     let mut recovered = 0;
     for cut in cuts {
         let disk = match &cut {
@@ -67,14 +71,14 @@ fn survive(
         });
         // The node may have served or applied the recovered entries, so a power failure right
         // afterward must not lose them.
-        let later = shallow.after_power_cut(&Choice::None);
+        let later = shallow.after_power_cut(&PowerCut::None);
         reopen(&later, async |opened| check(&opened, &told, &[], &[]).await);
         if !deep {
             continue;
         }
-        let again: Vec<Moment> = moments(&disk, &small(), &[]);
+        let again: Vec<CrashPoint> = moments(&disk, &small(), &[]);
         for inner in again {
-            let inner = Moment {
+            let inner = CrashPoint {
                 acked: moment.acked.clone(),
                 ..inner
             };
@@ -84,7 +88,7 @@ fn survive(
     recovered
 }
 
-fn enumerate(history: &[Vec<Step>], deep: bool) -> usize {
+fn enumerate(history: &[Vec<LogOperation>], deep: bool) -> usize {
     let mut done = HashSet::new();
     let moments = moments(&disk(1), &small(), history);
     moments
@@ -93,8 +97,14 @@ fn enumerate(history: &[Vec<Step>], deep: bool) -> usize {
         .sum()
 }
 
-fn append(group: minikv_base::ids::GroupId, term: u64, from: u64, count: u64, len: usize) -> Step {
-    Step::Append(
+fn append(
+    group: minikv_base::ids::GroupId,
+    term: u64,
+    from: u64,
+    count: u64,
+    len: usize,
+) -> LogOperation {
+    LogOperation::Append(
         group,
         (from..from + count)
             .map(|i| entry(term, i, 40, len))
@@ -107,21 +117,21 @@ fn append(group: minikv_base::ids::GroupId, term: u64, from: u64, count: u64, le
 fn crash_at_any_point_keeps_acknowledged_writes() {
     let history = vec![
         vec![
-            Step::Vote(G1, b"one"),
+            LogOperation::Vote(G1, b"one"),
             append(G1, 1, 0, 2, 300),
             append(G2, 1, 0, 1, 0),
         ],
         vec![
             append(G1, 1, 2, 2, 2500),
-            Step::Frames(vec![frame(1, 3000), frame(2, 100)]),
+            LogOperation::Frames(vec![frame(1, 3000), frame(2, 100)]),
         ],
         vec![
-            Step::Truncate(G1, Some(2)),
+            LogOperation::Truncate(G1, Some(2)),
             append(G1, 2, 3, 2, 10),
-            Step::Vote(G1, b"two"),
+            LogOperation::Vote(G1, b"two"),
         ],
-        vec![Step::Purge(G1, id(1, 1)), append(G2, 1, 1, 3, 700)],
-        vec![Step::Remove(G2)],
+        vec![LogOperation::Purge(G1, id(1, 1)), append(G2, 1, 1, 3, 700)],
+        vec![LogOperation::Remove(G2)],
     ];
     let recovered = enumerate(&history, false);
     assert!(recovered > 70, "only {recovered} states");
@@ -130,11 +140,11 @@ fn crash_at_any_point_keeps_acknowledged_writes() {
 /// Segments are sealed; the next ones begin with standing records.
 #[test]
 fn crash_during_a_segment_roll_loses_nothing() {
-    let history: Vec<Vec<Step>> = (0..6)
+    let history: Vec<Vec<LogOperation>> = (0..6)
         .map(|n| {
             vec![
                 append(G1, 1, 3 * n, 3, 2600),
-                Step::Frames(vec![frame(n as u32, 7000)]),
+                LogOperation::Frames(vec![frame(n as u32, 7000)]),
             ]
         })
         .collect();
@@ -145,10 +155,13 @@ fn crash_during_a_segment_roll_loses_nothing() {
 /// Kills a process at each fsync of the log's directory. The next process fills some segments and
 /// loses power at any point.
 fn power_cuts_after_a_restart(end_at: impl Fn(&SimDisk, u64)) {
-    let rolling = |group: minikv_base::ids::GroupId| -> Vec<Vec<Step>> {
+    let rolling = |group: minikv_base::ids::GroupId| -> Vec<Vec<LogOperation>> {
         let steps = |n: u64| {
             let frames = vec![frame(100 * u32::from(group.0) + n as u32, 7000)];
-            vec![append(group, 1, 3 * n, 3, 2600), Step::Frames(frames)]
+            vec![
+                append(group, 1, 3 * n, 3, 2600),
+                LogOperation::Frames(frames),
+            ]
         };
         (0..6).map(steps).collect()
     };
@@ -175,7 +188,7 @@ fn power_cuts_after_a_restart(end_at: impl Fn(&SimDisk, u64)) {
         slow.fail_rate(OpKind::SyncDir, 1_000_000, late);
         let moments = moments(&slow, &small(), &after);
         for moment in moments.iter().filter(|moment| !moment.acked.is_empty()) {
-            let cut = moment.disk.after_power_cut(&Choice::None);
+            let cut = moment.disk.after_power_cut(&PowerCut::None);
             reopen(&cut, async |opened| {
                 check(&opened, &base, &after, &moment.acked).await
             });
@@ -203,18 +216,18 @@ fn torn_tail_spanning_a_segment_roll_leaves_a_prefix() {
         fsync: FsyncPolicy::Never,
         ..small()
     };
-    let history: Vec<Vec<Step>> = (0..5)
+    let history: Vec<Vec<LogOperation>> = (0..5)
         .map(|n| {
             vec![
                 append(G1, 1, 3 * n, 3, 2600),
-                Step::Frames(vec![frame(n as u32, 7000)]),
+                LogOperation::Frames(vec![frame(n as u32, 7000)]),
             ]
         })
         .collect();
     let disk = disk(1);
     let (mut done, mut recovered) = (HashSet::new(), 0);
     for (number, moment) in moments(&disk, &options, &history).into_iter().enumerate() {
-        let moment = Moment {
+        let moment = CrashPoint {
             // Nothing here was acknowledged as durable.
             acked: vec![false; moment.acked.len()],
             ..moment
@@ -234,10 +247,13 @@ fn power_cut_at_any_point_of_recovery_loses_nothing() {
     let history = vec![
         vec![
             append(G1, 1, 0, 3, 900),
-            Step::Vote(G2, b"v"),
-            Step::Frames(vec![frame(1, 5000)]),
+            LogOperation::Vote(G2, b"v"),
+            LogOperation::Frames(vec![frame(1, 5000)]),
         ],
-        vec![Step::Truncate(G1, Some(1)), append(G1, 2, 2, 2, 100)],
+        vec![
+            LogOperation::Truncate(G1, Some(1)),
+            append(G1, 2, 2, 2, 100),
+        ],
     ];
     let recovered = enumerate(&history, true);
     assert!(recovered > 100, "only {recovered} states");
@@ -275,14 +291,14 @@ fn repeated_crashes_always_leave_a_prefix() {
             let mut moment = moments.swap_remove(at);
             if policy != FsyncPolicy::Always {
                 let steps = history.iter().flatten().zip(&mut moment.acked);
-                steps.for_each(|(step, acked)| *acked &= matches!(step, Step::Vote(..)));
+                steps.for_each(|(step, acked)| *acked &= matches!(step, LogOperation::Vote(..)));
             }
             let after = match rng.next_u32() % 4 {
                 0 => moment.disk.after_kill(),
-                1 => moment.disk.after_power_cut(&Choice::None),
+                1 => moment.disk.after_power_cut(&PowerCut::None),
                 _ => moment
                     .disk
-                    .after_power_cut(&Choice::Random(u64::from(rng.next_u32()))),
+                    .after_power_cut(&PowerCut::Random(u64::from(rng.next_u32()))),
             };
             println!(
                 "seed {seed} generation {generation}: {} moments",

@@ -6,12 +6,12 @@ use std::time::Duration;
 use minikv_base::env::clock;
 use minikv_base::env::disk::Open;
 use minikv_base::ids::GroupId;
-use minikv_sim::{self as sim, Choice, SimDisk};
+use minikv_sim::{self as sim, PowerCut, SimDisk};
 
 use super::harness::*;
-use super::layout::{What, layout, log_id};
+use super::layout::{ByteRangeKind, layout, log_id};
 use crate::log::checksum::Stamp;
-use crate::log::record::{RecordHeader, Subject};
+use crate::log::record::{RecordHeader, RecordSubject};
 use crate::log::*;
 
 /// A log with every kind of record in it, all of them covered by a later batch.
@@ -58,16 +58,16 @@ fn full_log(rolls: bool) -> SimDisk {
 }
 
 /// Only this frame is live.
-struct Just(Place);
+struct Just(LogLocation);
 
 impl Liveness for Just {
     fn live_in(&self, _: Stream, _: u32) -> (u64, u64) {
         (1, 1)
     }
-    fn live_items(&self, _: Stream, _: u32) -> Result<Vec<(Item, Place)>, Cause> {
+    fn live_items(&self, _: Stream, _: u32) -> Result<Vec<(LogItem, LogLocation)>, Cause> {
         Ok(vec![(frame_item(1), self.0)])
     }
-    fn relocate(&self, _: &Item, _: Place, _: Place) -> Result<bool, Cause> {
+    fn relocate(&self, _: &LogItem, _: LogLocation, _: LogLocation) -> Result<bool, Cause> {
         Ok(true)
     }
 }
@@ -82,14 +82,14 @@ struct Group {
 }
 
 #[derive(Clone, PartialEq, Debug)]
-struct Found {
+struct RecoveredContents {
     groups: Vec<(GroupId, Group)>,
     /// Every item found, and whether it can be read.
-    items: Vec<(Item, Result<bytes::Bytes, ReadError>)>,
+    items: Vec<(LogItem, Result<bytes::Bytes, ReadError>)>,
     damage: Vec<Damage>,
 }
 
-fn look(disk: &SimDisk) -> Found {
+fn look(disk: &SimDisk) -> RecoveredContents {
     reopen(disk, async |opened| {
         let log = &opened.log;
         let mut groups = Vec::new();
@@ -117,7 +117,7 @@ fn look(disk: &SimDisk) -> Found {
         for seen in &opened.seen {
             items.push((seen.item, log.read(seen.place, &seen.item).await));
         }
-        Found {
+        RecoveredContents {
             groups,
             items,
             damage: opened.recovered.damage.clone(),
@@ -126,22 +126,25 @@ fn look(disk: &SimDisk) -> Found {
 }
 
 /// The damage that a bit flip may cause to the intact log `sound`.
-fn expected(sound: &Found, what: What) -> Vec<GroupDamage> {
+fn expected(sound: &RecoveredContents, what: ByteRangeKind) -> Vec<GroupDamage> {
     let mut group_damages: Vec<GroupDamage> = sound
         .groups
         .iter()
         .map(|(_, group)| group.group_damage.clone())
         .collect();
     let (subject, only_payload) = match what {
-        What::RecordHeader(subject) | What::Head(subject) => (subject, false),
-        What::Payload(subject) => (subject, true),
-        What::SegmentHeader | What::BatchHeader | What::Table | What::Padding => {
+        ByteRangeKind::RecordHeader(subject) | ByteRangeKind::Head(subject) => (subject, false),
+        ByteRangeKind::Payload(subject) => (subject, true),
+        ByteRangeKind::SegmentHeader
+        | ByteRangeKind::BatchHeader
+        | ByteRangeKind::Table
+        | ByteRangeKind::Padding => {
             return group_damages;
         }
     };
     for ((group, found), group_damage) in sound.groups.iter().zip(&mut group_damages) {
         match subject {
-            Subject::Entry { group: of, id } if of == *group => {
+            RecordSubject::Entry { group: of, id } if of == *group => {
                 // Truncated and purged entries do not matter any more.
                 let here = found.entries.iter().flatten().any(|entry| entry.id == id);
                 if here && only_payload {
@@ -165,9 +168,9 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
     for spot in layout(disk, stream) {
         // Every field of every header gets a flip. Of payloads a few bytes are enough.
         let step = match spot.what {
-            What::Payload(_) if spot.bytes.end - spot.bytes.start > 1000 => 499,
-            What::Payload(_) | What::Head(_) => 19,
-            What::SegmentHeader => 61,
+            ByteRangeKind::Payload(_) if spot.bytes.end - spot.bytes.start > 1000 => 499,
+            ByteRangeKind::Payload(_) | ByteRangeKind::Head(_) => 19,
+            ByteRangeKind::SegmentHeader => 61,
             _ if rolled => 11,
             _ => 3,
         };
@@ -177,7 +180,7 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
             let found = look(&bad);
             flips += 1;
             let context = format!("{spot:?} byte {byte}: {:?}", found.damage);
-            if spot.last && spot.what == What::BatchHeader {
+            if spot.last && spot.what == ByteRangeKind::BatchHeader {
                 // The batch that covers the others: nothing is lost with it.
                 assert_eq!(found.groups, sound.groups, "{context}");
                 continue;
@@ -191,8 +194,9 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
                 let mut group_damage = is.group_damage.clone();
                 if group_damage.vote_lost {
                     // Only by the newest vote of the same group.
-                    let of = Subject::Vote { group: *group };
-                    let vote = spot.what == What::RecordHeader(of) || spot.what == What::Head(of);
+                    let of = RecordSubject::Vote { group: *group };
+                    let vote = spot.what == ByteRangeKind::RecordHeader(of)
+                        || spot.what == ByteRangeKind::Head(of);
                     assert!(vote, "{context}");
                     votes.push(spot.position);
                     group_damage.vote_lost = false;
@@ -219,10 +223,10 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
                 }
             }
             // Payloads in the blob stream are verified by their readers.
-            let unseen = stream == Stream::Blob && matches!(spot.what, What::Payload(_));
+            let unseen = stream == Stream::Blob && matches!(spot.what, ByteRangeKind::Payload(_));
             let harmless = unseen
-                || spot.what == What::Padding
-                || (spot.what == What::SegmentHeader && byte % 2048 >= 48);
+                || spot.what == ByteRangeKind::Padding
+                || (spot.what == ByteRangeKind::SegmentHeader && byte % 2048 >= 48);
             assert_eq!(
                 found.damage.is_empty(),
                 harmless,
@@ -265,7 +269,7 @@ fn bit_flip_in_any_of_several_segments_affects_only_what_it_touches() {
     assert!(flips > 400, "{flips}");
 }
 
-fn flip(disk: &SimDisk, wanted: impl Fn(What) -> bool) {
+fn flip(disk: &SimDisk, wanted: impl Fn(ByteRangeKind) -> bool) {
     let spots = layout(disk, Stream::Meta);
     let spot = spots.iter().rfind(|spot| wanted(spot.what)).unwrap();
     disk.flip_bit(
@@ -287,7 +291,7 @@ async fn declare_repaired(log: &Log, group: GroupId) {
 fn lost_vote_stays_lost_until_the_group_is_repaired() {
     let disk = full_log(false);
     flip(&disk, |what| {
-        what == What::RecordHeader(Subject::Vote { group: G1 })
+        what == ByteRangeKind::RecordHeader(RecordSubject::Vote { group: G1 })
     });
     let lost = |log: &Log| [G1, G2].map(|group| log.group_damage(group).vote_lost);
     reopen(&disk, async |opened| {
@@ -318,7 +322,7 @@ fn lost_vote_stays_lost_until_the_group_is_repaired() {
 fn new_vote_replaces_a_lost_one() {
     let disk = full_log(false);
     flip(&disk, |what| {
-        what == What::Head(Subject::Vote { group: G2 })
+        what == ByteRangeKind::Head(RecordSubject::Vote { group: G2 })
     });
     reopen(&disk, async |opened| {
         assert!(opened.log.group_damage(G2).vote_lost);
@@ -334,13 +338,13 @@ fn new_vote_replaces_a_lost_one() {
 /// A checkpoint that covers damaged entries repairs the log; so does truncating them.
 #[test]
 fn purge_or_truncation_clears_a_damaged_entry() {
-    let of = |index| Subject::Entry {
+    let of = |index| RecordSubject::Entry {
         group: G1,
         id: id(2, index),
     };
     for (index, purge) in [(3, true), (5, false)] {
         let disk = full_log(false);
-        flip(&disk, |what| what == What::Head(of(index)));
+        flip(&disk, |what| what == ByteRangeKind::Head(of(index)));
         reopen(&disk, async |opened| {
             let log = &opened.log;
             assert_eq!(log.group_damage(G1).entries, [index]);
@@ -366,11 +370,11 @@ fn purge_or_truncation_clears_a_damaged_entry() {
 #[test]
 fn entry_with_a_damaged_payload_is_applied_but_never_sent() {
     let disk = full_log(false);
-    let subject = Subject::Entry {
+    let subject = RecordSubject::Entry {
         group: G1,
         id: id(2, 4),
     };
-    flip(&disk, |what| what == What::Payload(subject));
+    flip(&disk, |what| what == ByteRangeKind::Payload(subject));
     reopen(&disk, async |opened| {
         let log = &opened.log;
         assert_eq!(log.group_damage(G1).payloads, [4]);
@@ -387,7 +391,7 @@ fn entry_with_a_damaged_payload_is_applied_but_never_sent() {
             .iter()
             .map(|seen| seen.place)
             .find(|place| place.position == layout_position(&disk, subject));
-        let item = Item::Payload(minikv_base::ids::PayloadId {
+        let item = LogItem::Payload(minikv_base::ids::PayloadId {
             group: G1,
             index: 4,
             term: 2,
@@ -399,11 +403,11 @@ fn entry_with_a_damaged_payload_is_applied_but_never_sent() {
     });
 }
 
-fn layout_position(disk: &SimDisk, subject: Subject) -> Position {
+fn layout_position(disk: &SimDisk, subject: RecordSubject) -> Position {
     let spots = layout(disk, Stream::Meta);
     spots
         .iter()
-        .find(|spot| spot.what == What::RecordHeader(subject))
+        .find(|spot| spot.what == ByteRangeKind::RecordHeader(subject))
         .unwrap()
         .position
 }
@@ -415,17 +419,17 @@ fn unidentified_damage_affects_every_group_until_a_standing_record() {
     for rolls in [false, true] {
         let disk = full_log(rolls);
         let spots = layout(&disk, Stream::Meta);
-        let first = Subject::Entry {
+        let first = RecordSubject::Entry {
             group: G2,
             id: id(1, 0),
         };
         let at = spots
             .iter()
-            .position(|spot| spot.what == What::RecordHeader(first))
+            .position(|spot| spot.what == ByteRangeKind::RecordHeader(first))
             .unwrap();
         let batch = spots[..at]
             .iter()
-            .rfind(|spot| spot.what == What::BatchHeader)
+            .rfind(|spot| spot.what == ByteRangeKind::BatchHeader)
             .unwrap();
         disk.flip_bit(&batch.path, batch.bytes.start + 20, 0)
             .unwrap();
@@ -468,7 +472,7 @@ fn torn_tail_is_truncated_and_not_reported_as_damage() {
     });
     for page in 0..3 {
         for keep in [512, 1024, 3584] {
-            let disk = disk.after_power_cut(&Choice::Torn { page, keep });
+            let disk = disk.after_power_cut(&PowerCut::Torn { page, keep });
             let found = look(&disk);
             assert!(found.damage.is_empty(), "{:?}", found.damage);
             let last = found.groups[0].1.state.last.unwrap().index;
@@ -482,7 +486,7 @@ fn torn_tail_is_truncated_and_not_reported_as_damage() {
 #[test]
 fn record_of_an_earlier_incarnation_is_not_part_of_a_torn_batch() {
     let disk = full_log(false);
-    let subject = Subject::Entry {
+    let subject = RecordSubject::Entry {
         group: G1,
         id: id(2, 6),
     };
@@ -500,7 +504,7 @@ fn record_of_an_earlier_incarnation_is_not_part_of_a_torn_batch() {
     let spots = layout(&written, Stream::Meta);
     let spot = spots
         .iter()
-        .find(|spot| spot.what == What::RecordHeader(subject))
+        .find(|spot| spot.what == ByteRangeKind::RecordHeader(subject))
         .unwrap();
     let bytes = written.contents(&spot.path).unwrap();
     let start = spot.bytes.start as usize;
@@ -535,7 +539,7 @@ fn user_data_is_not_mistaken_for_a_batch() {
             .parts
             .concat()
     };
-    let subject = Subject::Entry {
+    let subject = RecordSubject::Entry {
         group: G1,
         id: id(1, 0),
     };
@@ -559,11 +563,11 @@ fn user_data_is_not_mistaken_for_a_batch() {
     let spots = layout(&first, Stream::Meta);
     let payload = spots
         .iter()
-        .find(|spot| spot.what == What::Payload(subject))
+        .find(|spot| spot.what == ByteRangeKind::Payload(subject))
         .unwrap();
     let header = spots
         .iter()
-        .rfind(|spot| spot.what == What::BatchHeader)
+        .rfind(|spot| spot.what == ByteRangeKind::BatchHeader)
         .unwrap();
     for (secret, believed) in [(12345, false), (log_id(&first), true)] {
         let bytes = (0..2048 / 64)
@@ -597,7 +601,7 @@ fn damaged_opening_batch_inside_a_truncated_batch_hides_nothing() {
     // Some bytes of the batch reached the disk, and so did some records.
     let part = |sectors: usize| {
         let (page, keep) = (sectors / 8, sectors % 8 * 512);
-        let disk = disk.after_power_cut(&Choice::Torn { page, keep });
+        let disk = disk.after_power_cut(&PowerCut::Torn { page, keep });
         let last = look(&disk.after_kill()).groups[0]
             .1
             .state
@@ -654,11 +658,11 @@ fn group_stays_removed_when_its_removal_record_is_lost() {
         LogState::default()
     );
     let spots = layout(&disk, Stream::Meta);
-    let removal = What::RecordHeader(Subject::Remove { group: gone });
+    let removal = ByteRangeKind::RecordHeader(RecordSubject::Remove { group: gone });
     let at = spots.iter().position(|spot| spot.what == removal).unwrap();
     let batch = spots[..at]
         .iter()
-        .rfind(|spot| spot.what == What::BatchHeader)
+        .rfind(|spot| spot.what == ByteRangeKind::BatchHeader)
         .unwrap();
     disk.flip_bit(&batch.path, batch.bytes.start + 20, 0)
         .unwrap();
@@ -679,7 +683,7 @@ fn group_stays_removed_when_its_removal_record_is_lost() {
 fn record_from_a_newer_version_fails_the_open() {
     let disk = full_log(false);
     let spots = layout(&disk, Stream::Meta);
-    let vote = What::RecordHeader(Subject::Vote { group: G1 });
+    let vote = ByteRangeKind::RecordHeader(RecordSubject::Vote { group: G1 });
     let spot = spots.iter().find(|spot| spot.what == vote).unwrap();
     let mut header = disk.contents(&spot.path).unwrap();
     header = header[spot.bytes.start as usize..spot.bytes.end as usize].to_vec();
@@ -781,11 +785,11 @@ fn reads_that_fail_during_recovery_lose_nothing() {
 #[test]
 fn entries_before_a_damaged_one_are_returned() {
     let disk = full_log(false);
-    let subject = Subject::Entry {
+    let subject = RecordSubject::Entry {
         group: G1,
         id: id(2, 4),
     };
-    flip(&disk, |what| what == What::Head(subject));
+    flip(&disk, |what| what == ByteRangeKind::Head(subject));
     reopen(&disk, async |opened| {
         let log = &opened.log;
         log.appended(G1, vec![entry(2, 6, 30, 30)]).await.unwrap();

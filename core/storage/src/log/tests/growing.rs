@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::env::disk::Disk;
-use minikv_sim::{self as sim, Choice, SimDisk};
+use minikv_sim::{self as sim, PowerCut, SimDisk};
 
+use super::full_disk::{empty, fill};
 use super::harness::*;
-use super::room::{empty, fill};
 use crate::log::*;
 
 /// Lengths double twice: with 256 KiB of segments, and with 512.
@@ -21,12 +21,12 @@ fn growing() -> LogOptions {
 }
 
 /// Each list of steps fills about half a short segment of each stream.
-fn steps(lists: std::ops::Range<u64>) -> Vec<Vec<Step>> {
+fn steps(lists: std::ops::Range<u64>) -> Vec<Vec<LogOperation>> {
     let of = |n: u64| {
         let entries = (2 * n..2 * n + 2).map(|index| entry(1, index, 40, 2500));
         vec![
-            Step::Append(G1, entries.collect()),
-            Step::Frames(vec![frame(n as u32, 5000)]),
+            LogOperation::Append(G1, entries.collect()),
+            LogOperation::Frames(vec![frame(n as u32, 5000)]),
         ]
     };
     lists.map(of).collect()
@@ -193,7 +193,7 @@ fn log_with_long_segments_continues_with_long_ones() {
             .await
             .unwrap();
     });
-    let disk = disk.after_power_cut(&Choice::None);
+    let disk = disk.after_power_cut(&PowerCut::None);
     sim::run(1, async {
         let opened = open_with(&disk, growing(), CompleteUpTo::default()).await;
         let opened = opened.unwrap();

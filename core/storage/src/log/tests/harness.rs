@@ -13,8 +13,8 @@ use rand::rngs::SmallRng;
 use tokio::sync::oneshot;
 
 use crate::log::{
-    Ack, CompleteUpTo, EntryPart, FoundItem, Frame, GroupDamage, Item, Log, LogEntry, LogError,
-    LogId, LogOptions, Place, Recovered, WrittenItems,
+    Ack, CompleteUpTo, EntryPart, FoundItem, Frame, GroupDamage, Log, LogEntry, LogError, LogId,
+    LogItem, LogLocation, LogOptions, Recovered, WrittenItems,
 };
 
 /// The log directory in these tests.
@@ -41,7 +41,7 @@ pub fn small() -> LogOptions {
 }
 
 /// An open log and what recovery reported.
-pub struct Opened {
+pub struct OpenedLog {
     pub log: Arc<Log>,
     pub recovered: Recovered,
     pub seen: Vec<FoundItem>,
@@ -51,27 +51,27 @@ pub async fn open_with(
     disk: &SimDisk,
     options: LogOptions,
     complete: CompleteUpTo,
-) -> Result<Opened, LogError> {
+) -> Result<OpenedLog, LogError> {
     let mut seen = Vec::new();
     let (log, recovered) = Log::open(&disk.env(), dir(), options, complete, &mut |one| {
         seen.push(one)
     })
     .await?;
-    Ok(Opened {
+    Ok(OpenedLog {
         log,
         recovered,
         seen,
     })
 }
 
-pub async fn open(disk: &SimDisk) -> Opened {
+pub async fn open(disk: &SimDisk) -> OpenedLog {
     open_with(disk, small(), CompleteUpTo::default())
         .await
         .unwrap()
 }
 
 /// Opens the log in a simulation of its own, runs `look`, and kills the process.
-pub fn reopen<T>(disk: &SimDisk, look: impl AsyncFnOnce(Opened) -> T) -> T {
+pub fn reopen<T>(disk: &SimDisk, look: impl AsyncFnOnce(OpenedLog) -> T) -> T {
     sim::run(1, async { look(open(disk).await).await })
 }
 
@@ -120,8 +120,8 @@ pub fn frame(ordinal: u32, len: usize) -> Frame {
     }
 }
 
-pub fn frame_item(ordinal: u32) -> Item {
-    Item::Frame {
+pub fn frame_item(ordinal: u32) -> LogItem {
+    LogItem::Frame {
         chunk: chunk(ordinal),
         frame: 0,
     }
@@ -140,7 +140,7 @@ pub trait Waiting {
     async fn truncated(&self, group: GroupId, after: Option<u64>) -> Result<(), LogError>;
     async fn purged(&self, group: GroupId, id: LogId) -> Result<(), LogError>;
     async fn all(&self, group: GroupId) -> Result<Vec<LogEntry>, LogError>;
-    async fn framed(&self, ordinal: u32, len: usize) -> Result<Place, LogError>;
+    async fn framed(&self, ordinal: u32, len: usize) -> Result<LogLocation, LogError>;
 }
 
 impl Waiting for Log {
@@ -168,7 +168,7 @@ impl Waiting for Log {
         self.entries(group, 0..u64::MAX, usize::MAX, EntryPart::Whole)
             .await
     }
-    async fn framed(&self, ordinal: u32, len: usize) -> Result<Place, LogError> {
+    async fn framed(&self, ordinal: u32, len: usize) -> Result<LogLocation, LogError> {
         let written: WrittenItems = self.append_frames(vec![frame(ordinal, len)]).await?;
         Ok(written.places[0])
     }
@@ -176,7 +176,7 @@ impl Waiting for Log {
 
 /// One operation on a log.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum LogOperation {
     Append(GroupId, Vec<LogEntry>),
     Vote(GroupId, &'static [u8]),
     Truncate(GroupId, Option<u64>),
@@ -187,37 +187,37 @@ pub enum Step {
 
 /// The expected contents of a group's log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Model {
+pub struct GroupLogModel {
     pub vote: Option<Bytes>,
     pub purged: Option<LogId>,
     pub entries: BTreeMap<u64, LogEntry>,
 }
 
-impl Model {
-    pub fn apply(&mut self, step: &Step) {
+impl GroupLogModel {
+    pub fn apply(&mut self, step: &LogOperation) {
         match step {
-            Step::Append(_, entries) => {
+            LogOperation::Append(_, entries) => {
                 self.entries
                     .extend(entries.iter().map(|entry| (entry.id.index, entry.clone())));
             }
-            Step::Vote(_, vote) => self.vote = Some(Bytes::from_static(vote)),
-            Step::Truncate(_, after) => {
+            LogOperation::Vote(_, vote) => self.vote = Some(Bytes::from_static(vote)),
+            LogOperation::Truncate(_, after) => {
                 let from = after.map_or(0, |after| after + 1);
                 self.entries.split_off(&from);
             }
-            Step::Purge(_, id) => {
+            LogOperation::Purge(_, id) => {
                 self.entries = self.entries.split_off(&(id.index + 1));
                 self.purged = Some(*id);
             }
-            Step::Remove(_) => *self = Model::default(),
-            Step::Frames(_) => {}
+            LogOperation::Remove(_) => *self = GroupLogModel::default(),
+            LogOperation::Frames(_) => {}
         }
     }
 
-    pub async fn of(log: &Log, group: GroupId) -> Model {
+    pub async fn of(log: &Log, group: GroupId) -> GroupLogModel {
         let state = log.log_state(group);
         let entries = log.all(group).await.unwrap();
-        Model {
+        GroupLogModel {
             vote: state.vote,
             purged: state.purged,
             entries: entries
@@ -228,15 +228,15 @@ impl Model {
     }
 }
 
-impl Step {
+impl LogOperation {
     pub fn group(&self) -> Option<GroupId> {
         match self {
-            Step::Append(group, _)
-            | Step::Vote(group, _)
-            | Step::Truncate(group, _)
-            | Step::Purge(group, _)
-            | Step::Remove(group) => Some(*group),
-            Step::Frames(_) => None,
+            LogOperation::Append(group, _)
+            | LogOperation::Vote(group, _)
+            | LogOperation::Truncate(group, _)
+            | LogOperation::Purge(group, _)
+            | LogOperation::Remove(group) => Some(*group),
+            LogOperation::Frames(_) => None,
         }
     }
 }
@@ -267,7 +267,7 @@ pub fn random_steps(
     base: &Base,
     ordinal: &mut u32,
     lists: usize,
-) -> Vec<Vec<Step>> {
+) -> Vec<Vec<LogOperation>> {
     let mut models = base.groups.clone();
     let votes: [&'static [u8]; 3] = [b"left", b"right", b"neither of the two"];
     let mut history = Vec::new();
@@ -297,29 +297,29 @@ pub fn random_steps(
                     let entries = (from..from + count)
                         .map(|i| entry(term, i, 32, len))
                         .collect();
-                    Step::Append(group, entries)
+                    LogOperation::Append(group, entries)
                 }
-                5 | 6 => Step::Vote(group, votes[rng.next_u32() as usize % 3]),
+                5 | 6 => LogOperation::Vote(group, votes[rng.next_u32() as usize % 3]),
                 7 => match (first, last) {
                     (Some(first), Some(last)) => {
                         let from = first + u64::from(rng.next_u32()) % (last - first + 1);
-                        Step::Truncate(group, from.checked_sub(1))
+                        LogOperation::Truncate(group, from.checked_sub(1))
                     }
                     _ => continue,
                 },
                 8 => match (first, last) {
                     (Some(first), Some(last)) => {
                         let upto = first + u64::from(rng.next_u32()) % (last - first + 1);
-                        Step::Purge(group, model.entries[&upto].id)
+                        LogOperation::Purge(group, model.entries[&upto].id)
                     }
-                    (None, Some(last)) => Step::Purge(group, id(7, last + 3)),
+                    (None, Some(last)) => LogOperation::Purge(group, id(7, last + 3)),
                     _ => continue,
                 },
-                9 if rng.next_u32().is_multiple_of(4) => Step::Remove(group),
+                9 if rng.next_u32().is_multiple_of(4) => LogOperation::Remove(group),
                 _ => {
                     *ordinal += 1;
                     let len = [100, 1000, 6000][rng.next_u32() as usize % 3];
-                    Step::Frames(vec![frame(*ordinal, len)])
+                    LogOperation::Frames(vec![frame(*ordinal, len)])
                 }
             };
             if let Some(group) = step.group() {
@@ -333,7 +333,11 @@ pub fn random_steps(
 }
 
 /// Runs each inner list of steps concurrently, one list after the other.
-pub async fn perform(log: &Log, history: &[Vec<Step>], acked: &Acked) -> Result<(), LogError> {
+pub async fn perform(
+    log: &Log,
+    history: &[Vec<LogOperation>],
+    acked: &Acked,
+) -> Result<(), LogError> {
     for together in history {
         let mut waits = Vec::new();
         let mut frames = Vec::new();
@@ -348,12 +352,16 @@ pub async fn perform(log: &Log, history: &[Vec<Step>], acked: &Acked) -> Result<
                 ack(result);
             });
             match step.clone() {
-                Step::Append(group, entries) => log.append(group, entries, ack)?,
-                Step::Vote(group, vote) => log.save_vote(group, Bytes::from_static(vote), ack)?,
-                Step::Truncate(group, after) => drop(log.truncate_after(group, after, ack)?),
-                Step::Purge(group, id) => log.purge(group, id, ack)?,
-                Step::Remove(group) => log.remove_group(group, ack)?,
-                Step::Frames(list) => {
+                LogOperation::Append(group, entries) => log.append(group, entries, ack)?,
+                LogOperation::Vote(group, vote) => {
+                    log.save_vote(group, Bytes::from_static(vote), ack)?
+                }
+                LogOperation::Truncate(group, after) => {
+                    drop(log.truncate_after(group, after, ack)?)
+                }
+                LogOperation::Purge(group, id) => log.purge(group, id, ack)?,
+                LogOperation::Remove(group) => log.remove_group(group, ack)?,
+                LogOperation::Frames(list) => {
                     frames.push((log.append_frames(list), ack));
                 }
             }
@@ -372,14 +380,19 @@ pub async fn perform(log: &Log, history: &[Vec<Step>], acked: &Acked) -> Result<
 /// The state known to be durable before a history begins.
 #[derive(Clone, Default)]
 pub struct Base {
-    pub groups: BTreeMap<GroupId, Model>,
+    pub groups: BTreeMap<GroupId, GroupLogModel>,
     pub frames: Vec<Frame>,
 }
 
 /// Checks that a recovered log is the history, from `base` up to some point, with everything acknowledged in it.
 /// Returns the recovered state.
-pub async fn check(opened: &Opened, base: &Base, history: &[Vec<Step>], acked: &[bool]) -> Base {
-    let steps: Vec<&Step> = history.iter().flatten().collect();
+pub async fn check(
+    opened: &OpenedLog,
+    base: &Base,
+    history: &[Vec<LogOperation>],
+    acked: &[bool],
+) -> Base {
+    let steps: Vec<&LogOperation> = history.iter().flatten().collect();
     assert!(
         opened.recovered.damage.is_empty(),
         "{:?}",
@@ -389,7 +402,7 @@ pub async fn check(opened: &Opened, base: &Base, history: &[Vec<Step>], acked: &
     let mut now = Base::default();
     for group in [G1, G2] {
         assert_eq!(opened.log.group_damage(group), GroupDamage::default());
-        let found = Model::of(&opened.log, group).await;
+        let found = GroupLogModel::of(&opened.log, group).await;
         let mut model = base.groups.get(&group).cloned().unwrap_or_default();
         let mut allowed = vec![model.clone()];
         for (at, step) in steps.iter().enumerate() {
@@ -401,12 +414,12 @@ pub async fn check(opened: &Opened, base: &Base, history: &[Vec<Step>], acked: &
             }
             match step {
                 // A torn append may leave some of its entries.
-                Step::Append(group, entries) => {
+                LogOperation::Append(group, entries) => {
                     for entry in entries {
                         if !is_acked(at) {
                             allowed.push(model.clone());
                         }
-                        model.apply(&Step::Append(*group, vec![entry.clone()]));
+                        model.apply(&LogOperation::Append(*group, vec![entry.clone()]));
                     }
                 }
                 step => model.apply(step),
@@ -427,11 +440,11 @@ pub async fn check(opened: &Opened, base: &Base, history: &[Vec<Step>], acked: &
         .iter()
         .enumerate()
         .filter_map(|(at, step)| match step {
-            Step::Frames(frames) if is_acked(at) => Some(frames),
+            LogOperation::Frames(frames) if is_acked(at) => Some(frames),
             _ => None,
         });
     for frame in frames.flatten().chain(&base.frames) {
-        let item = Item::Frame {
+        let item = LogItem::Frame {
             chunk: frame.chunk,
             frame: frame.frame,
         };

@@ -8,19 +8,19 @@ use minikv_sim::SimDisk;
 use super::harness::dir;
 use crate::log::Stream;
 use crate::log::batch::{self, BatchHeader};
-use crate::log::place::Position;
-use crate::log::record::{self, RecordHeader, Subject};
+use crate::log::location::Position;
+use crate::log::record::{self, RecordHeader, RecordSubject};
 use crate::log::segment::{FIRST_BATCH, HeaderPage, Segment, SegmentHeader};
 
 /// The kind of data in a byte range of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum What {
+pub enum ByteRangeKind {
     SegmentHeader,
     BatchHeader,
     Table,
-    RecordHeader(Subject),
-    Payload(Subject),
-    Head(Subject),
+    RecordHeader(RecordSubject),
+    Payload(RecordSubject),
+    Head(RecordSubject),
     Padding,
 }
 
@@ -29,7 +29,7 @@ pub enum What {
 pub struct Spot {
     pub path: PathBuf,
     pub bytes: Range<u64>,
-    pub what: What,
+    pub what: ByteRangeKind,
     pub position: Position,
     /// It is in the last batch of its stream, which nothing covers.
     pub last: bool,
@@ -67,15 +67,15 @@ pub fn layout(disk: &SimDisk, stream: Stream) -> Vec<Spot> {
                 last: false,
             });
         };
-        add(0..FIRST_BATCH, What::SegmentHeader);
+        add(0..FIRST_BATCH, ByteRangeKind::SegmentHeader);
         let mut at = Position::new(number, FIRST_BATCH);
         let from = |at: Position| bytes.get(at.offset() as usize..).unwrap_or_default();
         while let Ok(header) = BatchHeader::decode(from(at), stream, at, log_id) {
             let table = at.offset() + batch::HEADER as u32;
-            add(at.offset()..table, What::BatchHeader);
+            add(at.offset()..table, ByteRangeKind::BatchHeader);
             let mut record = header.records();
             if table < record.offset() {
-                add(table..record.offset(), What::Table);
+                add(table..record.offset(), ByteRangeKind::Table);
             }
             while record < header.end()
                 && let Ok(found) = RecordHeader::decode(from(record), record)
@@ -84,11 +84,11 @@ pub fn layout(disk: &SimDisk, stream: Stream) -> Vec<Spot> {
                 let payload = start + record::HEADER as u32;
                 let head = payload + found.payload_len;
                 let end = head + found.head_len;
-                add(start..payload, What::RecordHeader(found.subject));
-                add(payload..head, What::Payload(found.subject));
-                add(head..end, What::Head(found.subject));
+                add(start..payload, ByteRangeKind::RecordHeader(found.subject));
+                add(payload..head, ByteRangeKind::Payload(found.subject));
+                add(head..end, ByteRangeKind::Head(found.subject));
                 record = record.plus(found.len() as u32);
-                add(end..record.offset(), What::Padding);
+                add(end..record.offset(), ByteRangeKind::Padding);
             }
             at = record;
         }
@@ -96,7 +96,7 @@ pub fn layout(disk: &SimDisk, stream: Stream) -> Vec<Spot> {
     spots.retain(|spot| !spot.bytes.is_empty());
     let last = spots
         .iter()
-        .rposition(|spot| spot.what == What::BatchHeader)
+        .rposition(|spot| spot.what == ByteRangeKind::BatchHeader)
         .unwrap();
     spots[last..].iter_mut().for_each(|spot| spot.last = true);
     spots

@@ -16,7 +16,7 @@ fn options() -> LogOptions {
 }
 
 /// Fills about a hundred blob segments. Returns each frame's location.
-async fn fill(log: &Log) -> Vec<Place> {
+async fn fill(log: &Log) -> Vec<LogLocation> {
     let mut places = Vec::new();
     for ordinal in 0..FRAMES {
         places.push(log.framed(ordinal, 6000).await.unwrap());
@@ -25,7 +25,7 @@ async fn fill(log: &Log) -> Vec<Place> {
     places
 }
 
-async fn read_all(log: &Log, places: &[Place]) {
+async fn read_all(log: &Log, places: &[LogLocation]) {
     for (ordinal, place) in (0..).zip(places) {
         let read = log.read(*place, &frame_item(ordinal)).await;
         assert_eq!(read.unwrap(), frame(ordinal, 6000).bytes);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::env::{clock, task};
-use minikv_sim::{self as sim, Choice, Fault, OpKind, SimDisk};
+use minikv_sim::{self as sim, Fault, OpKind, PowerCut, SimDisk};
 
 use super::harness::*;
 use crate::log::*;
@@ -24,7 +24,7 @@ fn acknowledged_writes_survive_a_power_cut() {
         log.appended(G2, vec![entry(1, 0, 10, 10)]).await.unwrap();
         log.framed(3, 5000).await.unwrap();
     });
-    let disk = disk.after_power_cut(&Choice::None);
+    let disk = disk.after_power_cut(&PowerCut::None);
     reopen(&disk, async |opened| {
         let log = &opened.log;
         assert_eq!(log.log_state(G1).vote.unwrap(), "vote");
@@ -33,7 +33,7 @@ fn acknowledged_writes_survive_a_power_cut() {
             [entry(1, 0, 50, 0), entry(1, 1, 50, 2000)]
         );
         assert_eq!(log.all(G2).await.unwrap(), [entry(1, 0, 10, 10)]);
-        let items: Vec<Item> = opened.seen.iter().map(|seen| seen.item).collect();
+        let items: Vec<LogItem> = opened.seen.iter().map(|seen| seen.item).collect();
         assert_eq!(items.len(), 3);
         assert_eq!(items[2], frame_item(3));
         for seen in &opened.seen {
@@ -129,7 +129,7 @@ fn entries_are_readable_at_once_and_durable_later() {
         replaced.await.unwrap();
         assert_eq!(log.place_of(payload(1, 1)), None, "that entry is truncated");
         let place = log.place_of(payload(2, 1)).unwrap();
-        let item = Item::Payload(payload(2, 1));
+        let item = LogItem::Payload(payload(2, 1));
         assert_eq!(
             log.read(place, &item).await.unwrap(),
             entry(2, 1, 20, 20).payload()
@@ -181,7 +181,7 @@ fn nothing_is_acknowledged_after_a_failed_write_or_fsync() {
             assert_eq!(log.framed(1, 100).await.unwrap_err(), error);
             assert_eq!(log.close().await.unwrap_err(), error);
         });
-        let disk = disk.after_power_cut(&Choice::None);
+        let disk = disk.after_power_cut(&PowerCut::None);
         reopen(&disk, async |opened| {
             let last = opened.log.log_state(G1).last;
             assert_eq!(last, Some(id(1, 0)), "{kind:?} {fault:?}");
@@ -194,22 +194,22 @@ fn nothing_is_acknowledged_after_a_failed_write_or_fsync() {
 fn fault_at_any_operation_loses_no_acknowledged_write() {
     let history = vec![
         vec![
-            Step::Vote(G1, b"v"),
-            Step::Append(G1, vec![entry(1, 0, 20, 3000)]),
+            LogOperation::Vote(G1, b"v"),
+            LogOperation::Append(G1, vec![entry(1, 0, 20, 3000)]),
         ],
-        vec![Step::Append(
+        vec![LogOperation::Append(
             G1,
             (1..8).map(|i| entry(1, i, 20, 3000)).collect(),
         )],
         vec![
-            Step::Frames(vec![frame(1, 7000), frame(2, 7000)]),
-            Step::Purge(G1, id(1, 3)),
+            LogOperation::Frames(vec![frame(1, 7000), frame(2, 7000)]),
+            LogOperation::Purge(G1, id(1, 3)),
         ],
         vec![
-            Step::Frames(vec![frame(3, 7000), frame(4, 7000)]),
-            Step::Vote(G2, b"w"),
+            LogOperation::Frames(vec![frame(3, 7000), frame(4, 7000)]),
+            LogOperation::Vote(G2, b"w"),
         ],
-        vec![Step::Append(G1, vec![entry(2, 8, 20, 3000)])],
+        vec![LogOperation::Append(G1, vec![entry(2, 8, 20, 3000)])],
     ];
     let run = |disk: &SimDisk| {
         let acked = Acked::default();
@@ -246,8 +246,8 @@ fn fault_at_any_operation_loses_no_acknowledged_write() {
             println!("{op:?} {fault:?} {acked:?}");
             for after in [
                 disk.after_kill(),
-                disk.after_power_cut(&Choice::None),
-                disk.after_power_cut(&Choice::Random(op.number)),
+                disk.after_power_cut(&PowerCut::None),
+                disk.after_power_cut(&PowerCut::Random(op.number)),
             ] {
                 reopen(&after, async |opened| {
                     check(&opened, &Base::default(), &history, &acked).await
@@ -319,7 +319,7 @@ fn clean_shutdown_leaves_nothing_to_recover() {
             assert_eq!(error, LogError::Closed);
             log.durable_end(Stream::Meta)
         });
-        let disk = disk.after_power_cut(&Choice::None);
+        let disk = disk.after_power_cut(&PowerCut::None);
         reopen(&disk, async |opened| {
             let cut = opened.recovered.ends[0];
             assert_eq!((cut.position, cut.torn), (end, false));
@@ -499,9 +499,9 @@ fn recovery_reports_which_payloads_were_truncated() {
         log.appended(G1, vec![entry(2, 1, 20, 20)]).await.unwrap();
         place
     });
-    let disk = disk.after_power_cut(&Choice::None);
+    let disk = disk.after_power_cut(&PowerCut::None);
     reopen(&disk, async |opened| {
-        let item = Item::Payload(payload(1, 1));
+        let item = LogItem::Payload(payload(1, 1));
         assert_eq!(opened.recovered.truncated, [FoundItem { item, place }]);
         assert!(opened.seen.iter().all(|seen| seen.item != item));
         assert_eq!(opened.seen.len(), 2);
@@ -526,7 +526,7 @@ fn sync_makes_everything_durable_under_every_policy() {
         log.sync().await.unwrap();
         log.sync().await.unwrap();
     });
-    let disk = disk.after_power_cut(&Choice::None);
+    let disk = disk.after_power_cut(&PowerCut::None);
     reopen(&disk, async |opened| {
         assert_eq!(opened.log.log_state(G1).last, Some(id(1, 0)));
         assert_eq!(opened.seen.len(), 2);

@@ -8,7 +8,7 @@ use axum::http::header::HOST;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use clap::ValueEnum;
-use minikv_model::config::client_snippets::{Access, Client, Endpoint, snippet};
+use minikv_model::config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
 use serde::Serialize;
 
 use super::session;
@@ -20,11 +20,11 @@ const SECRET: &str = "SECRET-KEY";
 
 #[derive(Serialize)]
 struct Clients {
-    clients: Vec<Shown>,
+    clients: Vec<ClientSnippet>,
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct ClientSnippet {
     name: String,
     /// Describes the snippet's format.
     about: String,
@@ -46,9 +46,9 @@ pub async fn clients(State(state): State<Arc<HttpState>>, parts: Parts) -> Respo
         ca: console.and_then(|console| console.ca.as_deref()),
         region: state.operations.region(),
     };
-    let shown = Client::value_variants().iter().filter_map(|client| {
+    let shown = SnippetClient::value_variants().iter().filter_map(|client| {
         let value = client.to_possible_value()?;
-        Some(Shown {
+        Some(ClientSnippet {
             name: value.get_name().to_owned(),
             about: value
                 .get_help()

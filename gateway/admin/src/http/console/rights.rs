@@ -6,9 +6,9 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use minikv_model::auth::action::Scope;
+use minikv_model::auth::action::ActionScope;
 use minikv_model::auth::permit::Action;
-use minikv_service::ops::{self, Asked};
+use minikv_service::ops::{self, ExplainQuery};
 use serde::{Deserialize, Serialize};
 
 use super::session;
@@ -37,7 +37,7 @@ const ACTIONS: [Action; 17] = [
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Where {
+pub struct RightsQuery {
     bucket: String,
     /// The folder being displayed.
     #[serde(default)]
@@ -51,7 +51,7 @@ struct Rights {
 
 pub async fn rights(
     State(state): State<Arc<HttpState>>,
-    Query(place): Query<Where>,
+    Query(place): Query<RightsQuery>,
     parts: Parts,
 ) -> Response {
     let caller = match session::caller(&state, &parts).await {
@@ -62,13 +62,13 @@ pub async fn rights(
     let object = format!("{}object", place.prefix);
     let mut can = Vec::new();
     for action in ACTIONS {
-        let asked = Asked {
+        let asked = ExplainQuery {
             caller: &caller,
             named: "",
             by: &caller,
             action,
             bucket: Some(&place.bucket),
-            key: (action.scope() == Scope::Object).then_some(&*object),
+            key: (action.scope() == ActionScope::Object).then_some(&*object),
         };
         match ops::explain(&state.operations, asked).await {
             Ok(explained) if explained.allowed => can.push(action.name()),

@@ -26,13 +26,13 @@ use axum::response::{IntoResponse, Response};
 use minikv_model::auth::authenticate::AuthError;
 use minikv_model::auth::bearer::{self, Audience};
 use minikv_model::auth::caller::{Caller, Transport};
-use minikv_model::auth::permit::{Action, Target, permit};
-use minikv_model::auth::principal::{Role, account_number};
+use minikv_model::auth::permit::{AccessTarget, Action, permit};
+use minikv_model::auth::principal::{PrincipalRole, account_number};
 use minikv_model::auth::{basic, canonical};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
 
-use crate::http::access::{self, Administrator, Refused};
+use crate::http::access::{self, AccessError, Administrator};
 use crate::http::wire::Json;
 use crate::http::{HttpState, kv, refusal};
 
@@ -42,11 +42,11 @@ const PROOF: &str = "x-minikv-console";
 const PROOF_CHARS: usize = 22;
 const SECONDS: u64 = 12 * 3600;
 
-fn denied(words: &str) -> Refused {
+fn denied(words: &str) -> AccessError {
     ("AccessDenied", words.to_owned())
 }
 
-pub fn ended() -> Refused {
+pub fn ended() -> AccessError {
     let words = "you are not signed in to the console, or your session has ended; sign in again";
     ("SessionEnded", words.to_owned())
 }
@@ -60,7 +60,7 @@ fn cookie_name(headers: &HeaderMap) -> String {
 }
 
 /// The token of a request from the console. `None` if the request is from another client.
-pub fn token(parts: &Parts) -> Result<Option<Zeroizing<String>>, Refused> {
+pub fn token(parts: &Parts) -> Result<Option<Zeroizing<String>>, AccessError> {
     let headers = &parts.headers;
     let Some(proof) = headers.get(PROOF) else {
         return Ok(None);
@@ -95,10 +95,10 @@ pub fn claimed_key(headers: &HeaderMap) -> Option<String> {
 
 /// The access key of a failed sign-in, stored as an extension of the error response.
 #[derive(Clone)]
-pub struct Claimed(pub String);
+pub struct ClaimedAccessKey(pub String);
 
 /// Rejects requests that a page from another origin could have caused.
-fn own_page(parts: &Parts) -> Result<(), Refused> {
+fn own_page(parts: &Parts) -> Result<(), AccessError> {
     // Browsers send Origin with all requests except reads.
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     let is_named = is_read || parts.headers.contains_key(ORIGIN);
@@ -110,7 +110,7 @@ fn own_page(parts: &Parts) -> Result<(), Refused> {
 }
 
 /// Authenticates a request from the console.
-pub async fn caller(state: &HttpState, parts: &Parts) -> Result<Caller, Refused> {
+pub async fn caller(state: &HttpState, parts: &Parts) -> Result<Caller, AccessError> {
     let token = token(parts)?.ok_or_else(|| denied("this endpoint is only for the console"))?;
     let query = canonical::query_pairs(parts.uri.query().unwrap_or_default());
     let query = query.map_err(|cause| ("InvalidURI", cause.to_string()))?;
@@ -122,7 +122,7 @@ pub async fn caller(state: &HttpState, parts: &Parts) -> Result<Caller, Refused>
     Ok(gate.caller(parts, query, who, now))
 }
 
-pub fn refused((code, words): Refused) -> Response {
+pub fn refused((code, words): AccessError) -> Response {
     let status = match code {
         "ServiceUnavailable" => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::FORBIDDEN,
@@ -132,7 +132,7 @@ pub fn refused((code, words): Refused) -> Response {
 
 /// The console's initial state.
 #[derive(Serialize)]
-struct Shown {
+struct SessionResponse {
     /// Where the browser finds the S3 port.
     s3: Option<String>,
     /// Whether a secret key is accepted over this connection.
@@ -178,7 +178,7 @@ impl Session {
     fn of(state: &HttpState, caller: &Caller, ends: u64) -> Session {
         let may = |action: &Action| match action {
             Action::ListAllMyBuckets | Action::CreateBucket => {
-                let target = Target::Service { bucket: None };
+                let target = AccessTarget::Service { bucket: None };
                 permit(caller, *action, &target, Default::default()).is_ok()
             }
             action => access::may(caller, *action),
@@ -187,7 +187,7 @@ impl Session {
             access_key: caller.access_key.to_string(),
             user: caller.user_name().to_owned(),
             account: account_number(caller.tenant),
-            root: caller.role == Role::Root,
+            root: caller.role == PrincipalRole::Root,
             ends,
             can: ACTIONS
                 .iter()
@@ -201,10 +201,10 @@ impl Session {
     }
 }
 
-fn shown(state: &HttpState, parts: &Parts, session: Option<Session>) -> Shown {
+fn shown(state: &HttpState, parts: &Parts, session: Option<Session>) -> SessionResponse {
     let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
     let console = state.console.as_ref();
-    Shown {
+    SessionResponse {
         s3: host.and_then(|host| console?.s3.beside(host)),
         private: state.gate.is_private(parts),
         session,
@@ -227,12 +227,12 @@ pub async fn show(State(state): State<Arc<HttpState>>, parts: Parts) -> Response
 /// An access key and its secret. Deliberately does not implement `Debug`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Credentials {
+pub struct SignInCredentials {
     access_key: String,
     secret_key: String,
 }
 
-impl Drop for Credentials {
+impl Drop for SignInCredentials {
     fn drop(&mut self) {
         self.secret_key.zeroize();
     }
@@ -241,13 +241,13 @@ impl Drop for Credentials {
 pub async fn sign_in(
     State(state): State<Arc<HttpState>>,
     parts: Parts,
-    Json(given): Json<Credentials>,
+    Json(given): Json<SignInCredentials>,
 ) -> Response {
     match let_in(&state, &parts, &given).await {
         Ok(response) => response,
         Err(refusal) => {
             let mut response = refused(refusal);
-            let claimed = Claimed(given.access_key.clone());
+            let claimed = ClaimedAccessKey(given.access_key.clone());
             response.extensions_mut().insert(claimed);
             response
         }
@@ -257,8 +257,8 @@ pub async fn sign_in(
 async fn let_in(
     state: &HttpState,
     parts: &Parts,
-    given: &Credentials,
-) -> Result<Response, Refused> {
+    given: &SignInCredentials,
+) -> Result<Response, AccessError> {
     own_page(parts)?;
     if !state.gate.is_private(parts) {
         return Err(denied(
@@ -290,7 +290,7 @@ async fn let_in(
     let (cookie, proof) = token.split_at(token.len() - PROOF_CHARS);
     let caller = state.gate.caller(parts, Vec::new(), who.clone(), now);
     let session = Session::of(state, &caller, ends);
-    let body = Shown {
+    let body = SessionResponse {
         proof: Some(proof.to_owned()),
         ..shown(state, parts, Some(session))
     };
@@ -305,7 +305,7 @@ fn set_cookie(
     parts: &Parts,
     value: &str,
     seconds: u64,
-) -> Result<HeaderValue, Refused> {
+) -> Result<HeaderValue, AccessError> {
     let name = cookie_name(&parts.headers);
     let is_secure = state.gate.speaks_tls() || Transport::of(&parts.extensions, false).0;
     let secure = if is_secure { "; Secure" } else { "" };

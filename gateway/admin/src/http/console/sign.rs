@@ -29,7 +29,7 @@ const SECONDS: u64 = 15 * 60;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Wanted {
+pub struct PresignRequest {
     method: String,
     /// Empty for a service-level request.
     bucket: String,
@@ -39,9 +39,9 @@ pub struct Wanted {
     headers: BTreeMap<String, String>,
 }
 
-impl Default for Wanted {
-    fn default() -> Wanted {
-        Wanted {
+impl Default for PresignRequest {
+    fn default() -> PresignRequest {
+        PresignRequest {
             method: "GET".to_owned(),
             bucket: String::new(),
             key: String::new(),
@@ -59,7 +59,7 @@ struct Signed {
 pub async fn sign(
     State(state): State<Arc<HttpState>>,
     parts: Parts,
-    Json(wanted): Json<Wanted>,
+    Json(wanted): Json<PresignRequest>,
 ) -> Response {
     match session::caller(&state, &parts).await {
         Ok(caller) => signed(&state, &parts, &caller, &wanted, SECONDS).await,
@@ -69,7 +69,7 @@ pub async fn sign(
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Lasting {
+pub struct ShareLinkOptions {
     seconds: u64,
     version: Option<String>,
     /// Makes the browser save the object instead of displaying it.
@@ -81,7 +81,7 @@ pub struct Lasting {
 pub async fn link(
     State(state): State<Arc<HttpState>>,
     Path((bucket, key)): Path<(String, String)>,
-    Query(lasting): Query<Lasting>,
+    Query(lasting): Query<ShareLinkOptions>,
     parts: Parts,
 ) -> Response {
     let caller = match session::caller(&state, &parts).await {
@@ -97,11 +97,11 @@ pub async fn link(
         let name = "response-content-disposition".to_owned();
         query.insert(name, "attachment".to_owned());
     }
-    let wanted = Wanted {
+    let wanted = PresignRequest {
         bucket,
         key,
         query,
-        ..Wanted::default()
+        ..PresignRequest::default()
     };
     let mut response = signed(&state, &parts, &caller, &wanted, lasting.seconds).await;
     let who = Administrator::named(caller.principal().clone());
@@ -117,7 +117,7 @@ async fn signed(
     state: &HttpState,
     parts: &Parts,
     caller: &Caller,
-    wanted: &Wanted,
+    wanted: &PresignRequest,
     seconds: u64,
 ) -> Response {
     let host = parts.headers.get(header::HOST);
@@ -150,7 +150,7 @@ async fn signed(
 }
 
 /// Builds the request to sign. The error says which part is invalid.
-fn request(wanted: &Wanted, s3: &str) -> Result<Parts, String> {
+fn request(wanted: &PresignRequest, s3: &str) -> Result<Parts, String> {
     let method: Method = wanted
         .method
         .parse()

@@ -12,7 +12,7 @@
 //!   them and send them for any page;
 //! * a request from a web page of another origin is rejected, regardless of its credentials.
 //!
-//! Elsewhere: authorization (`ops/door`).
+//! Elsewhere: authorization (`ops/authorize`).
 
 use std::sync::Arc;
 
@@ -20,16 +20,16 @@ use axum::http::header::{HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use minikv_model::auth::authenticate::{
-    AuthError, Expected, Head, Payload, Proof, authenticate, authenticate_whole,
+    AuthError, ExpectedScope, Payload, Proof, RequestHead, authenticate, authenticate_whole,
 };
 use minikv_model::auth::bearer::{self, Audience};
-use minikv_model::auth::caller::{Caller, RequestFacts, Signature, Transport};
+use minikv_model::auth::caller::{Caller, RequestFacts, SignatureInfo, Transport};
 use minikv_model::auth::principal::Principal;
 use minikv_model::auth::{access_key, basic, canonical, claim};
 use minikv_model::object::checksum::Claims;
 
-use super::Refusal;
-use super::alias::Here;
+use super::KvErrorResponse;
+use super::anonymous_port::KvPortPrincipal;
 use super::request::{MAX_DOCUMENT, claims};
 use crate::http::HttpState;
 use crate::http::access;
@@ -37,21 +37,21 @@ use crate::http::body::Upload;
 use crate::http::console::session;
 
 /// A caller and the checksums that it claims for the body.
-pub struct Asker {
+pub struct KvCaller {
     pub caller: Caller,
     pub claims: Claims,
 }
 
-struct Proven {
+struct VerifiedIdentity {
     principal: Arc<Principal>,
-    signature: Option<Signature>,
+    signature: Option<SignatureInfo>,
     /// SHA-256 of the body, if it is signed.
     payload: Option<[u8; 32]>,
 }
 
-impl Proven {
-    fn by_secret(principal: Arc<Principal>) -> Proven {
-        Proven {
+impl VerifiedIdentity {
+    fn by_secret(principal: Arc<Principal>) -> VerifiedIdentity {
+        VerifiedIdentity {
             principal,
             signature: None,
             payload: None,
@@ -65,16 +65,16 @@ pub async fn ask(
     state: &HttpState,
     parts: &Parts,
     upload: Option<&Upload>,
-) -> Result<Asker, Refusal> {
+) -> Result<KvCaller, KvErrorResponse> {
     refuse_other_origins(&parts.headers)?;
     let query = canonical::query_pairs(parts.uri.query().unwrap_or_default());
-    let query = query.map_err(|error| Refusal::invalid(error.to_string()))?;
+    let query = query.map_err(|error| KvErrorResponse::invalid(error.to_string()))?;
     let now = access::now();
     let proven = prove(state, parts, &query, upload, now).await?;
     let rates = state.operations.rates();
     rates.take(&proven.principal).map_err(|error| {
         let seconds = error.0.as_secs() + 1;
-        Refusal::new(
+        KvErrorResponse::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "SlowDown",
             error.to_string(),
@@ -85,7 +85,8 @@ pub async fn ask(
         payload: proven.payload,
         ..claims(&parts.headers)?
     };
-    let port_has_tls = state.gate.speaks_tls() && parts.extensions.get::<Here>().is_none();
+    let port_has_tls =
+        state.gate.speaks_tls() && parts.extensions.get::<KvPortPrincipal>().is_none();
     let (tls, tls_version) = Transport::of(&parts.extensions, port_has_tls);
     let facts = RequestFacts {
         headers: without_secrets(&parts.headers),
@@ -97,7 +98,7 @@ pub async fn ask(
         now,
         signature: proven.signature,
     };
-    Ok(Asker {
+    Ok(KvCaller {
         caller: Caller::new(proven.principal, facts),
         claims,
     })
@@ -112,7 +113,7 @@ fn without_secrets(headers: &HeaderMap) -> HeaderMap {
 }
 
 /// Otherwise another site's page could abuse the access that the browser or its machine has here.
-pub(in crate::http) fn refuse_other_origins(headers: &HeaderMap) -> Result<(), Refusal> {
+pub(in crate::http) fn refuse_other_origins(headers: &HeaderMap) -> Result<(), KvErrorResponse> {
     let Some(origin) = headers.get(ORIGIN) else {
         return Ok(());
     };
@@ -126,7 +127,7 @@ pub(in crate::http) fn refuse_other_origins(headers: &HeaderMap) -> Result<(), R
         (Some((_, page)), Some(host)) if page == host => Ok(()),
         _ => {
             let what = "web pages of other origins may not use this API";
-            Err(Refusal::denied("ForeignOrigin", what)
+            Err(KvErrorResponse::denied("ForeignOrigin", what)
                 .fix("send the request from a program, or have the page use the S3 port (see cors-origins)"))
         }
     }
@@ -138,25 +139,27 @@ async fn prove(
     query: &[(String, String)],
     upload: Option<&Upload>,
     now: u64,
-) -> Result<Proven, Refusal> {
-    if let Some(Here(who)) = parts.extensions.get() {
-        return Ok(Proven::by_secret(who.clone()));
+) -> Result<VerifiedIdentity, KvErrorResponse> {
+    if let Some(KvPortPrincipal(who)) = parts.extensions.get() {
+        return Ok(VerifiedIdentity::by_secret(who.clone()));
     }
-    let failed = |cause: AuthError| Refusal::of_auth(access::refused(&cause));
-    if let Some(token) = session::token(parts).map_err(Refusal::of_auth)? {
+    let failed = |cause: AuthError| KvErrorResponse::of_auth(access::refused(&cause));
+    if let Some(token) = session::token(parts).map_err(KvErrorResponse::of_auth)? {
         let token = (Audience::Console, token.as_str());
         let who = state.gate.check_token(parts, query, token, now).await;
-        return Ok(Proven::by_secret(who.map_err(Refusal::of_auth)?));
+        return Ok(VerifiedIdentity::by_secret(
+            who.map_err(KvErrorResponse::of_auth)?,
+        ));
     }
     let version = claim::version(&parts.headers, query);
     if version.map_err(|cause| failed(cause.into()))?.is_none() {
-        return Ok(Proven::by_secret(Principal::nobody().clone()));
+        return Ok(VerifiedIdentity::by_secret(Principal::nobody().clone()));
     }
     let gate = &state.gate;
     if let Some(credentials) = basic::of_headers(&parts.headers) {
         if !gate.is_private(parts) {
             let what = "secret keys are accepted only over HTTPS or from this machine, because they could be intercepted; this one may now be compromised";
-            return Err(Refusal::denied("AccessDenied", what)
+            return Err(KvErrorResponse::denied("AccessDenied", what)
                 .fix("start the server with --tls auto, or sign the request; then run minikv access-key rotate KEY"));
         }
         let identities = state.operations.identities();
@@ -164,25 +167,27 @@ async fn prove(
         let who = who.await.map_err(|cause| match cause {
             AuthError::UnknownKey(key) => {
                 let what = format!("access key {} does not exist", access_key::beginning(&key));
-                Refusal::denied("InvalidAccessKeyId", what).fix("minikv access-key ls")
+                KvErrorResponse::denied("InvalidAccessKeyId", what).fix("minikv access-key ls")
             }
             AuthError::Signature => {
                 let what = "incorrect secret key for this access key";
-                Refusal::denied("SignatureDoesNotMatch", what)
+                KvErrorResponse::denied("SignatureDoesNotMatch", what)
                     .fix("curl -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY")
             }
             cause => failed(cause),
         })?;
-        return Ok(Proven::by_secret(who));
+        return Ok(VerifiedIdentity::by_secret(who));
     }
     if let Some(token) = bearer::of_headers(&parts.headers) {
         let token = (Audience::Port, token);
         let who = gate.check_token(parts, query, token, now).await;
-        return Ok(Proven::by_secret(who.map_err(Refusal::of_auth)?));
+        return Ok(VerifiedIdentity::by_secret(
+            who.map_err(KvErrorResponse::of_auth)?,
+        ));
     }
     let Some(upload) = upload else {
         let what = "gRPC accepts an access key with its secret (Basic) or a token (Bearer), but not a signature";
-        return Err(Refusal::denied("AccessDenied", what).fix("minikv access-key token"));
+        return Err(KvErrorResponse::denied("AccessDenied", what).fix("minikv access-key token"));
     };
     let proof = verify(state, parts, query, upload, now).await?;
     let payload = match proof.payload {
@@ -190,12 +195,14 @@ async fn prove(
         Payload::Unsigned => None,
         Payload::SignedChunks { .. } | Payload::UnsignedChunks => {
             let what = "aws-chunked bodies are supported only on the S3 port";
-            return Err(Refusal::invalid(what).fix("x-amz-content-sha256: UNSIGNED-PAYLOAD"));
+            return Err(
+                KvErrorResponse::invalid(what).fix("x-amz-content-sha256: UNSIGNED-PAYLOAD")
+            );
         }
     };
-    Ok(Proven {
+    Ok(VerifiedIdentity {
         payload,
-        signature: Some(Signature {
+        signature: Some(SignatureInfo {
             version: proof.version,
             kind: match proof.presigned {
                 true => "REST-QUERY-STRING",
@@ -214,14 +221,14 @@ async fn verify(
     query: &[(String, String)],
     upload: &Upload,
     now: u64,
-) -> Result<Proof, Refusal> {
-    let head = Head {
+) -> Result<Proof, KvErrorResponse> {
+    let head = RequestHead {
         method: &parts.method,
         path: parts.uri.path(),
         query,
         headers: &parts.headers,
     };
-    let expected = Expected {
+    let expected = ExpectedScope {
         service: "minikv",
         region: None,
     };
@@ -230,24 +237,25 @@ async fn verify(
     let is_presigned = !parts.headers.contains_key(http::header::AUTHORIZATION);
     let proof = match says_hash || is_presigned {
         true => {
-            let check = |keys: &dyn access_key::Keys| authenticate(head, keys, expected, now);
+            let check = |keys: &dyn access_key::KeyLookup| authenticate(head, keys, expected, now);
             identities.verify_with_sessions(check).await
         }
         // The hash of the body was signed and not sent, so the whole body is needed to verify the signature.
         false => {
             let body = upload.take_whole(MAX_DOCUMENT).await;
-            let body = body.map_err(|error| Refusal::invalid(error.to_string()))?;
+            let body = body.map_err(|error| KvErrorResponse::invalid(error.to_string()))?;
             let body = body.ok_or_else(|| {
                 let what =
                     "a signed body larger than 1 MiB requires the x-amz-content-sha256 header";
-                Refusal::invalid(what).fix("x-amz-content-sha256: UNSIGNED-PAYLOAD")
+                KvErrorResponse::invalid(what).fix("x-amz-content-sha256: UNSIGNED-PAYLOAD")
             })?;
-            let check =
-                |keys: &dyn access_key::Keys| authenticate_whole(head, &body, keys, expected, now);
+            let check = |keys: &dyn access_key::KeyLookup| {
+                authenticate_whole(head, &body, keys, expected, now)
+            };
             identities.verify_with_sessions(check).await
         }
     };
-    proof.map_err(|cause| Refusal::of_auth(access::refused(&cause)))
+    proof.map_err(|cause| KvErrorResponse::of_auth(access::refused(&cause)))
 }
 
 #[cfg(test)]

@@ -13,9 +13,9 @@ use minikv_service::kv::{self, KeyName};
 use minikv_service::ops;
 use serde::{Deserialize, Serialize};
 
-use super::answer::json;
-use super::told::Told;
-use super::{Refusal, answered};
+use super::call_record::KvCallRecord;
+use super::response::json;
+use super::{KvErrorResponse, answered};
 use crate::http::{HttpState, other_methods};
 
 pub const PATH: &str = "/_minikv/default-bucket";
@@ -32,7 +32,9 @@ pub fn routes() -> Router<Arc<HttpState>> {
         .method_not_allowed_fallback(other_methods)
 }
 
-fn response(ops::DefaultBucket { name, exists }: ops::DefaultBucket) -> Result<Response, Refusal> {
+fn response(
+    ops::DefaultBucket { name, exists }: ops::DefaultBucket,
+) -> Result<Response, KvErrorResponse> {
     json(&DefaultBucket { name, exists })
 }
 
@@ -51,9 +53,9 @@ async fn create(State(state): State<Arc<HttpState>>, request: Request) -> Respon
             key: String::new(),
         };
         let mut response = response(bucket)?;
-        response.extensions_mut().insert(Told {
+        response.extensions_mut().insert(KvCallRecord {
             caller: Some(call.asker.caller),
-            ..Told::new("CreateBucket", Some(name))
+            ..KvCallRecord::new("CreateBucket", Some(name))
         });
         Ok(response)
     })

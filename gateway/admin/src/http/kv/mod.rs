@@ -9,7 +9,7 @@
 //!   POST /kv/v1/_txn, /kv/v1/_batch               writes of several keys (`transact`)
 //! ```
 //! Each handler has the same steps: authenticate (`caller`), parse (`request`), execute
-//! (`minikv_service::kv`), respond (`answer`).
+//! (`minikv_service::kv`), respond (`response`).
 //!
 //! Always true:
 //! * an unknown parameter or header that could change the operation is rejected;
@@ -17,48 +17,48 @@
 //!
 //! Elsewhere: admission, metrics and the audit trail (`serve/kv_port`).
 
-pub mod alias;
-mod answer;
+pub mod anonymous_port;
+pub mod call_record;
 mod caller;
 pub mod default_bucket;
 mod request;
-pub mod told;
+mod response;
 pub mod transact;
 pub mod watch;
 
 use std::sync::Arc;
 
-pub use answer::{Item, Refusal};
-use answer::{found, head_of, json};
 use axum::extract::{Request, State};
 use axum::http::header::{ETAG, EXPECT};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
+use call_record::{KvCallRecord, KvKeyRecord};
 pub(super) use caller::refuse_other_origins;
-pub use caller::{Asker, ask};
+pub use caller::{KvCaller, ask};
 use minikv_model::object::etag::quoted;
-use minikv_service::kv::{self, KeyName, Refused, Revision};
+use minikv_service::kv::{self, KeyName, KvCallError, Revision};
 use minikv_service::ops::OpContext;
 use minikv_service::store::payload::Payload;
-use request::Asked;
+use request::KvRequest;
 pub use request::most_for;
+pub use response::{Item, KvErrorResponse};
+use response::{found, head_of, json};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use told::{Told, Touched};
 
 use super::HttpState;
 use super::body::Upload;
 use super::openapi::rules;
 
 /// An API call whose caller has been identified.
-pub struct Call {
+pub struct KvHttpCall {
     state: Arc<HttpState>,
-    pub asker: Asker,
-    pub asked: Asked,
+    pub asker: KvCaller,
+    pub asked: KvRequest,
     pub upload: Upload,
 }
 
-impl Call {
+impl KvHttpCall {
     pub fn ops(&self) -> &OpContext {
         &self.state.operations
     }
@@ -69,26 +69,26 @@ pub async fn answered<F>(
     state: Arc<HttpState>,
     request: Request,
     api: &'static str,
-    work: impl FnOnce(Call) -> F,
+    work: impl FnOnce(KvHttpCall) -> F,
 ) -> Response
 where
-    F: Future<Output = Result<Response, Refusal>>,
+    F: Future<Output = Result<Response, KvErrorResponse>>,
 {
     let (parts, body) = request.into_parts();
     let upload = Upload::of(body);
     let waits = parts.headers.contains_key(EXPECT);
     // `_get` and similar names are not buckets.
     let name = request::name(&parts).ok();
-    let mut told = Told::new(api, name.filter(|name| !name.bucket.starts_with('_')));
+    let mut told = KvCallRecord::new(api, name.filter(|name| !name.bucket.starts_with('_')));
     let worked = match caller::ask(&state, &parts, Some(&upload)).await {
         Err(refusal) => Err(refusal),
         Ok(asker) => {
             told.caller = Some(asker.caller.clone());
-            match Asked::of(parts) {
+            match KvRequest::of(parts) {
                 Err(refused) => Err(refused.into()),
                 Ok(asked) => {
                     let upload = upload.clone();
-                    work(Call {
+                    work(KvHttpCall {
                         state,
                         asker,
                         asked,
@@ -107,7 +107,7 @@ where
         upload.drain(waits).await;
     }
     // A multi-key handler has already attached a more detailed record.
-    if response.extensions().get::<Told>().is_none() {
+    if response.extensions().get::<KvCallRecord>().is_none() {
         response.extensions_mut().insert(told);
     }
     response
@@ -120,11 +120,11 @@ pub struct Written {
     pub revision: String,
 }
 
-fn written(revision: Revision) -> Result<Response, Refusal> {
+fn written(revision: Revision) -> Result<Response, KvErrorResponse> {
     let revision = revision.to_string();
     let etag = quoted(&revision);
     let mut response = json(&Written { revision })?;
-    answer::set(response.headers_mut(), ETAG, &etag);
+    response::set(response.headers_mut(), ETAG, &etag);
     Ok(response)
 }
 
@@ -159,7 +159,7 @@ pub async fn renew(State(state): State<Arc<HttpState>>, request: Request) -> Res
         let asked = &call.asked;
         asked.allow_parameters(&["ttl"])?;
         let ttl = asked.ttl()?.ok_or_else(|| {
-            Refused::invalid("a renewal must specify a duration").fix("?ttl=30s, or ?ttl=never")
+            KvCallError::invalid("a renewal must specify a duration").fix("?ttl=30s, or ?ttl=never")
         })?;
         let renew = kv::Renew {
             name: asked.name()?,
@@ -293,14 +293,14 @@ pub async fn several(State(state): State<Arc<HttpState>>, request: Request) -> R
         let items = match read {
             Ok(items) => items,
             Err(unread) => {
-                let each = Touched::by_reads(&unread);
+                let each = KvKeyRecord::by_reads(&unread);
                 let code = unread.refused.why.code();
-                let mut response = Refusal::from(unread.refused).response();
-                response.extensions_mut().insert(Told {
+                let mut response = KvErrorResponse::from(unread.refused).response();
+                response.extensions_mut().insert(KvCallRecord {
                     caller: Some(call.asker.caller.clone()),
                     error: Some(code),
                     each,
-                    ..Told::new("GetObjects", None)
+                    ..KvCallRecord::new("GetObjects", None)
                 });
                 return Ok(response);
             }

@@ -14,17 +14,19 @@ use axum::http::{HeaderMap, HeaderName};
 use minikv_model::auth::authenticate::UNSIGNED_ALLOWED;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::canonical;
-use minikv_model::auth::principal::Role;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::checksum::{Algorithm, Claims};
 use minikv_model::object::conditions::{EtagList, IfRange, ReadConditions};
 use minikv_model::object::dates;
-use minikv_model::object::get_plan::AskedRange;
+use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::nearest::nearest;
 use minikv_model::object::record::ContentHeaders;
-use minikv_service::kv::{Get, KeyName, Refused, Replaces, Revision, Why, parse_ttl};
+use minikv_service::kv::{
+    Get, KeyName, KvCallError, KvErrorKind, Revision, WritePrecondition, parse_ttl,
+};
 use serde::de::DeserializeOwned;
 
-use super::{Call, Refusal};
+use super::{KvErrorResponse, KvHttpCall};
 
 pub const ROOT: &str = "/kv/v1/";
 /// Size limit for a JSON document.
@@ -39,27 +41,27 @@ const OF_SIGNATURES: [&str; 3] = ["x-amz-date", "x-amz-content-sha256", "x-amz-s
 /// anonymous callers get a small limit.
 pub fn most_for(caller: &Caller, most: usize) -> usize {
     match caller.role {
-        Role::Nobody => most.min(MAX_UNSIGNED_DOCUMENT),
+        PrincipalRole::Nobody => most.min(MAX_UNSIGNED_DOCUMENT),
         _ => most,
     }
 }
 
 /// A request whose sender has been identified.
-pub struct Asked {
+pub struct KvRequest {
     path: String,
     query: Vec<(String, String)>,
     headers: HeaderMap,
 }
 
 /// The key in a path. If the path has only a bucket, the key is empty.
-pub fn name(parts: &Parts) -> Result<KeyName, Refused> {
+pub fn name(parts: &Parts) -> Result<KeyName, KvCallError> {
     let path = parts.uri.path();
     of_path(path.strip_prefix(ROOT).unwrap_or_default())
 }
 
-fn of_path(path: &str) -> Result<KeyName, Refused> {
+fn of_path(path: &str) -> Result<KeyName, KvCallError> {
     let decoded = |text| {
-        canonical::decode(text, false).map_err(|_| Refused::invalid("the path is not UTF-8"))
+        canonical::decode(text, false).map_err(|_| KvCallError::invalid("the path is not UTF-8"))
     };
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
     Ok(KeyName {
@@ -68,30 +70,30 @@ fn of_path(path: &str) -> Result<KeyName, Refused> {
     })
 }
 
-fn text(headers: &HeaderMap, name: &HeaderName) -> Result<Option<String>, Refused> {
+fn text(headers: &HeaderMap, name: &HeaderName) -> Result<Option<String>, KvCallError> {
     let Some(value) = headers.get(name) else {
         return Ok(None);
     };
     let text = std::str::from_utf8(value.as_bytes())
-        .map_err(|_| Refused::invalid(format!("the header {name} is not UTF-8")))?;
+        .map_err(|_| KvCallError::invalid(format!("the header {name} is not UTF-8")))?;
     Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty()))
 }
 
 /// Checksums that the client sent.
-pub fn claims(headers: &HeaderMap) -> Result<Claims, Refused> {
+pub fn claims(headers: &HeaderMap) -> Result<Claims, KvCallError> {
     let plain = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let sums = Algorithm::ALL.into_iter();
     let sums = sums.filter_map(|algorithm| Some((algorithm, plain(algorithm.header())?)));
     Claims::parse(plain("content-md5"), sums, plain("x-amz-trailer"))
-        .map_err(|error| Refused::invalid(error.to_string()))
+        .map_err(|error| KvCallError::invalid(error.to_string()))
 }
 
-impl Asked {
-    pub fn of(parts: Parts) -> Result<Asked, Refused> {
+impl KvRequest {
+    pub fn of(parts: Parts) -> Result<KvRequest, KvCallError> {
         let query = canonical::query_pairs(parts.uri.query().unwrap_or_default());
-        let query = query.map_err(|error| Refused::invalid(error.to_string()))?;
+        let query = query.map_err(|error| KvCallError::invalid(error.to_string()))?;
         let of_signature = |name: &str| name.to_ascii_lowercase().starts_with("x-amz-");
-        let asked = Asked {
+        let asked = KvRequest {
             path: parts.uri.path().to_owned(),
             query: query
                 .into_iter()
@@ -104,7 +106,7 @@ impl Asked {
     }
 
     /// S3 headers would change what is stored and who can see it.
-    fn refuse_headers_of_s3(&self) -> Result<(), Refused> {
+    fn refuse_headers_of_s3(&self) -> Result<(), KvCallError> {
         let is_checksum = |name: &str| Algorithm::by_header(name).is_some();
         let names = self.headers.keys().map(HeaderName::as_str);
         let mut unknown = names.filter(|name| {
@@ -115,32 +117,32 @@ impl Asked {
         });
         match unknown.next() {
             None => Ok(()),
-            Some(name) => Err(Refused::invalid(format!(
+            Some(name) => Err(KvCallError::invalid(format!(
                 "{name} is an S3 header, which this API does not support"
             ))
             .fix("send it to the S3 port, where this key is an object")),
         }
     }
 
-    pub fn name(&self) -> Result<KeyName, Refused> {
+    pub fn name(&self) -> Result<KeyName, KvCallError> {
         of_path(self.path.strip_prefix(ROOT).unwrap_or_default())
     }
 
-    pub fn bucket(&self) -> Result<String, Refused> {
+    pub fn bucket(&self) -> Result<String, KvCallError> {
         Ok(self.name()?.bucket)
     }
 
     /// Rejects unknown and duplicate parameters.
-    pub fn allow_parameters(&self, known: &[&'static str]) -> Result<(), Refused> {
+    pub fn allow_parameters(&self, known: &[&'static str]) -> Result<(), KvCallError> {
         for (number, (name, _)) in self.query.iter().enumerate() {
             if self.query[..number].iter().any(|(other, _)| other == name) {
-                return Err(Refused::invalid(format!(
+                return Err(KvCallError::invalid(format!(
                     "the parameter {name} appears more than once"
                 )));
             }
             if !known.contains(&name.as_str()) {
                 let what = format!("unknown parameter `{name}`");
-                let refused = Refused::invalid(what);
+                let refused = KvCallError::invalid(what);
                 return Err(match (nearest(name, known.iter().copied()), known) {
                     (Some(near), _) => refused.fix(format!("{near}=")),
                     (None, []) => refused,
@@ -156,36 +158,37 @@ impl Asked {
         found.map(|(_, value)| value.as_str())
     }
 
-    pub fn number(&self, name: &'static str) -> Result<Option<u32>, Refused> {
+    pub fn number(&self, name: &'static str) -> Result<Option<u32>, KvCallError> {
         let Some(text) = self.parameter(name) else {
             return Ok(None);
         };
-        let no_number = |_| Refused::invalid(format!("{name} must be a number, but is `{text}`"));
+        let no_number =
+            |_| KvCallError::invalid(format!("{name} must be a number, but is `{text}`"));
         text.parse().map(Some).map_err(no_number)
     }
 
-    pub fn flag(&self, name: &'static str) -> Result<bool, Refused> {
+    pub fn flag(&self, name: &'static str) -> Result<bool, KvCallError> {
         match self.parameter(name) {
             None | Some("0" | "false") => Ok(false),
             Some("" | "1" | "true") => Ok(true),
             Some(other) => {
                 let what = format!("{name} must be 0 or 1, but is `{other}`");
-                Err(Refused::invalid(what).fix(format!("{name}=1")))
+                Err(KvCallError::invalid(what).fix(format!("{name}=1")))
             }
         }
     }
 
     /// `None`: not specified. `Some(None)`: the key never expires.
-    pub fn ttl(&self) -> Result<Option<Option<Duration>>, Refused> {
+    pub fn ttl(&self) -> Result<Option<Option<Duration>>, KvCallError> {
         self.parameter("ttl").map(parse_ttl).transpose()
     }
 
     /// `None` if the body is chunked and its length is unknown.
-    pub fn body_len(&self) -> Result<Option<u64>, Refused> {
+    pub fn body_len(&self) -> Result<Option<u64>, KvCallError> {
         let Some(text) = text(&self.headers, &CONTENT_LENGTH)? else {
             return Ok(None);
         };
-        let no_length = |_| Refused::invalid("Content-Length is not a valid number of bytes");
+        let no_length = |_| KvCallError::invalid("Content-Length is not a valid number of bytes");
         text.parse().map(Some).map_err(no_length)
     }
 
@@ -196,61 +199,64 @@ impl Asked {
 
     /// Reads a conditional header. An empty one is an error, such as an unset variable, rather than
     /// a missing condition.
-    fn condition(&self, name: &HeaderName) -> Result<Option<String>, Refused> {
+    fn condition(&self, name: &HeaderName) -> Result<Option<String>, KvCallError> {
         let found = text(&self.headers, name)?;
         match self.headers.get_all(name).iter().count() {
             0 => Ok(None),
             1 if found.is_some() => Ok(found),
-            1 => Err(Refused::invalid(format!("{name} is empty"))
+            1 => Err(KvCallError::invalid(format!("{name} is empty"))
                 .fix(format!("{name}: \"REVISION\", or {name}: *"))),
-            _ => Err(Refused::invalid(format!("{name} appears more than once"))),
+            _ => Err(KvCallError::invalid(format!(
+                "{name} appears more than once"
+            ))),
         }
     }
 
     /// `If-Match` and `If-None-Match` of a write.
-    pub fn replaces(&self) -> Result<Replaces, Refused> {
+    pub fn replaces(&self) -> Result<WritePrecondition, KvCallError> {
         for name in [IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE] {
             if self.headers.contains_key(&name) {
                 let what = format!(
                     "writes do not support {name}, because a date cannot distinguish two writes"
                 );
-                return Err(Refused::invalid(what).fix("If-Match: \"REVISION\""));
+                return Err(KvCallError::invalid(what).fix("If-Match: \"REVISION\""));
             }
         }
         let if_match = self.condition(&IF_MATCH)?;
         let if_none_match = self.condition(&IF_NONE_MATCH)?;
         match (if_match.as_deref(), if_none_match.as_deref()) {
-            (None, None) => Ok(Replaces::Anything),
-            (None, Some("*")) => Ok(Replaces::Nothing),
-            (Some("*"), None) => Ok(Replaces::Something),
+            (None, None) => Ok(WritePrecondition::Anything),
+            (None, Some("*")) => Ok(WritePrecondition::Nothing),
+            (Some("*"), None) => Ok(WritePrecondition::Something),
             (Some(revision), None) => {
                 let bare = revision
                     .strip_prefix('"')
                     .and_then(|text| text.strip_suffix('"'));
                 let revision = Revision::parse(bare.unwrap_or(revision));
-                revision.map(Replaces::Revision).ok_or_else(|| {
+                revision.map(WritePrecondition::Revision).ok_or_else(|| {
                     let what = "If-Match must be a single revision: the 16-hex-digit ETag that this API returns";
-                    Refused::invalid(what).fix("If-Match: \"REVISION\"")
+                    KvCallError::invalid(what).fix("If-Match: \"REVISION\"")
                 })
             }
             (None, Some(_)) => {
                 let what =
                     "on a write, If-None-Match accepts only *, meaning that the key must not exist";
-                Err(Refused::invalid(what).fix("If-None-Match: *"))
+                Err(KvCallError::invalid(what).fix("If-None-Match: *"))
             }
-            (Some(_), Some(_)) => Err(Refused::invalid(
+            (Some(_), Some(_)) => Err(KvCallError::invalid(
                 "If-Match and If-None-Match contradict each other",
             )),
         }
     }
 
     /// A read, with its conditions and its range.
-    pub fn get(&self) -> Result<Get, Refused> {
-        let tags = |name: HeaderName| -> Result<Option<EtagList>, Refused> {
+    pub fn get(&self) -> Result<Get, KvCallError> {
+        let tags = |name: HeaderName| -> Result<Option<EtagList>, KvCallError> {
             let Some(text) = self.condition(&name)? else {
                 return Ok(None);
             };
-            let no_tags = || Refused::invalid(format!("{name} is not a valid list of revisions"));
+            let no_tags =
+                || KvCallError::invalid(format!("{name} is not a valid list of revisions"));
             EtagList::parse(&text).map(Some).ok_or_else(no_tags)
         };
         let plain = |name: HeaderName| self.headers.get(name)?.to_str().ok();
@@ -264,36 +270,40 @@ impl Asked {
                 if_modified_since: date(IF_MODIFIED_SINCE),
                 if_unmodified_since: date(IF_UNMODIFIED_SINCE),
             },
-            range: plain(RANGE).and_then(AskedRange::parse),
+            range: plain(RANGE).and_then(RequestedRange::parse),
             if_range: if_range.map(IfRange::parse),
         })
     }
 }
 
-impl Call {
+impl KvHttpCall {
     /// The JSON document of the request.
-    pub async fn document<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
+    pub async fn document<T: DeserializeOwned>(&self) -> Result<T, KvErrorResponse> {
         self.document_of(MAX_DOCUMENT).await
     }
 
     /// Like `document`, for calls that allow larger documents.
-    pub async fn document_of<T: DeserializeOwned>(&self, most: usize) -> Result<T, Refusal> {
+    pub async fn document_of<T: DeserializeOwned>(
+        &self,
+        most: usize,
+    ) -> Result<T, KvErrorResponse> {
         let most = most_for(&self.asker.caller, most);
         let body = self.upload.collect(most).await;
-        let body = body.map_err(|error| Refused::new(Why::Incomplete, error.to_string()))?;
+        let body =
+            body.map_err(|error| KvCallError::new(KvErrorKind::Incomplete, error.to_string()))?;
         let body = body.ok_or_else(|| {
             let what = format!("the document is longer than {} KiB", most >> 10);
-            Refused::new(Why::TooLarge, what).fix("PUT large values individually")
+            KvCallError::new(KvErrorKind::TooLarge, what).fix("PUT large values individually")
         })?;
         let wrong = self.asker.claims.verify(&body, &[]);
-        wrong.map_err(|error| Refused::new(Why::Incomplete, error.to_string()))?;
+        wrong.map_err(|error| KvCallError::new(KvErrorKind::Incomplete, error.to_string()))?;
         serde_json::from_slice(&body).map_err(|error| {
             let (line, column) = (error.line(), error.column());
             let what = format!(
                 "invalid JSON body for this call: {}, at line {line}, column {column}",
                 why_unread(&error)
             );
-            Refused::invalid(what)
+            KvCallError::invalid(what)
                 .fix("see /admin/v1/openapi.json for the expected fields")
                 .into()
         })
@@ -319,12 +329,12 @@ mod tests {
 
     use super::*;
 
-    fn asked(uri: &str, headers: &[(&'static str, &str)]) -> Result<Asked, Refused> {
+    fn asked(uri: &str, headers: &[(&'static str, &str)]) -> Result<KvRequest, KvCallError> {
         let mut request = Request::get(uri);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        Asked::of(request.body(()).unwrap().into_parts().0)
+        KvRequest::of(request.body(()).unwrap().into_parts().0)
     }
 
     #[test]
@@ -361,15 +371,20 @@ mod tests {
 
     #[test]
     fn write_accepts_only_one_condition() {
-        fn of(headers: &[(&'static str, &str)]) -> Result<Replaces, Refused> {
+        fn of(headers: &[(&'static str, &str)]) -> Result<WritePrecondition, KvCallError> {
             asked("/kv/v1/kv/a", headers).unwrap().replaces()
         }
         let revision = "00000000002a1000";
         let quoted = format!("\"{revision}\"");
-        let same = Ok(Replaces::Revision(Revision::parse(revision).unwrap()));
-        assert_eq!(of(&[]), Ok(Replaces::Anything));
-        assert_eq!(of(&[("if-none-match", "*")]), Ok(Replaces::Nothing));
-        assert_eq!(of(&[("if-match", "*")]), Ok(Replaces::Something));
+        let same = Ok(WritePrecondition::Revision(
+            Revision::parse(revision).unwrap(),
+        ));
+        assert_eq!(of(&[]), Ok(WritePrecondition::Anything));
+        assert_eq!(
+            of(&[("if-none-match", "*")]),
+            Ok(WritePrecondition::Nothing)
+        );
+        assert_eq!(of(&[("if-match", "*")]), Ok(WritePrecondition::Something));
         assert_eq!(of(&[("if-match", &quoted)]), same);
         assert_eq!(of(&[("if-match", revision)]), same);
         let (weak, two) = (format!("W/{quoted}"), format!("{quoted}, {quoted}"));

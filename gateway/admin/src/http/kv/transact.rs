@@ -15,15 +15,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use minikv_model::object::record::ContentHeaders;
-use minikv_service::kv::{self, Change, Failed, KeyName, Revision};
-use minikv_service::ops::{Item, KeyMust, MAX_ITEMS};
+use minikv_service::kv::{self, KeyName, KvMutation, KvTransactionError, Revision};
+use minikv_service::ops::{KeyMust, MAX_ITEMS, TransactItem};
 use schemars::JsonSchema;
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::answer::json;
-use super::told::{Told, Touched};
-use super::{Call, Refusal, answered};
+use super::call_record::{KvCallRecord, KvKeyRecord};
+use super::response::json;
+use super::{KvErrorResponse, KvHttpCall, answered};
 use crate::http::HttpState;
 use crate::http::openapi::{Why as Said, rules};
 
@@ -176,7 +176,7 @@ impl TryFrom<SaidWrite> for Write {
         let ttl = said.ttl.map(|ttl| kv::parse_ttl(&ttl)).transpose();
         let ttl = ttl.map_err(|refused| refused.message)?.flatten();
         let change = match (is_put, value) {
-            (true, Some(value)) => Change::Put {
+            (true, Some(value)) => KvMutation::Put {
                 value,
                 headers: ContentHeaders {
                     content_type: said.content_type,
@@ -184,7 +184,7 @@ impl TryFrom<SaidWrite> for Write {
                 },
                 ttl,
             },
-            (false, None) if !has_more => Change::Delete,
+            (false, None) if !has_more => KvMutation::Delete,
             (true, None) => return Err("`put` needs `value` or `value64`".to_owned()),
             (false, _) => return Err("`delete` takes a key and nothing else".to_owned()),
         };
@@ -231,7 +231,7 @@ pub async fn transact(State(state): State<Arc<HttpState>>, request: Request) -> 
         let checks: Vec<kv::Check> = checks.into_iter().map(|check| check.0).collect();
         let writes: Vec<kv::Write> = writes.into_iter().map(|write| write.0).collect();
         let done = kv::transact(call.ops(), &call.asker.caller, &checks, &writes).await;
-        let each = Touched::by_transaction(&checks, &writes, done.as_ref().err());
+        let each = KvKeyRecord::by_transaction(&checks, &writes, done.as_ref().err());
         let (mut response, error) = match done {
             Ok(revisions) => {
                 let results = revisions.into_iter().map(Outcome::of).collect();
@@ -239,7 +239,7 @@ pub async fn transact(State(state): State<Arc<HttpState>>, request: Request) -> 
             }
             Err(failed) => {
                 let code = failed.refused.why.code();
-                (Refusal::from(failed).response(), Some(code))
+                (KvErrorResponse::from(failed).response(), Some(code))
             }
         };
         response.extensions_mut().insert(told(&call, error, each));
@@ -254,12 +254,12 @@ pub async fn batch(State(state): State<Arc<HttpState>>, request: Request) -> Res
         let Batch { writes } = call.document_of(MAX_VALUES).await?;
         let writes: Vec<kv::Write> = writes.into_iter().map(|write| write.0).collect();
         let outcomes = kv::batch(call.ops(), &call.asker.caller, &writes).await?;
-        let each = Touched::by_batch(&writes, &outcomes);
+        let each = KvKeyRecord::by_batch(&writes, &outcomes);
         let results = outcomes.into_iter().map(|outcome| match outcome {
             Ok(revision) => Outcome::of(revision),
             Err(refused) => Outcome {
                 revision: None,
-                error: Some(Refusal::from(refused).said()),
+                error: Some(KvErrorResponse::from(refused).said()),
             },
         });
         let results = results.collect();
@@ -270,22 +270,22 @@ pub async fn batch(State(state): State<Arc<HttpState>>, request: Request) -> Res
     .await
 }
 
-fn told(call: &Call, error: Option<&'static str>, each: Vec<Touched>) -> Told {
-    Told {
+fn told(call: &KvHttpCall, error: Option<&'static str>, each: Vec<KvKeyRecord>) -> KvCallRecord {
+    KvCallRecord {
         caller: Some(call.asker.caller.clone()),
         error,
         each,
-        ..Told::new("PutObjects", None)
+        ..KvCallRecord::new("PutObjects", None)
     }
 }
 
-impl From<Failed> for Refusal {
-    fn from(failed: Failed) -> Refusal {
-        let refusal = Refusal::from(failed.refused);
+impl From<KvTransactionError> for KvErrorResponse {
+    fn from(failed: KvTransactionError) -> KvErrorResponse {
+        let refusal = KvErrorResponse::from(failed.refused);
         match failed.item {
             None => refusal,
-            Some(Item::Check(number)) => refusal.at(format!("if[{number}]")),
-            Some(Item::Write(number)) => refusal.at(format!("do[{number}]")),
+            Some(TransactItem::Check(number)) => refusal.at(format!("if[{number}]")),
+            Some(TransactItem::Write(number)) => refusal.at(format!("do[{number}]")),
         }
     }
 }
@@ -310,8 +310,8 @@ mod tests {
         let revision = Revision::parse("00000000002a1000").unwrap();
         assert_eq!(must, [KeyMust::HaveRevision(revision), KeyMust::BeAbsent]);
         let value = |number: usize| match &read.writes[number].0.change {
-            Change::Put { value, .. } => Some(value.clone()),
-            Change::Delete => None,
+            KvMutation::Put { value, .. } => Some(value.clone()),
+            KvMutation::Delete => None,
         };
         assert_eq!(value(0).unwrap(), "ä");
         assert_eq!(value(1).unwrap(), &[0xff, 0][..]);

@@ -20,11 +20,11 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use minikv_service::kv::{Event, Events, Watch};
-use minikv_service::ops::Endless;
+use minikv_service::ops::UnboundedResponse;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Call, Refusal};
+use super::{KvErrorResponse, KvHttpCall};
 use crate::http::openapi::Why as Said;
 
 const LINES: &str = "application/x-ndjson";
@@ -123,7 +123,7 @@ impl Form {
 }
 
 /// Responds immediately. The body continues until the client disconnects or the watch ends.
-pub async fn watch(call: Call) -> Result<Response, Refusal> {
+pub async fn watch(call: KvHttpCall) -> Result<Response, KvErrorResponse> {
     let asked = &call.asked;
     asked.allow_parameters(&["watch", "prefix"])?;
     let text = |name| asked.parameter(name).unwrap_or_default();
@@ -145,7 +145,7 @@ pub async fn watch(call: Call) -> Result<Response, Refusal> {
                 Err(refused) => {
                     let error = Line {
                         kind: "error".to_owned(),
-                        error: Some(Refusal::from(refused).said()),
+                        error: Some(KvErrorResponse::from(refused).said()),
                         ..Line::default()
                     };
                     (vec![error], None)
@@ -158,7 +158,7 @@ pub async fn watch(call: Call) -> Result<Response, Refusal> {
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(form.content_type()));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response.extensions_mut().insert(Endless);
+    response.extensions_mut().insert(UnboundedResponse);
     Ok(response)
 }
 

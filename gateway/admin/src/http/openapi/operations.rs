@@ -12,8 +12,8 @@ use crate::http::backups::{self, BackupBegun};
 use crate::http::explain::Question;
 use crate::http::requests::RequestExplained;
 use crate::http::{
-    admin, buckets, cluster, gateways, identity, quotas, rebalance, recover, replication, sites,
-    targets, upkeep,
+    buckets, cluster, gateways, identity, maintenance, quotas, rebalance, recover, replication,
+    sites, status, targets,
 };
 
 const GET: Method = Method::GET;
@@ -61,7 +61,7 @@ fn probes() -> Vec<Operation> {
 }
 
 fn node() -> Vec<Operation> {
-    use upkeep::{Task, Upkeep};
+    use maintenance::{Task, Upkeep};
     vec![
         operation(
             "status",
@@ -69,7 +69,7 @@ fn node() -> Vec<Operation> {
             "/admin/v1/status",
             "Get the status of this node",
         )
-        .answers::<admin::Status>(),
+        .answers::<status::Status>(),
         operation(
             "upkeep",
             GET,
@@ -292,7 +292,7 @@ fn of_buckets() -> Vec<Operation> {
             compression,
             "Set the compression of a bucket's new objects",
         )
-        .query::<buckets::Change>()
+        .query::<buckets::BucketChange>()
         .answers::<Compression>()
         .or(&[404]),
         operation(
@@ -322,7 +322,7 @@ fn of_buckets() -> Vec<Operation> {
         .or(&[404, 409]),
         operation("setQuota", PUT, quota, "Set a quota")
             .place::<Kind>("kind")
-            .query::<quotas::Change>()
+            .query::<quotas::QuotaChange>()
             .answers::<Quota>()
             .or(&[404, 409]),
         operation("unsetQuota", DELETE, quota, "Remove a quota")
@@ -333,7 +333,7 @@ fn of_buckets() -> Vec<Operation> {
 }
 
 fn of_targets() -> Vec<Operation> {
-    use targets::{Deleting, TargetDone, TargetRequest, Targets};
+    use targets::{DeleteTargetQuery, TargetDone, TargetRequest, Targets};
     let target = "/admin/v1/targets/{target}";
     vec![
         operation(
@@ -352,7 +352,7 @@ fn of_targets() -> Vec<Operation> {
             target,
             "Delete a target that no rule refers to",
         )
-        .query::<Deleting>()
+        .query::<DeleteTargetQuery>()
         .answers::<TargetDone>()
         .or(&[404, 409]),
         operation(
@@ -387,7 +387,7 @@ fn of_replication() -> Vec<Operation> {
             site,
             "Delete a site that no bucket is replicated to",
         )
-        .query::<sites::Deleting>()
+        .query::<sites::DeleteSiteQuery>()
         .answers::<SiteDone>()
         .or(&[404, 409]),
         operation(

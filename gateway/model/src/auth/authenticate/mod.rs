@@ -12,14 +12,14 @@ use std::sync::Arc;
 use http::{HeaderMap, Method};
 use sha2::{Digest, Sha256};
 
-use crate::auth::access_key::{self, Keys};
+use crate::auth::access_key::{self, KeyLookup};
 use crate::auth::canonical::{self, CanonicalRequest};
-use crate::auth::claim::{self, Claim, ClaimError, Version};
+use crate::auth::claim::{self, ClaimError, V4Claim, Version};
 use crate::auth::principal::Principal;
 use crate::auth::signature_v2;
 use crate::auth::signature_v4::{
     self, ChunkSigner, STREAMING_SIGNED, STREAMING_SIGNED_TRAILER, STREAMING_UNSIGNED_TRAILER,
-    Scope, UNSIGNED_PAYLOAD,
+    SigningScope, UNSIGNED_PAYLOAD,
 };
 use crate::object::etag::{hex, unhex};
 
@@ -35,7 +35,7 @@ pub const UNSIGNED_ALLOWED: [&str; 4] = [
 ];
 
 #[derive(Clone, Copy)]
-pub struct Head<'a> {
+pub struct RequestHead<'a> {
     pub method: &'a Method,
     /// Path, percent-encoded.
     pub path: &'a str,
@@ -46,7 +46,7 @@ pub struct Head<'a> {
 
 /// The scope that a port accepts.
 #[derive(Clone, Copy, Debug)]
-pub struct Expected<'a> {
+pub struct ExpectedScope<'a> {
     /// `s3`, or `minikv` on the admin port.
     pub service: &'a str,
     /// `None` accepts every region. An empty one is always accepted.
@@ -151,9 +151,9 @@ pub enum AuthError {
 
 /// `now`: seconds since 1970.
 pub fn authenticate(
-    head: Head<'_>,
-    keys: &dyn Keys,
-    expected: Expected<'_>,
+    head: RequestHead<'_>,
+    keys: &dyn KeyLookup,
+    expected: ExpectedScope<'_>,
     now: u64,
 ) -> Result<Proof, AuthError> {
     verify(head, None, keys, expected, now)
@@ -162,10 +162,10 @@ pub fn authenticate(
 /// Verifies a request along with its whole body. Clients of services other than S3 sign the body's
 /// hash without sending it.
 pub fn authenticate_with_body(
-    head: Head<'_>,
+    head: RequestHead<'_>,
     body: &[u8],
-    keys: &dyn Keys,
-    expected: Expected<'_>,
+    keys: &dyn KeyLookup,
+    expected: ExpectedScope<'_>,
     now: u64,
 ) -> Result<Arc<Principal>, AuthError> {
     let hash = hex(&Sha256::digest(body));
@@ -174,10 +174,10 @@ pub fn authenticate_with_body(
 
 /// Like `authenticate`, for a fully buffered body. Clients need not send the hash that they signed.
 pub fn authenticate_whole(
-    head: Head<'_>,
+    head: RequestHead<'_>,
     body: &[u8],
-    keys: &dyn Keys,
-    expected: Expected<'_>,
+    keys: &dyn KeyLookup,
+    expected: ExpectedScope<'_>,
     now: u64,
 ) -> Result<Proof, AuthError> {
     let sends_hash = head.headers.contains_key("x-amz-content-sha256");
@@ -192,10 +192,10 @@ pub fn authenticate_whole(
 /// `body_hash` is the hash of the received body. Without it, the request specifies how its body is
 /// verified.
 fn verify(
-    head: Head<'_>,
+    head: RequestHead<'_>,
     body_hash: Option<&str>,
-    keys: &dyn Keys,
-    expected: Expected<'_>,
+    keys: &dyn KeyLookup,
+    expected: ExpectedScope<'_>,
     now: u64,
 ) -> Result<Proof, AuthError> {
     let claim = claim::read(head.headers, head.query)?.ok_or(AuthError::Anonymous)?;
@@ -288,8 +288,8 @@ fn verify(
 /// Signature Version 2 is allowed.
 pub fn authenticate_form<'a>(
     field: impl Fn(&str) -> Option<&'a str>,
-    keys: &dyn Keys,
-    expected: Expected<'_>,
+    keys: &dyn KeyLookup,
+    expected: ExpectedScope<'_>,
     v2: bool,
 ) -> Result<Arc<Principal>, AuthError> {
     let Some(policy) = field("policy") else {
@@ -325,7 +325,7 @@ pub fn authenticate_form<'a>(
     Ok(key.principal().clone())
 }
 
-fn check_time(claim: &Claim, now: u64) -> Result<(), AuthError> {
+fn check_time(claim: &V4Claim, now: u64) -> Result<(), AuthError> {
     match claim.expires {
         None if claim.signed_at.abs_diff(now) > MAX_SKEW => Err(AuthError::TimeSkewed {
             signed: claim.amz_date.clone(),
@@ -341,11 +341,15 @@ fn check_time(claim: &Claim, now: u64) -> Result<(), AuthError> {
     }
 }
 
-fn check_scope(claim: &Claim, expected: Expected<'_>) -> Result<(), AuthError> {
+fn check_scope(claim: &V4Claim, expected: ExpectedScope<'_>) -> Result<(), AuthError> {
     check_scope_of(&claim.scope, expected, claim.expires.is_some())
 }
 
-fn check_scope_of(scope: &Scope, expected: Expected<'_>, presigned: bool) -> Result<(), AuthError> {
+fn check_scope_of(
+    scope: &SigningScope,
+    expected: ExpectedScope<'_>,
+    presigned: bool,
+) -> Result<(), AuthError> {
     if let Some(region) = expected.region
         && !scope.region.is_empty()
         && scope.region != region
@@ -369,7 +373,7 @@ fn check_scope_of(scope: &Scope, expected: Expected<'_>, presigned: bool) -> Res
 }
 
 /// The last line of the canonical request. A presigned URL may carry it in the header, in the query, or not at all.
-fn payload_word<'a>(head: Head<'a>, claim: &Claim) -> Result<&'a str, AuthError> {
+fn payload_word<'a>(head: RequestHead<'a>, claim: &V4Claim) -> Result<&'a str, AuthError> {
     let in_header = match head.headers.get("x-amz-content-sha256") {
         Some(value) => Some(value.to_str().map_err(|_| AuthError::PayloadHash)?),
         None => None,

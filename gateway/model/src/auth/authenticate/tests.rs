@@ -88,7 +88,7 @@ impl Request {
     fn check_at(&self, now: u64) -> Result<Proof, AuthError> {
         let (path, query) = self.uri.split_once('?').unwrap_or((&self.uri, ""));
         let query = query_pairs(query).unwrap();
-        let head = Head {
+        let head = RequestHead {
             method: &self.method,
             path,
             query: &query,
@@ -97,7 +97,7 @@ impl Request {
         authenticate(
             head,
             &keys(),
-            Expected {
+            ExpectedScope {
                 service: "s3",
                 region: Some("us-east-1"),
             },

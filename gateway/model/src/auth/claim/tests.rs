@@ -23,7 +23,7 @@ fn good_query() -> String {
     )
 }
 
-fn read_query(query: &str) -> Result<Option<Claim>, ClaimError> {
+fn read_query(query: &str) -> Result<Option<V4Claim>, ClaimError> {
     read(&HeaderMap::new(), &query_pairs(query).unwrap())
 }
 

@@ -5,12 +5,12 @@
 
 use std::sync::LazyLock;
 
-use super::error::{Refusal, quoted, refusal};
+use super::error::{PolicySyntaxError, quoted, refusal};
 use super::json::Value;
 use super::pattern::Pattern;
 use super::statement::Effect;
-use super::{Kind, Syntax, minio_actions};
-use crate::auth::action::{Action, Scope};
+use super::{PolicyKind, Syntax, minio_actions};
+use crate::auth::action::{Action, ActionScope};
 use crate::object::nearest::nearest;
 
 /// A bit set of actions, so that irrelevant statements are cheap to skip.
@@ -20,10 +20,10 @@ pub(super) struct Actions(u128);
 const _: () = assert!(Action::ALL.len() <= 128);
 
 /// One entry of the list, and the kinds of resources it applies to.
-pub(super) struct Named {
+pub(super) struct ActionEntry {
     pub at: usize,
     pub actions: Actions,
-    pub scopes: Vec<Scope>,
+    pub scopes: Vec<ActionScope>,
 }
 
 /// The value of `Action` or `NotAction`.
@@ -32,7 +32,7 @@ pub(super) struct ActionList {
     /// The actions that its `admin:` entries map to.
     pub admin_actions: Actions,
     /// Its `s3:` and `minikv:` entries.
-    pub named: Vec<Named>,
+    pub named: Vec<ActionEntry>,
     /// Some entry matches only actions in `SINCE_VERSION_7`.
     pub has_minio_action: bool,
 }
@@ -60,8 +60,9 @@ impl Actions {
     }
 
     /// The complement, for `NotAction`. A bucket policy never covers admin port actions.
-    pub fn all_but(self, kind: Kind<'_>) -> Actions {
-        let is_of_kind = |action: &&Action| kind == Kind::User || action.name().starts_with("s3:");
+    pub fn all_but(self, kind: PolicyKind<'_>) -> Actions {
+        let is_of_kind =
+            |action: &&Action| kind == PolicyKind::User || action.name().starts_with("s3:");
         let all = Action::ALL.iter().filter(is_of_kind);
         Actions(all.fold(0, |bits, action| bits | 1 << *action as u32) & !self.0)
     }
@@ -71,10 +72,10 @@ impl ActionList {
     /// `effect`: what the statement does to the listed actions.
     pub fn read(
         value: &Value,
-        kind: Kind<'_>,
+        kind: PolicyKind<'_>,
         syntax: Syntax,
         effect: Effect,
-    ) -> Result<ActionList, Refusal> {
+    ) -> Result<ActionList, PolicySyntaxError> {
         let mut list = ActionList {
             actions: Actions::NONE,
             admin_actions: Actions::NONE,
@@ -106,7 +107,7 @@ impl ActionList {
                 }
             }
             list.actions = list.actions.union(actions);
-            list.named.push(Named {
+            list.named.push(ActionEntry {
                 at,
                 actions,
                 scopes,
@@ -120,7 +121,7 @@ impl ActionList {
 }
 
 /// Every known action name, in lowercase.
-static NAMES: LazyLock<Vec<(String, Option<Action>, Scope)>> = LazyLock::new(|| {
+static NAMES: LazyLock<Vec<(String, Option<Action>, ActionScope)>> = LazyLock::new(|| {
     let ours = Action::ALL.iter();
     let ours = ours.map(|action| (action.name(), Some(*action), action.scope()));
     let others = OTHERS.iter().map(|(name, scope)| (*name, None, *scope));
@@ -130,10 +131,10 @@ static NAMES: LazyLock<Vec<(String, Option<Action>, Scope)>> = LazyLock::new(|| 
 });
 
 /// The actions that a pattern matches, and the scope of each match.
-fn known(pattern: &Pattern, kind: Kind<'_>) -> (Actions, Vec<Scope>) {
+fn known(pattern: &Pattern, kind: PolicyKind<'_>) -> (Actions, Vec<ActionScope>) {
     let (mut actions, mut scopes) = (Actions(0), Vec::new());
     for (name, action, scope) in NAMES.iter() {
-        let is_of_kind = kind == Kind::User || name.starts_with("s3:");
+        let is_of_kind = kind == PolicyKind::User || name.starts_with("s3:");
         if !is_of_kind || !pattern.matches_text(name) {
             continue;
         }
@@ -143,10 +144,10 @@ fn known(pattern: &Pattern, kind: Kind<'_>) -> (Actions, Vec<Scope>) {
     (actions, scopes)
 }
 
-fn unknown(text: &str, kind: Kind<'_>) -> String {
+fn unknown(text: &str, kind: PolicyKind<'_>) -> String {
     let text_shown = quoted(text);
     let service = text.split(':').next().unwrap_or_default();
-    let is_bucket = kind != Kind::User;
+    let is_bucket = kind != PolicyKind::User;
     match service.to_ascii_lowercase().as_str() {
         "minikv" if is_bucket => {
             return format!("{text_shown} does not apply to buckets; put it in a user policy");
@@ -173,11 +174,11 @@ fn unknown(text: &str, kind: Kind<'_>) -> String {
     }
 }
 
-use Scope::{Bucket, Object, Service};
+use ActionScope::{Bucket, Object, Service};
 
 /// AWS actions that no minikv operation uses, followed by some MinIO ones. Policies may still list
 /// them.
-pub(super) const OTHERS: &[(&str, Scope)] = &[
+pub(super) const OTHERS: &[(&str, ActionScope)] = &[
     ("s3:AssociateAccessGrantsIdentityCenter", Service),
     ("s3:CreateAccessGrant", Service),
     ("s3:CreateAccessGrantsInstance", Service),

@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use super::{Kind, Policy};
+use super::{Policy, PolicyKind};
 
 pub struct Builtin {
     pub name: &'static str,
@@ -97,7 +97,7 @@ fn policy(actions: &[&str], resource: &str) -> Policy {
          \"Resource\": \"{resource}\"\n    }}\n  ]\n}}\n",
         actions.join(", ")
     );
-    Policy::parse(text.as_bytes(), Kind::User)
+    Policy::parse(text.as_bytes(), PolicyKind::User)
         .expect("built-in policies are valid, as a test checks")
 }
 

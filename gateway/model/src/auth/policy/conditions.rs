@@ -16,11 +16,11 @@ use std::net::IpAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
-use super::error::{Refusal, quoted, refusal};
-use super::json::{Content, Member, Value};
+use super::error::{PolicySyntaxError, quoted, refusal};
+use super::json::{JsonContent, JsonMember, Value};
 use super::pattern::{Match, Pattern};
 use super::request::Request;
-use super::values::{Arn, Comparison, Network, read_bool, read_number, read_time};
+use super::values::{Arn, CidrBlock, Comparison, read_bool, read_number, read_time};
 use super::{Effect, Syntax, keys};
 use crate::object::nearest::nearest;
 
@@ -37,13 +37,13 @@ pub(super) struct Condition {
 pub(super) struct Operator {
     test: Test,
     pub is_negated: bool,
-    pub several: Option<Several>,
+    pub several: Option<SetOperator>,
     pub if_exists: bool,
 }
 
 /// The set operator for a key with multiple values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Several {
+pub(super) enum SetOperator {
     All,
     Any,
 }
@@ -70,7 +70,7 @@ pub(super) enum Values {
     Times(Comparison, Vec<u64>),
     Bools(Vec<bool>),
     Binary(Vec<Vec<u8>>),
-    Networks(Vec<Network>),
+    Networks(Vec<CidrBlock>),
     Arns(Vec<Arn>),
     IsMissing(Vec<bool>),
 }
@@ -135,12 +135,12 @@ const OPERATORS: &[(&str, Test, bool)] = &[
 ];
 
 /// All conditions of a statement.
-pub(super) fn read(value: &Value, syntax: Syntax) -> Result<Vec<Condition>, Refusal> {
+pub(super) fn read(value: &Value, syntax: Syntax) -> Result<Vec<Condition>, PolicySyntaxError> {
     let mut all = Vec::new();
-    for Member { at, name, value } in members(value)? {
+    for JsonMember { at, name, value } in members(value)? {
         let operator = Operator::read(name)
             .map_err(|advice| refusal(*at, format!("Invalid Condition type : {name}"), advice))?;
-        for Member { at, name, value } in members(value)? {
+        for JsonMember { at, name, value } in members(value)? {
             let key = keys::read(name, syntax)
                 .map_err(|advice| refusal(*at, "Policy has an invalid condition key", advice))?;
             let values = operator.test.read_values(value, syntax)?;
@@ -154,9 +154,9 @@ pub(super) fn read(value: &Value, syntax: Syntax) -> Result<Vec<Condition>, Refu
     Ok(all)
 }
 
-fn members(value: &Value) -> Result<&[Member], Refusal> {
+fn members(value: &Value) -> Result<&[JsonMember], PolicySyntaxError> {
     match &value.content {
-        Content::Object(members) => Ok(members),
+        JsonContent::Object(members) => Ok(members),
         _ => Err(refusal(
             value.at,
             "Invalid Condition",
@@ -168,8 +168,8 @@ fn members(value: &Value) -> Result<&[Member], Refusal> {
 impl Operator {
     fn read(written: &str) -> Result<Operator, String> {
         let (several, rest) = match written.split_once(':') {
-            Some(("ForAllValues", rest)) => (Some(Several::All), rest),
-            Some(("ForAnyValue", rest)) => (Some(Several::Any), rest),
+            Some(("ForAllValues", rest)) => (Some(SetOperator::All), rest),
+            Some(("ForAnyValue", rest)) => (Some(SetOperator::Any), rest),
             _ => (None, written),
         };
         let (name, if_exists) = match rest.strip_suffix("IfExists") {
@@ -200,7 +200,7 @@ impl Operator {
 }
 
 impl Test {
-    fn read_values(self, value: &Value, syntax: Syntax) -> Result<Values, Refusal> {
+    fn read_values(self, value: &Value, syntax: Syntax) -> Result<Values, PolicySyntaxError> {
         let written = texts(value)?;
         let each = |what: &'static str| {
             move |at: usize, text: &str| {
@@ -247,7 +247,7 @@ impl Test {
             }
             Test::Ip => {
                 let wrong = each("an address or a network like 203.0.113.0/24");
-                let read = |at, text: &str| Network::read(text).ok_or_else(|| wrong(at, text));
+                let read = |at, text: &str| CidrBlock::read(text).ok_or_else(|| wrong(at, text));
                 Values::Networks(try_each(&written, read)?)
             }
             Test::Arn => {
@@ -262,16 +262,16 @@ impl Test {
 
 fn try_each<T>(
     written: &[(usize, &str)],
-    read: impl Fn(usize, &str) -> Result<T, Refusal>,
-) -> Result<Vec<T>, Refusal> {
+    read: impl Fn(usize, &str) -> Result<T, PolicySyntaxError>,
+) -> Result<Vec<T>, PolicySyntaxError> {
     written.iter().map(|(at, text)| read(*at, text)).collect()
 }
 
 /// One value or a list. `true` and `10` may be unquoted.
-fn texts(value: &Value) -> Result<Vec<(usize, &str)>, Refusal> {
-    fn one(value: &Value) -> Result<(usize, &str), Refusal> {
+fn texts(value: &Value) -> Result<Vec<(usize, &str)>, PolicySyntaxError> {
+    fn one(value: &Value) -> Result<(usize, &str), PolicySyntaxError> {
         match &value.content {
-            Content::Text(text) | Content::Plain(text) => Ok((value.at, text.as_str())),
+            JsonContent::Text(text) | JsonContent::Plain(text) => Ok((value.at, text.as_str())),
             _ => Err(refusal(
                 value.at,
                 "Invalid value in Conditions",
@@ -280,7 +280,7 @@ fn texts(value: &Value) -> Result<Vec<(usize, &str)>, Refusal> {
         }
     }
     match &value.content {
-        Content::Array(all) if !all.is_empty() => all.iter().map(one).collect(),
+        JsonContent::Array(all) if !all.is_empty() => all.iter().map(one).collect(),
         _ => one(value).map(|one| vec![one]),
     }
 }
@@ -313,14 +313,16 @@ impl Condition {
                 found.iter().map(|value| self.match_one(value, request)),
             )),
             // Values that are all empty count as none.
-            Some(several) if found.iter().all(|value| value.is_empty()) => several == Several::All,
+            Some(several) if found.iter().all(|value| value.is_empty()) => {
+                several == SetOperator::All
+            }
             Some(several) => {
                 let mut each = found
                     .iter()
                     .map(|value| is_fulfilled(self.match_one(value, request)));
                 match several {
-                    Several::All => each.all(|holds| holds),
-                    Several::Any => each.any(|holds| holds),
+                    SetOperator::All => each.all(|holds| holds),
+                    SetOperator::Any => each.any(|holds| holds),
                 }
             }
         }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::statement::{Effect, Statement};
 use super::{Policy, minio_actions};
-use crate::auth::action::{Action, Scope};
+use crate::auth::action::{Action, ActionScope};
 
 /// Whose rules a policy is evaluated by.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -55,7 +55,7 @@ impl Policy {
 fn difference(statement: &Statement) -> Option<String> {
     let has = |action: &&Action| statement.actions.has(**action);
     let mut actions = Action::ALL.iter().filter(has);
-    if let Some(action) = actions.find(|action| action.scope() == Scope::Bucket)
+    if let Some(action) = actions.find(|action| action.scope() == ActionScope::Bucket)
         && !statement.resources.cover_same_buckets_in_both_dialects()
     {
         return Some(format!(

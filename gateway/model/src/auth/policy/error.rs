@@ -27,7 +27,7 @@ pub(super) const INVALID_JSON: &str = "This policy contains invalid Json";
 
 /// An error whose position is still a byte offset into the text.
 #[derive(Debug)]
-pub(super) struct Refusal {
+pub(super) struct PolicySyntaxError {
     at: usize,
     message: Cow<'static, str>,
     advice: String,
@@ -37,15 +37,15 @@ pub(super) fn refusal(
     at: usize,
     message: impl Into<Cow<'static, str>>,
     advice: impl Into<String>,
-) -> Refusal {
-    Refusal {
+) -> PolicySyntaxError {
+    PolicySyntaxError {
         at,
         message: message.into(),
         advice: advice.into(),
     }
 }
 
-impl Refusal {
+impl PolicySyntaxError {
     pub fn in_text(self, text: &str) -> PolicyError {
         let (line, column) = place(text, self.at);
         PolicyError {

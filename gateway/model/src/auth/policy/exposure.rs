@@ -12,8 +12,8 @@ use super::principals::Reach;
 use super::public::{is_public, requires_other_identity};
 use super::request::Request;
 use super::statement::{Effect, Statement};
-use super::{NoFacts, Policy, Question, Resource, Who};
-use crate::auth::action::{Action, Scope};
+use super::{NoConditionValues, Policy, PolicyCaller, PolicyQuery, Resource};
+use crate::auth::action::{Action, ActionScope};
 
 /// Replaces wildcards in example paths. Policies do not contain it.
 const ANY: char = '\u{1}';
@@ -26,19 +26,19 @@ impl Policy {
             return false;
         }
         let paths = match action.scope() {
-            Scope::Service => Vec::new(),
-            Scope::Bucket => vec![bucket.to_owned()],
-            Scope::Object => example_paths(bucket, relevant()),
+            ActionScope::Service => Vec::new(),
+            ActionScope::Bucket => vec![bucket.to_owned()],
+            ActionScope::Object => example_paths(bucket, relevant()),
         };
         paths.iter().any(|path| {
-            let question = Question {
-                who: Who::Nobody,
+            let question = PolicyQuery {
+                who: PolicyCaller::Nobody,
                 action,
                 resource: match path.split_once('/') {
                     Some((bucket, key)) => Resource::Object { bucket, key },
                     None => Resource::Bucket(path),
                 },
-                facts: &NoFacts,
+                facts: &NoConditionValues,
             };
             let request = Request::new(&question, self.dialect);
             let allows = |one: &Statement| is_public(one) && may_cover(one, path, &request);
@@ -73,6 +73,6 @@ fn covers(statement: &Statement, request: &Request<'_>) -> bool {
 fn denies_strangers(statement: &Statement) -> bool {
     let principals = statement.principals.as_ref();
     statement.effect == Effect::Deny
-        && principals.is_some_and(|principals| principals.reach(Who::Nobody) == Reach::Yes)
+        && principals.is_some_and(|principals| principals.reach(PolicyCaller::Nobody) == Reach::Yes)
         && statement.conditions.iter().all(requires_other_identity)
 }

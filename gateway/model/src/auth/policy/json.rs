@@ -7,7 +7,7 @@
 
 use serde::de::IgnoredAny;
 
-use super::error::{INVALID_JSON, Refusal, quoted, refusal};
+use super::error::{INVALID_JSON, PolicySyntaxError, quoted, refusal};
 
 /// A policy needs six levels: policy, statements, statement, Condition, operator, values.
 const DEEPEST: usize = 8;
@@ -16,12 +16,12 @@ const DEEPEST: usize = 8;
 pub(super) struct Value {
     /// Offset in the text.
     pub at: usize,
-    pub content: Content,
+    pub content: JsonContent,
 }
 
 #[derive(Debug)]
-pub(super) enum Content {
-    Object(Vec<Member>),
+pub(super) enum JsonContent {
+    Object(Vec<JsonMember>),
     Array(Vec<Value>),
     Text(String),
     /// A number, `true` or `false`, as it is written.
@@ -30,7 +30,7 @@ pub(super) enum Content {
 }
 
 #[derive(Debug)]
-pub(super) struct Member {
+pub(super) struct JsonMember {
     pub at: usize,
     pub name: String,
     pub value: Value,
@@ -43,15 +43,15 @@ impl Value {
         &self,
         message: &'static str,
         advice: &'static str,
-    ) -> Result<Vec<(usize, &str)>, Refusal> {
+    ) -> Result<Vec<(usize, &str)>, PolicySyntaxError> {
         fn one(value: &Value) -> Option<(usize, &str)> {
             match &value.content {
-                Content::Text(text) => Some((value.at, text.as_str())),
+                JsonContent::Text(text) => Some((value.at, text.as_str())),
                 _ => None,
             }
         }
         let texts = match &self.content {
-            Content::Array(all) if !all.is_empty() => {
+            JsonContent::Array(all) if !all.is_empty() => {
                 let wrong = all.iter().find(|value| one(value).is_none());
                 if let Some(wrong) = wrong {
                     return Err(refusal(wrong.at, message, advice));
@@ -64,7 +64,7 @@ impl Value {
     }
 }
 
-pub(super) fn read(text: &str) -> Result<Value, Refusal> {
+pub(super) fn read(text: &str) -> Result<Value, PolicySyntaxError> {
     if let Err(error) = serde_json::from_str::<IgnoredAny>(text) {
         let lines = text.split_inclusive('\n').take(error.line().max(1) - 1);
         let line_start: usize = lines.map(str::len).sum();
@@ -86,7 +86,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn value(&mut self, depth: usize) -> Result<Value, Refusal> {
+    fn value(&mut self, depth: usize) -> Result<Value, PolicySyntaxError> {
         let first = self.next_byte();
         let at = self.at;
         if depth > DEEPEST {
@@ -97,20 +97,20 @@ impl<'a> Reader<'a> {
             ));
         }
         let content = match first {
-            Some(b'{') => Content::Object(self.members(depth)?),
-            Some(b'[') => Content::Array(self.items(depth)?),
-            Some(b'"') => Content::Text(self.text()?),
+            Some(b'{') => JsonContent::Object(self.members(depth)?),
+            Some(b'[') => JsonContent::Array(self.items(depth)?),
+            Some(b'"') => JsonContent::Text(self.text()?),
             _ => match self.plain()? {
-                "null" => Content::Null,
-                plain => Content::Plain(plain.to_owned()),
+                "null" => JsonContent::Null,
+                plain => JsonContent::Plain(plain.to_owned()),
             },
         };
         Ok(Value { at, content })
     }
 
-    fn members(&mut self, depth: usize) -> Result<Vec<Member>, Refusal> {
+    fn members(&mut self, depth: usize) -> Result<Vec<JsonMember>, PolicySyntaxError> {
         self.at += 1;
-        let mut members: Vec<Member> = Vec::new();
+        let mut members: Vec<JsonMember> = Vec::new();
         loop {
             match self.next_byte() {
                 Some(b'}') => break,
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
                     }
                     self.at += 1;
                     let value = self.value(depth + 1)?;
-                    members.push(Member { at, name, value });
+                    members.push(JsonMember { at, name, value });
                 }
             }
         }
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
         Ok(members)
     }
 
-    fn items(&mut self, depth: usize) -> Result<Vec<Value>, Refusal> {
+    fn items(&mut self, depth: usize) -> Result<Vec<Value>, PolicySyntaxError> {
         self.at += 1;
         let mut items = Vec::new();
         loop {
@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
         Ok(items)
     }
 
-    fn text(&mut self) -> Result<String, Refusal> {
+    fn text(&mut self) -> Result<String, PolicySyntaxError> {
         let rest = self.rest();
         let mut end = 1;
         loop {
@@ -171,7 +171,7 @@ impl<'a> Reader<'a> {
         Ok(decoded)
     }
 
-    fn plain(&mut self) -> Result<&'a str, Refusal> {
+    fn plain(&mut self) -> Result<&'a str, PolicySyntaxError> {
         let is_end = |byte: &u8| b",]} \t\r\n".contains(byte);
         let rest = self.rest();
         let length = rest.iter().position(is_end).unwrap_or(rest.len());
@@ -196,7 +196,7 @@ impl<'a> Reader<'a> {
         self.text.as_bytes().get(self.at..).unwrap_or_default()
     }
 
-    fn broken(&self) -> Refusal {
+    fn broken(&self) -> PolicySyntaxError {
         refusal(self.at, INVALID_JSON, "this is not a valid JSON value")
     }
 }

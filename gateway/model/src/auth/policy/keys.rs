@@ -3,7 +3,7 @@
 //! Always true: a policy with an unknown key is rejected, so no condition is stored that would not
 //! be evaluated.
 //!
-//! `Facts` must provide every `FromRequest` key. A condition on a key that it omits would be
+//! `ConditionValues` must provide every `FromRequest` key. A condition on a key that it omits would be
 //! evaluated as if no request had it.
 
 use super::Syntax;
@@ -12,20 +12,20 @@ use crate::object::nearest::nearest;
 
 /// Where a key's value comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Source {
-    /// From `Who`, computed within the policy module.
+pub enum ConditionKeySource {
+    /// From `PolicyCaller`, computed within the policy module.
     Caller,
-    /// From `Facts`.
+    /// From `ConditionValues`.
     FromRequest,
     /// Never present in minikv: AWS networks, organizations, access points, one-time passwords.
     /// AWS's rules for a missing key apply, as they would in AWS for an external request.
     Nobody,
 }
 
-use Source::{Caller, FromRequest, Nobody};
+use ConditionKeySource::{Caller, FromRequest, Nobody};
 
 /// Name and source. A name that ends with `/` is followed by a tag name.
-pub const KEYS: &[(&str, Source)] = &[
+pub const KEYS: &[(&str, ConditionKeySource)] = &[
     ("aws:PrincipalAccount", Caller),
     ("aws:PrincipalArn", Caller),
     ("aws:PrincipalIsAWSService", Caller),

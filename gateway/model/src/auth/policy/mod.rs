@@ -36,11 +36,11 @@ mod values;
 
 pub use dialect::Dialect;
 pub use error::PolicyError;
-use error::{Refusal, refusal};
-use json::Content;
+use error::{PolicySyntaxError, refusal};
+use json::JsonContent;
 use principals::Reach;
 use request::Request;
-pub use request::{Facts, NoFacts, Question, Resource, Who};
+pub use request::{ConditionValues, NoConditionValues, PolicyCaller, PolicyQuery, Resource};
 use statement::{Effect, Statement, unknown_field};
 
 use crate::object::text;
@@ -50,7 +50,7 @@ pub const LONGEST: usize = 20 * 1024;
 
 /// What the policy is attached to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind<'a> {
+pub enum PolicyKind<'a> {
     /// The bucket with this name. Its statements specify principals.
     Bucket(&'a str),
     /// A user, an access key or a session.
@@ -60,7 +60,7 @@ pub enum Kind<'a> {
 /// The result of evaluating a policy. The number is the 0-based index of the deciding statement
 /// (`Policy::describe`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum PolicyVerdict {
     Allow(usize),
     /// A bucket policy allows it to the caller's account as a whole. As in AWS, the account must
     /// delegate it: the caller is allowed only if its own policies also allow it, whether or not it
@@ -90,16 +90,20 @@ pub struct Policy {
 
 impl Policy {
     /// Parses a policy in AWS's dialect, in any of the text encodings that editors use.
-    pub fn parse(bytes: &[u8], kind: Kind<'_>) -> Result<Policy, PolicyError> {
+    pub fn parse(bytes: &[u8], kind: PolicyKind<'_>) -> Result<Policy, PolicyError> {
         Policy::parse_in(bytes, kind, Dialect::Aws)
     }
 
     /// Parses a user or access key policy. Only these can use a dialect other than AWS's.
     pub fn parse_user(bytes: &[u8], dialect: Dialect) -> Result<Policy, PolicyError> {
-        Policy::parse_in(bytes, Kind::User, dialect)
+        Policy::parse_in(bytes, PolicyKind::User, dialect)
     }
 
-    fn parse_in(bytes: &[u8], kind: Kind<'_>, dialect: Dialect) -> Result<Policy, PolicyError> {
+    fn parse_in(
+        bytes: &[u8],
+        kind: PolicyKind<'_>,
+        dialect: Dialect,
+    ) -> Result<Policy, PolicyError> {
         if bytes.len() > LONGEST {
             let advice = format!(
                 "it is {} bytes long, and the limit is {LONGEST}; use wildcards or fewer statements",
@@ -129,18 +133,20 @@ impl Policy {
         &self.text
     }
 
-    pub fn says(&self, question: &Question<'_>) -> Verdict {
+    pub fn says(&self, question: &PolicyQuery<'_>) -> PolicyVerdict {
         let request = Request::new(question, self.dialect);
-        let mut verdict = Verdict::Nothing;
+        let mut verdict = PolicyVerdict::Nothing;
         for (number, statement) in self.statements.iter().enumerate() {
             let reach = statement.reach(question.action, &request);
             match (statement.effect, reach, verdict) {
                 (_, Reach::No, _) => {}
-                (Effect::Deny, ..) => return Verdict::Deny(number),
-                (_, Reach::Yes, Verdict::Nothing | Verdict::AllowAccount(_)) => {
-                    verdict = Verdict::Allow(number);
+                (Effect::Deny, ..) => return PolicyVerdict::Deny(number),
+                (_, Reach::Yes, PolicyVerdict::Nothing | PolicyVerdict::AllowAccount(_)) => {
+                    verdict = PolicyVerdict::Allow(number);
                 }
-                (_, Reach::Account, Verdict::Nothing) => verdict = Verdict::AllowAccount(number),
+                (_, Reach::Account, PolicyVerdict::Nothing) => {
+                    verdict = PolicyVerdict::AllowAccount(number)
+                }
                 _ => {}
             }
         }
@@ -214,7 +220,7 @@ impl Policy {
 
 const ELEMENTS: [&str; 3] = ["Version", "Id", "Statement"];
 
-fn read(text: &str, kind: Kind<'_>, dialect: Dialect) -> Result<Policy, Refusal> {
+fn read(text: &str, kind: PolicyKind<'_>, dialect: Dialect) -> Result<Policy, PolicySyntaxError> {
     if !text.trim_start().starts_with('{') {
         return Err(refusal(
             0,
@@ -223,7 +229,7 @@ fn read(text: &str, kind: Kind<'_>, dialect: Dialect) -> Result<Policy, Refusal>
         ));
     }
     let document = json::read(text)?;
-    let Content::Object(members) = &document.content else {
+    let JsonContent::Object(members) = &document.content else {
         return Err(refusal(
             document.at,
             error::INVALID_JSON,
@@ -233,13 +239,13 @@ fn read(text: &str, kind: Kind<'_>, dialect: Dialect) -> Result<Policy, Refusal>
     let (mut syntax, mut statements) = (Syntax::Plain, None);
     for member in members {
         match (member.name.as_str(), &member.value.content) {
-            (_, Content::Null) if dialect == Dialect::Minio => {}
-            ("Version", Content::Text(version))
+            (_, JsonContent::Null) if dialect == Dialect::Minio => {}
+            ("Version", JsonContent::Text(version))
                 if version.is_empty() && dialect == Dialect::Minio => {}
-            ("Version", Content::Text(version)) if version == "2012-10-17" => {
+            ("Version", JsonContent::Text(version)) if version == "2012-10-17" => {
                 syntax = Syntax::WithVariables;
             }
-            ("Version", Content::Text(version)) if version == "2008-10-17" => {}
+            ("Version", JsonContent::Text(version)) if version == "2008-10-17" => {}
             ("Version", _) => {
                 return Err(refusal(
                     member.value.at,
@@ -247,7 +253,7 @@ fn read(text: &str, kind: Kind<'_>, dialect: Dialect) -> Result<Policy, Refusal>
                     "write \"Version\": \"2012-10-17\"",
                 ));
             }
-            ("Id" | "ID", Content::Text(_)) => {}
+            ("Id" | "ID", JsonContent::Text(_)) => {}
             ("Id" | "ID", _) => {
                 let message = "Invalid policy syntax";
                 return Err(refusal(member.value.at, message, "write Id as a string"));
@@ -265,12 +271,12 @@ fn read(text: &str, kind: Kind<'_>, dialect: Dialect) -> Result<Policy, Refusal>
         ));
     };
     let all = match &statements.content {
-        Content::Array(all) if all.is_empty() => {
+        JsonContent::Array(all) if all.is_empty() => {
             let message = "Could not parse the policy: Statement is empty!";
             let advice = "write a statement, or delete the policy";
             return Err(refusal(statements.at, message, advice));
         }
-        Content::Array(all) => all.as_slice(),
+        JsonContent::Array(all) => all.as_slice(),
         _ => std::slice::from_ref(statements),
     };
     if dialect == Dialect::Minio {

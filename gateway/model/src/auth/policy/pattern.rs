@@ -10,7 +10,7 @@
 
 use std::borrow::Cow;
 
-use super::error::{Refusal, quoted, refusal};
+use super::error::{PolicySyntaxError, quoted, refusal};
 use super::request::Request;
 use super::{Syntax, keys};
 
@@ -70,16 +70,21 @@ impl Match {
 impl Pattern {
     /// Parses a pattern with wildcards and, if the policy's version supports them, variables. `at`
     /// is its offset, for errors.
-    pub fn read(text: &str, at: usize, syntax: Syntax) -> Result<Pattern, Refusal> {
+    pub fn read(text: &str, at: usize, syntax: Syntax) -> Result<Pattern, PolicySyntaxError> {
         Pattern::build(text, at, syntax, true)
     }
 
     /// A text in which `*` and `?` are ordinary characters.
-    pub fn read_exact(text: &str, at: usize, syntax: Syntax) -> Result<Pattern, Refusal> {
+    pub fn read_exact(text: &str, at: usize, syntax: Syntax) -> Result<Pattern, PolicySyntaxError> {
         Pattern::build(text, at, syntax, false)
     }
 
-    fn build(text: &str, at: usize, syntax: Syntax, wildcards: bool) -> Result<Pattern, Refusal> {
+    fn build(
+        text: &str,
+        at: usize,
+        syntax: Syntax,
+        wildcards: bool,
+    ) -> Result<Pattern, PolicySyntaxError> {
         let mut parts = Vec::new();
         let mut fixed = Vec::with_capacity(text.len());
         let mut rest = text;
@@ -294,7 +299,7 @@ impl Pattern {
 const INVALID_VARIABLE: &str = "Policy has an invalid variable";
 
 /// Parses the text between `${` and `}`.
-fn read_variable(text: &str, at: usize, syntax: Syntax) -> Result<Part, Refusal> {
+fn read_variable(text: &str, at: usize, syntax: Syntax) -> Result<Part, PolicySyntaxError> {
     let (name, default) = match text.split_once(',') {
         None => (text, None),
         Some((name, default)) => {

@@ -1,11 +1,11 @@
-//! The `Principal` and `NotPrincipal` elements of a bucket policy statement.
+//! The `PolicyPrincipal` and `NotPrincipal` elements of a bucket policy statement.
 
-use super::error::{Refusal, quoted, refusal};
-use super::json::{Content, Member, Value};
-use super::request::Who;
+use super::error::{PolicySyntaxError, quoted, refusal};
+use super::json::{JsonContent, JsonMember, Value};
+use super::request::PolicyCaller;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Principal {
+pub(super) enum PolicyPrincipal {
     /// Includes anonymous requests.
     Everybody,
     Account(String),
@@ -18,9 +18,9 @@ pub(super) enum Principal {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Principals {
-    These(Vec<Principal>),
+    These(Vec<PolicyPrincipal>),
     /// `NotPrincipal`, which only a Deny can have.
-    AllBut(Vec<Principal>),
+    AllBut(Vec<PolicyPrincipal>),
 }
 
 /// How a statement applies to a caller.
@@ -37,15 +37,15 @@ const INVALID: &str = "Invalid principal in policy";
 const WRITE: &str = "write \"*\", or {\"AWS\": \"arn:aws:iam::ACCOUNT:user/NAME\"}, where ACCOUNT is the tenant's 12-digit account number";
 
 impl Principals {
-    pub fn these(value: &Value) -> Result<Principals, Refusal> {
+    pub fn these(value: &Value) -> Result<Principals, PolicySyntaxError> {
         read(value).map(Principals::These)
     }
 
-    pub fn all_but(value: &Value) -> Result<Principals, Refusal> {
+    pub fn all_but(value: &Value) -> Result<Principals, PolicySyntaxError> {
         read(value).map(Principals::AllBut)
     }
 
-    pub fn reach(&self, who: Who<'_>) -> Reach {
+    pub fn reach(&self, who: PolicyCaller<'_>) -> Reach {
         match self {
             Principals::These(all) => {
                 let all = all.iter().map(|one| one.reach(who));
@@ -66,9 +66,11 @@ impl Principals {
     pub fn are_within(&self, account: &str) -> bool {
         match self {
             Principals::These(all) => all.iter().all(|one| match one {
-                Principal::Everybody => false,
-                Principal::Account(of) | Principal::User { account: of, .. } => of == account,
-                Principal::CanonicalUser(_) => true,
+                PolicyPrincipal::Everybody => false,
+                PolicyPrincipal::Account(of) | PolicyPrincipal::User { account: of, .. } => {
+                    of == account
+                }
+                PolicyPrincipal::CanonicalUser(_) => true,
             }),
             Principals::AllBut(_) => false,
         }
@@ -76,48 +78,48 @@ impl Principals {
 
     pub fn include_everybody(&self) -> bool {
         match self {
-            Principals::These(all) => all.contains(&Principal::Everybody),
+            Principals::These(all) => all.contains(&PolicyPrincipal::Everybody),
             Principals::AllBut(_) => true,
         }
     }
 }
 
-impl Principal {
-    fn reach(&self, who: Who<'_>) -> Reach {
-        let Who::Somebody {
+impl PolicyPrincipal {
+    fn reach(&self, who: PolicyCaller<'_>) -> Reach {
+        let PolicyCaller::Somebody {
             account,
             user,
             canonical_id,
         } = who
         else {
             return match self {
-                Principal::Everybody => Reach::Yes,
+                PolicyPrincipal::Everybody => Reach::Yes,
                 _ => Reach::No,
             };
         };
         let is_named = match self {
-            Principal::Everybody => true,
-            Principal::Account(named) if named != account => false,
-            Principal::Account(_) if user.is_some() => return Reach::Account,
-            Principal::Account(_) => true,
-            Principal::User {
+            PolicyPrincipal::Everybody => true,
+            PolicyPrincipal::Account(named) if named != account => false,
+            PolicyPrincipal::Account(_) if user.is_some() => return Reach::Account,
+            PolicyPrincipal::Account(_) => true,
+            PolicyPrincipal::User {
                 account: named,
                 name,
             } => named == account && Some(name.as_str()) == user,
-            Principal::CanonicalUser(id) => id == canonical_id,
+            PolicyPrincipal::CanonicalUser(id) => id == canonical_id,
         };
         if is_named { Reach::Yes } else { Reach::No }
     }
 }
 
-fn read(value: &Value) -> Result<Vec<Principal>, Refusal> {
+fn read(value: &Value) -> Result<Vec<PolicyPrincipal>, PolicySyntaxError> {
     let members = match &value.content {
-        Content::Text(text) if text == "*" => return Ok(vec![Principal::Everybody]),
-        Content::Object(members) if !members.is_empty() => members,
+        JsonContent::Text(text) if text == "*" => return Ok(vec![PolicyPrincipal::Everybody]),
+        JsonContent::Object(members) if !members.is_empty() => members,
         _ => return Err(refusal(value.at, INVALID, WRITE)),
     };
     let mut all = Vec::new();
-    for Member { at, name, value } in members {
+    for JsonMember { at, name, value } in members {
         let read_one = match name.as_str() {
             "AWS" => read_aws,
             "CanonicalUser" => read_canonical_user,
@@ -138,13 +140,13 @@ fn read(value: &Value) -> Result<Vec<Principal>, Refusal> {
     Ok(all)
 }
 
-fn read_aws(text: &str) -> Result<Principal, String> {
+fn read_aws(text: &str) -> Result<PolicyPrincipal, String> {
     if text == "*" {
-        return Ok(Principal::Everybody);
+        return Ok(PolicyPrincipal::Everybody);
     }
     let is_account = |text: &str| text.len() == 12 && text.bytes().all(|b| b.is_ascii_digit());
     if is_account(text) {
-        return Ok(Principal::Account(text.to_owned()));
+        return Ok(PolicyPrincipal::Account(text.to_owned()));
     }
     let unknown = || format!("{} is not a valid principal; {WRITE}", quoted(text));
     let arn = text.strip_prefix("arn:aws:iam::");
@@ -163,8 +165,8 @@ fn read_aws(text: &str) -> Result<Principal, String> {
     }
     let account = account.to_owned();
     match rest.split_once('/') {
-        None if rest == "root" => Ok(Principal::Account(account)),
-        Some(("user", name)) if !name.is_empty() => Ok(Principal::User {
+        None if rest == "root" => Ok(PolicyPrincipal::Account(account)),
+        Some(("user", name)) if !name.is_empty() => Ok(PolicyPrincipal::User {
             account,
             name: name.to_owned(),
         }),
@@ -175,9 +177,9 @@ fn read_aws(text: &str) -> Result<Principal, String> {
     }
 }
 
-fn read_canonical_user(text: &str) -> Result<Principal, String> {
+fn read_canonical_user(text: &str) -> Result<PolicyPrincipal, String> {
     if text.is_empty() || text.contains(['*', '?']) {
         return Err("write the canonical ID of one user, as shown by GetBucketAcl".to_owned());
     }
-    Ok(Principal::CanonicalUser(text.to_owned()))
+    Ok(PolicyPrincipal::CanonicalUser(text.to_owned()))
 }

@@ -4,7 +4,7 @@
 //! An Allow for everyone is public, unless a condition requires a fixed value for a key that
 //! identifies the caller or its origin.
 
-use super::conditions::{Condition, Several, Values};
+use super::conditions::{Condition, SetOperator, Values};
 use super::statement::{Effect, Statement};
 
 /// Keys that identify the caller or its origin, in lowercase.
@@ -36,14 +36,16 @@ fn is_narrow(condition: &Condition) -> bool {
     let operator = condition.operator;
     // These operators also hold when the key is missing.
     let holds_without =
-        operator.is_negated || operator.if_exists || operator.several == Some(Several::All);
+        operator.is_negated || operator.if_exists || operator.several == Some(SetOperator::All);
     !holds_without && names_fixed_identity(condition)
 }
 
 /// Whether it holds for everyone except those who have a fixed value.
 pub(super) fn requires_other_identity(condition: &Condition) -> bool {
     let operator = condition.operator;
-    operator.is_negated && operator.several != Some(Several::Any) && names_fixed_identity(condition)
+    operator.is_negated
+        && operator.several != Some(SetOperator::Any)
+        && names_fixed_identity(condition)
 }
 
 fn names_fixed_identity(condition: &Condition) -> bool {

@@ -5,16 +5,16 @@ use std::borrow::Cow;
 use super::Dialect;
 use crate::auth::action::Action;
 
-pub struct Question<'a> {
-    pub who: Who<'a>,
+pub struct PolicyQuery<'a> {
+    pub who: PolicyCaller<'a>,
     pub action: Action,
     pub resource: Resource<'a>,
-    pub facts: &'a dyn Facts,
+    pub facts: &'a dyn ConditionValues,
 }
 
 /// The caller.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Who<'a> {
+pub enum PolicyCaller<'a> {
     /// No signature.
     Nobody,
     Somebody {
@@ -40,7 +40,7 @@ pub enum Resource<'a> {
 }
 
 /// The other attributes of a request.
-pub trait Facts {
+pub trait ConditionValues {
     /// The values of a condition key (`keys::KEYS`), or `None` if the request has none. The key is
     /// in lowercase, including any tag name.
     fn get(&self, key: &str) -> Option<Vec<Cow<'_, str>>>;
@@ -53,9 +53,9 @@ pub trait Facts {
 }
 
 /// A request without attributes.
-pub struct NoFacts;
+pub struct NoConditionValues;
 
-impl Facts for NoFacts {
+impl ConditionValues for NoConditionValues {
     fn get(&self, _: &str) -> Option<Vec<Cow<'_, str>>> {
         None
     }
@@ -63,8 +63,8 @@ impl Facts for NoFacts {
 
 /// A request being evaluated against a policy.
 pub(super) struct Request<'a> {
-    pub who: Who<'a>,
-    facts: &'a dyn Facts,
+    pub who: PolicyCaller<'a>,
+    facts: &'a dyn ConditionValues,
     /// The part of the ARN after `arn:aws:s3:::`. `None` for a resource outside S3.
     pub path: Option<Cow<'a, str>>,
     /// `BUCKET/`, which MinIO's dialect matches for requests that do not target an object.
@@ -73,7 +73,7 @@ pub(super) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub fn new(question: &Question<'a>, dialect: Dialect) -> Request<'a> {
+    pub fn new(question: &PolicyQuery<'a>, dialect: Dialect) -> Request<'a> {
         let path = match question.resource {
             Resource::Service if !question.action.name().starts_with("s3:") => None,
             Resource::Service => Some(Cow::Borrowed("")),
@@ -113,7 +113,7 @@ impl<'a> Request<'a> {
     }
 
     fn of_caller(&self, key: &str) -> Option<Cow<'_, str>> {
-        let Who::Somebody {
+        let PolicyCaller::Somebody {
             account,
             user,
             canonical_id,

@@ -1,14 +1,14 @@
 //! The `Resource` and `NotResource` elements of a statement.
 
-use super::error::{Refusal, quoted, refusal};
+use super::error::{PolicySyntaxError, quoted, refusal};
 use super::json::Value;
 use super::pattern::{Match, Pattern};
 use super::request::Request;
-use super::{Dialect, Kind, Syntax};
-use crate::auth::action::{Action, Scope};
+use super::{Dialect, PolicyKind, Syntax};
+use crate::auth::action::{Action, ActionScope};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Named {
+enum ResourceEntry {
     /// `*`, which also covers resources outside S3.
     Everything,
     /// The part of the ARN after `arn:aws:s3:::`.
@@ -16,7 +16,7 @@ enum Named {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Resources(Vec<Named>);
+pub(super) struct Resources(Vec<ResourceEntry>);
 
 const INVALID: &str = "Policy has invalid resource";
 const WRITE: &str = "write \"arn:aws:s3:::BUCKET\" for a bucket, \"arn:aws:s3:::BUCKET/*\" for its objects, or both";
@@ -24,11 +24,15 @@ const WRITE: &str = "write \"arn:aws:s3:::BUCKET\" for a bucket, \"arn:aws:s3:::
 impl Resources {
     pub const NONE: Resources = Resources(Vec::new());
 
-    pub fn read(value: &Value, kind: Kind<'_>, syntax: Syntax) -> Result<Resources, Refusal> {
+    pub fn read(
+        value: &Value,
+        kind: PolicyKind<'_>,
+        syntax: Syntax,
+    ) -> Result<Resources, PolicySyntaxError> {
         let mut all = Vec::new();
         for (at, text) in value.texts(INVALID, WRITE)? {
             if text == "*" {
-                all.push(Named::Everything);
+                all.push(ResourceEntry::Everything);
                 continue;
             }
             if syntax == Syntax::Minio && text.starts_with("arn:minio:kms:") {
@@ -39,9 +43,9 @@ impl Resources {
                 return Err(refusal(at, INVALID, advice));
             };
             let pattern = Pattern::read(path, at, syntax)?;
-            if let Kind::Bucket(bucket) = kind
-                && !applies(&pattern, bucket, Scope::Bucket)
-                && !applies(&pattern, bucket, Scope::Object)
+            if let PolicyKind::Bucket(bucket) = kind
+                && !applies(&pattern, bucket, ActionScope::Bucket)
+                && !applies(&pattern, bucket, ActionScope::Object)
             {
                 let advice = format!(
                     "{} is not in this bucket; write \"arn:aws:s3:::{bucket}\" for the bucket, \
@@ -50,16 +54,16 @@ impl Resources {
                 );
                 return Err(refusal(at, INVALID, advice));
             }
-            all.push(Named::Path(pattern));
+            all.push(ResourceEntry::Path(pattern));
         }
         Ok(Resources(all))
     }
 
     pub fn matches(&self, request: &Request<'_>) -> Match {
         Match::any(self.0.iter().map(|named| match (named, &request.path) {
-            (Named::Everything, _) => Match::Yes,
-            (Named::Path(_), None) => Match::No,
-            (Named::Path(pattern), Some(path)) => match &request.minio_path {
+            (ResourceEntry::Everything, _) => Match::Yes,
+            (ResourceEntry::Path(_), None) => Match::No,
+            (ResourceEntry::Path(pattern), Some(path)) => match &request.minio_path {
                 None => pattern.matches(path, request),
                 // MinIO matches `BUCKET/`, or compares the name without wildcards.
                 Some(with_slash) => match pattern.matches(with_slash, request) {
@@ -80,26 +84,26 @@ impl Resources {
             };
             self.patterns().any(in_aws) == self.patterns().any(in_minio)
         };
-        self.0.contains(&Named::Everything)
+        self.0.contains(&ResourceEntry::Everything)
             || self.patterns().all(|pattern| {
                 let example = pattern.example();
                 example.split(|byte| *byte == b'/').take(1).all(agree)
             })
     }
 
-    /// Whether any of them can be this bucket (`Scope::Bucket`), or an object in it.
-    pub fn apply(&self, bucket: &str, scope: Scope) -> bool {
+    /// Whether any of them can be this bucket (`ActionScope::Bucket`), or an object in it.
+    pub fn apply(&self, bucket: &str, scope: ActionScope) -> bool {
         self.0.iter().any(|named| match named {
-            Named::Everything => scope != Scope::Service,
-            Named::Path(pattern) => applies(pattern, bucket, scope),
+            ResourceEntry::Everything => scope != ActionScope::Service,
+            ResourceEntry::Path(pattern) => applies(pattern, bucket, scope),
         })
     }
 
     /// Whether they cover every resource that this action can apply to.
     pub fn are_all(&self, action: Action, dialect: Dialect) -> bool {
         self.0.iter().any(|named| match named {
-            Named::Everything => true,
-            Named::Path(pattern) => {
+            ResourceEntry::Everything => true,
+            ResourceEntry::Path(pattern) => {
                 let is_all =
                     pattern.is_anything() || (dialect == Dialect::Minio && pattern.is_any_object());
                 action.name().starts_with("s3:") && is_all
@@ -109,17 +113,17 @@ impl Resources {
 
     pub fn patterns(&self) -> impl Iterator<Item = &Pattern> {
         self.0.iter().filter_map(|named| match named {
-            Named::Everything => None,
-            Named::Path(pattern) => Some(pattern),
+            ResourceEntry::Everything => None,
+            ResourceEntry::Path(pattern) => Some(pattern),
         })
     }
 }
 
-fn applies(pattern: &Pattern, bucket: &str, scope: Scope) -> bool {
+fn applies(pattern: &Pattern, bucket: &str, scope: ActionScope) -> bool {
     match scope {
-        Scope::Service => false,
-        Scope::Bucket => pattern.matches_text(bucket),
-        Scope::Object => pattern.can_begin(&[bucket, "/"].concat()),
+        ActionScope::Service => false,
+        ActionScope::Bucket => pattern.matches_text(bucket),
+        ActionScope::Object => pattern.can_begin(&[bucket, "/"].concat()),
     }
 }
 

@@ -2,14 +2,14 @@
 
 use super::actions::{ActionList, Actions};
 use super::conditions::{self, Condition};
-use super::error::{Refusal, place, quoted, refusal};
-use super::json::{Content, Value};
+use super::error::{PolicySyntaxError, place, quoted, refusal};
+use super::json::{JsonContent, Value};
 use super::pattern::Match;
 use super::principals::{Principals, Reach};
 use super::request::Request;
 use super::resources::Resources;
-use super::{Kind, Syntax};
-use crate::auth::action::{Action, Scope};
+use super::{PolicyKind, Syntax};
+use crate::auth::action::{Action, ActionScope};
 use crate::object::nearest::nearest;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,9 +62,9 @@ impl Statement {
     pub fn read(
         value: &Value,
         text: &str,
-        kind: Kind<'_>,
+        kind: PolicyKind<'_>,
         syntax: Syntax,
-    ) -> Result<Statement, Refusal> {
+    ) -> Result<Statement, PolicySyntaxError> {
         let found = Elements::of(value, syntax)?;
         let effect = found.effect()?;
         let principals = found.principals(kind, effect, syntax)?;
@@ -92,13 +92,13 @@ impl Statement {
         } else {
             (Resources::NONE, false)
         };
-        if let Kind::Bucket(bucket) = kind
+        if let PolicyKind::Bucket(bucket) = kind
             && !is_elsewhere
         {
             let is_useless =
-                |scopes: &[Scope]| !scopes.iter().any(|one| resources.apply(bucket, *one));
+                |scopes: &[ActionScope]| !scopes.iter().any(|one| resources.apply(bucket, *one));
             if let Some(useless) = named.iter().find(|named| is_useless(&named.scopes)) {
-                let other = match useless.scopes.contains(&Scope::Object) {
+                let other = match useless.scopes.contains(&ActionScope::Object) {
                     true => format!(
                         "this action applies to objects: add \"arn:aws:s3:::{bucket}/*\" to Resource"
                     ),
@@ -114,7 +114,7 @@ impl Statement {
             None => Vec::new(),
             Some(value) => conditions::read(value, syntax)?,
         };
-        if kind != Kind::User
+        if kind != PolicyKind::User
             && let Some(condition) = conditions.iter().find(|one| one.is_about_listings())
             && let Some(other) = named.iter().find(|named| !lists(named.actions))
         {
@@ -185,8 +185,8 @@ struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
-    fn of(value: &'a Value, syntax: Syntax) -> Result<Elements<'a>, Refusal> {
-        let Content::Object(members) = &value.content else {
+    fn of(value: &'a Value, syntax: Syntax) -> Result<Elements<'a>, PolicySyntaxError> {
+        let JsonContent::Object(members) = &value.content else {
             let advice = "write a statement in braces: {\"Effect\": ...}";
             return Err(refusal(value.at, "Invalid policy syntax", advice));
         };
@@ -196,7 +196,7 @@ impl<'a> Elements<'a> {
             }
         }
         let is_absent =
-            |value: &Value| syntax == Syntax::Minio && matches!(value.content, Content::Null);
+            |value: &Value| syntax == Syntax::Minio && matches!(value.content, JsonContent::Null);
         let members = members.iter().filter(|one| !is_absent(&one.value));
         Ok(Elements {
             at: value.at,
@@ -211,7 +211,7 @@ impl<'a> Elements<'a> {
             .map(|(_, value)| *value)
     }
 
-    fn missing(&self, name: &str) -> Refusal {
+    fn missing(&self, name: &str) -> PolicySyntaxError {
         let message = format!("Missing required field {name}");
         refusal(
             self.at,
@@ -221,7 +221,7 @@ impl<'a> Elements<'a> {
     }
 
     /// The value of exactly one of two elements, and whether it is the second.
-    fn either(&self, name: &str, not_name: &str) -> Result<(&'a Value, bool), Refusal> {
+    fn either(&self, name: &str, not_name: &str) -> Result<(&'a Value, bool), PolicySyntaxError> {
         match (self.get(name), self.get(not_name)) {
             (Some(value), None) => Ok((value, false)),
             (None, Some(value)) => Ok((value, true)),
@@ -234,12 +234,12 @@ impl<'a> Elements<'a> {
         }
     }
 
-    fn effect(&self) -> Result<Effect, Refusal> {
+    fn effect(&self) -> Result<Effect, PolicySyntaxError> {
         let value = self.get("Effect").ok_or_else(|| self.missing("Effect"))?;
         match &value.content {
-            Content::Text(text) if text == "Allow" => Ok(Effect::Allow),
-            Content::Text(text) if text == "Deny" => Ok(Effect::Deny),
-            Content::Text(text) => Err(refusal(
+            JsonContent::Text(text) if text == "Allow" => Ok(Effect::Allow),
+            JsonContent::Text(text) if text == "Deny" => Ok(Effect::Deny),
+            JsonContent::Text(text) => Err(refusal(
                 value.at,
                 format!("Invalid effect: {text}"),
                 "write \"Allow\" or \"Deny\"",
@@ -252,10 +252,10 @@ impl<'a> Elements<'a> {
         }
     }
 
-    fn sid(&self) -> Result<Option<String>, Refusal> {
+    fn sid(&self) -> Result<Option<String>, PolicySyntaxError> {
         match self.get("Sid").map(|value| (value.at, &value.content)) {
             None => Ok(None),
-            Some((_, Content::Text(text))) => Ok(Some(text.clone())),
+            Some((_, JsonContent::Text(text))) => Ok(Some(text.clone())),
             Some((at, _)) => Err(refusal(
                 at,
                 "Invalid policy syntax",
@@ -266,11 +266,11 @@ impl<'a> Elements<'a> {
 
     fn principals(
         &self,
-        kind: Kind<'_>,
+        kind: PolicyKind<'_>,
         effect: Effect,
         syntax: Syntax,
-    ) -> Result<Option<Principals>, Refusal> {
-        if kind == Kind::User {
+    ) -> Result<Option<Principals>, PolicySyntaxError> {
+        if kind == PolicyKind::User {
             // MinIO ignores the element, so its users' policies often have `"Principal": "*"`.
             if syntax == Syntax::Minio
                 && self.get("NotPrincipal").is_none()
@@ -303,7 +303,7 @@ impl<'a> Elements<'a> {
     }
 }
 
-pub(super) fn unknown_field(at: usize, name: &str, known: &[&'static str]) -> Refusal {
+pub(super) fn unknown_field(at: usize, name: &str, known: &[&'static str]) -> PolicySyntaxError {
     let advice = match nearest(name, known.iter().copied()) {
         Some(near) => format!("did you mean {near}?"),
         None => format!("expected one of {}", known.join(", ")),

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::net::IpAddr;
 
 use super::Syntax;
-use super::error::Refusal;
+use super::error::PolicySyntaxError;
 use super::pattern::{Match, Pattern};
 use super::request::Request;
 use crate::object::dates;
@@ -66,14 +66,14 @@ pub(super) fn read_bool(text: &str) -> Option<bool> {
 
 /// An IP network in CIDR notation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Network {
+pub(super) struct CidrBlock {
     address: IpAddr,
     prefix: u32,
 }
 
-impl Network {
+impl CidrBlock {
     /// `203.0.113.0/24`, `2001:db8::/32` or one address.
-    pub fn read(text: &str) -> Option<Network> {
+    pub fn read(text: &str) -> Option<CidrBlock> {
         let (address, prefix) = match text.split_once('/') {
             None => (text, None),
             Some((address, prefix)) => (address, Some(prefix)),
@@ -90,7 +90,7 @@ impl Network {
             short @ IpAddr::V4(_) if address.is_ipv6() && prefix >= 96 => (short, prefix - 96),
             _ => (address, prefix),
         };
-        (prefix <= longest).then_some(Network { address, prefix })
+        (prefix <= longest).then_some(CidrBlock { address, prefix })
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
@@ -118,7 +118,7 @@ pub(super) struct Arn(Vec<Pattern>);
 
 impl Arn {
     /// Returns `None` if the text is not an ARN.
-    pub fn read(text: &str, at: usize, syntax: Syntax) -> Result<Option<Arn>, Refusal> {
+    pub fn read(text: &str, at: usize, syntax: Syntax) -> Result<Option<Arn>, PolicySyntaxError> {
         let mut parts = Vec::new();
         let (mut start, mut in_variable) = (0, false);
         for (end, character) in text.char_indices() {

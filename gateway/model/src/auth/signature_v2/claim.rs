@@ -18,7 +18,7 @@ pub enum Lifetime {
 
 /// A signature and its unverified claims.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Claim {
+pub struct V2Claim {
     pub access_key: String,
     /// Base64.
     pub signature: String,
@@ -34,7 +34,7 @@ pub fn read(
     headers: &HeaderMap,
     query: &[(String, String)],
     now: u64,
-) -> Result<Claim, ClaimError> {
+) -> Result<V2Claim, ClaimError> {
     let signed = headers.iter().filter(|(name, _)| is_signed(name.as_str()));
     let mut all = HeaderMap::new();
     for (name, value) in signed {
@@ -54,7 +54,7 @@ fn from_header(
     value: &HeaderValue,
     headers: &HeaderMap,
     signed: HeaderMap,
-) -> Result<Claim, ClaimError> {
+) -> Result<V2Claim, ClaimError> {
     let malformed = || ClaimError::Header("expecting \"AWS <YOUR-AKID>:<signature>\".".to_owned());
     let text = value.to_str().map_err(|_| malformed())?;
     let (access_key, signature) = text
@@ -73,7 +73,7 @@ fn from_header(
         None => (date, vec![date.to_owned()]),
     };
     let seconds = moment(written).ok_or(ClaimError::NoDate)?;
-    Ok(Claim {
+    Ok(V2Claim {
         access_key: access_key.to_owned(),
         signature: signature.to_owned(),
         lifetime: Lifetime::At {
@@ -113,7 +113,7 @@ fn from_query(
     query: &[(String, String)],
     mut signed: HeaderMap,
     now: u64,
-) -> Result<Claim, ClaimError> {
+) -> Result<V2Claim, ClaimError> {
     let error = |why: &str| ClaimError::Query(why.to_owned());
     let one = |wanted: &str| {
         let mut values = query.iter().filter(|(name, _)| name == wanted);
@@ -161,7 +161,7 @@ fn from_query(
             }
         }
     }
-    Ok(Claim {
+    Ok(V2Claim {
         access_key: access_key.to_owned(),
         signature: signature.to_owned(),
         lifetime: Lifetime::Until(until),

@@ -14,7 +14,7 @@
 //! Always true:
 //! * only the last line of this text may contain a newline, since otherwise one signature could
 //!   match two requests;
-//! * a `Signature` can only be compared in constant time: it has no `==`.
+//! * a `V2Signature` can only be compared in constant time: it has no `==`.
 //!
 //! Elsewhere: which unsigned parts a request may have (`s3::front`).
 
@@ -23,12 +23,12 @@ mod verify;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-pub use claim::{Claim, Lifetime, read};
+pub use claim::{Lifetime, V2Claim, read};
 use hmac::{Hmac, KeyInit, Mac};
 use http::{HeaderMap, Method};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
-pub use verify::{Target, authenticate, authenticate_form};
+pub use verify::{V2RequestTarget, authenticate, authenticate_form};
 
 use super::canonical::{self, BadUri};
 
@@ -77,16 +77,16 @@ pub fn covers(parameter: &str) -> bool {
 }
 
 /// An HMAC-SHA1 in base64.
-pub struct Signature(String);
+pub struct V2Signature(String);
 
-impl Signature {
+impl V2Signature {
     /// Signs a text, or the base64 of a form's policy.
-    pub fn of(secret: &str, text: &[u8]) -> Signature {
+    pub fn of(secret: &str, text: &[u8]) -> V2Signature {
         #[allow(clippy::expect_used, reason = "HMAC takes keys of any length")]
         let mut mac =
             Hmac::<Sha1>::new_from_slice(secret.as_bytes()).expect("HMAC takes keys of any length");
         mac.update(text);
-        Signature(BASE64.encode(mac.finalize().into_bytes()))
+        V2Signature(BASE64.encode(mac.finalize().into_bytes()))
     }
 
     /// Compares in constant time.

@@ -3,7 +3,7 @@ use http::{HeaderName, HeaderValue};
 
 use super::*;
 use crate::auth::access_key::KeyStore;
-use crate::auth::authenticate::{AuthError, Head, MAX_SKEW, Payload, Proof};
+use crate::auth::authenticate::{AuthError, MAX_SKEW, Payload, Proof, RequestHead};
 use crate::auth::canonical::query_pairs;
 use crate::auth::claim::ClaimError;
 use crate::auth::principal::Principal;
@@ -45,14 +45,14 @@ impl Request {
         let keys = KeyStore::new();
         keys.put("AK", "SK", Principal::root("AK"));
         let (path, query) = self.uri.split_once('?').unwrap_or((&self.uri, ""));
-        let head = Head {
+        let head = RequestHead {
             method: &self.method,
             path,
             query: &query_pairs(query).unwrap(),
             headers: &self.headers,
         };
         let bucket = self.bucket;
-        authenticate(head, Target { query, bucket }, &keys, now)
+        authenticate(head, V2RequestTarget { query, bucket }, &keys, now)
     }
 
     fn refusal(&self) -> AuthError {
@@ -146,7 +146,7 @@ fn amz_date_and_empty_token_are_signed_as_sent() {
         .with("authorization", "AWS AK:TR78QtO8bWTAvoEkg+CeuADBlDs=");
     assert!(delete.check_at(NOW).is_ok());
     let text = b"DELETE\n\n\n\nx-amz-date:20261118T110640Z\n/b/";
-    let signature = Signature::of("SK", text);
+    let signature = V2Signature::of("SK", text);
     let as_documented = Request::new("DELETE", "/b")
         .with("x-amz-date", "20261118T110640Z")
         .with("date", "Wed, 18 Nov 2026 11:06:40 GMT")
@@ -200,7 +200,7 @@ fn newline_in_the_query_cannot_forge_a_signature() {
     // The text of a URL whose signer let a visitor choose the file's name.
     let name = "x\n1795003600\n/b/secret";
     let text = format!("GET\n\n\n1795003600\n/b/k?response-content-disposition={name}");
-    let signature = canonical::encode(Signature::of("SK", text.as_bytes()).as_str(), false);
+    let signature = canonical::encode(V2Signature::of("SK", text.as_bytes()).as_str(), false);
     let signed = format!("AWSAccessKeyId=AK&Signature={signature}&Expires=1795003600");
     let chosen = canonical::encode(name, false);
     let honest = format!("/b/k?response-content-disposition={chosen}&{signed}");

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use super::{Lifetime, read, resources, text};
-use crate::auth::access_key::{self, Keys};
-use crate::auth::authenticate::{AuthError, Head, MAX_SKEW, Payload, Proof};
+use crate::auth::access_key::{self, KeyLookup};
+use crate::auth::authenticate::{AuthError, MAX_SKEW, Payload, Proof, RequestHead};
 use crate::auth::claim::Version;
 use crate::auth::principal::Principal;
 use crate::auth::signature_v4::UNSIGNED_PAYLOAD;
@@ -14,7 +14,7 @@ use crate::object::etag::unhex;
 
 /// The parts of a request's target that Version 2 signs, in addition to its path.
 #[derive(Clone, Copy)]
-pub struct Target<'a> {
+pub struct V2RequestTarget<'a> {
     /// The query as it was sent.
     pub query: &'a str,
     /// The bucket in the `Host` header.
@@ -23,9 +23,9 @@ pub struct Target<'a> {
 
 /// `now`: seconds since 1970.
 pub fn authenticate(
-    head: Head<'_>,
-    target: Target<'_>,
-    keys: &dyn Keys,
+    head: RequestHead<'_>,
+    target: V2RequestTarget<'_>,
+    keys: &dyn KeyLookup,
     now: u64,
 ) -> Result<Proof, AuthError> {
     let claim = read(head.headers, head.query, now)?;
@@ -74,7 +74,7 @@ pub fn authenticate(
 pub fn authenticate_form<'a>(
     field: impl Fn(&str) -> Option<&'a str>,
     policy: &str,
-    keys: &dyn Keys,
+    keys: &dyn KeyLookup,
 ) -> Result<Arc<Principal>, AuthError> {
     let need = |name: &'static str| field(name).ok_or(AuthError::FormField(name));
     let (access_key, signature) = (need("awsaccesskeyid")?, need("signature")?);

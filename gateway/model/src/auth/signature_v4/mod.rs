@@ -7,7 +7,7 @@
 //!   secret --HMAC date, region, service--> SigningKey --HMAC string to sign--> Signature
 //!   seed (request's signature) -> chunk 1 -> chunk 2 -> … -> trailer: each signs the one before
 //! ```
-//! Always true: a `Signature` can only be compared in constant time: it has no `==`.
+//! Always true: a `V4Signature` can only be compared in constant time: it has no `==`.
 
 mod signer;
 
@@ -43,7 +43,7 @@ fn hmac(key: &[u8], data: &[u8]) -> [u8; 32] {
 
 /// The scope that a signing key is valid for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Scope {
+pub struct SigningScope {
     /// `YYYYMMDD`.
     pub date: String,
     /// `us-east-1`; may be empty.
@@ -52,7 +52,7 @@ pub struct Scope {
     pub service: String,
 }
 
-impl Scope {
+impl SigningScope {
     /// The form used in credentials and strings to sign.
     pub fn text(&self) -> String {
         [&self.date, &self.region, &self.service, "aws4_request"].join("/")
@@ -65,14 +65,14 @@ pub struct SigningKey(Hmac<Sha256>);
 
 impl SigningKey {
     /// Four HMACs: worth caching for the day.
-    pub fn derive(secret: &str, scope: &Scope) -> SigningKey {
+    pub fn derive(secret: &str, scope: &SigningScope) -> SigningKey {
         let date = hmac(format!("AWS4{secret}").as_bytes(), scope.date.as_bytes());
         let region = hmac(&date, scope.region.as_bytes());
         let service = hmac(&region, scope.service.as_bytes());
         SigningKey(keyed(&hmac(&service, b"aws4_request")))
     }
 
-    fn sign(&self, lines: &[&str]) -> Signature {
+    fn sign(&self, lines: &[&str]) -> V4Signature {
         let mut mac = self.0.clone();
         for (at, line) in lines.iter().enumerate() {
             if at > 0 {
@@ -80,11 +80,11 @@ impl SigningKey {
             }
             mac.update(line.as_bytes());
         }
-        Signature(hex(&mac.finalize().into_bytes()))
+        V4Signature(hex(&mac.finalize().into_bytes()))
     }
 
     /// Signs the policy of a form: its base64 is the string to sign.
-    pub fn sign_policy(&self, base64: &str) -> Signature {
+    pub fn sign_policy(&self, base64: &str) -> V4Signature {
         self.sign(&[base64])
     }
 
@@ -92,18 +92,18 @@ impl SigningKey {
     pub fn sign_request(
         &self,
         amz_date: &str,
-        scope: &Scope,
+        scope: &SigningScope,
         canonical_hash: &[u8; 32],
-    ) -> Signature {
+    ) -> V4Signature {
         self.sign(&[ALGORITHM, amz_date, &scope.text(), &hex(canonical_hash)])
     }
 }
 
 /// 64 hex digits.
 #[derive(Clone)]
-pub struct Signature(String);
+pub struct V4Signature(String);
 
-impl Signature {
+impl V4Signature {
     /// Compares in constant time.
     pub fn matches(&self, claimed: &str) -> bool {
         self.0.as_bytes().ct_eq(claimed.as_bytes()).into()
@@ -120,12 +120,17 @@ pub struct ChunkSigner {
     key: SigningKey,
     amz_date: String,
     scope: String,
-    previous: Signature,
+    previous: V4Signature,
 }
 
 impl ChunkSigner {
     /// `seed` is the signature of the request.
-    pub fn new(key: SigningKey, amz_date: &str, scope: &Scope, seed: Signature) -> ChunkSigner {
+    pub fn new(
+        key: SigningKey,
+        amz_date: &str,
+        scope: &SigningScope,
+        seed: V4Signature,
+    ) -> ChunkSigner {
         ChunkSigner {
             key,
             amz_date: amz_date.to_owned(),
@@ -135,7 +140,7 @@ impl ChunkSigner {
     }
 
     /// The signature of the next chunk; an empty one ends the body.
-    pub fn chunk(&mut self, sha256: &[u8; 32]) -> &Signature {
+    pub fn chunk(&mut self, sha256: &[u8; 32]) -> &V4Signature {
         let previous = self.previous.0.clone();
         let lines = [
             "AWS4-HMAC-SHA256-PAYLOAD",
@@ -150,7 +155,7 @@ impl ChunkSigner {
     }
 
     /// The signature of the trailer: lines of `name:value\n`, sorted.
-    pub fn trailer(&mut self, lines: &[u8]) -> &Signature {
+    pub fn trailer(&mut self, lines: &[u8]) -> &V4Signature {
         let previous = self.previous.0.clone();
         let hash = hex(&Sha256::digest(lines));
         self.previous = self.key.sign(&[

@@ -12,7 +12,7 @@ use aws_sigv4::sign::v4::{self, signing_params::BuildError};
 use http::header::{AUTHORIZATION, HOST, HeaderValue};
 use http::{HeaderMap, Method, Uri};
 
-use super::{ChunkSigner, Scope, Signature, SigningKey, UNSIGNED_PAYLOAD};
+use super::{ChunkSigner, SigningKey, SigningScope, UNSIGNED_PAYLOAD, V4Signature};
 use crate::auth::canonical::{self, BadUri};
 use crate::object::dates;
 
@@ -50,7 +50,7 @@ impl Signer<'_> {
             headers.insert(header.name(), value);
         }
         let amz_date = dates::amz_date(unix_seconds);
-        let scope = Scope {
+        let scope = SigningScope {
             date: amz_date[..8].to_owned(),
             region: self.region.to_owned(),
             service: self.service.to_owned(),
@@ -95,7 +95,7 @@ impl Signer<'_> {
         payload: &str,
         expires: Option<Duration>,
         unix_seconds: u64,
-    ) -> Result<(SigningInstructions, Signature), SignError> {
+    ) -> Result<(SigningInstructions, V4Signature), SignError> {
         if !headers.contains_key(HOST) {
             return Err(SignError::NoHost);
         }
@@ -129,7 +129,7 @@ impl Signer<'_> {
         let body = SignableBody::Precomputed(payload.to_owned());
         let request = SignableRequest::new(method.as_str(), uri, headers.into_iter(), body)?;
         let (instructions, signature) = http_request::sign(request, &params)?.into_parts();
-        Ok((instructions, Signature(signature)))
+        Ok((instructions, V4Signature(signature)))
     }
 }
 

@@ -199,7 +199,7 @@ fn chunks_and_trailers_are_signed_as_in_the_documentation() {
 
 #[test]
 fn signatures_match_only_when_equal() {
-    let signature = Signature("ab".repeat(32));
+    let signature = V4Signature("ab".repeat(32));
     assert!(signature.matches(&"ab".repeat(32)));
     assert!(!signature.matches(&"AB".repeat(32)));
     assert!(!signature.matches(""));

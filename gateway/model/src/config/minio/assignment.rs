@@ -8,7 +8,7 @@
 use super::table::unquoted;
 
 #[derive(PartialEq, Eq, Debug)]
-pub enum Line<'a> {
+pub enum EnvFileLine<'a> {
     /// Empty, or only a comment.
     Blank,
     Assignment {
@@ -21,18 +21,18 @@ pub enum Line<'a> {
 }
 
 /// Parses `NAME=value`, optionally preceded by `export`.
-pub fn parse(line: &str) -> Line<'_> {
+pub fn parse(line: &str) -> EnvFileLine<'_> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {
-        return Line::Blank;
+        return EnvFileLine::Blank;
     }
     let exported = line.strip_prefix("export");
     let exported = exported.filter(|rest| rest.starts_with(char::is_whitespace));
     let Some((name, text)) = exported.unwrap_or(line).split_once('=') else {
-        return Line::Invalid;
+        return EnvFileLine::Invalid;
     };
     let comment = comment_start(text);
-    Line::Assignment {
+    EnvFileLine::Assignment {
         name: name.trim(),
         value: unquoted(&text[..comment.unwrap_or(text.len())]),
         with_comment: comment.map(|_| unquoted(text)),
@@ -88,12 +88,12 @@ mod tests {
             (r#"export A="b c""#, "b c"),
             ("export\tA='b=c'", "b=c"),
         ] {
-            let Line::Assignment { name, value, .. } = parse(line) else {
+            let EnvFileLine::Assignment { name, value, .. } = parse(line) else {
                 panic!("{line} is not an assignment");
             };
             assert_eq!((name, value), ("A", expected), "{line}");
         }
-        assert_eq!(parse("  # a=b"), Line::Blank);
-        assert_eq!(parse("MINIO_VOLUMES /data"), Line::Invalid);
+        assert_eq!(parse("  # a=b"), EnvFileLine::Blank);
+        assert_eq!(parse("MINIO_VOLUMES /data"), EnvFileLine::Invalid);
     }
 }

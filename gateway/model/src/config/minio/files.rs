@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::assignment::{self, Line};
+use super::assignment::{self, EnvFileLine};
 use super::options::Options;
 use super::table::unquoted;
 use crate::config::environment::Environment;
@@ -70,9 +70,9 @@ pub(in crate::config) fn read_variables(
     let mut all = environment.clone();
     for (at, line) in (1..).zip(text.lines()) {
         let (name, value, with_comment) = match assignment::parse(line) {
-            Line::Blank => continue,
-            Line::Invalid => return Err(ConfigError::NoAssignment { path, line: at }),
-            Line::Assignment {
+            EnvFileLine::Blank => continue,
+            EnvFileLine::Invalid => return Err(ConfigError::NoAssignment { path, line: at }),
+            EnvFileLine::Assignment {
                 name,
                 value,
                 with_comment,

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use options::Options;
 use table::{Meaning, TABLE, row_of};
 
-use super::environment::{Environment, Origin};
+use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
 use super::home;
 use super::kubernetes::is_injected;
@@ -35,7 +35,7 @@ use super::nearest::nearest;
 
 /// The keys that are set through minikv's own flags, variables and config file.
 #[derive(Clone, Default, Debug)]
-pub struct Ours {
+pub struct NativeSettingKeys {
     /// Set in flags or variables, which override MinIO's variables.
     pub stronger: BTreeSet<&'static str>,
     /// Set in the config file, which MinIO's variables override.
@@ -44,14 +44,17 @@ pub struct Ours {
 
 /// The settings and warnings derived from MinIO's variables.
 #[derive(Default, Debug)]
-pub struct Found {
+pub struct MinioSettings {
     /// Key, value and variable.
-    pub settings: Vec<(&'static str, String, Origin)>,
+    pub settings: Vec<(&'static str, String, SettingOrigin)>,
     pub warnings: Vec<String>,
 }
 
-pub fn read(environment: &Environment, ours: &Ours) -> Result<Found, ConfigError> {
-    let mut found = Found::default();
+pub fn read(
+    environment: &Environment,
+    ours: &NativeSettingKeys,
+) -> Result<MinioSettings, ConfigError> {
+    let mut found = MinioSettings::default();
     without_effect(environment, ours, &mut found.warnings)?;
 
     let options = Options::parse(environment.get("MINIO_OPTS").unwrap_or_default());
@@ -96,11 +99,11 @@ pub fn read(environment: &Environment, ours: &Ours) -> Result<Found, ConfigError
     Ok(found)
 }
 
-impl Found {
+impl MinioSettings {
     /// The first value for a setting wins.
     fn push(&mut self, path: &'static str, value: String, variable: &str) {
         if !self.has(path) {
-            let origin = Origin::Variable(variable.to_owned());
+            let origin = SettingOrigin::Variable(variable.to_owned());
             self.settings.push((path, value, origin));
         }
     }
@@ -113,7 +116,7 @@ impl Found {
 /// Rejects, or warns about, the variables that have no effect in minikv.
 fn without_effect(
     environment: &Environment,
-    ours: &Ours,
+    ours: &NativeSettingKeys,
     warnings: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
     let mut refused = Vec::new();
@@ -154,14 +157,16 @@ fn without_effect(
 /// the table wins.
 fn single_settings(
     environment: &Environment,
-    ours: &Ours,
-    found: &mut Found,
+    ours: &NativeSettingKeys,
+    found: &mut MinioSettings,
 ) -> Result<(), ConfigError> {
-    let is_given = |found: &Found, path: &str| found.has(path) || ours.stronger.contains(path);
+    let is_given =
+        |found: &MinioSettings, path: &str| found.has(path) || ours.stronger.contains(path);
     // Applications use the legacy names for their own keys, so these apply only if both are set and
     // nothing else defines the root user.
-    let has_root =
-        |found: &Found| is_given(found, "root-access-key") || is_given(found, "root-secret-key");
+    let has_root = |found: &MinioSettings| {
+        is_given(found, "root-access-key") || is_given(found, "root-secret-key")
+    };
     for (path, name) in rows_of_settings().filter(|(_, name)| !table::OLD_KEYS.contains(name)) {
         if !is_given(found, path)
             && let Some((text, origin)) = environment.get_or_file(name)?

@@ -3,7 +3,7 @@
 //! To add a variable, add a row. The first matching row wins; a name that ends in `*` matches by
 //! prefix.
 
-pub struct Row {
+pub struct MinioVariable {
     pub name: &'static str,
     pub meaning: Meaning,
     /// Whether a value requests a feature. `MINIO_BROWSER=off`, for example, needs nothing that
@@ -45,7 +45,7 @@ const PLAIN: &str = "minikv's console has no such setting";
 const NO_EVENTS: &str =
     "minikv sends events only to webhooks; define them with `minikv target add`";
 
-pub const TABLE: &[Row] = &[
+pub const TABLE: &[MinioVariable] = &[
     setting("MINIO_ROOT_USER", "root-access-key"),
     setting("MINIO_ROOT_PASSWORD", "root-secret-key"),
     setting("MINIO_ACCESS_KEY", "root-access-key"),
@@ -176,36 +176,40 @@ pub const TABLE: &[Row] = &[
     nothing("MINIO_USERNAME"),
 ];
 
-const fn row(name: &'static str, meaning: Meaning) -> Row {
-    Row {
+const fn row(name: &'static str, meaning: Meaning) -> MinioVariable {
+    MinioVariable {
         name,
         meaning,
         asks: |_| true,
     }
 }
 
-const fn setting(name: &'static str, path: &'static str) -> Row {
+const fn setting(name: &'static str, path: &'static str) -> MinioVariable {
     row(name, Meaning::Setting(path))
 }
 
-const fn read(name: &'static str) -> Row {
+const fn read(name: &'static str) -> MinioVariable {
     row(name, Meaning::Read)
 }
 
-const fn nothing(name: &'static str) -> Row {
+const fn nothing(name: &'static str) -> MinioVariable {
     row(name, Meaning::Nothing)
 }
 
-const fn refused(name: &'static str, instead: &'static str, unless: Option<&'static str>) -> Row {
+const fn refused(
+    name: &'static str,
+    instead: &'static str,
+    unless: Option<&'static str>,
+) -> MinioVariable {
     row(name, Meaning::Refused { instead, unless })
 }
 
-const fn unused(name: &'static str, instead: &'static str) -> Row {
+const fn unused(name: &'static str, instead: &'static str) -> MinioVariable {
     row(name, Meaning::Unused(instead))
 }
 
-const fn asks(row: Row, asks: fn(&str) -> bool) -> Row {
-    Row { asks, ..row }
+const fn asks(row: MinioVariable, asks: fn(&str) -> bool) -> MinioVariable {
+    MinioVariable { asks, ..row }
 }
 
 /// Parses a boolean the way MinIO does.
@@ -220,8 +224,8 @@ fn has_copies(value: &str) -> bool {
     !matches!(value.trim(), "EC:0" | "0" | "1")
 }
 
-pub fn row_of(name: &str) -> Option<&'static Row> {
-    let fits = |row: &&Row| match row.name.strip_suffix('*') {
+pub fn row_of(name: &str) -> Option<&'static MinioVariable> {
+    let fits = |row: &&MinioVariable| match row.name.strip_suffix('*') {
         Some(family) => name.starts_with(family),
         None => {
             let is_setting = matches!(row.meaning, Meaning::Setting(_));

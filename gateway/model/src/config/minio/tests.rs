@@ -6,15 +6,18 @@ use std::path::{Path, PathBuf};
 use super::drives::refuse_minio_store;
 use super::table::{Meaning, TABLE, row_of};
 use crate::config::settings::settings;
-use crate::config::sources::{self, Given};
-use crate::config::{ConfigError, Environment, Loaded, load};
+use crate::config::sources::{self, ConfigArguments};
+use crate::config::{ConfigError, Environment, LoadedConfig, load};
 
-fn started(given: &Given, environment: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
+fn started(
+    given: &ConfigArguments,
+    environment: &[(&str, &str)],
+) -> Result<LoadedConfig, ConfigError> {
     load(given, &Environment::of(environment))
 }
 
-fn with(environment: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
-    started(&Given::default(), environment)
+fn with(environment: &[(&str, &str)]) -> Result<LoadedConfig, ConfigError> {
+    started(&ConfigArguments::default(), environment)
 }
 
 fn refusal(environment: &[(&str, &str)]) -> String {
@@ -74,10 +77,10 @@ fn minio_variables_take_effect() {
 fn minikv_settings_override_minio_variables() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "s3-addr = \":1\"\nhttp-addr = \":2\"").unwrap();
-    let given = Given {
+    let given = ConfigArguments {
         config: Some(file.path().into()),
         flags: vec![("data-dir", "/ours".into())],
-        ..Given::default()
+        ..ConfigArguments::default()
     };
     let environment = [
         ("MINIO_VOLUMES", "/data{1...4}"),
@@ -268,9 +271,9 @@ fn store_whose_path_includes_the_comment_stays_in_use() {
 #[test]
 fn positional_directory_is_the_data_directory() {
     let on = |directories: &[&str], environment: &[(&str, &str)]| {
-        let given = Given {
+        let given = ConfigArguments {
             directories: directories.iter().map(|dir| (*dir).to_owned()).collect(),
-            ..Given::default()
+            ..ConfigArguments::default()
         };
         started(&given, environment).map(|loaded| loaded.config.data_dir)
     };
@@ -297,9 +300,9 @@ fn positional_directory_is_the_data_directory() {
 #[test]
 fn certificates_are_found_under_minio_file_names() {
     let dir = tempfile::tempdir().unwrap();
-    let given = Given {
+    let given = ConfigArguments {
         certs_dir: Some(dir.path().into()),
-        ..Given::default()
+        ..ConfigArguments::default()
     };
     let in_opts = format!("-S {}", dir.path().display());
     let both = || [started(&given, &[]), with(&[("MINIO_OPTS", &in_opts)])];

@@ -11,12 +11,12 @@
 //!
 //! Elsewhere: what a grant allows, and to whom (`auth::acl`).
 
-mod asked;
 mod codec;
+mod requested;
 
-pub use asked::{Asked, Canned};
 pub(super) use codec::wire;
 use minikv_base::ids::TenantId;
+pub use requested::{Canned, RequestedAcl};
 
 /// Maximum grants per ACL, as in S3.
 const MAX_GRANTS: usize = 100;

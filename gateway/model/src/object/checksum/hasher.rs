@@ -10,7 +10,7 @@ use xxhash_rust::xxh64::Xxh64;
 
 use super::{Algorithm, Checksum, ChecksumError, Claims};
 
-pub enum Running {
+pub enum RunningChecksum {
     /// With the length of its value.
     Crc(crc_fast::Digest, usize),
     Md5(Md5),
@@ -23,46 +23,50 @@ pub enum Running {
     XxHash128(Box<Xxh3Default>),
 }
 
-impl Running {
-    pub fn new(algorithm: Algorithm) -> Running {
-        let crc = |crc| Running::Crc(crc_fast::Digest::new(crc), algorithm.value_len());
+impl RunningChecksum {
+    pub fn new(algorithm: Algorithm) -> RunningChecksum {
+        let crc = |crc| RunningChecksum::Crc(crc_fast::Digest::new(crc), algorithm.value_len());
         match algorithm {
             Algorithm::Crc32 => crc(CrcAlgorithm::Crc32IsoHdlc),
             Algorithm::Crc32c => crc(CrcAlgorithm::Crc32Iscsi),
             Algorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme),
-            Algorithm::Md5 => Running::Md5(Md5::new()),
-            Algorithm::Sha1 => Running::Sha1(Sha1::new()),
-            Algorithm::Sha256 => Running::Sha256(Sha256::new()),
-            Algorithm::Sha512 => Running::Sha512(Sha512::new()),
-            Algorithm::XxHash64 => Running::XxHash64(Xxh64::new(0)),
-            Algorithm::XxHash3 => Running::XxHash3(Box::new(Xxh3Default::new())),
-            Algorithm::XxHash128 => Running::XxHash128(Box::new(Xxh3Default::new())),
+            Algorithm::Md5 => RunningChecksum::Md5(Md5::new()),
+            Algorithm::Sha1 => RunningChecksum::Sha1(Sha1::new()),
+            Algorithm::Sha256 => RunningChecksum::Sha256(Sha256::new()),
+            Algorithm::Sha512 => RunningChecksum::Sha512(Sha512::new()),
+            Algorithm::XxHash64 => RunningChecksum::XxHash64(Xxh64::new(0)),
+            Algorithm::XxHash3 => RunningChecksum::XxHash3(Box::new(Xxh3Default::new())),
+            Algorithm::XxHash128 => RunningChecksum::XxHash128(Box::new(Xxh3Default::new())),
         }
     }
 
     pub fn update(&mut self, bytes: &[u8]) {
         match self {
-            Running::Crc(digest, _) => digest.update(bytes),
-            Running::Md5(digest) => digest.update(bytes),
-            Running::Sha1(digest) => digest.update(bytes),
-            Running::Sha256(digest) => digest.update(bytes),
-            Running::Sha512(digest) => digest.update(bytes),
-            Running::XxHash64(digest) => digest.update(bytes),
-            Running::XxHash3(digest) | Running::XxHash128(digest) => digest.update(bytes),
+            RunningChecksum::Crc(digest, _) => digest.update(bytes),
+            RunningChecksum::Md5(digest) => digest.update(bytes),
+            RunningChecksum::Sha1(digest) => digest.update(bytes),
+            RunningChecksum::Sha256(digest) => digest.update(bytes),
+            RunningChecksum::Sha512(digest) => digest.update(bytes),
+            RunningChecksum::XxHash64(digest) => digest.update(bytes),
+            RunningChecksum::XxHash3(digest) | RunningChecksum::XxHash128(digest) => {
+                digest.update(bytes)
+            }
         }
     }
 
     /// Numbers are big-endian, as in S3.
     pub fn finish(self) -> Vec<u8> {
         match self {
-            Running::Crc(digest, len) => digest.finalize().to_be_bytes()[8 - len..].to_vec(),
-            Running::Md5(digest) => digest.finalize().to_vec(),
-            Running::Sha1(digest) => digest.finalize().to_vec(),
-            Running::Sha256(digest) => digest.finalize().to_vec(),
-            Running::Sha512(digest) => digest.finalize().to_vec(),
-            Running::XxHash64(digest) => digest.digest().to_be_bytes().to_vec(),
-            Running::XxHash3(digest) => digest.digest().to_be_bytes().to_vec(),
-            Running::XxHash128(digest) => digest.digest128().to_be_bytes().to_vec(),
+            RunningChecksum::Crc(digest, len) => {
+                digest.finalize().to_be_bytes()[8 - len..].to_vec()
+            }
+            RunningChecksum::Md5(digest) => digest.finalize().to_vec(),
+            RunningChecksum::Sha1(digest) => digest.finalize().to_vec(),
+            RunningChecksum::Sha256(digest) => digest.finalize().to_vec(),
+            RunningChecksum::Sha512(digest) => digest.finalize().to_vec(),
+            RunningChecksum::XxHash64(digest) => digest.digest().to_be_bytes().to_vec(),
+            RunningChecksum::XxHash3(digest) => digest.digest().to_be_bytes().to_vec(),
+            RunningChecksum::XxHash128(digest) => digest.digest128().to_be_bytes().to_vec(),
         }
     }
 }
@@ -88,7 +92,7 @@ pub struct Hasher {
     main: Algorithm,
     extra: Option<Algorithm>,
     /// All algorithms that are needed besides MD5, each once.
-    running: Vec<(Algorithm, Running)>,
+    running: Vec<(Algorithm, RunningChecksum)>,
     len: u64,
 }
 
@@ -98,10 +102,10 @@ impl Hasher {
         let main = claims.algorithm().unwrap_or(fallback);
         let extra = also.filter(|also| *also != main);
         let signed = claims.payload.map(|_| Algorithm::Sha256);
-        let mut running: Vec<(Algorithm, Running)> = Vec::with_capacity(3);
+        let mut running: Vec<(Algorithm, RunningChecksum)> = Vec::with_capacity(3);
         for needed in [Some(main), extra, signed].into_iter().flatten() {
             if needed != Algorithm::Md5 && running.iter().all(|(there, _)| *there != needed) {
-                running.push((needed, Running::new(needed)));
+                running.push((needed, RunningChecksum::new(needed)));
             }
         }
         Hasher {
@@ -117,7 +121,7 @@ impl Hasher {
     /// Whether all hashes except MD5 are about as fast as copying the bytes.
     pub fn is_quick(&self) -> bool {
         let mut all = self.running.iter();
-        all.all(|(_, running)| matches!(running, Running::Crc(..)))
+        all.all(|(_, running)| matches!(running, RunningChecksum::Crc(..)))
     }
 
     /// Sets the MD5 of the whole body, which the caller has computed in parallel with other bodies.

@@ -13,14 +13,14 @@
 
 mod claims;
 mod hasher;
-mod lanes;
+mod simd_md5;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 pub use claims::{ChecksumError, Claims};
 use crc_fast::CrcAlgorithm;
-pub use hasher::{Digests, Hasher, Running};
-pub use lanes::{Lane, hash_together};
+pub use hasher::{Digests, Hasher, RunningChecksum};
+pub use simd_md5::{Lane, hash_together};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Algorithm {
@@ -113,19 +113,19 @@ impl Algorithm {
     }
 
     /// For a multipart upload that specifies only the algorithm.
-    pub const fn default_kind(self) -> Kind {
+    pub const fn default_kind(self) -> ChecksumKind {
         match self {
-            Algorithm::Crc64Nvme => Kind::FullObject,
-            _ => Kind::Composite,
+            Algorithm::Crc64Nvme => ChecksumKind::FullObject,
+            _ => ChecksumKind::Composite,
         }
     }
 
     /// S3's rules: only CRCs of parts can be combined into a full-object checksum, and CRC64NVME is
     /// always combined.
-    pub const fn allows(self, kind: Kind) -> bool {
+    pub const fn allows(self, kind: ChecksumKind) -> bool {
         match kind {
-            Kind::FullObject => self.crc().is_some(),
-            Kind::Composite => !matches!(self, Algorithm::Crc64Nvme),
+            ChecksumKind::FullObject => self.crc().is_some(),
+            ChecksumKind::Composite => !matches!(self, Algorithm::Crc64Nvme),
         }
     }
 
@@ -140,7 +140,7 @@ impl Algorithm {
 
     /// The checksum of `bytes`.
     pub fn of(self, bytes: &[u8]) -> Vec<u8> {
-        let mut running = Running::new(self);
+        let mut running = RunningChecksum::new(self);
         running.update(bytes);
         running.finish()
     }
@@ -155,25 +155,25 @@ impl Algorithm {
 
 /// What a checksum of a multipart object covers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Kind {
+pub enum ChecksumKind {
     /// The bytes.
     FullObject,
     /// The checksums of the parts; written with `-N`.
     Composite,
 }
 
-impl Kind {
+impl ChecksumKind {
     /// As `x-amz-checksum-type` spells it.
     pub const fn name(self) -> &'static str {
         match self {
-            Kind::FullObject => "FULL_OBJECT",
-            Kind::Composite => "COMPOSITE",
+            ChecksumKind::FullObject => "FULL_OBJECT",
+            ChecksumKind::Composite => "COMPOSITE",
         }
     }
 
     /// Looks up a type by its name, ignoring case.
-    pub fn by_name(name: &str) -> Option<Kind> {
-        [Kind::FullObject, Kind::Composite]
+    pub fn by_name(name: &str) -> Option<ChecksumKind> {
+        [ChecksumKind::FullObject, ChecksumKind::Composite]
             .into_iter()
             .find(|kind| kind.name().eq_ignore_ascii_case(name))
     }
@@ -183,7 +183,7 @@ impl Kind {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checksum {
     pub algorithm: Algorithm,
-    pub kind: Kind,
+    pub kind: ChecksumKind,
     /// Its bytes, `algorithm.value_len()` of them.
     pub value: Vec<u8>,
     /// Number of parts of a composite one; 0 otherwise.
@@ -194,7 +194,7 @@ impl Checksum {
     pub fn full(algorithm: Algorithm, value: Vec<u8>) -> Checksum {
         Checksum {
             algorithm,
-            kind: Kind::FullObject,
+            kind: ChecksumKind::FullObject,
             value,
             parts: 0,
         }
@@ -203,7 +203,7 @@ impl Checksum {
     /// As headers and XML carry it: base64, and `-N` when composite.
     pub fn text(&self) -> String {
         let mut text = BASE64.encode(&self.value);
-        if self.kind == Kind::Composite {
+        if self.kind == ChecksumKind::Composite {
             text.push_str(&format!("-{}", self.parts));
         }
         text
@@ -213,7 +213,11 @@ impl Checksum {
 /// Combines the checksums of parts, each with the part's length.
 ///
 /// `None`: S3 does not allow the pair, or a part's checksum has the wrong length.
-pub fn of_parts(algorithm: Algorithm, kind: Kind, parts: &[(&[u8], u64)]) -> Option<Checksum> {
+pub fn of_parts(
+    algorithm: Algorithm,
+    kind: ChecksumKind,
+    parts: &[(&[u8], u64)],
+) -> Option<Checksum> {
     if !algorithm.allows(kind)
         || parts
             .iter()
@@ -222,8 +226,8 @@ pub fn of_parts(algorithm: Algorithm, kind: Kind, parts: &[(&[u8], u64)]) -> Opt
         return None;
     }
     match kind {
-        Kind::Composite => {
-            let mut running = Running::new(algorithm);
+        ChecksumKind::Composite => {
+            let mut running = RunningChecksum::new(algorithm);
             parts.iter().for_each(|(value, _)| running.update(value));
             Some(Checksum {
                 algorithm,
@@ -232,7 +236,7 @@ pub fn of_parts(algorithm: Algorithm, kind: Kind, parts: &[(&[u8], u64)]) -> Opt
                 parts: u32::try_from(parts.len()).ok()?,
             })
         }
-        Kind::FullObject => {
+        ChecksumKind::FullObject => {
             let crc = algorithm.crc()?;
             let number = |value: &[u8]| {
                 value

@@ -190,23 +190,38 @@ fn crc64nvme_is_computed_by_default() {
 fn algorithm_and_type_pairs_that_s3_lacks_are_rejected() {
     for algorithm in Algorithm::ALL {
         let is_crc = algorithm.name().starts_with("CRC");
-        assert_eq!(algorithm.allows(Kind::FullObject), is_crc, "{algorithm:?}");
+        assert_eq!(
+            algorithm.allows(ChecksumKind::FullObject),
+            is_crc,
+            "{algorithm:?}"
+        );
         assert!(algorithm.allows(algorithm.default_kind()), "{algorithm:?}");
     }
     let value = vec![0; 32];
     assert_eq!(
-        of_parts(Algorithm::Sha256, Kind::FullObject, &[(&value, 1)]),
+        of_parts(Algorithm::Sha256, ChecksumKind::FullObject, &[(&value, 1)]),
         None
     );
     assert_eq!(
-        of_parts(Algorithm::Crc64Nvme, Kind::Composite, &[(&value[..8], 1)]),
+        of_parts(
+            Algorithm::Crc64Nvme,
+            ChecksumKind::Composite,
+            &[(&value[..8], 1)]
+        ),
         None
     );
     assert_eq!(
-        of_parts(Algorithm::Crc32, Kind::FullObject, &[(&value[..8], 1)]),
+        of_parts(
+            Algorithm::Crc32,
+            ChecksumKind::FullObject,
+            &[(&value[..8], 1)]
+        ),
         None
     );
-    assert_eq!(of_parts(Algorithm::Crc32, Kind::FullObject, &[]), None);
+    assert_eq!(
+        of_parts(Algorithm::Crc32, ChecksumKind::FullObject, &[]),
+        None
+    );
 }
 
 proptest! {
@@ -218,7 +233,7 @@ proptest! {
         for algorithm in [Algorithm::Crc32, Algorithm::Crc32c, Algorithm::Crc64Nvme] {
             let values: Vec<_> = parts.iter().map(|part| (algorithm.of(part), part.len() as u64)).collect();
             let refs: Vec<_> = values.iter().map(|(value, len)| (value.as_slice(), *len)).collect();
-            let whole = of_parts(algorithm, Kind::FullObject, &refs).unwrap();
+            let whole = of_parts(algorithm, ChecksumKind::FullObject, &refs).unwrap();
             prop_assert_eq!(whole.value, algorithm.of(&parts.concat()));
         }
     }
@@ -228,10 +243,10 @@ proptest! {
     fn composite_checksum_is_the_checksum_of_the_checksums(
         parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 1..6)
     ) {
-        for algorithm in Algorithm::ALL.into_iter().filter(|a| a.allows(Kind::Composite)) {
+        for algorithm in Algorithm::ALL.into_iter().filter(|a| a.allows(ChecksumKind::Composite)) {
             let values: Vec<_> = parts.iter().map(|part| (algorithm.of(part), part.len() as u64)).collect();
             let refs: Vec<_> = values.iter().map(|(value, len)| (value.as_slice(), *len)).collect();
-            let whole = of_parts(algorithm, Kind::Composite, &refs).unwrap();
+            let whole = of_parts(algorithm, ChecksumKind::Composite, &refs).unwrap();
             let joined: Vec<u8> = values.iter().flat_map(|(value, _)| value.clone()).collect();
             let suffix = format!("-{}", parts.len());
             prop_assert!(whole.text().ends_with(&suffix));

@@ -23,7 +23,7 @@ use std::fmt;
 use std::str::FromStr;
 
 pub use packing::{Packer, is_worth_it};
-pub use unpacking::{BadBlock, Stretch, Tables, Unpacker};
+pub use unpacking::{BadBlock, CompressedStretch, Tables, Unpacker};
 
 use super::record::RecordError;
 

@@ -45,7 +45,7 @@ fn pack(codec: Codec, plain: &[u8], at_once: usize) -> Vec<u8> {
 }
 
 fn unpack(
-    stretches: &[Stretch],
+    stretches: &[CompressedStretch],
     packed: &[u8],
     range: std::ops::Range<u64>,
     at_once: usize,
@@ -69,8 +69,8 @@ fn unpack(
     Ok(plain)
 }
 
-fn whole(codec: Codec, plain: &[u8], packed: &[u8]) -> Vec<Stretch> {
-    vec![Stretch {
+fn whole(codec: Codec, plain: &[u8], packed: &[u8]) -> Vec<CompressedStretch> {
+    vec![CompressedStretch {
         codec: Some(codec),
         plain: plain.len() as u64,
         packed: packed.len() as u64,
@@ -152,7 +152,7 @@ fn corruption_never_yields_wrong_bytes() {
 #[test]
 fn block_never_expands_beyond_its_declared_length() {
     let bomb = pack(Codec::Zstd, &vec![0; BLOCK], 1 << 20);
-    let short = [Stretch {
+    let short = [CompressedStretch {
         codec: Some(Codec::Zstd),
         plain: 1000,
         packed: bomb.len() as u64,
@@ -179,7 +179,7 @@ proptest! {
                 Some(codec) => pack(codec, &bytes, written),
                 None => bytes.clone(),
             };
-            stretches.push(Stretch { codec, plain: len as u64, packed: stored.len() as u64 });
+            stretches.push(CompressedStretch { codec, plain: len as u64, packed: stored.len() as u64 });
             plain.extend_from_slice(&bytes);
             packed.extend_from_slice(&stored);
         }
@@ -199,7 +199,7 @@ proptest! {
         plain in 0_u64..1_000_000,
         range in (0_u64..1_000_000, 1_u64..1_000_000),
     ) {
-        let stretch = Stretch { codec: Codec::of_number(codec).ok(), plain, packed: bytes.len() as u64 };
+        let stretch = CompressedStretch { codec: Codec::of_number(codec).ok(), plain, packed: bytes.len() as u64 };
         let range = range.0..range.0 + range.1;
         if let Some(mut tables) = Tables::new([stretch], &range) {
             for (number, needed) in tables.needed() {

@@ -15,7 +15,7 @@ use super::{BLOCK, Codec, ENTRY, HEAD, RAW, block_len, blocks};
 
 /// A separately compressed run of content: a whole object, or one part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Stretch {
+pub struct CompressedStretch {
     /// `None` if it is not compressed.
     pub codec: Option<Codec>,
     /// Plain bytes.
@@ -24,7 +24,7 @@ pub struct Stretch {
     pub packed: u64,
 }
 
-impl Stretch {
+impl CompressedStretch {
     fn table_len(&self) -> u64 {
         match self.codec {
             Some(_) => blocks(self.plain) * ENTRY,
@@ -48,8 +48,8 @@ pub struct BadBlock {
 
 /// A stretch that a range touches.
 #[derive(Clone, Debug)]
-struct Touched {
-    stretch: Stretch,
+struct StretchOverlap {
+    stretch: CompressedStretch,
     /// Offset in the packed content.
     at: u64,
     /// Plain bytes within the stretch.
@@ -60,12 +60,15 @@ struct Touched {
 
 /// The table entries that a range needs.
 pub struct Tables {
-    touched: VecDeque<Touched>,
+    touched: VecDeque<StretchOverlap>,
 }
 
 impl Tables {
     /// `range`: plain bytes, not empty, within the object. `None`: the lengths contradict each other.
-    pub fn new(stretches: impl IntoIterator<Item = Stretch>, range: &Range<u64>) -> Option<Tables> {
+    pub fn new(
+        stretches: impl IntoIterator<Item = CompressedStretch>,
+        range: &Range<u64>,
+    ) -> Option<Tables> {
         let mut touched = VecDeque::new();
         let (mut plain_at, mut packed_at) = (0_u64, 0_u64);
         for stretch in stretches {
@@ -77,7 +80,7 @@ impl Tables {
                     None => within.clone(),
                     Some(_) => 0..stretch.packed.checked_sub(stretch.table_len())?,
                 };
-                touched.push_back(Touched {
+                touched.push_back(StretchOverlap {
                     stretch,
                     at: packed_at,
                     range: within,
@@ -92,8 +95,8 @@ impl Tables {
     /// The packed ranges to read and pass to [`Tables::learn`], each with the index of its stretch.
     /// Empty if the range starts and ends at stretch boundaries.
     pub fn needed(&self) -> Vec<(usize, Range<u64>)> {
-        let needs = |(number, touched): (usize, &Touched)| {
-            let Touched { stretch, at, .. } = touched;
+        let needs = |(number, touched): (usize, &StretchOverlap)| {
+            let StretchOverlap { stretch, at, .. } = touched;
             stretch.codec?;
             let wanted = stretch.blocks_of(&touched.range);
             let all = blocks(stretch.plain);
@@ -142,7 +145,8 @@ impl Tables {
         let to = self.touched.back().map_or(0, |t| t.at + t.packed.end);
         let last = self.touched.len().saturating_sub(1);
         let mut steps = VecDeque::with_capacity(self.touched.len());
-        for (number, Touched { stretch, range, .. }) in self.touched.into_iter().enumerate() {
+        for (number, StretchOverlap { stretch, range, .. }) in self.touched.into_iter().enumerate()
+        {
             match stretch.codec {
                 None => steps.push_back(Step::Plain(range.end - range.start)),
                 Some(codec) => {

@@ -102,20 +102,20 @@ pub struct Encryption {
 
 /// The encryption that a write requests.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Asked {
+pub enum RequestedEncryption {
     /// The bucket's default.
     #[default]
     Nothing,
     /// SSE-S3.
     S3,
     /// SSE-KMS.
-    Kms(AskedKms),
+    Kms(RequestedKms),
     /// SSE-C.
     Customer(CustomerKey),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct AskedKms {
+pub struct RequestedKms {
     /// The key ID. `None` means the ring's current key.
     pub key: Option<String>,
     /// JSON, or empty if there is no context.
@@ -142,18 +142,18 @@ pub enum DefaultMethod {
     Kms(Option<String>),
 }
 
-impl Asked {
+impl RequestedEncryption {
     /// The client's key, for SSE-C.
     pub fn customer(&self) -> Option<&CustomerKey> {
         match self {
-            Asked::Customer(key) => Some(key),
+            RequestedEncryption::Customer(key) => Some(key),
             _ => None,
         }
     }
 
     /// Whether the request specifies encryption.
     pub fn is_said(&self) -> bool {
-        *self != Asked::Nothing
+        *self != RequestedEncryption::Nothing
     }
 }
 

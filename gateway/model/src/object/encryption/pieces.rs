@@ -56,7 +56,7 @@ fn nonce(number: u64, last: bool) -> Nonce {
 /// A piece fails to decrypt because it was modified or the key is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("cannot decrypt piece {number}: it was modified, or the key is wrong")]
-pub struct Unopened {
+pub struct DecryptError {
     /// Counted from 0 within the object or part.
     pub number: u64,
 }
@@ -137,14 +137,14 @@ impl Sealer {
 
 /// A run of content encrypted under one key: a whole object, or one part.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Stretch {
+pub struct EncryptedStretch {
     /// Number and salt of a part.
     pub part: Option<(u32, KeySalt)>,
     /// Plain bytes.
     pub plain: u64,
 }
 
-impl Stretch {
+impl EncryptedStretch {
     fn key(&self, data_key: &DataKey) -> LessSafeKey {
         match &self.part {
             None => data_key.of_object(),
@@ -154,13 +154,13 @@ impl Stretch {
 }
 
 /// The pieces of one stretch that a range needs.
-struct Wanted {
-    stretch: Stretch,
+struct PieceRange {
+    stretch: EncryptedStretch,
     /// Plain bytes within the stretch.
     range: Range<u64>,
 }
 
-impl Wanted {
+impl PieceRange {
     fn first_piece(&self) -> u64 {
         self.range.start / PIECE
     }
@@ -180,7 +180,7 @@ impl Wanted {
 /// Decrypts a range of an object.
 pub struct Opener {
     data_key: DataKey,
-    wanted: VecDeque<Wanted>,
+    wanted: VecDeque<PieceRange>,
     current: Option<Current>,
     buffer: BytesMut,
 }
@@ -200,10 +200,10 @@ impl Opener {
     /// pushed in order.
     pub fn new(
         data_key: DataKey,
-        stretches: impl IntoIterator<Item = Stretch>,
+        stretches: impl IntoIterator<Item = EncryptedStretch>,
         range: Range<u64>,
     ) -> (Range<u64>, Opener) {
-        let mut wanted: VecDeque<Wanted> = VecDeque::new();
+        let mut wanted: VecDeque<PieceRange> = VecDeque::new();
         let (mut plain_at, mut sealed_at) = (0_u64, 0_u64);
         let (mut from, mut to) = (None, 0);
         for stretch in stretches {
@@ -213,7 +213,7 @@ impl Opener {
             let sealed = sealed_len(stretch.plain);
             if touches {
                 let within = range.start.max(plain_at) - plain_at..range.end.min(end) - plain_at;
-                let next = Wanted {
+                let next = PieceRange {
                     stretch,
                     range: within,
                 };
@@ -238,7 +238,7 @@ impl Opener {
     }
 
     /// The next plain bytes. `None` if more input is needed or the range is complete.
-    pub fn open_next(&mut self) -> Result<Option<Bytes>, Unopened> {
+    pub fn open_next(&mut self) -> Result<Option<Bytes>, DecryptError> {
         loop {
             let Some(piece) = self.piece()? else {
                 return Ok(None);
@@ -254,7 +254,7 @@ impl Opener {
         self.current.is_none() && self.wanted.is_empty()
     }
 
-    fn piece(&mut self) -> Result<Option<Bytes>, Unopened> {
+    fn piece(&mut self) -> Result<Option<Bytes>, DecryptError> {
         let current = match &mut self.current {
             Some(current) => current,
             None => {
@@ -283,7 +283,7 @@ impl Opener {
             .key
             .open_in_place(nonce(number, last), Aad::empty(), &mut piece);
         if opened.is_err() {
-            return Err(Unopened { number });
+            return Err(DecryptError { number });
         }
         let from = current.range.start.max(begin) - begin;
         let to = (current.range.end - begin).min(len);
@@ -313,8 +313,8 @@ mod tests {
         (0..len).map(|at| (at * 31 % 251) as u8).collect()
     }
 
-    fn whole(plain: usize) -> Vec<Stretch> {
-        vec![Stretch {
+    fn whole(plain: usize) -> Vec<EncryptedStretch> {
+        vec![EncryptedStretch {
             part: None,
             plain: plain as u64,
         }]
@@ -322,11 +322,11 @@ mod tests {
 
     /// Decrypts a range, pushing `feed` bytes at a time.
     fn open(
-        stretches: Vec<Stretch>,
+        stretches: Vec<EncryptedStretch>,
         sealed: &[u8],
         range: Range<u64>,
         feed: usize,
-    ) -> Result<Vec<u8>, Unopened> {
+    ) -> Result<Vec<u8>, DecryptError> {
         let (on_disk, mut opener) = Opener::new(data_key(), stretches, range);
         let mut out = Vec::new();
         for bytes in sealed[on_disk.start as usize..on_disk.end as usize].chunks(feed) {
@@ -393,7 +393,7 @@ mod tests {
             changed[at] ^= 1;
             assert_eq!(
                 open(whole(plain.len()), &changed, all.clone(), 1 << 20),
-                Err(Unopened { number }),
+                Err(DecryptError { number }),
                 "byte {at}"
             );
         }
@@ -405,7 +405,7 @@ mod tests {
         let cut = 2 * PIECE as usize;
         assert_eq!(
             open(whole(cut), &sealed[..2 * step], 0..cut as u64, 1 << 20),
-            Err(Unopened { number: 1 }),
+            Err(DecryptError { number: 1 }),
             "the last piece was not sealed as the last"
         );
         // Append a piece.
@@ -439,7 +439,7 @@ mod tests {
             let (mut sealed, mut at) = (Vec::new(), 0);
             for (number, len) in sizes.iter().enumerate() {
                 let part = parts.then_some((number as u32 + 1, [number as u8; 32]));
-                let stretch = Stretch { part, plain: *len as u64 };
+                let stretch = EncryptedStretch { part, plain: *len as u64 };
                 let mut sealer = Sealer::new(stretch.key(&data_key()));
                 for bytes in plain[at..at + len].chunks(written) {
                     sealer.update(bytes);

@@ -11,7 +11,7 @@
 //!
 //! Tests use shorter days. Response headers always use real days.
 
-use super::{Expiration, Filter, Lifecycle, Rule};
+use super::{BucketLifecycleRule, Expiration, Filter, Lifecycle};
 use crate::object::dates;
 use crate::object::tags::Tags;
 
@@ -20,7 +20,7 @@ pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The object attributes that filters compare.
 #[derive(Clone, Copy, Debug)]
-pub struct Subject<'a> {
+pub struct LifecycleCandidate<'a> {
     pub key: &'a [u8],
     pub tags: &'a Tags,
     /// The size that clients see.
@@ -43,7 +43,7 @@ impl Filter {
         self.tags.is_empty() && self.larger_than.is_none() && self.smaller_than.is_none()
     }
 
-    fn fits(&self, subject: &Subject<'_>) -> bool {
+    fn fits(&self, subject: &LifecycleCandidate<'_>) -> bool {
         let tagged = |(key, value): &(String, String)| {
             subject
                 .tags
@@ -58,17 +58,17 @@ impl Filter {
 }
 
 impl Lifecycle {
-    fn enabled(&self) -> impl Iterator<Item = &Rule> {
+    fn enabled(&self) -> impl Iterator<Item = &BucketLifecycleRule> {
         self.rules.iter().filter(|rule| rule.enabled)
     }
 
     /// When an object is deleted, and by which rule.
     pub fn expiry(
         &self,
-        object: &Subject<'_>,
+        object: &LifecycleCandidate<'_>,
         modified_ms: u64,
         day_ms: u64,
-    ) -> Option<(u64, &Rule)> {
+    ) -> Option<(u64, &BucketLifecycleRule)> {
         let goes = self.enabled().filter_map(|rule| {
             let at = match rule.expiration? {
                 Expiration::Days(days) => due_at(modified_ms, days, day_ms),
@@ -98,7 +98,7 @@ impl Lifecycle {
         &self,
         now_ms: u64,
         key: &[u8],
-        version: Option<&Subject<'_>>,
+        version: Option<&LifecycleCandidate<'_>>,
         since_ms: u64,
         newer: u32,
         day_ms: u64,
@@ -115,7 +115,12 @@ impl Lifecycle {
     }
 
     /// When an open upload is aborted, and by which rule.
-    pub fn abort(&self, key: &[u8], created_ms: u64, day_ms: u64) -> Option<(u64, &Rule)> {
+    pub fn abort(
+        &self,
+        key: &[u8],
+        created_ms: u64,
+        day_ms: u64,
+    ) -> Option<(u64, &BucketLifecycleRule)> {
         self.enabled()
             .filter(|rule| rule.filter.fits_key(key))
             .filter_map(|rule| Some((due_at(created_ms, rule.abort_days?, day_ms), rule)))
@@ -139,7 +144,11 @@ impl Lifecycle {
     }
 
     /// `x-amz-expiration` of an object, in real days.
-    pub fn expiration_header(&self, object: &Subject<'_>, modified_ms: u64) -> Option<String> {
+    pub fn expiration_header(
+        &self,
+        object: &LifecycleCandidate<'_>,
+        modified_ms: u64,
+    ) -> Option<String> {
         let (at, rule) = self.expiry(object, modified_ms, DAY_MS)?;
         let date = dates::http_date(at / 1000);
         let id = in_header(&rule.id);
@@ -169,8 +178,8 @@ mod tests {
     use super::*;
     use crate::object::tags::Tagged;
 
-    fn rule(prefix: &str, expiration: Expiration) -> Rule {
-        Rule {
+    fn rule(prefix: &str, expiration: Expiration) -> BucketLifecycleRule {
+        BucketLifecycleRule {
             id: "r".into(),
             enabled: true,
             filter: Filter {
@@ -178,19 +187,19 @@ mod tests {
                 ..Filter::default()
             },
             expiration: Some(expiration),
-            ..Rule::default()
+            ..BucketLifecycleRule::default()
         }
     }
 
-    fn of(rules: Vec<Rule>) -> Lifecycle {
+    fn of(rules: Vec<BucketLifecycleRule>) -> Lifecycle {
         Lifecycle {
             rules,
             minimum_varies: false,
         }
     }
 
-    fn subject<'a>(key: &'a str, tags: &'a Tags) -> Subject<'a> {
-        Subject {
+    fn subject<'a>(key: &'a str, tags: &'a Tags) -> LifecycleCandidate<'a> {
+        LifecycleCandidate {
             key: key.as_bytes(),
             tags,
             size: 100,
@@ -210,7 +219,7 @@ mod tests {
     fn earliest_matching_rule_wins() {
         let tags = Tags::new(Tagged::Object, vec![("a".into(), "1".into())]).unwrap();
         let none = Tags::default();
-        let with = |filter: Filter, days| Rule {
+        let with = |filter: Filter, days| BucketLifecycleRule {
             filter,
             ..rule("", Expiration::Days(days))
         };
@@ -263,7 +272,7 @@ mod tests {
 
     #[test]
     fn noncurrent_versions_expire_by_age_and_count() {
-        let kept = |days, keep| Rule {
+        let kept = |days, keep| BucketLifecycleRule {
             expiration: None,
             noncurrent: Some(Noncurrent { days, keep }),
             ..rule("", Expiration::Days(1))
@@ -291,8 +300,9 @@ mod tests {
 
     #[test]
     fn expired_delete_markers_are_removed_immediately_or_after_the_days() {
-        let due =
-            |rule: Rule, day: u64| of(vec![rule]).marker_is_due(day * DAY_MS, b"k", 5, DAY_MS);
+        let due = |rule: BucketLifecycleRule, day: u64| {
+            of(vec![rule]).marker_is_due(day * DAY_MS, b"k", 5, DAY_MS)
+        };
         assert!(due(rule("k", Expiration::Marker(true)), 0));
         assert!(!due(rule("k", Expiration::Marker(false)), 9));
         assert!(!due(rule("x", Expiration::Marker(true)), 9));
@@ -329,7 +339,7 @@ mod tests {
         })
     }
 
-    fn any_rule() -> impl Strategy<Value = Rule> {
+    fn any_rule() -> impl Strategy<Value = BucketLifecycleRule> {
         let expiration = proptest::option::of(prop_oneof![
             (1u32..5).prop_map(Expiration::Days),
             (0u64..80).prop_map(Expiration::Date),
@@ -338,7 +348,7 @@ mod tests {
         let noncurrent = proptest::option::of((1u32..5, 0u32..3));
         let abort = proptest::option::of(1u32..5);
         (any::<bool>(), any_filter(), expiration, noncurrent, abort).prop_map(
-            |(enabled, filter, expiration, noncurrent, abort_days)| Rule {
+            |(enabled, filter, expiration, noncurrent, abort_days)| BucketLifecycleRule {
                 id: String::new(),
                 enabled,
                 filter,
@@ -362,7 +372,7 @@ mod tests {
         ) {
             let pairs = colour.map(|value| ("colour".to_owned(), value.to_owned()));
             let tags = Tags::new(Tagged::Object, pairs.into_iter().collect()).unwrap();
-            let object = Subject { key: key.as_bytes(), tags: &tags, size };
+            let object = LifecycleCandidate { key: key.as_bytes(), tags: &tags, size };
             let together = of(rules.clone());
             let alone: Vec<Lifecycle> = rules.iter().map(|rule| of(vec![rule.clone()])).collect();
             let told = |l: &Lifecycle| l.expiry(&object, written, day).map(|(at, _)| at);

@@ -17,14 +17,14 @@ pub(super) mod wire;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Lifecycle {
     /// In the order of the document.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<BucketLifecycleRule>,
     /// `x-amz-transition-default-minimum-object-size` was `varies_by_storage_class`. Without transitions it has no effect, and
     /// is returned as it was set.
     pub minimum_varies: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Rule {
+pub struct BucketLifecycleRule {
     /// Unique within its bucket.
     pub id: String,
     pub enabled: bool,
@@ -41,7 +41,7 @@ pub struct Rule {
 /// Which objects a rule applies to: all conditions must hold.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Filter {
-    pub form: Form,
+    pub form: FilterForm,
     pub prefix: Option<String>,
     pub tags: Vec<(String, String)>,
     pub larger_than: Option<u64>,
@@ -50,7 +50,7 @@ pub struct Filter {
 
 /// The form of a filter in its document. It is returned in the same form.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Form {
+pub enum FilterForm {
     /// `<Filter>` with one condition, or none.
     #[default]
     One,

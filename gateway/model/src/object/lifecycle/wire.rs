@@ -1,6 +1,6 @@
 //! The stored format of lifecycle rules in a bucket's settings. Field numbers must never change.
 
-use super::{Expiration, Filter, Form, Lifecycle, Noncurrent, Rule};
+use super::{BucketLifecycleRule, Expiration, Filter, FilterForm, Lifecycle, Noncurrent};
 use crate::object::record::RecordError;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -28,8 +28,8 @@ pub struct OneRule {
     pub larger_than: Option<u64>,
     #[prost(uint64, optional, tag = "7")]
     pub smaller_than: Option<u64>,
-    #[prost(oneof = "Goes", tags = "8, 9, 10")]
-    pub expiration: Option<Goes>,
+    #[prost(oneof = "WireExpiration", tags = "8, 9, 10")]
+    pub expiration: Option<WireExpiration>,
     /// 0: none.
     #[prost(uint32, tag = "11")]
     pub noncurrent_days: u32,
@@ -41,7 +41,7 @@ pub struct OneRule {
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Goes {
+pub enum WireExpiration {
     #[prost(uint32, tag = "8")]
     Days(u32),
     #[prost(uint64, tag = "9")]
@@ -75,24 +75,24 @@ impl Lifecycle {
     }
 }
 
-fn rule_to_wire(rule: Rule) -> OneRule {
+fn rule_to_wire(rule: BucketLifecycleRule) -> OneRule {
     let tag = |(key, value)| Tag { key, value };
     OneRule {
         id: rule.id,
         disabled: !rule.enabled,
         form: match rule.filter.form {
-            Form::One => 0,
-            Form::And => 1,
-            Form::Prefix => 2,
+            FilterForm::One => 0,
+            FilterForm::And => 1,
+            FilterForm::Prefix => 2,
         },
         prefix: rule.filter.prefix,
         tags: rule.filter.tags.into_iter().map(tag).collect(),
         larger_than: rule.filter.larger_than,
         smaller_than: rule.filter.smaller_than,
         expiration: rule.expiration.map(|expiration| match expiration {
-            Expiration::Days(days) => Goes::Days(days),
-            Expiration::Date(at) => Goes::Date(at),
-            Expiration::Marker(goes) => Goes::Marker(goes),
+            Expiration::Days(days) => WireExpiration::Days(days),
+            Expiration::Date(at) => WireExpiration::Date(at),
+            Expiration::Marker(goes) => WireExpiration::Marker(goes),
         }),
         noncurrent_days: rule.noncurrent.map_or(0, |rule| rule.days),
         noncurrent_keep: rule.noncurrent.map_or(0, |rule| rule.keep),
@@ -100,11 +100,11 @@ fn rule_to_wire(rule: Rule) -> OneRule {
     }
 }
 
-fn rule_of_wire(stored: OneRule) -> Result<Rule, RecordError> {
+fn rule_of_wire(stored: OneRule) -> Result<BucketLifecycleRule, RecordError> {
     let form = match stored.form {
-        0 => Form::One,
-        1 => Form::And,
-        2 => Form::Prefix,
+        0 => FilterForm::One,
+        1 => FilterForm::And,
+        2 => FilterForm::Prefix,
         other => {
             return Err(RecordError::new(format!(
                 "unknown lifecycle rule form {other}"
@@ -122,14 +122,14 @@ fn rule_of_wire(stored: OneRule) -> Result<Rule, RecordError> {
         larger_than: stored.larger_than,
         smaller_than: stored.smaller_than,
     };
-    Ok(Rule {
+    Ok(BucketLifecycleRule {
         id: stored.id,
         enabled: !stored.disabled,
         filter,
         expiration: stored.expiration.map(|goes| match goes {
-            Goes::Days(days) => Expiration::Days(days),
-            Goes::Date(at) => Expiration::Date(at),
-            Goes::Marker(goes) => Expiration::Marker(goes),
+            WireExpiration::Days(days) => Expiration::Days(days),
+            WireExpiration::Date(at) => Expiration::Date(at),
+            WireExpiration::Marker(goes) => Expiration::Marker(goes),
         }),
         noncurrent: (stored.noncurrent_days > 0).then_some(Noncurrent {
             days: stored.noncurrent_days,

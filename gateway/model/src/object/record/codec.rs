@@ -7,7 +7,7 @@ use super::{
     ContentHeaders, ListedRecord, ObjectRecord, PartRecord, RecordError, UploadRecord, wire,
 };
 use crate::object::acl::ObjectAcl;
-use crate::object::checksum::{Algorithm, Checksum, Kind};
+use crate::object::checksum::{Algorithm, Checksum, ChecksumKind};
 use crate::object::compression::Compression;
 use crate::object::encryption::Encryption;
 use crate::object::encryption::keys::KeySalt;
@@ -43,11 +43,11 @@ fn algorithm(number: u32) -> Result<Algorithm, RecordError> {
     known.ok_or_else(|| RecordError(format!("checksum algorithm {number} is unknown")))
 }
 
-fn checksum_to_wire(checksum: &Checksum) -> wire::Checksum {
-    wire::Checksum {
+fn checksum_to_wire(checksum: &Checksum) -> wire::WireChecksum {
+    wire::WireChecksum {
         algorithm: number(checksum.algorithm),
         value: checksum.value.clone(),
-        composite_of: if checksum.kind == Kind::Composite {
+        composite_of: if checksum.kind == ChecksumKind::Composite {
             checksum.parts
         } else {
             0
@@ -55,14 +55,14 @@ fn checksum_to_wire(checksum: &Checksum) -> wire::Checksum {
     }
 }
 
-fn kind_of(composite_of: u32) -> Kind {
+fn kind_of(composite_of: u32) -> ChecksumKind {
     match composite_of {
-        0 => Kind::FullObject,
-        _ => Kind::Composite,
+        0 => ChecksumKind::FullObject,
+        _ => ChecksumKind::Composite,
     }
 }
 
-fn checksum_from_wire(stored: wire::Checksum) -> Result<Checksum, RecordError> {
+fn checksum_from_wire(stored: wire::WireChecksum) -> Result<Checksum, RecordError> {
     let kind = kind_of(stored.composite_of);
     let algorithm = algorithm(stored.algorithm)?;
     if stored.value.len() != algorithm.value_len() {
@@ -166,7 +166,7 @@ impl UploadRecord {
         let stored = wire::Upload {
             object: Some(object_to_wire(&self.object)),
             algorithm: number(self.algorithm),
-            composite: self.kind == Kind::Composite,
+            composite: self.kind == ChecksumKind::Composite,
             named: self.named,
             tags: (!self.tags.is_empty()).then(|| self.tags.to_wire()),
             acl: (self.acl != ObjectAcl::default()).then(|| self.acl.to_wire()),
@@ -186,9 +186,9 @@ impl UploadRecord {
             object: object_from_wire(stored.object.unwrap_or_default())?,
             algorithm: algorithm(stored.algorithm)?,
             kind: if stored.composite {
-                Kind::Composite
+                ChecksumKind::Composite
             } else {
-                Kind::FullObject
+                ChecksumKind::FullObject
             },
             named: stored.named,
             tags: stored.tags.map(Tags::of_wire).unwrap_or_default(),
@@ -204,7 +204,7 @@ impl UploadRecord {
 
 impl PartRecord {
     pub fn encode(&self) -> Bytes {
-        wire::Part {
+        wire::WirePart {
             checksums: self.checksums.iter().map(checksum_to_wire).collect(),
             salt: self.salt.map(|salt| salt.to_vec()),
             compression: self.compression.map(Compression::to_wire),
@@ -214,7 +214,7 @@ impl PartRecord {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<PartRecord, RecordError> {
-        let stored: wire::Part = decode(bytes)?;
+        let stored: wire::WirePart = decode(bytes)?;
         Ok(PartRecord {
             checksums: stored
                 .checksums

@@ -13,7 +13,7 @@ use bytes::Bytes;
 pub use headers::{ContentHeaders, header_text};
 
 use super::acl::ObjectAcl;
-use super::checksum::{Algorithm, Checksum, Kind};
+use super::checksum::{Algorithm, Checksum, ChecksumKind};
 use super::compression::Compression;
 use super::encryption::keys::KeySalt;
 use super::encryption::{self, Encryption, pieces};
@@ -80,7 +80,7 @@ pub struct UploadRecord {
     pub acl: ObjectAcl,
     /// The algorithm of its checksum.
     pub algorithm: Algorithm,
-    pub kind: Kind,
+    pub kind: ChecksumKind,
     /// Whether the client named the algorithm. Listings show it only then.
     pub named: bool,
     /// Request headers that policies evaluate again for each part, with lowercase names.
@@ -126,7 +126,7 @@ impl PartRecord {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedRecord {
     /// Algorithm and kind of the checksum.
-    pub checksum: Option<(Algorithm, Kind)>,
+    pub checksum: Option<(Algorithm, ChecksumKind)>,
     /// Canonical id, UTF-8; none: the bucket's owner.
     pub owner: Option<Bytes>,
     /// None: STANDARD.

@@ -23,7 +23,7 @@ fn full() -> ObjectRecord {
             .unwrap(),
         checksum: Some(Checksum {
             algorithm: Algorithm::Crc32,
-            kind: Kind::Composite,
+            kind: ChecksumKind::Composite,
             value: vec![1, 2, 3, 4],
             parts: 7,
         }),
@@ -89,9 +89,9 @@ fn compressed_record_encoding_is_stable() {
         assert_eq!(PartRecord::decode(&part.encode()).unwrap(), part);
         assert_eq!((part.size(9), part.unsealed(9)), (70_000, 9));
     }
-    let newer = wire::Part {
+    let newer = wire::WirePart {
         compression: Some(compression::wire::Compression { codec: 9, plain: 1 }),
-        ..wire::Part::default()
+        ..wire::WirePart::default()
     };
     assert!(PartRecord::decode(&newer.encode_to_vec()).is_err());
 }
@@ -168,7 +168,7 @@ fn records_round_trip() {
             let upload = UploadRecord {
                 object: record.clone(),
                 algorithm,
-                kind: Kind::Composite,
+                kind: ChecksumKind::Composite,
                 named: true,
                 policy_headers: vec![("x-amz-acl".into(), "private".into())],
                 tags: Tags::of_header(vec![("a".into(), "1".into())]).unwrap(),
@@ -196,7 +196,7 @@ fn record_encoding_is_stable() {
     let upload = UploadRecord {
         object: ObjectRecord::default(),
         algorithm: Algorithm::Sha256,
-        kind: Kind::Composite,
+        kind: ChecksumKind::Composite,
         named: true,
         tags: Tags::default(),
         acl: ObjectAcl::default(),
@@ -240,7 +240,7 @@ fn algorithm_numbers_are_stable() {
 #[test]
 fn listing_omits_an_unknown_algorithm() {
     let newer = wire::Object {
-        checksum: Some(wire::Checksum {
+        checksum: Some(wire::WireChecksum {
             algorithm: 99,
             value: vec![1],
             composite_of: 0,
@@ -261,7 +261,7 @@ fn invalid_record_is_an_error_not_a_panic() {
         "an upload record requires an algorithm"
     );
     let short = wire::Object {
-        checksum: Some(wire::Checksum {
+        checksum: Some(wire::WireChecksum {
             algorithm: 5,
             value: vec![1],
             composite_of: 0,

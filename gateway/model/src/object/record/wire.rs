@@ -50,7 +50,7 @@ pub struct Object {
     #[prost(message, repeated, tag = "7")]
     pub metadata: Vec<Entry>,
     #[prost(message, optional, tag = "8")]
-    pub checksum: Option<Checksum>,
+    pub checksum: Option<WireChecksum>,
     #[prost(string, optional, tag = "9")]
     pub owner: Option<String>,
     #[prost(message, optional, boxed, tag = "12")]
@@ -76,7 +76,7 @@ pub struct Entry {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Checksum {
+pub struct WireChecksum {
     /// 1 CRC32, 2 CRC32C, 3 CRC64NVME, 4 SHA1, 5 SHA256, 6 SHA512, 7 MD5, 8 XXHASH64, 9 XXHASH3, 10 XXHASH128.
     #[prost(uint32, tag = "1")]
     pub algorithm: u32,
@@ -106,9 +106,9 @@ pub struct Upload {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Part {
+pub struct WirePart {
     #[prost(message, repeated, tag = "1")]
-    pub checksums: Vec<Checksum>,
+    pub checksums: Vec<WireChecksum>,
     /// 32 bytes.
     #[prost(bytes = "vec", optional, tag = "4")]
     pub salt: Option<Vec<u8>>,

@@ -22,7 +22,7 @@ fn meant(character: char, syntax: Syntax) -> Option<char> {
 
 /// The lexical context of a character.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum QuoteContext {
     /// Outside any value, among names, numbers and punctuation. In XML: inside a tag.
     Bare,
     /// Between XML tags.
@@ -36,21 +36,21 @@ enum Place {
 }
 
 /// The context that starts at `rest`, and the length of its opening delimiter.
-fn opened(rest: &str, syntax: Syntax) -> Option<(Place, usize)> {
-    let words: &[(&str, Place)] = match syntax {
+fn opened(rest: &str, syntax: Syntax) -> Option<(QuoteContext, usize)> {
+    let words: &[(&str, QuoteContext)] = match syntax {
         Syntax::Toml => &[
-            ("#", Place::Until("\n")),
-            ("\"\"\"", Place::Until("\"\"\"")),
-            ("'''", Place::Until("'''")),
-            ("\"", Place::Quoted('"')),
-            ("'", Place::Quoted('\'')),
+            ("#", QuoteContext::Until("\n")),
+            ("\"\"\"", QuoteContext::Until("\"\"\"")),
+            ("'''", QuoteContext::Until("'''")),
+            ("\"", QuoteContext::Quoted('"')),
+            ("'", QuoteContext::Quoted('\'')),
         ],
         Syntax::Xml => &[
-            (">", Place::Between),
-            ("\"", Place::Quoted('"')),
-            ("'", Place::Quoted('\'')),
+            (">", QuoteContext::Between),
+            ("\"", QuoteContext::Quoted('"')),
+            ("'", QuoteContext::Quoted('\'')),
         ],
-        _ => &[("\"", Place::Quoted('"'))],
+        _ => &[("\"", QuoteContext::Quoted('"'))],
     };
     let (word, place) = words.iter().find(|(word, _)| rest.starts_with(word))?;
     Some((*place, word.len()))
@@ -63,7 +63,11 @@ pub fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, str>, Te
         return Ok(text);
     }
     let is_xml = syntax == Syntax::Xml;
-    let outside = if is_xml { Place::Between } else { Place::Bare };
+    let outside = if is_xml {
+        QuoteContext::Between
+    } else {
+        QuoteContext::Bare
+    };
     let mut out = String::with_capacity(text.len());
     let mut place = outside;
     let (mut line, mut line_has_curly) = (1, false);
@@ -75,23 +79,27 @@ pub fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, str>, Te
         let escapes = !is_xml
             && matches!(
                 place,
-                Place::Quoted('"') | Place::Curly('"') | Place::Until("\"\"\"")
+                QuoteContext::Quoted('"')
+                    | QuoteContext::Curly('"')
+                    | QuoteContext::Until("\"\"\"")
             );
         match place {
             _ if escapes && character == '\\' => {
                 taken += rest[1..].chars().next().map_or(0, char::len_utf8);
             }
-            Place::Bare => match (quote, opened(rest, syntax)) {
-                (Some(straight), _) => (written, place) = (straight, Place::Curly(straight)),
+            QuoteContext::Bare => match (quote, opened(rest, syntax)) {
+                (Some(straight), _) => (written, place) = (straight, QuoteContext::Curly(straight)),
                 (None, Some(next)) => (place, taken) = next,
                 (None, None) if character == NO_BREAK_SPACE => written = ' ',
                 (None, None) => {}
             },
-            Place::Between if rest.starts_with("<!--") => place = Place::Until("-->"),
-            Place::Between if rest.starts_with("<![CDATA[") => place = Place::Until("]]>"),
-            Place::Between if character == '<' => place = Place::Bare,
-            Place::Between => {}
-            Place::Until(end) if rest.starts_with(end) => {
+            QuoteContext::Between if rest.starts_with("<!--") => place = QuoteContext::Until("-->"),
+            QuoteContext::Between if rest.starts_with("<![CDATA[") => {
+                place = QuoteContext::Until("]]>")
+            }
+            QuoteContext::Between if character == '<' => place = QuoteContext::Bare,
+            QuoteContext::Between => {}
+            QuoteContext::Until(end) if rest.starts_with(end) => {
                 // A value may itself end with quotes: `"""so "quoted""""`.
                 let more = rest[end.len()..]
                     .chars()
@@ -99,19 +107,19 @@ pub fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, str>, Te
                 taken = end.len() + more.count();
                 place = outside;
             }
-            Place::Until(_) => {}
-            Place::Quoted(end) if character == end => place = Place::Bare,
-            Place::Curly(end) if character == end || quote == Some(end) => {
-                (written, place) = (end, Place::Bare);
+            QuoteContext::Until(_) => {}
+            QuoteContext::Quoted(end) if character == end => place = QuoteContext::Bare,
+            QuoteContext::Curly(end) if character == end || quote == Some(end) => {
+                (written, place) = (end, QuoteContext::Bare);
             }
             // A value in a single pair of quotes cannot span lines.
-            Place::Quoted(_) | Place::Curly(_) if character == '\n' && !is_xml => {
+            QuoteContext::Quoted(_) | QuoteContext::Curly(_) if character == '\n' && !is_xml => {
                 if line_has_curly {
                     return Err(TextError::MixedQuotes { line });
                 }
-                place = Place::Bare;
+                place = QuoteContext::Bare;
             }
-            Place::Quoted(_) | Place::Curly(_) => {}
+            QuoteContext::Quoted(_) | QuoteContext::Curly(_) => {}
         }
         if written == character {
             out.push_str(&rest[..taken]);
@@ -124,7 +132,7 @@ pub fn straighten(text: Cow<'_, str>, syntax: Syntax) -> Result<Cow<'_, str>, Te
         }
         rest = &rest[taken..];
     }
-    let is_open = matches!(place, Place::Quoted(_) | Place::Curly(_));
+    let is_open = matches!(place, QuoteContext::Quoted(_) | QuoteContext::Curly(_));
     if is_open && line_has_curly {
         return Err(TextError::MixedQuotes { line });
     }

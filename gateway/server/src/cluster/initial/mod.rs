@@ -13,9 +13,9 @@
 //!   (`sealed`), so the port does not need TLS;
 //! * a node that has a store does not poll.
 //!
-//! Elsewhere: joining (`membership`), tokens (`desk`).
+//! Elsewhere: joining (`membership`), tokens (`join_handler`).
 
-mod ask;
+mod probe;
 mod sealed;
 
 use std::collections::BTreeMap;
@@ -78,7 +78,7 @@ pub struct Port<'a> {
 
 /// The state that a node reports.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Said {
+pub enum InitialNodeState {
     /// The node is empty. The number identifies this start, so that a node can recognize its own
     /// response.
     Empty(u64),
@@ -95,7 +95,7 @@ pub struct Introduction {
 
 /// The decision for this node.
 #[derive(Debug)]
-pub enum Met {
+pub enum BootstrapDecision {
     /// All nodes are empty, and this one is the first.
     Begin,
     Join {
@@ -109,16 +109,20 @@ pub enum Met {
 
 /// `said` holds the responses, in the same order on all nodes. The error says what this node is
 /// waiting for.
-fn decide(this: u64, address: &str, said: &[Result<Said, String>]) -> Result<Met, String> {
+fn decide(
+    this: u64,
+    address: &str,
+    said: &[Result<InitialNodeState, String>],
+) -> Result<BootstrapDecision, String> {
     let known = said.iter().flatten();
     let member = known.clone().find_map(|said| match said {
-        Said::Member(cluster) => Some(cluster),
-        Said::Empty(_) => None,
+        InitialNodeState::Member(cluster) => Some(cluster),
+        InitialNodeState::Empty(_) => None,
     });
     if let Some(cluster) = member {
         let nodes: Vec<&str> = cluster.nodes.values().map(|node| &**node).collect();
         let mut before = cluster.nodes.iter();
-        return Ok(Met::Join {
+        return Ok(BootstrapDecision::Join {
             join: Secret::new(format!("{}@{}", cluster.token, nodes.join(","))),
             before: before.find(|(_, node)| *node == address).map(|(id, _)| *id),
         });
@@ -126,8 +130,11 @@ fn decide(this: u64, address: &str, said: &[Result<Said, String>]) -> Result<Met
     if let Some(why) = said.iter().find_map(|said| said.as_ref().err()) {
         return Err(why.clone());
     }
-    match said.iter().position(|said| *said == Ok(Said::Empty(this))) {
-        Some(0) => Ok(Met::Begin),
+    match said
+        .iter()
+        .position(|said| *said == Ok(InitialNodeState::Empty(this)))
+    {
+        Some(0) => Ok(BootstrapDecision::Begin),
         Some(_) => Err("the first node in the list will found the cluster".to_owned()),
         None => Err(
             "none of them is this server: the list must also include this server's HTTP port"
@@ -137,7 +144,11 @@ fn decide(this: u64, address: &str, said: &[Result<Said, String>]) -> Result<Met
 }
 
 /// Waits until the listed nodes are a cluster or can form one.
-pub async fn meet(config: &Config, address: &str, port: &Port<'_>) -> Result<Met, InitialError> {
+pub async fn meet(
+    config: &Config,
+    address: &str,
+    port: &Port<'_>,
+) -> Result<BootstrapDecision, InitialError> {
     let (met, _) = meet_with_version(config, address, port).await?;
     Ok(met)
 }
@@ -147,7 +158,7 @@ pub(super) async fn meet_with_version(
     config: &Config,
     address: &str,
     port: &Port<'_>,
-) -> Result<(Met, Option<ClusterVersion>), InitialError> {
+) -> Result<(BootstrapDecision, Option<ClusterVersion>), InitialError> {
     let keys = config
         .root_access_key
         .as_ref()
@@ -166,7 +177,7 @@ pub(super) async fn meet_with_version(
     nodes.sort();
     nodes.dedup();
     let this = random::u64();
-    let answering = Answering {
+    let answering = BootstrapHandler {
         this,
         gate: Arc::new(local_gate(config).ok_or(InitialError::Keys)?),
         secret: secret_key.clone(),
@@ -180,7 +191,7 @@ pub(super) async fn meet_with_version(
         port.tls.clone(),
         stop,
     ));
-    let asker = ask::Asker {
+    let asker = probe::PeerProbe {
         access_key,
         secret_key,
         is_https: port.tls.is_some(),
@@ -213,13 +224,13 @@ fn second_handle(listener: &TcpListener) -> std::io::Result<TcpListener> {
 
 /// The HTTP handler of a node that is not in a cluster yet.
 #[derive(Clone)]
-struct Answering {
+struct BootstrapHandler {
     this: u64,
     gate: Arc<Gate>,
     secret: Secret,
 }
 
-impl Handler for Answering {
+impl Handler for BootstrapHandler {
     type Body = Body;
 
     async fn answer(&self, request: Request<ClientBody>, _: SocketAddr) -> Response<Body> {
@@ -239,14 +250,18 @@ impl Handler for Answering {
     }
 }
 
-impl Answering {
+impl BootstrapHandler {
     async fn answer_node(&self, request: Request<Body>) -> Response<Body> {
-        let body = axum::body::to_bytes(request.into_body(), ask::MAX_BYTES).await;
+        let body = axum::body::to_bytes(request.into_body(), probe::MAX_BYTES).await;
         let question = body
             .ok()
             .and_then(|body| serde_json::from_slice(&body).ok());
         let sealed = question.and_then(|InitialQuestion { question }| {
-            seal(self.secret.expose(), &question, &Said::Empty(self.this))
+            seal(
+                self.secret.expose(),
+                &question,
+                &InitialNodeState::Empty(self.this),
+            )
         });
         match sealed {
             Some(sealed) => minikv_admin::http::answer(&Introduced::new(sealed)),
@@ -265,21 +280,21 @@ mod tests {
 
     const THIS: u64 = 7;
 
-    fn empty(start: u64) -> Result<Said, String> {
-        Ok(Said::Empty(start))
+    fn empty(start: u64) -> Result<InitialNodeState, String> {
+        Ok(InitialNodeState::Empty(start))
     }
 
-    fn silent() -> Result<Said, String> {
+    fn silent() -> Result<InitialNodeState, String> {
         Err("b:9001 is not responding".to_owned())
     }
 
     /// Otherwise a node that lost its disk while the others are down would found a second store.
     #[test]
     fn cluster_is_founded_only_when_all_nodes_are_up_and_empty() {
-        let decide = |said: &[Result<Said, String>]| decide(THIS, "a:9002", said);
+        let decide = |said: &[Result<InitialNodeState, String>]| decide(THIS, "a:9002", said);
         assert!(matches!(
             decide(&[empty(THIS), empty(1), empty(2)]),
-            Ok(Met::Begin)
+            Ok(BootstrapDecision::Begin)
         ));
         let waits = [
             vec![empty(1), empty(THIS), empty(2)],
@@ -298,9 +313,9 @@ mod tests {
             token: "T".to_owned(),
             nodes: [(1, "a:9002".to_owned()), (2, "b:9002".to_owned())].into(),
         };
-        let said = [empty(THIS), silent(), Ok(Said::Member(cluster))];
+        let said = [empty(THIS), silent(), Ok(InitialNodeState::Member(cluster))];
         for (address, wanted) in [("a:9002", Some(1)), ("c:9002", None)] {
-            let Ok(Met::Join { join, before }) = decide(THIS, address, &said) else {
+            let Ok(BootstrapDecision::Join { join, before }) = decide(THIS, address, &said) else {
                 panic!("it does not join");
             };
             assert_eq!((join.expose(), before), ("T@a:9002,b:9002", wanted));

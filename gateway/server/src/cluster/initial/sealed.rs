@@ -14,7 +14,7 @@ use ring::aead::{Aad, LessSafeKey, Nonce};
 use ring::hmac;
 use zeroize::Zeroizing;
 
-use super::Said;
+use super::InitialNodeState;
 
 const PURPOSE: &[u8] = b"minikv initial nodes 1\0";
 const SALT: usize = 32;
@@ -35,7 +35,7 @@ fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }
 
-pub fn seal(secret: &str, question: &str, said: &Said) -> Option<String> {
+pub fn seal(secret: &str, question: &str, said: &InitialNodeState) -> Option<String> {
     let mut salt = [0; SALT];
     random::fill(&mut salt);
     let mut text = serde_json::to_vec(said).ok()?;
@@ -46,7 +46,7 @@ pub fn seal(secret: &str, question: &str, said: &Said) -> Option<String> {
 }
 
 /// Returns `None` if the sender does not know the secret or responded to a different challenge.
-pub fn open(secret: &str, question: &str, sealed: &str) -> Option<Said> {
+pub fn open(secret: &str, question: &str, sealed: &str) -> Option<InitialNodeState> {
     let mut sealed = BASE64.decode(sealed).ok()?;
     let (salt, text) = sealed.split_at_mut_checked(SALT)?;
     let key = key(secret, question, salt);
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn response_decrypts_only_with_its_challenge_and_secret() {
-        let said = Said::Empty(7);
+        let said = InitialNodeState::Empty(7);
         let sealed = seal("secret", "q1", &said).unwrap();
         assert_eq!(open("secret", "q1", &sealed), Some(said));
         for (secret, question) in [("another", "q1"), ("secret", "q2")] {

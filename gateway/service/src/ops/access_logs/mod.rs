@@ -14,7 +14,7 @@
 //!
 //! Elsewhere: the line format (`s3::log_line`), which requests are logged (`s3::audited`).
 
-mod gathered;
+mod buffer;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,17 +22,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use buffer::{AccessLogBuffer, BufferOutcome, File, UnresolvedLine};
 use bytes::Bytes;
-use gathered::{Added, File, Gathered, Unfound};
 use md5::{Digest, Md5};
 use minikv_base::env::{clock, random};
 use minikv_base::jobs::{Job, JobError};
 use minikv_model::auth::caller::{Caller, RequestFacts};
-use minikv_model::auth::logged::LoggedBucket;
 use minikv_model::auth::principal::{Principal, account_number};
+use minikv_model::auth::request_buckets::LoggedBucket;
 use minikv_model::object::acl;
 use minikv_model::object::bucket_logging::LogFile;
-use minikv_model::object::encryption::Asked;
+use minikv_model::object::encryption::RequestedEncryption;
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
 use minikv_model::object::record::ContentHeaders;
@@ -40,7 +40,7 @@ use minikv_model::object::tags::Tags;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::ops::{OpContext, OpError, PutObject, door, put_object};
+use crate::ops::{OpContext, OpError, PutObject, authorize, put_object};
 use crate::store::payload::Payload;
 use crate::store::{Conditions, Lock};
 use crate::tenancy::bucket::BucketRef;
@@ -52,7 +52,7 @@ const RETRY_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub struct AccessLogs {
-    gathered: Mutex<Gathered>,
+    gathered: Mutex<AccessLogBuffer>,
     wake: Notify,
     stopping: AtomicBool,
     has_ended: AtomicBool,
@@ -71,8 +71,8 @@ impl AccessLogs {
         self.lost.load(Ordering::Relaxed)
     }
 
-    fn added(&self, added: Added) {
-        if added == Added::First {
+    fn added(&self, added: BufferOutcome) {
+        if added == BufferOutcome::First {
             self.wake.notify_one();
         }
     }
@@ -102,7 +102,7 @@ impl OpContext {
     pub fn log_access(&self, bucket: &Arc<LoggedBucket>, event: u64, line: &str) {
         let (logs, now_ms) = (self.access_logs(), self.now_ms());
         let added = logs.gathered.lock().add(bucket, event, line, now_ms);
-        if added == Added::Lost {
+        if added == BufferOutcome::Lost {
             logs.lost.fetch_add(1, Ordering::Relaxed);
         }
         logs.added(added);
@@ -122,7 +122,7 @@ impl OpContext {
         if !logs.gathered.lock().takes_unfound() {
             return;
         }
-        let unfound = Unfound {
+        let unfound = UnresolvedLine {
             bucket,
             who: who.map(|caller| caller.principal().clone()),
             claimed,
@@ -169,9 +169,9 @@ pub async fn run(ctx: OpContext) {
 }
 
 /// Adds lines to their buckets' logs, for buckets that have logging enabled.
-async fn find(ctx: &OpContext, unfound: Vec<Unfound>) {
+async fn find(ctx: &OpContext, unfound: Vec<UnresolvedLine>) {
     // Keyed by the bucket's name in the directory.
-    let mut buckets: BTreeMap<String, Vec<Unfound>> = BTreeMap::new();
+    let mut buckets: BTreeMap<String, Vec<UnresolvedLine>> = BTreeMap::new();
     for one in unfound {
         let who = match (&one.who, &one.claimed) {
             (Some(who), _) => who.clone(),
@@ -188,10 +188,10 @@ async fn find(ctx: &OpContext, unfound: Vec<Unfound>) {
     }
     for (name, lines) in buckets {
         // If the lookup fails, it is unknown whether the bucket has a log.
-        let Ok(Some(logged)) = door::logged(ctx, &name).await else {
+        let Ok(Some(logged)) = authorize::logged(ctx, &name).await else {
             continue;
         };
-        for Unfound { event, line, .. } in lines {
+        for UnresolvedLine { event, line, .. } in lines {
             ctx.log_access(&logged, event, &line);
         }
     }
@@ -245,7 +245,7 @@ async fn write(
         let writer = Principal::user(WRITER, bucket.tenant, owner);
         writer.with_own_names(bucket.own_names.as_deref())
     };
-    let target = door::look_up(ctx, &writer(""), &logging.target).await?;
+    let target = authorize::look_up(ctx, &writer(""), &logging.target).await?;
     // The bucket may have been deleted and recreated by another tenant.
     if target.tenant != bucket.tenant {
         return Err(OpError::Denied);
@@ -279,9 +279,9 @@ async fn write(
         metadata: UserMetadata::default(),
         labels: Labels::default(),
         tags: Tags::default(),
-        acl: acl::Asked::Nothing,
+        acl: acl::RequestedAcl::Nothing,
         lock: Lock::default(),
-        encryption: Asked::Nothing,
+        encryption: RequestedEncryption::Nothing,
         conditions: Conditions::default(),
         ttl: None,
         payload,

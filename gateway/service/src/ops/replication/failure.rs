@@ -9,7 +9,7 @@ use crate::outbound::retry::Transient;
 use crate::outbound::store::StoreError;
 
 #[derive(Debug, thiserror::Error)]
-pub enum CarryError {
+pub enum ReplicateError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("cannot read the source version: {0}")]
@@ -38,16 +38,16 @@ const OF_SITE: [&str; 12] = [
     "SlowDown",
 ];
 
-impl CarryError {
+impl ReplicateError {
     /// The maximum number of attempts. `None` means retry until it succeeds, because every other
     /// object would fail too.
     pub fn most_tries(&self) -> Option<u32> {
         match self {
-            CarryError::Store(StoreError::Unreached(_)) => None,
-            CarryError::Store(StoreError::Refused { status, code, .. }) => {
+            ReplicateError::Store(StoreError::Unreached(_)) => None,
+            ReplicateError::Store(StoreError::Refused { status, code, .. }) => {
                 of_refusal(*status, code)
             }
-            CarryError::Here(error) => match error {
+            ReplicateError::Here(error) => match error {
                 OpError::Denied | OpError::Damaged { .. } | OpError::Encryption(_) => {
                     Some(FEW_TRIES)
                 }
@@ -58,8 +58,8 @@ impl CarryError {
 
     pub fn transient(&self) -> Option<Transient> {
         match self {
-            CarryError::Store(error) => error.transient(),
-            CarryError::Here(_) => self
+            ReplicateError::Store(error) => error.transient(),
+            ReplicateError::Here(_) => self
                 .most_tries()
                 .is_none()
                 .then_some(Transient::Unreachable),
@@ -70,7 +70,7 @@ impl CarryError {
     pub fn is_gone(&self) -> bool {
         matches!(
             self,
-            CarryError::Here(
+            ReplicateError::Here(
                 OpError::NoSuchKey { .. }
                     | OpError::NoSuchVersion { .. }
                     | OpError::NoSuchBucket { .. }
@@ -84,7 +84,7 @@ impl CarryError {
     pub fn needs_client(&self) -> bool {
         matches!(
             self,
-            CarryError::Here(OpError::Encryption(EncryptionError::KeyNeeded))
+            ReplicateError::Here(OpError::Encryption(EncryptionError::KeyNeeded))
         )
     }
 }
@@ -98,8 +98,8 @@ fn of_refusal(status: StatusCode, code: &str) -> Option<u32> {
     }
 }
 
-impl From<CarryError> for SendError {
-    fn from(error: CarryError) -> SendError {
+impl From<ReplicateError> for SendError {
+    fn from(error: ReplicateError) -> SendError {
         SendError::Store(error.to_string())
     }
 }

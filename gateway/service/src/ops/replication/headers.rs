@@ -20,7 +20,7 @@ const LOCK_UNTIL: HeaderName = HeaderName::from_static("x-amz-object-lock-retain
 const LEGAL_HOLD: HeaderName = HeaderName::from_static("x-amz-object-lock-legal-hold");
 
 /// The attributes that are sent with the data.
-pub struct Sent<'a> {
+pub struct ReplicaHeaders<'a> {
     pub record: &'a ObjectRecord,
     pub tags: &'a Tags,
     /// `None` if the destination bucket has no object lock.
@@ -32,7 +32,7 @@ pub struct Sent<'a> {
     pub is_mark_a_tag: bool,
 }
 
-impl Sent<'_> {
+impl ReplicaHeaders<'_> {
     pub fn headers(&self, now_ms: u64) -> HeaderMap {
         let mut out = HeaderMap::with_capacity(16);
         self.record.headers.write_to(&mut out);
@@ -102,7 +102,7 @@ mod tests {
             }),
             hold: Some(true),
         };
-        let mut sent = Sent {
+        let mut sent = ReplicaHeaders {
             record: &record,
             tags: &tags,
             lock: Some(&lock),

@@ -8,17 +8,17 @@ use http::Method;
 use minikv_cluster::kv::{Bucket, FeedToken};
 use minikv_model::auth::caller::{Caller, RequestFacts};
 use minikv_model::auth::principal::Principal;
-use minikv_model::object::replica::Origin;
-use minikv_model::object::replication::{Destination, Rule};
+use minikv_model::object::replica::ReplicaSource;
+use minikv_model::object::replication::{BucketReplicationRule, Destination};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{MutexGuard, OnceCell};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::SiteCounts;
-use super::carrier::Tries;
-use super::failure::CarryError;
+use super::failure::ReplicateError;
+use super::worker::Tries;
 use crate::ops::OpContext;
-use crate::outbound::store::{Answer, Ask, Store, StoreError};
+use crate::outbound::store::{RemoteStore, StoreError, StoreRequest, StoreResponse};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::own_name;
 
@@ -28,17 +28,17 @@ const TURNS: usize = 1024;
 /// Another node may have replicated changes from this period before this node took over.
 const OVERLAP_MS: u64 = 10_000;
 
-pub struct Link {
+pub struct ReplicationLink {
     pub ctx: OpContext,
     /// The key of its row in group 0, and of its delivery queue's row.
     pub name: String,
     pub bucket: Bucket,
     pub to: Destination,
-    pub store: Store,
-    pub origin: Origin,
+    pub store: RemoteStore,
+    pub origin: ReplicaSource,
     pub counts: Arc<SiteCounts>,
     pub(super) tries: Mutex<Tries>,
-    rules: RwLock<Arc<Vec<Rule>>>,
+    rules: RwLock<Arc<Vec<BucketReplicationRule>>>,
     takes_locks: OnceCell<bool>,
     /// Storage classes that the destination does not support.
     pub(super) rejected_classes: Mutex<BTreeSet<String>>,
@@ -52,15 +52,15 @@ pub struct Link {
     unsure_until_ms: AtomicU64,
 }
 
-impl Link {
+impl ReplicationLink {
     pub fn new(
         ctx: &OpContext,
         name: &str,
         bucket: Bucket,
-        (to, store): (Destination, Store),
-        origin: Origin,
-    ) -> Link {
-        Link {
+        (to, store): (Destination, RemoteStore),
+        origin: ReplicaSource,
+    ) -> ReplicationLink {
+        ReplicationLink {
             name: name.to_owned(),
             counts: ctx.replications().site(&to.site),
             bucket,
@@ -80,7 +80,7 @@ impl Link {
     }
 
     /// Returns whether the rules changed.
-    pub fn set_rules(&self, rules: Vec<Rule>) -> bool {
+    pub fn set_rules(&self, rules: Vec<BucketReplicationRule>) -> bool {
         let mut known = self.rules.write();
         let are_others = **known != rules;
         if are_others {
@@ -89,7 +89,7 @@ impl Link {
         are_others
     }
 
-    pub fn rules(&self) -> Arc<Vec<Rule>> {
+    pub fn rules(&self) -> Arc<Vec<BucketReplicationRule>> {
         self.rules.read().clone()
     }
 
@@ -110,7 +110,7 @@ impl Link {
         Caller::new(Arc::new(reader.with_own_names(tenant)), facts)
     }
 
-    pub async fn ask(&self, ask: Ask) -> Result<Answer, StoreError> {
+    pub async fn ask(&self, ask: StoreRequest) -> Result<StoreResponse, StoreError> {
         Box::pin(self.store.call(ask)).await
     }
 
@@ -120,9 +120,9 @@ impl Link {
     }
 
     /// Whether the destination bucket has object lock. Queried once.
-    pub async fn takes_locks(&self) -> Result<bool, CarryError> {
+    pub async fn takes_locks(&self) -> Result<bool, ReplicateError> {
         let ask = || async {
-            let ask = Ask::bucket(Method::GET, &self.to.bucket).query("object-lock", "");
+            let ask = StoreRequest::bucket(Method::GET, &self.to.bucket).query("object-lock", "");
             let error = match self.ask(ask).await {
                 Ok(answer) => return Ok(answer.xml().text_of("ObjectLockEnabled") == "Enabled"),
                 Err(error) => error,
@@ -133,7 +133,7 @@ impl Link {
             if error.code() == "AccessDenied" {
                 tracing::warn!(bucket = %self.bucket.name, to = %self.to.site, "retention and legal holds are not replicated: the site's access key lacks s3:GetBucketObjectLockConfiguration");
             }
-            let error = CarryError::from(error);
+            let error = ReplicateError::from(error);
             // Not every store supports this call or allows every user to make it.
             match is_refused && error.most_tries().is_some() {
                 true => Ok(false),
@@ -176,7 +176,7 @@ impl Link {
 }
 
 /// The earliest feed position at which any of the rules starts.
-pub fn beginning(rules: &[Rule]) -> FeedToken {
+pub fn beginning(rules: &[BucketReplicationRule]) -> FeedToken {
     let since = rules.iter().map(|rule| rule.since.clone());
     since
         .reduce(|one, other| one.earlier(&other))

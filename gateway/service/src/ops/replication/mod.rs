@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   rules (`rules`) ──> a link for each bucket and destination (`runner`)
-//!                         ├─ delivery queue: changes, ordered per key (`carrier`)
+//!                         ├─ delivery queue: changes, ordered per key (`worker`)
 //!                         └─ scan of existing objects (`resync`)
-//!                              both: check the destination (`there`), then send missing versions (`send`)
+//!                              both: check the destination (`destination_state`), then send missing versions (`send`)
 //! ```
 //! Always true:
 //! * replication is one-way: a replica is never replicated further;
@@ -16,7 +16,7 @@
 //! Elsewhere: the rules (`object::replication`), how replicas are marked (`object::replica`), the
 //! remote stores (`outbound::site`).
 
-mod carrier;
+mod destination_state;
 mod failure;
 mod headers;
 mod link;
@@ -26,7 +26,7 @@ mod rules;
 mod runner;
 mod send;
 mod status;
-mod there;
+mod worker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 pub use report::{FailedVersion, Resync};
 pub use rules::{
-    Configured, LEADS_TO, STORE, delete_bucket_replication, get_bucket_replication,
+    LEADS_TO, ReplicationReply, STORE, delete_bucket_replication, get_bucket_replication,
     put_bucket_replication,
 };
 pub use runner::run;
@@ -43,14 +43,14 @@ pub use status::{LinkLine, links, start_resync};
 use tokio::sync::Notify;
 
 use crate::ops::OpContext;
-use crate::outbound::lane::Counts;
+use crate::outbound::delivery_queue::DeliveryCounts;
 
 /// This node's replication activity since startup.
 #[derive(Default)]
 pub struct Replications {
     sites: Mutex<BTreeMap<String, Arc<SiteCounts>>>,
     /// The site and delivery queue counters of each link that runs on this node.
-    lanes: Mutex<BTreeMap<String, (String, Arc<Counts>)>>,
+    lanes: Mutex<BTreeMap<String, (String, Arc<DeliveryCounts>)>>,
     wake: Notify,
     is_stopping: AtomicBool,
 }

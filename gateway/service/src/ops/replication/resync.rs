@@ -17,14 +17,14 @@ use minikv_base::env::clock;
 use minikv_base::jobs::JobError;
 use minikv_cluster::kv::{KvError, Revision};
 use minikv_model::auth::permit::Action;
-use minikv_model::object::replication::Rule;
+use minikv_model::object::replication::BucketReplicationRule;
 
-use super::carrier::hides;
-use super::failure::CarryError;
-use super::link::Link;
+use super::failure::ReplicateError;
+use super::link::ReplicationLink;
 use super::report::{Report, Resync};
-use super::send::{Cause, Source};
-use crate::ops::{OpError, VersionName, door};
+use super::send::{Cause, VersionToReplicate};
+use super::worker::hides;
+use crate::ops::{OpError, VersionName, authorize};
 use crate::outbound::store::StoreError;
 use crate::store::{ListItem, ListPoint, ListRequest, Version};
 
@@ -39,16 +39,16 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A version or delete marker at the source.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Here {
+pub struct LocalVersion {
     /// The version ID that clients see.
     pub name: String,
     pub revision: Revision,
     pub is_marker: bool,
 }
 
-impl Here {
-    fn of(version: &Version) -> Here {
-        Here {
+impl LocalVersion {
+    fn of(version: &Version) -> LocalVersion {
+        LocalVersion {
             name: VersionName::of(version.id, version.is_null).to_string(),
             revision: version.revision(),
             is_marker: version.is_delete_marker,
@@ -59,13 +59,13 @@ impl Here {
 /// A key with all its versions, newest first.
 struct Key {
     name: String,
-    versions: Vec<Here>,
+    versions: Vec<LocalVersion>,
     /// The number of attempts so far.
     tried: u32,
 }
 
 impl Key {
-    fn new(name: String, versions: Vec<Here>) -> Key {
+    fn new(name: String, versions: Vec<LocalVersion>) -> Key {
         Key {
             name,
             versions,
@@ -76,7 +76,7 @@ impl Key {
 
 type Keys = VecDeque<Key>;
 
-impl Link {
+impl ReplicationLink {
     /// Runs until the scan is complete or another resync is requested.
     pub async fn walk(&self, mut resync: Resync) {
         let jobs = self.ctx.outbound().kv().jobs();
@@ -160,7 +160,7 @@ impl Link {
         &self,
         mut key: Key,
         cause: Cause<'_>,
-    ) -> Result<u64, (Key, CarryError)> {
+    ) -> Result<u64, (Key, ReplicateError)> {
         let _turn = self.turn(key.name.as_bytes()).await;
         let error = match self.bring_up(&key.name, &key.versions, cause).await {
             Ok(sent) => return Ok(sent),
@@ -183,10 +183,11 @@ impl Link {
     pub async fn bring_up(
         &self,
         key: &str,
-        versions: &[Here],
+        versions: &[LocalVersion],
         cause: Cause<'_>,
-    ) -> Result<u64, CarryError> {
-        let wants = |rule: &Rule| cause.counts(rule) && rule.has_key(key.as_bytes());
+    ) -> Result<u64, ReplicateError> {
+        let wants =
+            |rule: &BucketReplicationRule| cause.counts(rule) && rule.has_key(key.as_bytes());
         if versions.is_empty() || !self.rules().iter().any(wants) {
             return Ok(0);
         }
@@ -209,8 +210,13 @@ impl Link {
         Ok(sent)
     }
 
-    async fn bring(&self, key: &str, version: &Here, cause: Cause<'_>) -> Result<bool, CarryError> {
-        let source = Source {
+    async fn bring(
+        &self,
+        key: &str,
+        version: &LocalVersion,
+        cause: Cause<'_>,
+    ) -> Result<bool, ReplicateError> {
+        let source = VersionToReplicate {
             key,
             version: &version.name,
             revision: version.revision,
@@ -251,7 +257,7 @@ impl Link {
     ) -> Result<(Vec<Version>, Option<ListPoint>), OpError> {
         let (caller, bucket) = (self.reader(), self.bucket_ref());
         let action = Action::ListBucketVersions;
-        let opened = door::open(&self.ctx, &caller, action, &bucket, None).await?;
+        let opened = authorize::open(&self.ctx, &caller, action, &bucket, None).await?;
         let failed = |error: KvError| OpError::kv(error, &bucket.name, "");
         let scanned = opened
             .store()
@@ -288,7 +294,7 @@ impl Link {
     }
 
     /// All versions of a key, newest first.
-    pub async fn versions_here(&self, key: &str) -> Result<Vec<Here>, OpError> {
+    pub async fn versions_here(&self, key: &str) -> Result<Vec<LocalVersion>, OpError> {
         let (mut found, mut from) = (Vec::new(), ListPoint::default());
         loop {
             let request = ListRequest {
@@ -304,7 +310,7 @@ impl Link {
             let is_meant = |version: &&Version| version.key == key.as_bytes();
             let here = versions.iter().take_while(is_meant);
             let before = found.len();
-            found.extend(here.map(Here::of));
+            found.extend(here.map(LocalVersion::of));
             match next {
                 // Other keys may share this prefix.
                 Some(next) if found.len() - before == versions.len() => from = next,
@@ -319,7 +325,7 @@ fn by_key(versions: &[Version]) -> Keys {
     let key = |versions: &[Version]| {
         let key = versions.first().map(|version| &*version.key);
         let key = String::from_utf8_lossy(key.unwrap_or_default()).into_owned();
-        Key::new(key, versions.iter().map(Here::of).collect())
+        Key::new(key, versions.iter().map(LocalVersion::of).collect())
     };
     same.map(key).collect()
 }

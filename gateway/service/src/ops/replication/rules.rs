@@ -15,8 +15,8 @@ use minikv_model::auth::permit::Action;
 use minikv_model::object::replication::{Destination, Replication, check};
 
 use crate::ops::bucket_settings::{change_settings, settings_of};
-use crate::ops::{OpContext, OpError, door};
-use crate::outbound::store::{Ask, Store, StoreError};
+use crate::ops::{OpContext, OpError, authorize};
+use crate::outbound::store::{RemoteStore, StoreError, StoreRequest};
 use crate::store::Versioning;
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::identity::change::ChangeError;
@@ -27,7 +27,7 @@ pub const LEADS_TO: &str = "x-minikv-replicates-to";
 
 /// The result of GetBucketReplication.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Configured {
+pub struct ReplicationReply {
     pub replication: Option<Replication>,
     /// The id of this store.
     pub store: String,
@@ -39,9 +39,9 @@ pub async fn get_bucket_replication(
     ctx: &OpContext,
     caller: &Caller,
     asked: &BucketRef,
-) -> Result<Configured, OpError> {
+) -> Result<ReplicationReply, OpError> {
     let action = Action::GetReplicationConfiguration;
-    let bucket = door::open(ctx, caller, action, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, action, asked, None).await?;
     let replication = settings_of(&bucket)?.replication;
     let store = bucket.store().kv().store_id().await;
     let rules = replication.iter().flat_map(|known| &known.rules);
@@ -49,7 +49,7 @@ pub async fn get_bucket_replication(
         let to = rule.destination().ok()?;
         Some(format!("{}/{}", rule.store.as_ref()?, to.bucket))
     });
-    Ok(Configured {
+    Ok(ReplicationReply {
         leads_to: leads_to.collect::<Vec<_>>().join(", "),
         store: store.map_err(|error| OpError::kv(error, &bucket.name, ""))?,
         replication,
@@ -62,7 +62,7 @@ pub async fn delete_bucket_replication(
     asked: &BucketRef,
 ) -> Result<(), OpError> {
     let action = Action::PutReplicationConfiguration;
-    let bucket = door::open(ctx, caller, action, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, action, asked, None).await?;
     change_settings(&bucket, |settings| settings.replication = None).await?;
     ctx.replications().look();
     Ok(())
@@ -76,7 +76,7 @@ pub async fn put_bucket_replication(
     mut new: Replication,
 ) -> Result<(), OpError> {
     let action = Action::PutReplicationConfiguration;
-    let bucket = door::open(ctx, caller, action, asked, None).await?;
+    let bucket = authorize::open(ctx, caller, action, asked, None).await?;
     check(&new.rules).map_err(|error| OpError::Request(error.to_string()))?;
     if bucket.versioning != Versioning::Enabled {
         let why = "Versioning must be 'Enabled' on the bucket to apply a replication configuration";
@@ -141,7 +141,7 @@ async fn ask_destination(
     let Destination { site, bucket } = to;
     let found = ctx.outbound().site_for(site, tenant).await;
     let store = found.map_err(|error| site_error(error, to))?.0.brief();
-    let versioning = Ask::bucket(Method::GET, bucket).query("versioning", "");
+    let versioning = StoreRequest::bucket(Method::GET, bucket).query("versioning", "");
     let versioning = store.call(versioning).await.map_err(|error| match error.code() {
         "NoSuchBucket" => OpError::Request(format!(
             "Destination bucket must exist: the site {site} has no bucket {bucket}"
@@ -171,8 +171,8 @@ async fn ask_destination(
 
 /// Returns the destination's GetBucketReplication response headers. Other stores, and keys without
 /// permission, reveal nothing. That is safe because replicas are never replicated further.
-async fn replication_there(store: &Store, bucket: &str) -> HeaderMap {
-    let ask = Ask::bucket(Method::GET, bucket).query("replication", "");
+async fn replication_there(store: &RemoteStore, bucket: &str) -> HeaderMap {
+    let ask = StoreRequest::bucket(Method::GET, bucket).query("replication", "");
     match store.call(ask).await {
         Ok(answer) => answer.headers,
         Err(StoreError::Refused { headers, .. }) => *headers,

@@ -18,14 +18,14 @@ use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, task};
 use minikv_cluster::kv::{Bucket, KvError, SharedTable};
 use minikv_model::object::etag::hex;
-use minikv_model::object::replica::Origin;
-use minikv_model::object::replication::{Destination, Replication, Rule};
+use minikv_model::object::replica::ReplicaSource;
+use minikv_model::object::replication::{BucketReplicationRule, Destination, Replication};
 
-use super::link::{Link, beginning};
+use super::link::{ReplicationLink, beginning};
 use super::report::{self, Report};
 use crate::ops::OpContext;
-use crate::outbound::lane::{Counts, Lane};
-use crate::outbound::progress::{self, Progress};
+use crate::outbound::delivery_queue::{DeliveryCounts, DeliveryQueue};
+use crate::outbound::progress::{self, DeliveryProgress};
 use crate::tenancy::identity::change::ChangeError;
 
 /// The maximum delay before a change made on another node is noticed. Nothing is lost, because each
@@ -33,17 +33,17 @@ use crate::tenancy::identity::change::ChangeError;
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A bucket that is to be replicated to one destination.
-pub struct Wanted {
+pub struct LinkSpec {
     pub bucket: Bucket,
     pub to: Destination,
-    pub rules: Vec<Rule>,
+    pub rules: Vec<BucketReplicationRule>,
 }
 
 struct Running {
     /// The site's row when the link was started.
     site: Bytes,
-    link: Arc<Link>,
-    lane: Arc<Lane>,
+    link: Arc<ReplicationLink>,
+    lane: Arc<DeliveryQueue>,
     work: JoinHandle<()>,
     /// The running resync, identified by its start time.
     walk: Option<(u64, JoinHandle<()>)>,
@@ -61,8 +61,8 @@ impl Drop for Running {
 type Links = BTreeMap<String, Running>;
 
 /// Returns the configured links, keyed by row name.
-pub fn wanted(buckets: Vec<Bucket>) -> BTreeMap<String, Wanted> {
-    let mut links: BTreeMap<String, Wanted> = BTreeMap::new();
+pub fn wanted(buckets: Vec<Bucket>) -> BTreeMap<String, LinkSpec> {
+    let mut links: BTreeMap<String, LinkSpec> = BTreeMap::new();
     for bucket in buckets {
         let rules = match Replication::of_settings(&bucket.settings) {
             Ok(rules) => rules.unwrap_or_default().rules,
@@ -74,7 +74,7 @@ pub fn wanted(buckets: Vec<Bucket>) -> BTreeMap<String, Wanted> {
         for rule in rules {
             let Ok(to) = rule.destination() else { continue };
             let name = format!("{:x}/{}/{}", bucket.id.0, to.site, to.bucket);
-            let link = links.entry(name).or_insert_with(|| Wanted {
+            let link = links.entry(name).or_insert_with(|| LinkSpec {
                 bucket: bucket.clone(),
                 to,
                 rules: Vec::new(),
@@ -86,9 +86,10 @@ pub fn wanted(buckets: Vec<Bucket>) -> BTreeMap<String, Wanted> {
 }
 
 /// The rules that replicate existing objects, identified by ID and start position.
-fn with_existing(rules: &[Rule]) -> Vec<String> {
-    let wants = |rule: &&Rule| rule.is_enabled && rule.has_existing == Some(true);
-    let name = |rule: &Rule| format!("{} {}", rule.id, hex(&rule.since.to_bytes()));
+fn with_existing(rules: &[BucketReplicationRule]) -> Vec<String> {
+    let wants = |rule: &&BucketReplicationRule| rule.is_enabled && rule.has_existing == Some(true);
+    let name =
+        |rule: &BucketReplicationRule| format!("{} {}", rule.id, hex(&rule.since.to_bytes()));
     rules.iter().filter(wants).map(name).collect()
 }
 
@@ -140,7 +141,7 @@ async fn arrange(ctx: &OpContext, links: &mut Links) -> Result<(), KvError> {
         return Ok(());
     }
     let wanted = wanted(kv.all_buckets().await?);
-    let site_of = |link: &Wanted| sites.get(link.to.site.as_bytes());
+    let site_of = |link: &LinkSpec| sites.get(link.to.site.as_bytes());
     let mut ended = Vec::new();
     for (name, running) in links.iter() {
         let now = wanted.get(name);
@@ -202,7 +203,7 @@ async fn forget(ctx: &OpContext, name: &str) -> Result<(), KvError> {
 async fn start(
     ctx: &OpContext,
     name: &str,
-    wanted: &Wanted,
+    wanted: &LinkSpec,
     row: &Bytes,
 ) -> Result<Running, ChangeError> {
     let kv = ctx.outbound().kv();
@@ -216,9 +217,15 @@ async fn start(
     }
     let (kept, revision) = progress::read(kv, name).await?;
     let kept = kept.unwrap_or_default();
-    let origin = Origin::new(&kv.store_id().await?, wanted.bucket.id);
+    let origin = ReplicaSource::new(&kv.store_id().await?, wanted.bucket.id);
     let to = (wanted.to.clone(), store);
-    let link = Arc::new(Link::new(ctx, name, wanted.bucket.clone(), to, origin));
+    let link = Arc::new(ReplicationLink::new(
+        ctx,
+        name,
+        wanted.bucket.clone(),
+        to,
+        origin,
+    ));
     link.set_rules(wanted.rules.clone());
     // Do this before the queue starts, so that it does not write newer versions above older ones
     // that are still to be sent.
@@ -229,12 +236,12 @@ async fn start(
         link.begin_resync(resync.is_asked);
     }
     // A rule that was deleted and recreated starts no earlier than its recreation.
-    let now = Progress {
+    let now = DeliveryProgress {
         token: kept.token.later(&beginning(&wanted.rules)),
         told: kept.told,
     };
-    let counts = Arc::new(Counts::default());
-    let lane = Lane::new(
+    let counts = Arc::new(DeliveryCounts::default());
+    let lane = DeliveryQueue::new(
         kv.clone(),
         name,
         link.clone(),
@@ -258,7 +265,12 @@ async fn start(
 
 /// Starts a resync in the link's row if existing objects still need to be scanned, or if the queue
 /// has missed changes.
-async fn tell(ctx: &OpContext, name: &str, rules: &[Rule], gaps: u64) -> Result<Report, KvError> {
+async fn tell(
+    ctx: &OpContext,
+    name: &str,
+    rules: &[BucketReplicationRule],
+    gaps: u64,
+) -> Result<Report, KvError> {
     let existing = with_existing(rules);
     let now_ms = ctx.now_ms();
     Report::change(ctx.outbound().kv(), name, |report| {
@@ -282,7 +294,7 @@ impl Running {
         &mut self,
         ctx: &OpContext,
         name: &str,
-        rules: Vec<Rule>,
+        rules: Vec<BucketReplicationRule>,
     ) -> Result<(), KvError> {
         let (kept, _) = progress::read(ctx.outbound().kv(), name).await?;
         let gaps = kept.map_or(0, |kept| kept.told.gaps);

@@ -24,23 +24,23 @@ use http::{HeaderMap, Method};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use minikv_cluster::kv::{KeyChange, KvError, Revision};
-use minikv_model::object::checksum::{Algorithm, Checksum, Kind, Running};
+use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind, RunningChecksum};
 use minikv_model::object::etag::unquoted;
-use minikv_model::object::get_plan::AskedRange;
+use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::replica::is_tagged_replica;
-use minikv_model::object::replication::{Rule, rule_for};
+use minikv_model::object::replication::{BucketReplicationRule, rule_for};
 use parking_lot::Mutex;
 
-use super::failure::CarryError;
-use super::headers::Sent;
-use super::link::Link;
+use super::failure::ReplicateError;
+use super::headers::ReplicaHeaders;
+use super::link::ReplicationLink;
 use crate::ops::head_object::{FoundObject, find, permit};
 use crate::ops::version::{parts_of, tags_of};
 use crate::ops::{GetObject, ObjectHead, OpError, get_object};
 use crate::outbound::client::Outgoing;
-use crate::outbound::store::{Answer, Ask};
+use crate::outbound::store::{StoreRequest, StoreResponse};
 use crate::outbound::xml::escaped;
-use crate::store::Content;
+use crate::store::ContentBytes;
 
 /// Larger objects are sent in parts, so that a broken connection does not restart the whole
 /// transfer.
@@ -53,7 +53,7 @@ const MAX_TAGS: usize = 10;
 
 /// A version at the source.
 #[derive(Clone, Copy, Debug)]
-pub struct Source<'a> {
+pub struct VersionToReplicate<'a> {
     pub key: &'a str,
     /// The version ID that clients see.
     pub version: &'a str,
@@ -71,7 +71,7 @@ pub enum Cause<'a> {
 }
 
 impl Cause<'_> {
-    pub fn counts(self, rule: &Rule) -> bool {
+    pub fn counts(self, rule: &BucketReplicationRule) -> bool {
         match self {
             Cause::Change(change) => rule.since.is_before(change),
             Cause::Walk { is_asked } => is_asked || rule.has_existing == Some(true),
@@ -81,7 +81,7 @@ impl Cause<'_> {
 
 /// How a version is split into parts.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Cut {
+struct ReplicaPartPlan {
     /// The part numbers.
     numbers: Vec<u32>,
     /// If set, the parts are ranges of `OWN_PART` bytes. Otherwise they are the parts that the
@@ -89,20 +89,20 @@ struct Cut {
     is_own: bool,
 }
 
-impl Cut {
+impl ReplicaPartPlan {
     /// `parts` holds the version's part numbers, if any. Returns `None` if the version is sent in
     /// one piece.
-    fn of(parts: Vec<u32>, size: u64, checksum: Option<&Checksum>) -> Option<Cut> {
+    fn of(parts: Vec<u32>, size: u64, checksum: Option<&Checksum>) -> Option<ReplicaPartPlan> {
         if !parts.is_empty() {
-            return Some(Cut {
+            return Some(ReplicaPartPlan {
                 numbers: parts,
                 is_own: false,
             });
         }
         // Only some checksums can be verified when a version is assembled from ranges.
         let is_joined =
-            checksum.is_some_and(|sum| sum.algorithm.default_kind() == Kind::FullObject);
-        (size > LARGEST_PUT && is_joined).then(|| Cut {
+            checksum.is_some_and(|sum| sum.algorithm.default_kind() == ChecksumKind::FullObject);
+        (size > LARGEST_PUT && is_joined).then(|| ReplicaPartPlan {
             numbers: (1..=size.div_ceil(OWN_PART) as u32).collect(),
             is_own: true,
         })
@@ -112,9 +112,9 @@ impl Cut {
 /// A multipart upload at the destination.
 #[derive(Clone, Copy)]
 struct Upload<'a> {
-    source: Source<'a>,
+    source: VersionToReplicate<'a>,
     id: &'a str,
-    cut: &'a Cut,
+    cut: &'a ReplicaPartPlan,
     /// The object's size in bytes.
     size: u64,
     /// The object's checksum, if the upload was created with its algorithm. Every part then needs a checksum, too.
@@ -130,12 +130,12 @@ fn stretch(number: u32, size: u64) -> Range<u64> {
 /// The error that interrupted the local read while its data was being streamed to the destination.
 type Fault = Arc<Mutex<Option<KvError>>>;
 
-fn outgoing(content: Content, fault: Fault) -> Outgoing {
+fn outgoing(content: ContentBytes, fault: Fault) -> Outgoing {
     match content {
-        Content::Bytes(bytes) => Full::new(bytes)
+        ContentBytes::Bytes(bytes) => Full::new(bytes)
             .map_err(|never| match never {})
             .boxed_unsync(),
-        Content::Stream { first, rest, .. } => {
+        ContentBytes::Stream { first, rest, .. } => {
             let all = stream::once(async { Ok(first) }).chain(rest);
             let frames = all.map_ok(Frame::data).map_err(move |error: KvError| {
                 let told = io::Error::other(error.to_string());
@@ -147,8 +147,13 @@ fn outgoing(content: Content, fault: Fault) -> Outgoing {
     }
 }
 
-impl Link {
-    async fn stream(&self, ask: Ask, content: Content, key: &str) -> Result<Answer, CarryError> {
+impl ReplicationLink {
+    async fn stream(
+        &self,
+        ask: StoreRequest,
+        content: ContentBytes,
+        key: &str,
+    ) -> Result<StoreResponse, ReplicateError> {
         let (len, fault) = (content.len(), Fault::default());
         let body = outgoing(content, fault.clone());
         let sent = self.ask(ask.stream(body, len)).await;
@@ -159,7 +164,7 @@ impl Link {
         }
     }
 
-    fn get(&self, source: Source<'_>) -> GetObject {
+    fn get(&self, source: VersionToReplicate<'_>) -> GetObject {
         GetObject {
             bucket: self.bucket_ref(),
             key: source.key.to_owned(),
@@ -169,7 +174,11 @@ impl Link {
     }
 
     /// Sends a version if a rule matches it. Returns whether it was sent.
-    pub async fn send(&self, source: Source<'_>, cause: Cause<'_>) -> Result<bool, CarryError> {
+    pub async fn send(
+        &self,
+        source: VersionToReplicate<'_>,
+        cause: Cause<'_>,
+    ) -> Result<bool, ReplicateError> {
         let (asked, reader) = (self.get(source), self.reader());
         let access = permit(&self.ctx, &reader, &asked).await?;
         let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked).await?;
@@ -197,7 +206,7 @@ impl Link {
             .storage_class
             .as_deref()
             .or(head.record.labels.special_class());
-        let mut sent = Sent {
+        let mut sent = ReplicaHeaders {
             record: &head.record,
             tags: &tags,
             lock,
@@ -207,14 +216,14 @@ impl Link {
         };
         let parts = parts_of(&access.bucket, &version).await?;
         let parts = parts.iter().map(|part| part.number).collect();
-        let cut = Cut::of(parts, head.size, head.record.checksum.as_ref());
+        let cut = ReplicaPartPlan::of(parts, head.size, head.record.checksum.as_ref());
         loop {
             let headers = sent.headers(self.ctx.now_ms());
             let done = match &cut {
                 None => self.put(source, &head, headers).await,
                 Some(cut) => self.upload(source, &head, headers, cut).await,
             };
-            let Err(CarryError::Store(error)) = &done else {
+            let Err(ReplicateError::Store(error)) = &done else {
                 return done.map(|()| true);
             };
             match (error.code(), sent.storage_class) {
@@ -234,12 +243,12 @@ impl Link {
 
     async fn put(
         &self,
-        source: Source<'_>,
+        source: VersionToReplicate<'_>,
         head: &ObjectHead,
         headers: HeaderMap,
-    ) -> Result<(), CarryError> {
+    ) -> Result<(), ReplicateError> {
         let found = get_object(&self.ctx, &self.reader(), self.get(source)).await?;
-        let mut ask = Ask::key(Method::PUT, &self.to.bucket, source.key).headers(headers);
+        let mut ask = StoreRequest::key(Method::PUT, &self.to.bucket, source.key).headers(headers);
         if let Some(sum) = &head.record.checksum {
             ask = ask.header(sum.algorithm.header(), &sum.text());
         }
@@ -249,12 +258,12 @@ impl Link {
 
     async fn upload(
         &self,
-        source: Source<'_>,
+        source: VersionToReplicate<'_>,
         head: &ObjectHead,
         headers: HeaderMap,
-        cut: &Cut,
-    ) -> Result<(), CarryError> {
-        let ask = |method| Ask::key(method, &self.to.bucket, source.key);
+        cut: &ReplicaPartPlan,
+    ) -> Result<(), ReplicateError> {
+        let ask = |method| StoreRequest::key(method, &self.to.bucket, source.key);
         let create = |checksum: Option<&Checksum>| {
             let create = ask(Method::POST)
                 .query("uploads", "")
@@ -303,8 +312,8 @@ impl Link {
         done
     }
 
-    async fn send_parts(&self, upload: Upload<'_>) -> Result<(), CarryError> {
-        let mut parts: Vec<BoxFuture<'_, Result<String, CarryError>>> = Vec::new();
+    async fn send_parts(&self, upload: Upload<'_>) -> Result<(), ReplicateError> {
+        let mut parts: Vec<BoxFuture<'_, Result<String, ReplicateError>>> = Vec::new();
         for number in &upload.cut.numbers {
             parts.push(Box::pin(self.part(upload, *number)));
         }
@@ -313,7 +322,7 @@ impl Link {
             "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{}</CompleteMultipartUpload>",
             parts.concat()
         );
-        let mut end = Ask::key(Method::POST, &self.to.bucket, upload.source.key)
+        let mut end = StoreRequest::key(Method::POST, &self.to.bucket, upload.source.key)
             .query("uploadId", upload.id)
             .xml(list);
         if let Some(sum) = upload.checksum {
@@ -326,11 +335,11 @@ impl Link {
     }
 
     /// Sends a part and returns its entry for the part list.
-    async fn part(&self, upload: Upload<'_>, number: u32) -> Result<String, CarryError> {
+    async fn part(&self, upload: Upload<'_>, number: u32) -> Result<String, ReplicateError> {
         let mut backoff = self.store.policy().backoff();
         loop {
             let done = self.try_part(upload, number).await;
-            match done.as_ref().err().and_then(CarryError::transient) {
+            match done.as_ref().err().and_then(ReplicateError::transient) {
                 Some(cause) if backoff.retry(cause).await => {}
                 _ => return done,
             }
@@ -340,14 +349,14 @@ impl Link {
     /// Reads a part only to compute its checksum, which must be known before the part is sent.
     async fn checksum_of(
         &self,
-        content: Content,
+        content: ContentBytes,
         algorithm: Algorithm,
         key: &str,
-    ) -> Result<Vec<u8>, CarryError> {
-        let mut running = Running::new(algorithm);
+    ) -> Result<Vec<u8>, ReplicateError> {
+        let mut running = RunningChecksum::new(algorithm);
         match content {
-            Content::Bytes(bytes) => running.update(&bytes),
-            Content::Stream {
+            ContentBytes::Bytes(bytes) => running.update(&bytes),
+            ContentBytes::Stream {
                 first, mut rest, ..
             } => {
                 running.update(&first);
@@ -360,14 +369,14 @@ impl Link {
         Ok(running.finish())
     }
 
-    async fn try_part(&self, upload: Upload<'_>, number: u32) -> Result<String, CarryError> {
+    async fn try_part(&self, upload: Upload<'_>, number: u32) -> Result<String, ReplicateError> {
         let key = upload.source.key;
         let mut asked = self.get(upload.source);
         match upload.cut.is_own {
             false => asked.part = Some(number),
             true => {
                 let bytes = stretch(number, upload.size);
-                asked.range = Some(AskedRange::FromTo(bytes.start, bytes.end - 1));
+                asked.range = Some(RequestedRange::FromTo(bytes.start, bytes.end - 1));
             }
         }
         let reader = self.reader();
@@ -381,7 +390,7 @@ impl Link {
                 BASE64.encode(sum)
             }
         };
-        let mut ask = Ask::key(Method::PUT, &self.to.bucket, key)
+        let mut ask = StoreRequest::key(Method::PUT, &self.to.bucket, key)
             .query("partNumber", &number.to_string())
             .query("uploadId", upload.id);
         let mut line = format!("<Part><PartNumber>{number}</PartNumber>");
@@ -411,12 +420,12 @@ mod tests {
         let crc = Checksum::full(Algorithm::Crc64Nvme, vec![0; 8]);
         let sha = Checksum::full(Algorithm::Sha256, vec![0; 32]);
         let large = LARGEST_PUT + 1;
-        let theirs = Cut::of(vec![1, 5], 5, Some(&crc)).unwrap();
+        let theirs = ReplicaPartPlan::of(vec![1, 5], 5, Some(&crc)).unwrap();
         assert_eq!((theirs.numbers, theirs.is_own), (vec![1, 5], false));
-        assert_eq!(Cut::of(vec![], LARGEST_PUT, Some(&crc)), None);
+        assert_eq!(ReplicaPartPlan::of(vec![], LARGEST_PUT, Some(&crc)), None);
         // Splitting would make its checksum unverifiable.
-        assert_eq!(Cut::of(vec![], large, Some(&sha)), None);
-        let own = Cut::of(vec![], large, Some(&crc)).unwrap();
+        assert_eq!(ReplicaPartPlan::of(vec![], large, Some(&sha)), None);
+        let own = ReplicaPartPlan::of(vec![], large, Some(&crc)).unwrap();
         assert!(own.is_own);
         assert_eq!(own.numbers, [1, 2, 3, 4, 5]);
         let stretches: Vec<Range<u64>> = own

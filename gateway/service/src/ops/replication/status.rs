@@ -6,9 +6,9 @@ use minikv_model::object::dates::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::carrier::wants;
 use super::report::{self, FailedVersion, Report, Resync};
-use super::runner::{Wanted, wanted};
+use super::runner::{LinkSpec, wanted};
+use super::worker::wants;
 use crate::ops::OpContext;
 use crate::outbound::progress;
 use crate::tenancy::identity::change::ChangeError;
@@ -54,7 +54,7 @@ pub async fn links(ctx: &OpContext) -> Result<Vec<LinkLine>, ChangeError> {
     Ok(lines)
 }
 
-async fn line(ctx: &OpContext, name: &str, wanted: &Wanted) -> Result<LinkLine, ChangeError> {
+async fn line(ctx: &OpContext, name: &str, wanted: &LinkSpec) -> Result<LinkLine, ChangeError> {
     let kv = ctx.outbound().kv();
     let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
     let report = row
@@ -89,8 +89,8 @@ async fn line(ctx: &OpContext, name: &str, wanted: &Wanted) -> Result<LinkLine, 
 /// Returns the number of pending changes and the time of the oldest.
 async fn waiting(
     kv: &Kv,
-    wanted: &Wanted,
-    progress: &progress::Progress,
+    wanted: &LinkSpec,
+    progress: &progress::DeliveryProgress,
 ) -> Result<(u64, Option<u64>), ChangeError> {
     let filter = ChangeFilter {
         bucket: Some(wanted.bucket.id),

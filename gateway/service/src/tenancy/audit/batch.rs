@@ -48,14 +48,14 @@ impl Name {
 
 /// The chain position that a node's next object links to.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Link {
+pub struct ChainLink {
     pub sequence: u64,
     /// SHA-256 of the whole object, in hexadecimal. Empty before the first one.
     pub hash: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Head {
+pub struct AuditBatchHeader {
     format: u32,
     pub sequence: u64,
     pub previous: String,
@@ -86,8 +86,8 @@ impl Packed {
     }
 
     /// Returns the object, and the link for the next one.
-    pub fn seal(&self, after: &Link) -> (Bytes, Link) {
-        let head = Head {
+    pub fn seal(&self, after: &ChainLink) -> (Bytes, ChainLink) {
+        let head = AuditBatchHeader {
             format: FORMAT,
             sequence: after.sequence + 1,
             previous: after.hash.clone(),
@@ -96,7 +96,7 @@ impl Packed {
         let mut object = serde_json::to_vec(&head).unwrap_or_default();
         object.push(b'\n');
         object.extend_from_slice(&self.bytes);
-        let link = Link {
+        let link = ChainLink {
             sequence: head.sequence,
             hash: hash(&object),
         };
@@ -109,9 +109,9 @@ fn hash(object: &[u8]) -> String {
 }
 
 /// Reads an object's header and link, without its lines.
-pub fn open(object: &[u8]) -> Result<(Head, Link), Unreadable> {
+pub fn open(object: &[u8]) -> Result<(AuditBatchHeader, ChainLink), Unreadable> {
     let (head, _) = split(object)?;
-    let link = Link {
+    let link = ChainLink {
         sequence: head.sequence,
         hash: hash(object),
     };
@@ -129,10 +129,10 @@ pub fn lines(object: &[u8]) -> Result<String, Unreadable> {
     Ok(text)
 }
 
-fn split(object: &[u8]) -> Result<(Head, &[u8]), Unreadable> {
+fn split(object: &[u8]) -> Result<(AuditBatchHeader, &[u8]), Unreadable> {
     let end = object.iter().position(|byte| *byte == b'\n');
     let end = end.ok_or_else(|| Unreadable("it has no header".to_owned()))?;
-    let head: Head =
+    let head: AuditBatchHeader =
         serde_json::from_slice(&object[..end]).map_err(|cause| Unreadable(cause.to_string()))?;
     if head.format != FORMAT {
         let why = format!(
@@ -153,7 +153,7 @@ mod tests {
     fn batch_round_trips_and_links_to_its_predecessor() {
         let text = "{\"a\":1}\n{\"a\":2}\n";
         let packed = Packed::new(text.as_bytes()).unwrap();
-        let (first, link) = packed.seal(&Link::default());
+        let (first, link) = packed.seal(&ChainLink::default());
         let (second, _) = packed.seal(&link);
         assert_eq!(lines(&first).unwrap(), text);
         assert_eq!(open(&first).unwrap().1, link);

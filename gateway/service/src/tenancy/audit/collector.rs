@@ -10,7 +10,7 @@ use super::Audit;
 use super::batch::Packed;
 use super::journal::Journal;
 use super::record::Lines;
-use super::writer::Batch;
+use super::writer::AuditBatch;
 
 /// A killed process loses the records of up to this interval.
 const TICK: Duration = Duration::from_millis(100);
@@ -58,7 +58,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
             let mut all = inner.closed.lock();
             let refused = match closed {
                 Ok(_) if lines.records() == 0 => None,
-                Ok(packed) => all.push(Batch { at_ms, packed }),
+                Ok(packed) => all.push(AuditBatch { at_ms, packed }),
                 Err(_) => Some(lines.records()),
             };
             if let Some(records) = refused {

@@ -37,13 +37,13 @@ use minikv_base::env::{clock, task};
 use minikv_cluster::kv::Kv;
 use parking_lot::Mutex;
 use record::Lines;
-use retention::Keep;
+use retention::AuditRetention;
 use tokio::sync::Notify;
-use writer::Closed;
+use writer::BatchQueue;
 
-use crate::store::{Bucket, CreateBucket, CreateBucketError, KvError, Store, Versioning};
+use crate::store::{Bucket, CreateBucket, CreateBucketError, GatewayStore, KvError, Versioning};
 
-/// The bucket that stores the trail. No request can name it, and `ops::door` denies all access to
+/// The bucket that stores the trail. No request can name it, and `ops::authorize` denies all access to
 /// it.
 pub const BUCKET: &str = ".minikv.audit";
 /// Owns that bucket, so that it counts toward no tenant's usage.
@@ -52,7 +52,7 @@ const TENANT: &str = ".minikv";
 const MAX_WAITING: usize = 32_768;
 
 /// Writes the records of a request. Runs after the response.
-type Telling = Box<dyn FnOnce(&mut Lines) + Send>;
+type DeferredRecords = Box<dyn FnOnce(&mut Lines) + Send>;
 
 /// A handle for adding to and reading the trail. Cheap to clone.
 #[derive(Clone)]
@@ -61,13 +61,13 @@ pub struct Audit {
 }
 
 struct Inner {
-    store: Store,
+    store: GatewayStore,
     /// The node's ID in records and object keys.
     node: u64,
-    waiting: Mutex<Vec<Telling>>,
+    waiting: Mutex<Vec<DeferredRecords>>,
     came: Notify,
     /// Batches that the collector has closed, oldest first.
-    closed: Mutex<Closed>,
+    closed: Mutex<BatchQueue>,
     is_closed: Notify,
     stopping: AtomicBool,
     lost: AtomicU64,
@@ -76,7 +76,12 @@ struct Inner {
 
 impl Audit {
     /// `data_dir` holds the records that are not in the store yet. A gateway has no data directory.
-    pub fn start(store: Store, node: u64, data_dir: Option<&Path>, keep: Keep) -> Audit {
+    pub fn start(
+        store: GatewayStore,
+        node: u64,
+        data_dir: Option<&Path>,
+        keep: AuditRetention,
+    ) -> Audit {
         let (journal, left) = Journal::open(data_dir);
         let audit = Audit {
             inner: Arc::new(Inner {
@@ -84,7 +89,7 @@ impl Audit {
                 node,
                 waiting: Mutex::default(),
                 came: Notify::new(),
-                closed: Mutex::new(Closed::from(left)),
+                closed: Mutex::new(BatchQueue::from(left)),
                 is_closed: Notify::new(),
                 stopping: AtomicBool::new(false),
                 lost: AtomicU64::new(0),

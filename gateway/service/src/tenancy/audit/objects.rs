@@ -4,11 +4,12 @@ use bytes::Bytes;
 
 use super::batch::Name;
 use crate::store::{
-    Bucket, Conditions, KvError, ListItem, ListRequest, NewContent, NewVersion, Store, Version,
+    Bucket, Conditions, GatewayStore, KvError, ListItem, ListRequest, NewContent, NewVersion,
+    Version,
 };
 
 pub async fn put(
-    store: &Store,
+    store: &GatewayStore,
     bucket: &Bucket,
     key: Bytes,
     object: Bytes,
@@ -34,14 +35,14 @@ pub async fn put(
         .map(drop)
 }
 
-pub async fn read(store: &Store, version: &Version) -> Result<Bytes, KvError> {
+pub async fn read(store: &GatewayStore, version: &Version) -> Result<Bytes, KvError> {
     let content = store.fetch(version, 0..version.new.size).await?;
     content.collect().await
 }
 
 /// A page of the bucket's objects in key order. Empty at the end of the bucket.
 pub async fn page(
-    store: &Store,
+    store: &GatewayStore,
     bucket: &Bucket,
     after: Bytes,
     max: u32,
@@ -67,7 +68,7 @@ const STEP: usize = 4_000;
 
 /// Reads the trail backward. Searches usually want recent records, and the trail may span years.
 pub struct Backwards<'a> {
-    store: &'a Store,
+    store: &'a GatewayStore,
     bucket: &'a Bucket,
     now_ms: u64,
     /// Objects at or after this time have been returned.
@@ -76,7 +77,7 @@ pub struct Backwards<'a> {
 }
 
 impl<'a> Backwards<'a> {
-    pub fn new(store: &'a Store, bucket: &'a Bucket, now_ms: u64) -> Backwards<'a> {
+    pub fn new(store: &'a GatewayStore, bucket: &'a Bucket, now_ms: u64) -> Backwards<'a> {
         Backwards {
             store,
             bucket,

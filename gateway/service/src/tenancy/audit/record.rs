@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use minikv_base::ids::TenantId;
 use minikv_model::auth::access_key::beginning;
-use minikv_model::auth::principal::{Principal, Role, account_number};
+use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 use minikv_model::object::dates;
 use serde::Serialize;
 use serde_json::Value;
@@ -266,12 +266,12 @@ fn field(out: &mut Vec<u8>, name: &str, value: &str) {
 
 impl Identity {
     fn of(caller: &Principal, user_name: Option<&str>) -> Identity {
-        if caller.role == Role::Nobody {
+        if caller.role == PrincipalRole::Nobody {
             return Identity::unproven(None);
         }
         let identity = UserIdentity {
             kind: match caller.role {
-                Role::Root => "Root",
+                PrincipalRole::Root => "Root",
                 _ => "IAMUser",
             },
             principal_id: caller.canonical_id(),

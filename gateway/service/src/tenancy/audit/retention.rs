@@ -8,24 +8,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_base::jobs::{Progress, Schedule};
+use minikv_base::jobs::{JobProgress, Schedule};
 
 use super::Audit;
-use super::batch::{self, Link, Name};
+use super::batch::{self, ChainLink, Name};
 use super::objects::{page, put, read};
-use crate::store::{Bucket, Conditions, KvError, Refusal, Store, Version, VersionSelector};
+use crate::store::{Bucket, Conditions, GatewayStore, KvError, Refusal, Version, VersionSelector};
 
 const INTERVAL: Duration = Duration::from_secs(600);
 const DAY_MS: u64 = 86_400_000;
 
 /// How much of the trail is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Keep {
+pub struct AuditRetention {
     pub days: u64,
     pub bytes: u64,
 }
 
-pub(super) fn start(audit: Audit, keep: Keep) {
+pub(super) fn start(audit: Audit, keep: AuditRetention) {
     let jobs = audit.inner.store.kv().jobs().clone();
     jobs.spawn("audit-retention", Schedule::every(INTERVAL), move || {
         let audit = audit.clone();
@@ -34,7 +34,7 @@ pub(super) fn start(audit: Audit, keep: Keep) {
                 // A rejection means that another node is doing the same work.
                 Ok(())
                 | Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => {
-                    Ok(Progress::Idle)
+                    Ok(JobProgress::Idle)
                 }
                 Err(error) => Err(error.into()),
             }
@@ -42,7 +42,7 @@ pub(super) fn start(audit: Audit, keep: Keep) {
     });
 }
 
-pub(super) async fn tidy(audit: &Audit, keep: Keep) -> Result<(), KvError> {
+pub(super) async fn tidy(audit: &Audit, keep: AuditRetention) -> Result<(), KvError> {
     let store = &audit.inner.store;
     let Some(bucket) = audit.bucket().await? else {
         return Ok(());
@@ -91,19 +91,23 @@ fn begin_key(node: u64) -> Bytes {
 }
 
 /// The link that a node's oldest remaining object continues from.
-pub(super) async fn begin(store: &Store, bucket: &Bucket, node: u64) -> Result<Link, KvError> {
+pub(super) async fn begin(
+    store: &GatewayStore,
+    bucket: &Bucket,
+    node: u64,
+) -> Result<ChainLink, KvError> {
     Ok(find_begin(store, bucket, node).await?.0)
 }
 
 async fn find_begin(
-    store: &Store,
+    store: &GatewayStore,
     bucket: &Bucket,
     node: u64,
-) -> Result<(Link, Option<String>), KvError> {
+) -> Result<(ChainLink, Option<String>), KvError> {
     let key = begin_key(node);
     let found = store.version(bucket, &key, &VersionSelector::Current);
     let Some(version) = found.await? else {
-        return Ok((Link::default(), None));
+        return Ok((ChainLink::default(), None));
     };
     let text = read(store, &version).await?;
     let link = serde_json::from_slice(&text);
@@ -111,7 +115,12 @@ async fn find_begin(
     Ok((link, Some(version.new.etag)))
 }
 
-async fn move_begin(store: &Store, bucket: &Bucket, node: u64, to: &Link) -> Result<(), KvError> {
+async fn move_begin(
+    store: &GatewayStore,
+    bucket: &Bucket,
+    node: u64,
+    to: &ChainLink,
+) -> Result<(), KvError> {
     let (is, etag) = find_begin(store, bucket, node).await?;
     if is.sequence >= to.sequence {
         return Ok(());

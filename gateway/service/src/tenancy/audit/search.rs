@@ -151,13 +151,13 @@ pub fn seen_by(account: &str, mut record: Value) -> Option<Value> {
 
 /// Which records are shown, and to whom.
 #[derive(Clone, Copy)]
-struct Sight<'a> {
+struct RecordFilter<'a> {
     search: &'a Search,
     /// If set, only this tenant's records are shown.
     account: Option<&'a str>,
 }
 
-impl Sight<'_> {
+impl RecordFilter<'_> {
     /// Hidden fields are not searched either.
     fn shown(&self, record: Value) -> Option<Value> {
         let record = match self.account {
@@ -172,7 +172,7 @@ impl Audit {
     /// `only`: restricts the results to what this tenant's administrators may see.
     pub async fn search(&self, search: &Search, only: Option<TenantId>) -> Result<Found, KvError> {
         let account = only.map(account_number);
-        let sight = Sight {
+        let sight = RecordFilter {
             search,
             account: account.as_deref(),
         };
@@ -209,7 +209,7 @@ impl Audit {
     async fn newest(
         &self,
         bucket: &Bucket,
-        sight: Sight<'_>,
+        sight: RecordFilter<'_>,
         last: usize,
     ) -> Result<Found, KvError> {
         let mut found = Found::default();
@@ -237,7 +237,7 @@ impl Audit {
     async fn records(
         &self,
         versions: Vec<Version>,
-        sight: Sight<'_>,
+        sight: RecordFilter<'_>,
     ) -> Result<Vec<Value>, KvError> {
         let is_over = |name| sight.search.is_over(name);
         let objects = versions
@@ -315,7 +315,7 @@ mod tests {
                 user: user.map(str::to_owned),
                 ..Search::default()
             };
-            let sight = Sight {
+            let sight = RecordFilter {
                 search: &search,
                 account: Some("7"),
             };

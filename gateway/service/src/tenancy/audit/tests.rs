@@ -5,7 +5,7 @@ use minikv_base::env::Env;
 use minikv_cluster::kv::Credentials;
 use minikv_node::{Limits, Node, NodeOptions};
 
-use super::batch::{Link, Name, Packed};
+use super::batch::{ChainLink, Name, Packed};
 use super::objects::Backwards;
 use super::search::Search;
 use super::*;
@@ -37,11 +37,11 @@ impl World {
     /// Simulates a process that adds one record and exits, which produces one object.
     async fn record(&self, what: &'static str) -> Audit {
         clock::sleep(Duration::from_millis(2)).await;
-        let keep = Keep {
+        let keep = AuditRetention {
             days: 1,
             bytes: 1 << 30,
         };
-        let store = Store::local(self.node.kv());
+        let store = GatewayStore::local(self.node.kv());
         let audit = Audit::start(store, self.node.id(), Some(self.dir.path()), keep);
         let now = audit.now_ms();
         audit.note(move |lines| lines.add_missing(now, what, 1));
@@ -86,7 +86,7 @@ async fn retention_removes_old_records_and_keeps_the_chain_intact() {
     let audit = world.record("three").await;
     // Enough space for the newest object only.
     let bytes = objects(&audit).await[2].new.size;
-    let keep = Keep { days: 1, bytes };
+    let keep = AuditRetention { days: 1, bytes };
     retention::tidy(&audit, keep).await.unwrap();
     let audit = world.record("four").await;
     let left = audit
@@ -130,7 +130,7 @@ async fn node_continues_its_chain_however_old_its_last_object_is() {
     let kv = world.node.kv();
     let removed = kv.delete(&bucket, first.key, VersionSelector::Current, anyway());
     removed.await.unwrap();
-    let mut link = Link::default();
+    let mut link = ChainLink::default();
     for hour in (0..30).rev() {
         let (object, next) = Packed::new(b"{}\n").unwrap().seal(&link);
         let name = Name {
@@ -164,7 +164,7 @@ async fn chain_continues_after_all_its_objects_expired() {
     let world = World::start().await;
     world.record("one").await;
     let audit = world.record("two").await;
-    let nothing = Keep { days: 1, bytes: 0 };
+    let nothing = AuditRetention { days: 1, bytes: 0 };
     retention::tidy(&audit, nothing).await.unwrap();
     for what in ["three", "four"] {
         world.record(what).await;

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Audit;
-use super::batch::{self, Head, Link, Name};
+use super::batch::{self, AuditBatchHeader, ChainLink, Name};
 use super::objects::{page, read};
 use super::retention::begin;
 use crate::store::KvError;
@@ -97,11 +97,11 @@ impl Audit {
 struct Chain {
     /// Objects up to this sequence number may have been removed by retention.
     begin: u64,
-    last: Link,
+    last: ChainLink,
 }
 
 impl Chain {
-    fn after(begin: Link) -> Chain {
+    fn after(begin: ChainLink) -> Chain {
         Chain {
             begin: begin.sequence,
             last: begin,
@@ -109,7 +109,7 @@ impl Chain {
     }
 
     /// Returns the problem between the previous object and this one, if any.
-    fn check(&mut self, head: &Head, link: Link) -> Option<String> {
+    fn check(&mut self, head: &AuditBatchHeader, link: ChainLink) -> Option<String> {
         if head.sequence <= self.begin {
             return None;
         }
@@ -135,8 +135,8 @@ mod tests {
     use super::*;
     use crate::tenancy::audit::batch::Packed;
 
-    fn objects(count: usize) -> Vec<(Head, Link)> {
-        let mut link = Link::default();
+    fn objects(count: usize) -> Vec<(AuditBatchHeader, ChainLink)> {
+        let mut link = ChainLink::default();
         let sealed = (0..count).map(|number| {
             let packed = Packed::new(format!("{{\"n\":{number}}}\n").as_bytes()).unwrap();
             let (object, next) = packed.seal(&link);
@@ -146,25 +146,29 @@ mod tests {
         sealed.collect()
     }
 
-    fn problems(objects: &[(Head, Link)], begin: Link) -> Vec<String> {
+    fn problems(objects: &[(AuditBatchHeader, ChainLink)], begin: ChainLink) -> Vec<String> {
         let mut chain = Chain::after(begin);
-        let check = |(head, link): &(Head, Link)| chain.check(head, link.clone());
+        let check = |(head, link): &(AuditBatchHeader, ChainLink)| chain.check(head, link.clone());
         objects.iter().filter_map(check).collect()
     }
 
     #[test]
     fn missing_and_modified_objects_are_detected() {
         let whole = objects(5);
-        assert!(problems(&whole, Link::default()).is_empty());
+        assert!(problems(&whole, ChainLink::default()).is_empty());
         let mut cut = whole.clone();
         cut.drain(1..3);
         let said = ["objects before it are missing: 2"];
-        assert_eq!(problems(&cut, Link::default()), said);
-        assert_eq!(problems(&whole[2..], Link::default()), said, "a beginning");
+        assert_eq!(problems(&cut, ChainLink::default()), said);
+        assert_eq!(
+            problems(&whole[2..], ChainLink::default()),
+            said,
+            "a beginning"
+        );
         let mut changed = whole.clone();
         changed[2].1.hash = "another".to_owned();
         let said = ["the object before it was changed"];
-        assert_eq!(problems(&changed, Link::default()), said);
+        assert_eq!(problems(&changed, ChainLink::default()), said);
     }
 
     /// Retention removes old objects, and the chain then starts later.

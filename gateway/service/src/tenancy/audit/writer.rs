@@ -10,47 +10,47 @@ use std::time::Duration;
 use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
 
-use super::batch::{self, Link, Name, Packed};
+use super::batch::{self, ChainLink, Name, Packed};
 use super::journal::{Journal, Leftover};
 use super::objects::{Backwards, put, read};
 use super::retention::begin;
 use super::{Audit, own_bucket};
-use crate::store::{Bucket, Conditions, KvError, Store, Version, VersionSelector};
+use crate::store::{Bucket, Conditions, GatewayStore, KvError, Version, VersionSelector};
 
 /// Maximum compressed bytes queued while the store is not accepting writes: a few hundred thousand
 /// records.
 const MAX_BYTES: usize = 16 << 20;
 const RETRY: Duration = Duration::from_secs(1);
 
-pub struct Batch {
+pub struct AuditBatch {
     pub at_ms: u64,
     pub packed: Packed,
 }
 
 /// Batches that are not in the store yet.
 #[derive(Default)]
-pub struct Closed {
-    batches: VecDeque<Arc<Batch>>,
+pub struct BatchQueue {
+    batches: VecDeque<Arc<AuditBatch>>,
     bytes: usize,
     last_ms: u64,
     has_ended: bool,
 }
 
-impl From<Vec<Leftover>> for Closed {
-    fn from(left: Vec<Leftover>) -> Closed {
-        let mut closed = Closed::default();
+impl From<Vec<Leftover>> for BatchQueue {
+    fn from(left: Vec<Leftover>) -> BatchQueue {
+        let mut closed = BatchQueue::default();
         for Leftover { at_ms, text } in left {
             if let Ok(packed) = Packed::new(&text) {
-                closed.push(Batch { at_ms, packed });
+                closed.push(AuditBatch { at_ms, packed });
             }
         }
         closed
     }
 }
 
-impl Closed {
+impl BatchQueue {
     /// If the queue is full, drops the batch and returns its number of records.
-    pub fn push(&mut self, batch: Batch) -> Option<u64> {
+    pub fn push(&mut self, batch: AuditBatch) -> Option<u64> {
         self.last_ms = self.last_ms.max(batch.at_ms);
         if self.bytes + batch.packed.size() > MAX_BYTES {
             return Some(batch.packed.records);
@@ -74,7 +74,7 @@ impl Closed {
         self.has_ended && self.batches.is_empty()
     }
 
-    fn first(&self) -> Option<Arc<Batch>> {
+    fn first(&self) -> Option<Arc<AuditBatch>> {
         self.batches.front().cloned()
     }
 
@@ -116,10 +116,10 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
 #[derive(Default)]
 struct End {
     name: Option<Name>,
-    link: Link,
+    link: ChainLink,
 }
 
-async fn write(audit: &Audit, chain: &mut Option<End>, batch: &Batch) -> Result<(), KvError> {
+async fn write(audit: &Audit, chain: &mut Option<End>, batch: &AuditBatch) -> Result<(), KvError> {
     let store = &audit.inner.store;
     let bucket = own_bucket(store.kv()).await?;
     let end = match chain {
@@ -158,7 +158,12 @@ async fn write(audit: &Audit, chain: &mut Option<End>, batch: &Batch) -> Result<
 }
 
 /// Where the chain of a node ends.
-async fn find_end(store: &Store, bucket: &Bucket, node: u64, now_ms: u64) -> Result<End, KvError> {
+async fn find_end(
+    store: &GatewayStore,
+    bucket: &Bucket,
+    node: u64,
+    now_ms: u64,
+) -> Result<End, KvError> {
     // Each start of a gateway has its own node ID.
     if NodeId(node).is_gateway() {
         return Ok(End::default());

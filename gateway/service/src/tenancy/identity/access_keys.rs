@@ -10,7 +10,8 @@ use minikv_model::config::users::is_access_key;
 use secrecy::{ExposeSecret, SecretString};
 
 use super::change::{
-    ChangeError, Life, Planned, UserRef, bad_name, dialect_for, managed_key, managed_user, parse,
+    ChangeError, Planned, StatusChange, UserRef, bad_name, dialect_for, managed_key, managed_user,
+    parse,
 };
 use super::rights::Rights;
 use super::sealed::Sealed;
@@ -42,7 +43,7 @@ pub struct KeyChange<'a> {
 }
 
 /// A new key. This is the only time its secret is returned.
-pub struct MadeKey {
+pub struct CreatedKey {
     pub access_key: String,
     pub secret_key: SecretString,
 }
@@ -59,7 +60,7 @@ impl Identities {
         by: Rights<'_>,
         who: UserRef<'_>,
         new: NewKey<'_>,
-    ) -> Result<MadeKey, ChangeError> {
+    ) -> Result<CreatedKey, ChangeError> {
         let access_key = match new.access_key {
             Some(chosen) if !is_access_key(chosen) => {
                 return Err(bad_name(("an access key", 3), chosen));
@@ -116,7 +117,7 @@ impl Identities {
             Ok(Ok((change, ())))
         };
         self.kv.change_identity(plan).await?;
-        Ok(MadeKey {
+        Ok(CreatedKey {
             access_key,
             secret_key,
         })
@@ -126,15 +127,17 @@ impl Identities {
         &self,
         by: Rights<'_>,
         access_key: &str,
-        life: Life,
+        life: StatusChange,
     ) -> Result<(), ChangeError> {
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let mut key = settled!(managed_key(view, by, access_key)?);
-            key.enabled = life == Life::Enable;
+            key.enabled = life == StatusChange::Enable;
             let at = rows::access_key(access_key);
             let change = match life {
-                Life::Delete => IdentityChange::Delete(at),
-                Life::Enable | Life::Disable => IdentityChange::Put(at, rows::encode(&key)),
+                StatusChange::Delete => IdentityChange::Delete(at),
+                StatusChange::Enable | StatusChange::Disable => {
+                    IdentityChange::Put(at, rows::encode(&key))
+                }
             };
             Ok(Ok((change, ())))
         };
@@ -146,14 +149,14 @@ impl Identities {
         &self,
         by: Rights<'_>,
         access_key: &str,
-    ) -> Result<MadeKey, ChangeError> {
+    ) -> Result<CreatedKey, ChangeError> {
         let secret_key = draw_secret();
         let change = KeyChange {
             secret_key: Some(secret_key.clone()),
             ..KeyChange::default()
         };
         self.edit_key(by, access_key, change).await?;
-        Ok(MadeKey {
+        Ok(CreatedKey {
             access_key: access_key.to_owned(),
             secret_key,
         })

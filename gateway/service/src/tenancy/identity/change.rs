@@ -45,19 +45,19 @@ pub struct UserRef<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Life {
+pub enum StatusChange {
     Enable,
     Disable,
     Delete,
 }
 
-impl Life {
+impl StatusChange {
     /// The action as a past participle, for messages.
     pub fn word(self) -> &'static str {
         match self {
-            Life::Enable => "enabled",
-            Life::Disable => "disabled",
-            Life::Delete => "deleted",
+            StatusChange::Enable => "enabled",
+            StatusChange::Disable => "disabled",
+            StatusChange::Delete => "deleted",
         }
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_base::jobs::{Progress, Schedule};
+use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_model::auth::access_key::KeyStore;
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use super::rows;
-use crate::store::{Conditions, KvError, Refusal, Store, VersionSelector};
+use crate::store::{Conditions, GatewayStore, KvError, Refusal, VersionSelector};
 use crate::tenancy::audit::{self, objects};
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ type Days = BTreeMap<String, u64>;
 /// See the module documentation. Cheap to clone.
 #[derive(Clone)]
 pub struct LastUsed {
-    store: Store,
+    store: GatewayStore,
     keys: Arc<KeyStore>,
     /// Uses that this node has seen but not yet written.
     pub(super) seen: Arc<Mutex<Days>>,
@@ -49,7 +49,7 @@ pub struct LastUsed {
 
 impl LastUsed {
     /// Starts a job that writes new uses every minute.
-    pub fn start(store: Store, keys: Arc<KeyStore>) -> LastUsed {
+    pub fn start(store: GatewayStore, keys: Arc<KeyStore>) -> LastUsed {
         let last_used = LastUsed::new(store, keys);
         let writer = last_used.clone();
         let jobs = last_used.store.kv().jobs();
@@ -57,13 +57,13 @@ impl LastUsed {
             let writer = writer.clone();
             async move {
                 writer.write().await?;
-                Ok(Progress::Idle)
+                Ok(JobProgress::Idle)
             }
         });
         last_used
     }
 
-    pub(super) fn new(store: Store, keys: Arc<KeyStore>) -> LastUsed {
+    pub(super) fn new(store: GatewayStore, keys: Arc<KeyStore>) -> LastUsed {
         LastUsed {
             store,
             keys,

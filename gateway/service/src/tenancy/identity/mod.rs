@@ -51,9 +51,9 @@ use std::sync::Arc;
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView, Kv, KvError};
-use minikv_model::auth::access_key::{AccessKey, KeyStore, Keys};
+use minikv_model::auth::access_key::{AccessKey, KeyLookup, KeyStore};
 use minikv_model::auth::authenticate::AuthError;
-use minikv_model::auth::member::{Attached, Member};
+use minikv_model::auth::member::{AttachedPolicy, DirectoryUser};
 use minikv_model::auth::policy::{Dialect, Policy, builtin};
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::encryption::ring::KeyRing;
@@ -92,7 +92,7 @@ pub struct Identities {
 }
 
 /// An access key and its related rows, read from one view. Its policies are not parsed yet.
-struct Found {
+struct KeyRows {
     key: rows::Key,
     policies: Vec<(String, PolicyText)>,
     /// The name of its tenant, if the tenant has its own bucket namespace.
@@ -110,12 +110,12 @@ impl Identities {
         Identities { kv, keys, ring }
     }
 
-    /// Verifies a signature with `check`, which looks up its key in the given `Keys`. If the key is
+    /// Verifies a signature with `check`, which looks up its key in the given `KeyLookup`. If the key is
     /// unknown or the signature fails, the key is reread, because it may have been created or
     /// rotated on another node. Temporary credentials are rejected.
     pub fn verify<T>(
         &self,
-        check: impl Fn(&dyn Keys) -> Result<T, AuthError>,
+        check: impl Fn(&dyn KeyLookup) -> Result<T, AuthError>,
     ) -> impl Future<Output = Result<T, AuthError>> {
         self.check_twice(check, false)
     }
@@ -124,17 +124,17 @@ impl Identities {
     /// through authorization.
     pub fn verify_with_sessions<T>(
         &self,
-        check: impl Fn(&dyn Keys) -> Result<T, AuthError>,
+        check: impl Fn(&dyn KeyLookup) -> Result<T, AuthError>,
     ) -> impl Future<Output = Result<T, AuthError>> {
         self.check_twice(check, true)
     }
 
     async fn check_twice<T>(
         &self,
-        check: impl Fn(&dyn Keys) -> Result<T, AuthError>,
+        check: impl Fn(&dyn KeyLookup) -> Result<T, AuthError>,
         sessions: bool,
     ) -> Result<T, AuthError> {
-        let keys = || Noted {
+        let keys = || RecordingKeys {
             identities: self,
             sessions,
             asked: RefCell::default(),
@@ -247,7 +247,7 @@ impl Identities {
     fn to_key(
         &self,
         access_key: &str,
-        found: Found,
+        found: KeyRows,
         known: Option<&AccessKey>,
     ) -> Result<AccessKey, String> {
         let secret: Arc<str> = found.key.secret.id().into();
@@ -256,7 +256,7 @@ impl Identities {
             member.is_some_and(|member| member.secret == secret)
         };
         let known = known.filter(has_secret);
-        let member = Member {
+        let member = DirectoryUser {
             user: found.key.user.as_str().into(),
             policies: parse_all(found.policies)?,
             narrowed_by: match &found.key.policy {
@@ -286,7 +286,7 @@ impl Identities {
 }
 
 /// `None` if the key, its user or its tenant is disabled or deleted.
-fn look_up(view: &IdentityView<'_>, access_key: &str) -> Result<Option<Found>, EngineError> {
+fn look_up(view: &IdentityView<'_>, access_key: &str) -> Result<Option<KeyRows>, EngineError> {
     let revision = view.revision()?;
     let Some(key) = rows::key_of(view, access_key)?.filter(|key| key.enabled) else {
         return Ok(None);
@@ -299,7 +299,7 @@ fn look_up(view: &IdentityView<'_>, access_key: &str) -> Result<Option<Found>, E
     };
     let has_own_names = TenantSettings::decode(&of_tenant.settings).own_names;
     let own_names = has_own_names.then_some(of_tenant.name);
-    Ok(Some(Found {
+    Ok(Some(KeyRows {
         policies: policies_of(view, tenant, &key.user, &user)?,
         key,
         own_names,
@@ -343,13 +343,13 @@ fn policy_text(
     Ok(None)
 }
 
-fn parse_all(policies: Vec<(String, PolicyText)>) -> Result<Vec<Attached>, String> {
+fn parse_all(policies: Vec<(String, PolicyText)>) -> Result<Vec<AttachedPolicy>, String> {
     let parsed = policies.into_iter().map(|(name, text)| {
         let policy = match text {
             PolicyText::BuiltIn(builtin) => builtin.policy.clone(),
             PolicyText::Put(row) => parse(&name, &row.text, row.dialect)?,
         };
-        Ok(Attached {
+        Ok(AttachedPolicy {
             name: name.into(),
             policy: Arc::new(policy),
         })
@@ -363,14 +363,14 @@ fn parse(name: &str, text: &str, dialect: Dialect) -> Result<Policy, String> {
 }
 
 /// Records which key a signature needs. For a session, that is its parent key.
-struct Noted<'a> {
+struct RecordingKeys<'a> {
     identities: &'a Identities,
     /// Whether temporary credentials are accepted.
     sessions: bool,
     asked: RefCell<Option<(String, Option<Arc<AccessKey>>)>>,
 }
 
-impl Keys for Noted<'_> {
+impl KeyLookup for RecordingKeys<'_> {
     fn get(&self, access_key: &str) -> Option<Arc<AccessKey>> {
         let found = self.identities.keys.get(access_key);
         *self.asked.borrow_mut() = Some((access_key.to_owned(), found.clone()));

@@ -10,9 +10,9 @@
 
 use minikv_base::ids::TenantId;
 use minikv_model::auth::action::Action;
-use minikv_model::auth::member::Member;
+use minikv_model::auth::member::DirectoryUser;
 use minikv_model::auth::policy::Policy;
-use minikv_model::auth::principal::{Principal, Role};
+use minikv_model::auth::principal::{Principal, PrincipalRole};
 
 /// See the module documentation.
 #[derive(Clone, Copy)]
@@ -42,8 +42,8 @@ impl Rights<'_> {
 
     fn has_always(&self, action: Action) -> bool {
         match (self.who.role, &self.who.member) {
-            (Role::Root, _) => true,
-            (Role::Member, Some(member)) => has_always(member, action),
+            (PrincipalRole::Root, _) => true,
+            (PrincipalRole::Member, Some(member)) => has_always(member, action),
             _ => false,
         }
     }
@@ -57,7 +57,7 @@ impl Rights<'_> {
     }
 }
 
-fn has_always(member: &Member, action: Action) -> bool {
+fn has_always(member: &DirectoryUser, action: Action) -> bool {
     let narrowed = member.narrowed_by.iter();
     let mut policies = member.policies.iter().map(|attached| &attached.policy);
     policies.clone().any(|policy| policy.always_allows(action))
@@ -73,9 +73,11 @@ mod tests {
     use std::borrow::Cow;
     use std::sync::Arc;
 
-    use minikv_model::auth::member::Attached;
+    use minikv_model::auth::member::AttachedPolicy;
     use minikv_model::auth::permit::Decision;
-    use minikv_model::auth::policy::{Facts, Kind, Question, Resource, Who};
+    use minikv_model::auth::policy::{
+        ConditionValues, PolicyCaller, PolicyKind, PolicyQuery, Resource,
+    };
     use proptest::prelude::*;
 
     use super::*;
@@ -111,16 +113,16 @@ mod tests {
         prop::collection::vec(statement(), 1..3).prop_map(|statements| {
             let statements = statements.join(",");
             let text = format!("{{\"Version\":\"2012-10-17\",\"Statement\":[{statements}]}}");
-            Arc::new(Policy::parse(text.as_bytes(), Kind::User).unwrap())
+            Arc::new(Policy::parse(text.as_bytes(), PolicyKind::User).unwrap())
         })
     }
 
-    fn member(policies: Vec<Arc<Policy>>, narrowed_by: Option<Arc<Policy>>) -> Member {
-        let attached = policies.into_iter().map(|policy| Attached {
+    fn member(policies: Vec<Arc<Policy>>, narrowed_by: Option<Arc<Policy>>) -> DirectoryUser {
+        let attached = policies.into_iter().map(|policy| AttachedPolicy {
             name: "some".into(),
             policy,
         });
-        Member {
+        DirectoryUser {
             user: "alice".into(),
             policies: attached.collect(),
             narrowed_by,
@@ -132,15 +134,20 @@ mod tests {
 
     struct Address(&'static str);
 
-    impl Facts for Address {
+    impl ConditionValues for Address {
         fn get(&self, key: &str) -> Option<Vec<Cow<'_, str>>> {
             (key == "aws:sourceip").then(|| vec![self.0.into()])
         }
     }
 
-    fn may(member: &Member, action: Action, resource: Resource<'_>, from: &'static str) -> bool {
-        let question = Question {
-            who: Who::Somebody {
+    fn may(
+        member: &DirectoryUser,
+        action: Action,
+        resource: Resource<'_>,
+        from: &'static str,
+    ) -> bool {
+        let question = PolicyQuery {
+            who: PolicyCaller::Somebody {
                 account: "000000000001",
                 user: Some("alice"),
                 canonical_id: "id",

@@ -10,7 +10,7 @@ use minikv_model::auth::access_key::AccessKey;
 use minikv_model::auth::authenticate::AuthError;
 use minikv_model::auth::policy::Policy;
 use minikv_model::auth::principal::Principal;
-use minikv_model::auth::session::{self, Credentials, Session, TooLarge};
+use minikv_model::auth::session::{self, Session, TemporaryCredentials, TokenTooLarge};
 
 use super::{Identities, NotConfirmed};
 
@@ -28,7 +28,7 @@ pub enum SessionError {
     #[error(transparent)]
     NotConfirmed(#[from] NotConfirmed),
     #[error(transparent)]
-    TooLarge(#[from] TooLarge),
+    TooLarge(#[from] TokenTooLarge),
 }
 
 impl From<KvError> for SessionError {
@@ -43,7 +43,7 @@ impl Identities {
         &self,
         who: &Principal,
         new: NewSession,
-    ) -> Result<Credentials, SessionError> {
+    ) -> Result<TemporaryCredentials, SessionError> {
         let secret = |who: &Principal| who.member.as_ref().map(|member| member.secret.clone());
         let parent = self.find(&who.access_key).await?;
         let parent = parent.filter(|key| secret(key.principal()) == secret(who));

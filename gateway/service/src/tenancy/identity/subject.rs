@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView};
-use minikv_model::auth::member::Member;
-use minikv_model::auth::principal::{Principal, Role};
+use minikv_model::auth::member::DirectoryUser;
+use minikv_model::auth::principal::{Principal, PrincipalRole};
 
 use super::change::{ChangeError, UserRef, managed_key, managed_user};
 use super::rights::Rights;
 use super::{Identities, PolicyText, parse_all, policies_of, rows};
 use crate::tenancy::tenant::TenantSettings;
 
-pub struct Subject {
+pub struct ExplainSubject {
     pub who: Arc<Principal>,
     /// The user as command-line options: `--user alice --tenant acme`. Empty if the user is not in
     /// the directory.
@@ -23,7 +23,7 @@ pub struct Subject {
 }
 
 /// A subject, or the reason why all of its requests are rejected.
-pub type Known = Result<Subject, String>;
+pub type SubjectLookup = Result<ExplainSubject, String>;
 
 /// A user's rows, before its policies are parsed.
 struct Read {
@@ -38,7 +38,11 @@ struct Read {
 
 impl Identities {
     /// A user, as if it had an unrestricted key.
-    pub async fn subject(&self, by: Rights<'_>, who: UserRef<'_>) -> Result<Known, ChangeError> {
+    pub async fn subject(
+        &self,
+        by: Rights<'_>,
+        who: UserRef<'_>,
+    ) -> Result<SubjectLookup, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Result<Result<Read, ChangeError>, EngineError> {
             let (tenant, user) = settled!(managed_user(view, by, who)?);
             let has_own_names = TenantSettings::decode(&tenant.settings).own_names;
@@ -59,7 +63,7 @@ impl Identities {
             );
             return Ok(Err(words));
         }
-        let member = Member {
+        let member = DirectoryUser {
             user: who.name.into(),
             policies: parse_all(read.policies).map_err(minikv_cluster::kv::KvError::Damaged)?,
             narrowed_by: None,
@@ -68,7 +72,7 @@ impl Identities {
             revision: read.revision,
         };
         let principal = Principal::member("", read.tenant, &read.user.id, member);
-        Ok(Ok(Subject {
+        Ok(Ok(ExplainSubject {
             who: Arc::new(principal.with_own_names(read.own_names.as_deref())),
             named: read.named,
         }))
@@ -79,14 +83,14 @@ impl Identities {
         &self,
         by: Rights<'_>,
         access_key: &str,
-    ) -> Result<Known, ChangeError> {
+    ) -> Result<SubjectLookup, ChangeError> {
         // A key from the config file, which only root manages.
         if let Some(key) = self.keys.get(access_key)
             && self.keys.is_fixed(access_key)
-            && (by.who.role == Role::Root || *by.who.access_key == *access_key)
+            && (by.who.role == PrincipalRole::Root || *by.who.access_key == *access_key)
         {
             let (who, named) = (key.principal().clone(), String::new());
-            return Ok(Ok(Subject { who, named }));
+            return Ok(Ok(ExplainSubject { who, named }));
         }
         let look = |view: &IdentityView<'_>| -> Result<Result<_, ChangeError>, EngineError> {
             let key = settled!(managed_key(view, by, access_key)?);
@@ -109,7 +113,7 @@ impl Identities {
             _ => match self.read(access_key).await? {
                 Some(key) => {
                     let who = key.principal().clone();
-                    return Ok(Ok(Subject { who, named }));
+                    return Ok(Ok(ExplainSubject { who, named }));
                 }
                 None => "the key was just revoked",
             },

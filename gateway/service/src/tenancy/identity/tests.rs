@@ -6,20 +6,20 @@ use std::time::Duration;
 use minikv_base::env::Env;
 use minikv_model::auth::access_key;
 use minikv_model::auth::principal::Principal;
-use minikv_model::auth::signature_v2::Signature;
+use minikv_model::auth::signature_v2::V2Signature;
 use minikv_model::object::encryption::keys::MasterKey;
 use minikv_node::{Limits, Node, NodeOptions};
 use secrecy::ExposeSecret;
 use zeroize::Zeroizing;
 
-use super::access_keys::{MadeKey, NewKey};
-use super::change::{Life, UserRef};
+use super::access_keys::{CreatedKey, NewKey};
+use super::change::{StatusChange, UserRef};
 use super::last_used::LastUsed;
 use super::rights::Rights;
 use super::sessions::NewSession;
 use super::users::NewUser;
 use super::*;
-use crate::store::Store;
+use crate::store::GatewayStore;
 
 const ALICE: UserRef<'static> = UserRef {
     tenant: None,
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    async fn key(&self) -> MadeKey {
+    async fn key(&self) -> CreatedKey {
         let made = self.gateways[0].create_key(self.by(), ALICE, NewKey::default());
         made.await.unwrap()
     }
@@ -88,9 +88,9 @@ impl World {
 
 /// Acts like a request: verifies the signature, then confirms the caller at the revision that
 /// authorization read.
-async fn enter(gateway: &Identities, key: &MadeKey) -> Result<Arc<Principal>, AuthError> {
-    let sent = Signature::of(key.secret_key.expose_secret(), b"text");
-    let check = |keys: &dyn Keys| {
+async fn enter(gateway: &Identities, key: &CreatedKey) -> Result<Arc<Principal>, AuthError> {
+    let sent = V2Signature::of(key.secret_key.expose_secret(), b"text");
+    let check = |keys: &dyn KeyLookup| {
         let found = keys.get(&key.access_key);
         let found = found.ok_or_else(|| AuthError::UnknownKey(key.access_key.clone()))?;
         match found.sign_v2(b"text").matches(sent.as_str()) {
@@ -120,11 +120,18 @@ async fn change_invalidates_the_other_gateways_cache() {
         .unwrap();
     let who = enter(there, &key).await.unwrap();
     assert_eq!(who.member.as_ref().unwrap().policies.len(), 2);
-    for life in [Life::Disable, Life::Enable, Life::Delete] {
+    for life in [
+        StatusChange::Disable,
+        StatusChange::Enable,
+        StatusChange::Delete,
+    ] {
         here.change_key(world.by(), &key.access_key, life)
             .await
             .unwrap();
-        assert_eq!(enter(there, &key).await.is_ok(), life == Life::Enable);
+        assert_eq!(
+            enter(there, &key).await.is_ok(),
+            life == StatusChange::Enable
+        );
     }
     world.end().await;
 }
@@ -167,7 +174,7 @@ async fn session_is_valid_on_another_gateway_until_its_key_changes() {
     };
     let made = here.make_session(&who, new).await.unwrap();
     let (access_key, token) = (&made.access_key, Some(&*made.token));
-    let find = |keys: &dyn Keys| {
+    let find = |keys: &dyn KeyLookup| {
         let found = access_key::find(keys, access_key, token)?;
         Ok(found.principal().clone())
     };
@@ -215,7 +222,7 @@ async fn config_file_key_takes_precedence_over_a_directory_key() {
         .keys
         .put("LATER", "secret of the file", Principal::root("LATER"));
     assert!(enter(there, &made).await.is_err());
-    let of_file = MadeKey {
+    let of_file = CreatedKey {
         access_key: "LATER".to_owned(),
         secret_key: "secret of the file".to_owned().into(),
     };
@@ -229,11 +236,12 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
     let world = World::start().await;
     let [here, there] = &world.gateways;
     let (used, idle) = (world.key().await, world.key().await);
-    let of =
-        |gateway: &Identities| LastUsed::new(Store::local(world.node.kv()), gateway.keys.clone());
+    let of = |gateway: &Identities| {
+        LastUsed::new(GatewayStore::local(world.node.kv()), gateway.keys.clone())
+    };
     let (of_here, of_there) = (of(here), of(there));
     enter(there, &used).await.unwrap();
-    let wrong = MadeKey {
+    let wrong = CreatedKey {
         access_key: idle.access_key.clone(),
         secret_key: "wrong".to_owned().into(),
     };
@@ -245,7 +253,7 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
     assert!(of_here.days().await.is_empty());
 
     // A disabled key is dropped from the cache, but its last-used day is kept.
-    here.change_key(world.by(), &used.access_key, Life::Disable)
+    here.change_key(world.by(), &used.access_key, StatusChange::Disable)
         .await
         .unwrap();
     assert!(enter(there, &used).await.is_err());
@@ -254,7 +262,7 @@ async fn every_node_knows_on_which_day_a_key_was_last_used() {
     assert_eq!(of(here).days().await, expected, "after a restart");
 
     // A second use on the same day writes nothing.
-    here.change_key(world.by(), &used.access_key, Life::Enable)
+    here.change_key(world.by(), &used.access_key, StatusChange::Enable)
         .await
         .unwrap();
     enter(there, &used).await.unwrap();

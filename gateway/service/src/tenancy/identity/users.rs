@@ -11,8 +11,8 @@ use minikv_model::config::users::{DEMO_TENANT, is_word};
 use minikv_model::object::etag::hex;
 
 use super::change::{
-    ChangeError, Life, Planned, UserRef, bad_name, managed_user, may_pass_on, only_own_tenant,
-    tenant,
+    ChangeError, Planned, StatusChange, UserRef, bad_name, managed_user, may_pass_on,
+    only_own_tenant, tenant,
 };
 use super::rights::Rights;
 use super::{Identities, rows};
@@ -115,20 +115,22 @@ impl Identities {
         &self,
         by: Rights<'_>,
         who: UserRef<'_>,
-        life: Life,
+        life: StatusChange,
     ) -> Result<(), ChangeError> {
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let (tenant, mut user) = settled!(managed_user(view, by, who)?);
             let key = rows::user_key(tenant.id, who.name);
-            user.enabled = life == Life::Enable;
+            user.enabled = life == StatusChange::Enable;
             let change = match life {
-                Life::Delete => IdentityChange::Delete(key),
-                Life::Enable | Life::Disable => IdentityChange::Put(key, rows::encode(&user)),
+                StatusChange::Delete => IdentityChange::Delete(key),
+                StatusChange::Enable | StatusChange::Disable => {
+                    IdentityChange::Put(key, rows::encode(&user))
+                }
             };
             Ok(Ok((change, ())))
         };
         self.kv.change_identity(plan).await?;
-        if life == Life::Delete {
+        if life == StatusChange::Delete {
             // The keys are already invalid. Any rows left now are removed when the next user is
             // deleted.
             if let Err(error) = self.remove_dead_keys().await {

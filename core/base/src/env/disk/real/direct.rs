@@ -36,7 +36,7 @@ pub(super) enum Appended {
     Unsupported,
 }
 
-pub(super) struct Direct {
+pub(super) struct DirectWriter {
     /// A second descriptor of the file.
     file: fs::File,
     /// Length of the file. An append must not make it longer.
@@ -48,12 +48,12 @@ pub(super) struct Direct {
     tail: Option<u64>,
 }
 
-impl Direct {
+impl DirectWriter {
     /// Returns `None` if the file system does not support direct writes.
-    pub(super) fn open(file: &fs::File) -> Option<Direct> {
+    pub(super) fn open(file: &fs::File) -> Option<DirectWriter> {
         let len = file.metadata().ok()?.len();
         let again = reopen(file, fs::OpenOptions::new().write(true))?;
-        Some(Direct {
+        Some(DirectWriter {
             file: again,
             len,
             memory: Vec::new(),

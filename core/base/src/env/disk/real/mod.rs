@@ -35,7 +35,7 @@ use rustix::fs::{
 };
 use rustix::io::{Errno, ReadWriteFlags};
 
-use self::direct::{Appended, Direct};
+use self::direct::{Appended, DirectWriter};
 use super::{DirEntry, DirLock, Disk, File, Open, Space};
 
 /// Linux rejects calls with more parts.
@@ -49,7 +49,7 @@ struct RealFile {
     /// Whether the file system supports nonblocking reads. True until it rejects one.
     nowait: AtomicBool,
     /// Set by `expect_appends`, if the file system has direct writes.
-    direct: Mutex<Option<Direct>>,
+    direct: Mutex<Option<DirectWriter>>,
 }
 
 struct RealLock {
@@ -315,7 +315,7 @@ impl File for RealFile {
     }
 
     fn expect_appends(&self) {
-        *self.direct.lock() = Direct::open(&self.file);
+        *self.direct.lock() = DirectWriter::open(&self.file);
     }
 
     fn end_appends(&self) {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::auth::action::Scope;
+use crate::auth::action::ActionScope;
 use crate::auth::policy::builtin::{self, ALL};
 
 /// Checks every action against the roles that may perform it.
@@ -7,12 +7,12 @@ use crate::auth::policy::builtin::{self, ALL};
 fn every_role_allows_what_its_description_says() {
     let may = |role: &str, action: Action| {
         let resource = match action.scope() {
-            Scope::Service => Resource::Service,
-            Scope::Bucket => PHOTOS,
-            Scope::Object => key("a"),
+            ActionScope::Service => Resource::Service,
+            ActionScope::Bucket => PHOTOS,
+            ActionScope::Object => key("a"),
         };
         let policy = &builtin::find(role).unwrap().policy;
-        ask(policy, ann(), action, resource, &[]) != Verdict::Nothing
+        ask(policy, ann(), action, resource, &[]) != PolicyVerdict::Nothing
     };
     for action in Action::ALL {
         let name = action.name();

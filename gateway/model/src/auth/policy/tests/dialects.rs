@@ -1,7 +1,10 @@
 //! MinIO's dialect. The expected results for S3 actions are those of a MinIO server of January 2025.
 
 use crate::auth::action::Action::{self, *};
-use crate::auth::policy::{Dialect, Kind, NoFacts, Policy, Question, Resource, Verdict, Who};
+use crate::auth::policy::{
+    Dialect, NoConditionValues, Policy, PolicyCaller, PolicyKind, PolicyQuery, PolicyVerdict,
+    Resource,
+};
 
 const APP: Resource<'static> = Resource::Bucket("app");
 const OBJECT: Resource<'static> = Resource::Object {
@@ -23,17 +26,17 @@ fn parse(statements: &str, dialect: Dialect) -> Policy {
 }
 
 fn allows(policy: &Policy, action: Action, resource: Resource<'_>) -> bool {
-    let question = Question {
-        who: Who::Somebody {
+    let question = PolicyQuery {
+        who: PolicyCaller::Somebody {
             account: "000000000001",
             user: Some("alice"),
             canonical_id: "id",
         },
         action,
         resource,
-        facts: &NoFacts,
+        facts: &NoConditionValues,
     };
-    matches!(policy.says(&question), Verdict::Allow(_))
+    matches!(policy.says(&question), PolicyVerdict::Allow(_))
 }
 
 #[test]
@@ -149,7 +152,7 @@ fn minios_dialect_accepts_what_minio_stores() {
         &statement("Allow", "s3:*", "${jwt:preferred_username}/*"),
     ] {
         assert!(parse(of_minio, Dialect::Minio).uses_minio_features());
-        assert!(Policy::parse(document(of_minio).as_bytes(), Kind::User).is_err());
+        assert!(Policy::parse(document(of_minio).as_bytes(), PolicyKind::User).is_err());
     }
     let own = statement("Allow", "s3:*", "app/${aws:userid}/*");
     assert!(allows(&parse(&own, Dialect::Minio), GetObject, OBJECT));
@@ -165,7 +168,7 @@ fn names_that_older_builds_reject_are_flagged() {
         (plain.replace("s3:*", "s3:HeadBucket"), true),
         (plain, false),
     ] {
-        let policy = Policy::parse(text.as_bytes(), Kind::User).unwrap();
+        let policy = Policy::parse(text.as_bytes(), PolicyKind::User).unwrap();
         assert_eq!(policy.uses_minio_features(), is_new, "{text}");
     }
 }

@@ -1,6 +1,6 @@
 //! Examples and rules from the AWS documentation.
 
-use super::Verdict::{Allow, AllowAccount, Deny, Nothing};
+use super::PolicyVerdict::{Allow, AllowAccount, Deny, Nothing};
 use super::*;
 
 const PUBLIC_READ: &str = r#"{
@@ -17,7 +17,7 @@ const PUBLIC_READ: &str = r#"{
 #[test]
 fn public_read_policy_allows_reads_but_not_writes() {
     let policy = of_bucket(PUBLIC_READ);
-    for who in [Who::Nobody, ann()] {
+    for who in [PolicyCaller::Nobody, ann()] {
         assert_eq!(
             ask(&policy, who, Action::GetObject, key("a/b.jpg"), &[]),
             Allow(0)
@@ -73,7 +73,7 @@ fn each_user_has_a_folder() {
         "a user name is not a wildcard"
     );
     assert_eq!(
-        put(Who::Nobody, "home//x"),
+        put(PolicyCaller::Nobody, "home//x"),
         Nothing,
         "anonymous users have no user name"
     );
@@ -150,7 +150,7 @@ fn account_delegates_the_access_it_is_granted() {
                 "Resource": "arn:aws:s3:::photos/*"}}}}"#
         ))
     };
-    let root = Who::Somebody {
+    let root = PolicyCaller::Somebody {
         account: ACME,
         user: None,
         canonical_id: "acme",
@@ -160,11 +160,11 @@ fn account_delegates_the_access_it_is_granted() {
         let allow = account("Allow", name);
         assert_eq!(get(&allow, root), Allow(0));
         assert_eq!(get(&allow, ann()), AllowAccount(0));
-        assert_eq!(get(&allow, Who::Nobody), Nothing);
+        assert_eq!(get(&allow, PolicyCaller::Nobody), Nothing);
         let deny = account("Deny", name);
         assert_eq!(get(&deny, root), Deny(0));
         assert_eq!(get(&deny, ann()), Deny(0));
-        assert_eq!(get(&deny, Who::Nobody), Nothing);
+        assert_eq!(get(&deny, PolicyCaller::Nobody), Nothing);
     }
     assert_eq!(get(&account("Allow", "000000000008"), ann()), Nothing);
 }
@@ -180,7 +180,7 @@ fn not_principal_exempts_only_the_listed_principals() {
     let get = |who| ask(&policy, who, Action::GetObject, key("a"), &[]);
     assert_eq!(get(user("bob")), Nothing);
     assert_eq!(get(ann()), Deny(0));
-    assert_eq!(get(Who::Nobody), Deny(0));
+    assert_eq!(get(PolicyCaller::Nobody), Deny(0));
 }
 
 /// The result of each operator when the key is missing, matches, and does not match.
@@ -302,7 +302,11 @@ fn variables_support_special_characters_and_defaults() {
     };
     assert!(get("${*}${?}${$}", ann(), "*?$"));
     assert!(!get("${*}${?}${$}", ann(), "ab$"));
-    assert!(get("${aws:username, 'guest'}/a", Who::Nobody, "guest/a"));
+    assert!(get(
+        "${aws:username, 'guest'}/a",
+        PolicyCaller::Nobody,
+        "guest/a"
+    ));
     assert!(get("${aws:username, 'guest'}/a", ann(), "ann/a"));
     assert!(!get("${aws:username, 'guest'}/a", ann(), "guest/a"));
     assert!(get("?", ann(), "ä"), "? is a character, not a byte");
@@ -316,7 +320,13 @@ fn variable_without_a_value_never_grants_access() {
             r#"{{"Version": "2012-10-17", "Statement": {{"Effect": "{effect}", "Principal": "*", "Action": "s3:GetObject",
                 "{resource}": "arn:aws:s3:::photos/${{aws:username}}/*"}}}}"#
         ));
-        ask(&policy, Who::Nobody, Action::GetObject, key("a"), &[])
+        ask(
+            &policy,
+            PolicyCaller::Nobody,
+            Action::GetObject,
+            key("a"),
+            &[],
+        )
     };
     assert_eq!(judge("Allow", "Resource"), Nothing);
     assert_eq!(judge("Allow", "NotResource"), Nothing);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value as Json, json};
 
-use super::naive::{self, Answer, Ask};
+use super::naive::{self, ReferenceRequest, ReferenceVerdict};
 use super::*;
 
 /// xorshift: the same seed gives the same cases.
@@ -209,7 +209,7 @@ fn statement(dice: &mut Dice, is_of_user: bool) -> Json {
     statement
 }
 
-fn request(dice: &mut Dice) -> (Ask, Action, Option<&'static str>) {
+fn request(dice: &mut Dice) -> (ReferenceRequest, Action, Option<&'static str>) {
     let mut context = BTreeMap::new();
     let mut put = |dice: &mut Dice, key: &str, values: &[&str]| {
         if dice.roll(3) > 0 {
@@ -274,7 +274,7 @@ fn request(dice: &mut Dice) -> (Ask, Action, Option<&'static str>) {
         _ => (dice.pick(&object_actions), Some(dice.pick(&KEYS))),
     };
     let path = key.map(|key| format!("/{key}")).unwrap_or_default();
-    let ask = Ask {
+    let ask = ReferenceRequest {
         who,
         action: action.name().to_owned(),
         arn: format!("arn:aws:s3:::box{path}"),
@@ -283,7 +283,7 @@ fn request(dice: &mut Dice) -> (Ask, Action, Option<&'static str>) {
     (ask, action, key)
 }
 
-impl Facts for Ask {
+impl ConditionValues for ReferenceRequest {
     fn get(&self, key: &str) -> Option<Vec<Cow<'_, str>>> {
         let is_of_caller = key.starts_with("aws:principal") || key.starts_with("aws:user");
         assert!(!is_of_caller, "{key} is known from `who`");
@@ -313,9 +313,9 @@ fn evaluator_agrees_with_the_reference_evaluator() {
             "Statement": statements,
         });
         let kind = if is_of_user {
-            Kind::User
+            PolicyKind::User
         } else {
-            Kind::Bucket("box")
+            PolicyKind::Bucket("box")
         };
         let read = match Policy::parse(policy.to_string().as_bytes(), kind) {
             Ok(read) => read,
@@ -327,8 +327,8 @@ fn evaluator_agrees_with_the_reference_evaluator() {
             asked += 1;
             let (ask, action, key) = request(&mut dice);
             let who = match &ask.who {
-                None => Who::Nobody,
-                Some((account, user, canonical_id)) => Who::Somebody {
+                None => PolicyCaller::Nobody,
+                Some((account, user, canonical_id)) => PolicyCaller::Somebody {
                     account,
                     user: user.as_deref(),
                     canonical_id,
@@ -338,17 +338,17 @@ fn evaluator_agrees_with_the_reference_evaluator() {
                 None => Resource::Bucket("box"),
                 Some(key) => Resource::Object { bucket: "box", key },
             };
-            let says = read.says(&Question {
+            let says = read.says(&PolicyQuery {
                 who,
                 action,
                 resource,
                 facts: &ask,
             });
             let says = match says {
-                Verdict::Deny(_) => Answer::Deny,
-                Verdict::Allow(_) => Answer::Allow,
-                Verdict::AllowAccount(_) => Answer::AllowAccount,
-                Verdict::Nothing => Answer::Nothing,
+                PolicyVerdict::Deny(_) => ReferenceVerdict::Deny,
+                PolicyVerdict::Allow(_) => ReferenceVerdict::Allow,
+                PolicyVerdict::AllowAccount(_) => ReferenceVerdict::AllowAccount,
+                PolicyVerdict::Nothing => ReferenceVerdict::Nothing,
             };
             seen[says as usize] += 1;
             assert_eq!(says, naive::answer(&policy, &ask), "{policy:#}\n{ask:#?}");

@@ -4,7 +4,7 @@ mod documented;
 mod generated;
 mod naive;
 mod public;
-mod refused;
+mod rejected;
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ use crate::auth::action::Action;
 /// Lowercase condition keys with their values.
 struct Given<'a>(&'a [(&'a str, &'a str)]);
 
-impl Facts for Given<'_> {
+impl ConditionValues for Given<'_> {
     fn get(&self, key: &str) -> Option<Vec<Cow<'_, str>>> {
         let found = self.0.iter().filter(|(name, _)| *name == key);
         let values: Vec<_> = found.map(|(_, value)| Cow::Borrowed(*value)).collect();
@@ -24,12 +24,12 @@ impl Facts for Given<'_> {
 
 const ACME: &str = "000000000007";
 
-fn ann() -> Who<'static> {
+fn ann() -> PolicyCaller<'static> {
     user("ann")
 }
 
-fn user(name: &str) -> Who<'_> {
-    Who::Somebody {
+fn user(name: &str) -> PolicyCaller<'_> {
+    PolicyCaller::Somebody {
         account: ACME,
         user: Some(name),
         canonical_id: name,
@@ -47,22 +47,23 @@ const PHOTOS: Resource<'static> = Resource::Bucket("photos");
 
 #[track_caller]
 fn of_bucket(text: &str) -> Policy {
-    Policy::parse(text.as_bytes(), Kind::Bucket("photos")).unwrap_or_else(|error| panic!("{error}"))
+    Policy::parse(text.as_bytes(), PolicyKind::Bucket("photos"))
+        .unwrap_or_else(|error| panic!("{error}"))
 }
 
 #[track_caller]
 fn of_user(text: &str) -> Policy {
-    Policy::parse(text.as_bytes(), Kind::User).unwrap_or_else(|error| panic!("{error}"))
+    Policy::parse(text.as_bytes(), PolicyKind::User).unwrap_or_else(|error| panic!("{error}"))
 }
 
 fn ask(
     policy: &Policy,
-    who: Who<'_>,
+    who: PolicyCaller<'_>,
     action: Action,
     resource: Resource<'_>,
     given: &[(&str, &str)],
-) -> Verdict {
-    policy.says(&Question {
+) -> PolicyVerdict {
+    policy.says(&PolicyQuery {
         who,
         action,
         resource,

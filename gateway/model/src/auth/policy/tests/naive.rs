@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 /// A request as the manual describes it: names and values.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct ReferenceRequest {
     /// Account, user and canonical id. None: anonymous.
     pub who: Option<(String, Option<String>, String)>,
     /// `s3:GetObject`
@@ -19,7 +19,7 @@ pub struct Ask {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum ReferenceVerdict {
     Deny,
     Allow,
     AllowAccount,
@@ -29,7 +29,7 @@ pub enum Answer {
 /// Yes, no, or unknown because a variable has no value.
 type Maybe = Option<bool>;
 
-pub fn answer(policy: &Json, ask: &Ask) -> Answer {
+pub fn answer(policy: &Json, ask: &ReferenceRequest) -> ReferenceVerdict {
     let has_variables = policy["Version"] == "2012-10-17";
     let (mut allows, mut allows_account) = (false, false);
     for statement in list(&policy["Statement"]) {
@@ -40,16 +40,16 @@ pub fn answer(policy: &Json, ask: &Ask) -> Answer {
             && resource(statement, ask, is_deny, has_variables)
             && conditions(statement, ask, is_deny, has_variables);
         match (applies, is_deny) {
-            (true, true) => return Answer::Deny,
+            (true, true) => return ReferenceVerdict::Deny,
             (true, false) if only_account => allows_account = true,
             (true, false) => allows = true,
             (false, _) => {}
         }
     }
     match (allows, allows_account) {
-        (true, _) => Answer::Allow,
-        (false, true) => Answer::AllowAccount,
-        (false, false) => Answer::Nothing,
+        (true, _) => ReferenceVerdict::Allow,
+        (false, true) => ReferenceVerdict::AllowAccount,
+        (false, false) => ReferenceVerdict::Nothing,
     }
 }
 
@@ -67,7 +67,7 @@ fn texts(value: &Json) -> Vec<String> {
 }
 
 /// Whether the statement applies to the caller, and whether only through its account.
-fn principal(statement: &Json, ask: &Ask, is_deny: bool) -> (bool, bool) {
+fn principal(statement: &Json, ask: &ReferenceRequest, is_deny: bool) -> (bool, bool) {
     if statement["NotPrincipal"] != Json::Null {
         let spared = names(&statement["NotPrincipal"], ask);
         return (!spared.contains(&"itself"), false);
@@ -85,7 +85,7 @@ fn principal(statement: &Json, ask: &Ask, is_deny: bool) -> (bool, bool) {
     }
 }
 
-fn names(principal: &Json, ask: &Ask) -> Vec<&'static str> {
+fn names(principal: &Json, ask: &ReferenceRequest) -> Vec<&'static str> {
     let mut found = Vec::new();
     let mut everybody = texts(&principal["AWS"]);
     if principal == "*" {
@@ -117,7 +117,7 @@ fn names(principal: &Json, ask: &Ask) -> Vec<&'static str> {
     found
 }
 
-fn action(statement: &Json, ask: &Ask) -> bool {
+fn action(statement: &Json, ask: &ReferenceRequest) -> bool {
     let asked = ask.action.to_lowercase();
     let matches = |pattern: &String| like(&symbols(&pattern.to_lowercase()), &letters(&asked));
     if statement["NotAction"] == Json::Null {
@@ -127,7 +127,7 @@ fn action(statement: &Json, ask: &Ask) -> bool {
     }
 }
 
-fn resource(statement: &Json, ask: &Ask, is_deny: bool, has_variables: bool) -> bool {
+fn resource(statement: &Json, ask: &ReferenceRequest, is_deny: bool, has_variables: bool) -> bool {
     let is_not = statement["NotResource"] != Json::Null;
     let named = if is_not { "NotResource" } else { "Resource" };
     let found = texts(&statement[named]).into_iter().map(|pattern| {
@@ -149,7 +149,12 @@ fn decided(found: Vec<Maybe>, is_not: bool, is_deny: bool) -> bool {
     }
 }
 
-fn conditions(statement: &Json, ask: &Ask, is_deny: bool, has_variables: bool) -> bool {
+fn conditions(
+    statement: &Json,
+    ask: &ReferenceRequest,
+    is_deny: bool,
+    has_variables: bool,
+) -> bool {
     let Some(operators) = statement["Condition"].as_object() else {
         return true;
     };
@@ -172,7 +177,7 @@ fn condition(
     operator: &str,
     key: &str,
     wanted: &[String],
-    ask: &Ask,
+    ask: &ReferenceRequest,
     is_deny: bool,
     has_variables: bool,
 ) -> bool {
@@ -205,7 +210,13 @@ fn condition(
     }
 }
 
-fn compare(operator: &str, value: &str, wanted: &str, ask: &Ask, has_variables: bool) -> Maybe {
+fn compare(
+    operator: &str,
+    value: &str,
+    wanted: &str,
+    ask: &ReferenceRequest,
+    has_variables: bool,
+) -> Maybe {
     let number = |text: &str| text.parse::<f64>().ok();
     Some(match operator {
         "StringEquals" => like(&filled(wanted, ask, has_variables, false)?, &letters(value)),
@@ -310,7 +321,12 @@ fn exact(text: &str) -> Vec<Symbol> {
 }
 
 /// The pattern with its variables replaced by their literal values.
-fn filled(pattern: &str, ask: &Ask, has_variables: bool, wildcards: bool) -> Option<Vec<Symbol>> {
+fn filled(
+    pattern: &str,
+    ask: &ReferenceRequest,
+    has_variables: bool,
+    wildcards: bool,
+) -> Option<Vec<Symbol>> {
     let plain = |text: &str| {
         if wildcards {
             symbols(text)

@@ -82,7 +82,7 @@ fn bucket_in_a_tenant_namespace_grants_only_to_its_own_account() {
             "{{\"Version\":\"2012-10-17\",\"Statement\":\n{{\"Effect\":\"{effect}\",\"Principal\":{principal},\
              \"Action\":\"s3:GetObject\",\"Resource\":\"arn:aws:s3:::b/*\"}}}}"
         );
-        let policy = Policy::parse(text.as_bytes(), Kind::Bucket("b")).unwrap();
+        let policy = Policy::parse(text.as_bytes(), PolicyKind::Bucket("b")).unwrap();
         policy.stays_within("000000000007")
     };
     let ann = |account: &str| format!("{{\"AWS\":\"arn:aws:iam::{account}:user/ann\"}}");

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 pub use draft::{Conditions, Draft, DraftAbort, DraftExpiration, DraftFilter, DraftNoncurrent};
 
 use super::due::DAY_MS;
-use super::{Expiration, Filter, Form, Lifecycle, Noncurrent, Rule};
+use super::{BucketLifecycleRule, Expiration, Filter, FilterForm, Lifecycle, Noncurrent};
 
 /// Maximum rules per bucket.
 const MAX_RULES: usize = 1000;
@@ -110,7 +110,7 @@ fn given_id(draft: &Draft) -> Option<&str> {
 }
 
 /// A rule, still without its id.
-fn rule(draft: &Draft, with_filters: bool) -> Checked<Rule> {
+fn rule(draft: &Draft, with_filters: bool) -> Checked<BucketLifecycleRule> {
     let enabled = match draft.status.as_str() {
         "Enabled" => true,
         "Disabled" => false,
@@ -131,7 +131,7 @@ fn rule(draft: &Draft, with_filters: bool) -> Checked<Rule> {
                 prefix: Some(prefix.clone()),
                 ..Conditions::default()
             },
-            Form::Prefix,
+            FilterForm::Prefix,
         )?,
         (None, Some(filter)) => of_filter(filter)?,
     };
@@ -173,7 +173,7 @@ fn rule(draft: &Draft, with_filters: bool) -> Checked<Rule> {
             return request(format!("{action} cannot be specified with Object Size."));
         }
     }
-    Ok(Rule {
+    Ok(BucketLifecycleRule {
         id: String::new(),
         enabled,
         filter,
@@ -193,12 +193,12 @@ fn of_filter(filter: &DraftFilter) -> Checked<Filter> {
     match &filter.and {
         _ if alone > 1 => Err(LifecycleError::Malformed),
         Some(and) if *and == Conditions::default() => Err(LifecycleError::Malformed),
-        Some(and) => conditions(and, Form::And),
-        None => conditions(one, Form::One),
+        Some(and) => conditions(and, FilterForm::And),
+        None => conditions(one, FilterForm::One),
     }
 }
 
-fn conditions(given: &Conditions, form: Form) -> Checked<Filter> {
+fn conditions(given: &Conditions, form: FilterForm) -> Checked<Filter> {
     if given
         .prefix
         .as_ref()
@@ -287,8 +287,8 @@ fn positive(days: i32, action: &str) -> Checked<u32> {
 }
 
 /// Two legacy (`Prefix`) rules must not apply the same action to the same key.
-fn overlaps(rules: &[Rule]) -> Checked<()> {
-    type Acts = fn(&Rule) -> bool;
+fn overlaps(rules: &[BucketLifecycleRule]) -> Checked<()> {
+    type Acts = fn(&BucketLifecycleRule) -> bool;
     let actions: [(&str, Acts); 3] = [
         ("Expiration", |rule| rule.expiration.is_some()),
         ("NoncurrentVersionExpiration", |rule| {
@@ -299,7 +299,7 @@ fn overlaps(rules: &[Rule]) -> Checked<()> {
         }),
     ];
     for (action, acts) in actions {
-        let prefix = |rule: &Rule| rule.filter.prefix.clone().unwrap_or_default();
+        let prefix = |rule: &BucketLifecycleRule| rule.filter.prefix.clone().unwrap_or_default();
         let mut prefixes: Vec<String> =
             rules.iter().filter(|rule| acts(rule)).map(prefix).collect();
         prefixes.sort_unstable();

@@ -310,7 +310,7 @@ fn legacy_prefix_rules_are_accepted() {
         ..draft()
     };
     let rules = checked(vec![old("a/"), old("b/")]).unwrap().rules;
-    assert_eq!(rules[0].filter.form, Form::Prefix);
+    assert_eq!(rules[0].filter.form, FilterForm::Prefix);
     assert_eq!(rules[0].filter.prefix.as_deref(), Some("a/"));
     let (code, message) = says(checked(vec![old("a/"), old("b"), old("")]).unwrap_err());
     assert_eq!(code, "InvalidRequest");

@@ -1,0 +1,180 @@
+//! Wakes readers of the change feed when there are new changes. Each node runs one watcher, however
+//! many readers are waiting.
+//!
+//! ```text
+//!   a group with a local replica ── applied an entry ──┐
+//!   a remote group ──────────────── every 100 ms ──────┴──> has the end of its feed moved? ──> wake all readers
+//! ```
+//! Always true:
+//! * a reader is woken by any change that it did not see before it started waiting;
+//! * nothing is polled while there are no readers.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::{Either, join_all, select};
+use minikv_base::env::{clock, task};
+use minikv_base::ids::GroupId;
+use minikv_state::read;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{Inner, Kv};
+
+/// The polling interval for a group without a local replica.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Each group wakes readers at most once in this time.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+/// A partitioned or removed replica stops applying entries without knowing it, so the other
+/// replicas are queried periodically.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A node's watcher of the change feed.
+#[derive(Default)]
+pub struct FeedWatcher {
+    /// Every reader has a clone.
+    news: Arc<FeedSignal>,
+    is_running: Mutex<bool>,
+}
+
+/// Not a `watch` channel, which wakes its receivers in a random order and would make simulations
+/// nondeterministic.
+#[derive(Default)]
+struct FeedSignal {
+    count: AtomicU64,
+    more: Notify,
+}
+
+impl FeedSignal {
+    fn tell(&self) {
+        self.count.fetch_add(1, Ordering::SeqCst);
+        self.more.notify_waiters();
+    }
+}
+
+/// Wakes one reader. See `Kv::changed`.
+pub struct ChangeNotifier {
+    news: Arc<FeedSignal>,
+    seen: u64,
+}
+
+impl ChangeNotifier {
+    /// Returns when there may be new changes since this last returned, or since it was created.
+    pub async fn wait(&mut self) {
+        // Register before reading the count, so that no notification is missed in between.
+        let more = self.news.more.notified();
+        if self.news.count.load(Ordering::SeqCst) == self.seen {
+            more.await;
+        }
+        self.seen = self.news.count.load(Ordering::SeqCst);
+    }
+}
+
+impl Kv {
+    /// Creates a notifier for a reader of `changes`. Create it before reading the first page, then
+    /// wait on it whenever a page reports no more changes.
+    pub fn changed(&self) -> ChangeNotifier {
+        let look_out = &self.inner.look_out;
+        // Clone before checking whether a watcher is running, because a watcher counts the readers
+        // before it exits.
+        let news = look_out.news.clone();
+        let seen = news.count.load(Ordering::SeqCst);
+        let mut is_running = look_out.is_running.lock();
+        if !*is_running {
+            *is_running = true;
+            task::spawn(run(Arc::downgrade(&self.inner)));
+        }
+        ChangeNotifier { news, seen }
+    }
+}
+
+impl FeedWatcher {
+    /// Whether no readers remain. If so, this watcher must exit, and the next reader starts a new
+    /// one.
+    fn ends(&self) -> bool {
+        let mut is_running = self.is_running.lock();
+        *is_running = Arc::strong_count(&self.news) > 1;
+        !*is_running
+    }
+}
+
+impl Drop for FeedWatcher {
+    /// The node is stopping. Each reader finds that out from its next page.
+    fn drop(&mut self) {
+        self.news.tell();
+    }
+}
+
+/// Watches all groups until no readers remain.
+async fn run(kv: Weak<Inner>) {
+    let mut groups = groups_of(&kv);
+    while let Some(known) = groups {
+        let looks = known.iter().map(|group| look_out(kv.clone(), *group));
+        let looks = std::pin::pin!(join_all(looks));
+        let others = std::pin::pin!(other_groups(&kv, &known));
+        groups = match select(others, looks).await {
+            Either::Left((others, _)) => others,
+            // The node has stopped.
+            Either::Right(_) => None,
+        };
+    }
+}
+
+/// Returns `None` if the node has stopped, or if no readers remain, in which case the next reader
+/// starts a new watcher.
+fn groups_of(kv: &Weak<Inner>) -> Option<Vec<GroupId>> {
+    let kv = kv.upgrade().filter(|kv| !kv.look_out.ends())?;
+    Some(kv.router.map().groups().collect())
+}
+
+/// Returns when the set of groups to watch has changed.
+async fn other_groups(kv: &Weak<Inner>, known: &[GroupId]) -> Option<Vec<GroupId>> {
+    loop {
+        clock::sleep(CONFIRM_INTERVAL).await;
+        let groups = groups_of(kv);
+        if groups.as_deref() != Some(known) {
+            return groups;
+        }
+    }
+}
+
+/// Notifies readers whenever the end of one group's feed moves.
+async fn look_out(kv: Weak<Inner>, id: GroupId) {
+    let (mut known, mut applied, mut sure_at) = (None, 0, clock::now());
+    loop {
+        let looked_at = clock::now();
+        let group = match kv.upgrade().map(|kv| kv.router.groups.get(id)) {
+            Some(Ok(group)) => group,
+            Some(Err(_)) => {
+                clock::sleep(LOOK_INTERVAL).await;
+                continue;
+            }
+            None => return,
+        };
+        if group.replica.applied() != applied {
+            applied = group.replica.applied();
+            sure_at = looked_at;
+        }
+        let end = match sure_at.elapsed() < CONFIRM_INTERVAL {
+            true => group.query_stale(read::end_of_feed).await,
+            false => {
+                sure_at = looked_at;
+                group.query(read::end_of_feed).await
+            }
+        };
+        // If the query failed, readers keep waiting, because their reads would fail too.
+        if let Ok(end) = end
+            && end != known
+        {
+            known = end;
+            let Some(kv) = kv.upgrade() else { return };
+            kv.look_out.news.tell();
+        }
+        let more = group.replica.applies_more_than(applied);
+        // Nothing is applied locally for a remote group.
+        _ = clock::timeout(LOOK_INTERVAL, more).await;
+        drop(group);
+        clock::sleep_until(looked_at + SHORTEST_PAUSE).await;
+    }
+}

@@ -1,0 +1,314 @@
+//! Handles requests from this node's peers.
+//!
+//! Always true:
+//! * a local replica sends no votes, entry acknowledgments or copy confirmations until enough of
+//!   the group's voters have confirmed this boot, because the disk may be an old copy that has
+//!   forgotten its votes;
+//! * a replica that has rejoined a group votes only after applying everything that it may have
+//!   acknowledged there earlier;
+//! * a gateway may make only the requests that it needs to serve its clients (`gateways`);
+//! * a request for a group without a local replica does not create one. Only the leader's `Host`
+//!   does (`cluster::hosting`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_cluster::chunk::{fetch, receive};
+use minikv_cluster::group::{Group, keepalive};
+use minikv_cluster::leader::balance;
+use minikv_cluster::raft::types::voters_of;
+use minikv_cluster::repair::completeness;
+use minikv_cluster::replica::SnapshotError;
+use minikv_proto::peer::{self, ask, proposed, reply};
+use minikv_proto::{backup, row};
+
+use super::boot::known::voters_to_ask;
+use super::cluster::HostError;
+use super::transport::Inner;
+
+/// Requests for the node as a whole rather than for one of its replicas.
+pub(super) trait NodeService: Send + Sync {
+    /// Creates a replica of this group on this node.
+    fn host(&self, group: GroupId, asked: peer::Host) -> BoxFuture<'_, Result<(), HostError>>;
+    /// Durably records that the replica has caught up since rejoining, if it has.
+    fn note_caught_up(&self, group: GroupId) -> BoxFuture<'_, Result<(), HostError>>;
+    /// The members of a group, if this node leads it.
+    fn members(&self, group: GroupId) -> BoxFuture<'_, peer::MembersAre>;
+    /// Reports which cluster versions this build supports and, if requested, locks older builds out
+    /// of the disk.
+    fn versions(
+        &self,
+        asked: peer::Versions,
+    ) -> BoxFuture<'_, Result<peer::VersionsAre, HostError>>;
+    /// The state of this node's disk and replicas, for `cluster status`.
+    fn report(&self) -> Result<peer::NodeReport, HostError>;
+    /// Admits a node to the cluster.
+    fn admit(&self, node: row::Node) -> BoxFuture<'_, Result<peer::Joined, HostError>>;
+    /// Reports this node's state for each group, after the loss of a majority.
+    fn survey(&self, asked: peer::Survey) -> BoxFuture<'_, Result<peer::Surveyed, HostError>>;
+    /// Holds groups for a backup, or reads them.
+    fn backup(&self, asked: backup::Ask) -> BoxFuture<'_, Result<backup::Answer, HostError>>;
+    /// Continues without the nodes that were declared lost.
+    fn go_on(&self, asked: peer::GoOn) -> BoxFuture<'_, Result<(), HostError>>;
+}
+
+pub(super) fn failed(why: impl ToString) -> reply::What {
+    reply::What::Failed(peer::Failed {
+        why: why.to_string(),
+    })
+}
+
+/// Why a part of a checkpoint is not sent.
+fn not_sent(error: SnapshotError) -> reply::What {
+    match error {
+        SnapshotError::Gone(_) => reply::What::CheckpointGone(peer::CheckpointGone {}),
+        error => failed(error),
+    }
+}
+
+/// The response to a request type from a newer build.
+pub(super) fn not_known_here(node: NodeId) -> reply::What {
+    failed(format!(
+        "not known here: node {} runs an older minikv that does not support this request",
+        node.0
+    ))
+}
+
+/// Requests that a removed node may still make, so that it learns of its removal.
+fn concerns_removed_nodes(what: &ask::What) -> bool {
+    matches!(what, ask::What::Boot(_) | ask::What::Directory(_))
+}
+
+/// Whether the request asks for a vote or tells this node to campaign.
+fn concerns_votes(what: &ask::What) -> bool {
+    use ask::What::{PreVote, Transfer, Vote};
+    matches!(what, Vote(_) | PreVote(_) | Transfer(_))
+}
+
+const NOT_CONFIRMED: &str = "this boot is not confirmed yet";
+
+impl Inner {
+    fn member(&self, group: GroupId) -> Option<Arc<Group>> {
+        let groups = self.groups.read();
+        groups.as_ref()?.find(group)
+    }
+
+    /// Whether the replica may vote, campaign and acknowledge.
+    fn may_take_part(&self, member: &Group) -> bool {
+        let voters = || -> Vec<BTreeSet<NodeId>> {
+            let voters = match member.raft() {
+                Some(raft) => raft.voters(),
+                // Damage stopped its Raft. The applied state still names the voters.
+                None => voters_of(&member.replica.mark()).unwrap_or_default(),
+            };
+            self.cluster_cache.with(|known| {
+                let wanted = known.wanted(member.id).unwrap_or_default();
+                let in_directory = wanted.into_iter().map(NodeId).collect();
+                let is_removed = |node| known.is_gone(node);
+                voters_to_ask(voters, self.node, is_removed, &in_directory)
+            })
+        };
+        self.boots
+            .may_take_part(member.id, member.voters_until_caught_up(), voters)
+    }
+
+    /// `boot` is the sender's boot number.
+    pub(super) async fn answer(
+        &self,
+        from: NodeId,
+        boot: u64,
+        group: u32,
+        what: ask::What,
+    ) -> reply::What {
+        if from.is_gateway() {
+            if let ask::What::Greet(greet) = what {
+                return self.greeted(from, greet);
+            }
+            let id = GroupId(u16::try_from(group).unwrap_or(u16::MAX));
+            let needed = self.cluster_cache.version();
+            if let Err(why) = self.gateways.may_ask(from, id, &what, needed) {
+                return failed(why);
+            }
+        }
+        if let ask::What::Boot(asked) = what {
+            let answer = self.boots.answer(from, asked).await;
+            return answer.map_or_else(failed, reply::What::Booted);
+        }
+        if self.boots.refuses(from) {
+            return failed(self.boots.recovered().words(from));
+        }
+        if self.cluster_cache.with(|known| known.is_gone(from)) && !concerns_removed_nodes(&what) {
+            return failed(format!("node {} was removed from the cluster", from.0));
+        }
+        let Ok(group) = u16::try_from(group).map(GroupId) else {
+            return failed("no such Raft group");
+        };
+        let service = self.service.read().clone();
+        let what = match (what, service) {
+            (ask::What::Directory(_), _) => {
+                return reply::What::Directory(self.cluster_cache.to_wire());
+            }
+            (ask::What::Join(peer::Join { node: Some(node) }), Some(service)) => {
+                let joined = service.admit(node).await;
+                return joined.map_or_else(failed, reply::What::Joined);
+            }
+            (ask::What::Versions(asked), Some(service)) => {
+                let versions = service.versions(asked).await;
+                return versions.map_or_else(failed, reply::What::Versions);
+            }
+            (ask::What::Report(_), Some(service)) => {
+                return service.report().map_or_else(failed, reply::What::Report);
+            }
+            (ask::What::Survey(asked), Some(service)) => {
+                let surveyed = service.survey(asked).await;
+                return surveyed.map_or_else(failed, reply::What::Surveyed);
+            }
+            (ask::What::GoOn(asked), Some(service)) => {
+                let goes_on = service.go_on(asked).await;
+                return goes_on.map_or_else(failed, |()| reply::What::GoesOn(peer::GoesOn {}));
+            }
+            (ask::What::Backup(asked), Some(service)) => {
+                let answer = service.backup(asked).await;
+                return answer.map_or_else(failed, reply::What::Backup);
+            }
+            (ask::What::Host(asked), Some(service)) => {
+                let hosted = service.host(group, asked).await;
+                return hosted.map_or_else(failed, |()| reply::What::Hosted(peer::Hosted {}));
+            }
+            (confirm @ ask::What::Confirm(_), Some(service)) => {
+                // Do this first: a replica that confirms may be admitted, and must then be able to
+                // vote after any crash.
+                if let Err(error) = service.note_caught_up(group).await {
+                    return failed(error);
+                }
+                confirm
+            }
+            (ask::What::Members(_), Some(service)) => {
+                return reply::What::Members(service.members(group).await);
+            }
+            (ask::What::Leading(_), _) => {
+                let groups = self.groups.read().clone();
+                return reply::What::Leading(
+                    groups.map_or_else(Default::default, |groups| balance::led(&groups)),
+                );
+            }
+            (of_member, _) => of_member,
+        };
+        match self.member(group) {
+            Some(member) => self.answer_for_member(&member, from, boot, what).await,
+            None if matches!(what, ask::What::Piece(_) | ask::What::Payloads(_)) => {
+                reply::What::CheckpointGone(peer::CheckpointGone {})
+            }
+            None => failed(format!(
+                "{group} has no running replica on node {}",
+                self.node.0
+            )),
+        }
+    }
+
+    async fn answer_for_member(
+        &self,
+        member: &Arc<Group>,
+        from: NodeId,
+        boot: u64,
+        what: ask::What,
+    ) -> reply::What {
+        match what {
+            // The proposal may have been rejected before this node restarted, and must not be
+            // committed now.
+            ask::What::Propose(propose) if propose.to_boot != self.boots.own().number => {
+                let why = "the proposal was sent to this node before it restarted".to_owned();
+                reply::What::Proposed(peer::Proposed {
+                    outcome: Some(proposed::Outcome::Refused(why)),
+                    leader: 0,
+                })
+            }
+            ask::What::Propose(propose) => {
+                reply::What::Proposed(member.propose_for_peer(propose).await)
+            }
+            ask::What::ReadIndex(_) => reply::What::ReadAt(member.read_index_for_peer().await),
+            ask::What::StoreFrame(asked) => {
+                // A claim counts this copy, which would be wrong if the disk is an old copy.
+                if !self.may_take_part(member) {
+                    return failed(NOT_CONFIRMED);
+                }
+                reply::What::FrameStored(receive::store_frame_for_peer(member, asked).await)
+            }
+            ask::What::FetchFrame(asked) => {
+                let fetched = fetch::frame_for_peer(member, asked).await;
+                fetched.map_or_else(failed, reply::What::Fetched)
+            }
+            ask::What::FetchPayload(asked) => {
+                let fetched = fetch::payload_for_peer(member, asked).await;
+                fetched.map_or_else(failed, reply::What::Fetched)
+            }
+            ask::What::Confirm(_) => {
+                if !self.may_take_part(member) {
+                    return failed(NOT_CONFIRMED);
+                }
+                let confirmed = completeness::for_leader(member).await;
+                confirmed.map_or_else(failed, reply::What::Confirmed)
+            }
+            ask::What::Rows(asked) => reply::What::Rows(member.rows_for_peer(asked).await),
+            ask::What::Touch(asked) => reply::What::Touched(keepalive::for_peer(member, asked)),
+            ask::What::Piece(asked) => {
+                let piece = member.replica.outgoing_snapshots.piece(asked).await;
+                piece.map_or_else(not_sent, reply::What::Piece)
+            }
+            ask::What::Payloads(asked) => {
+                let payloads = member.replica.outgoing_snapshots.payloads(asked).await;
+                payloads.map_or_else(not_sent, reply::What::Payloads)
+            }
+            ask::What::Install(asked) => {
+                if !self.may_take_part(member) {
+                    return failed(NOT_CONFIRMED);
+                }
+                let installed = member.install_for_peer(from, asked);
+                installed.map_or_else(failed, reply::What::Installed)
+            }
+            ask::What::HandOver(asked) => {
+                let done = balance::hand_over(member, NodeId(asked.to)).await;
+                reply::What::HandedOver(peer::HandedOver { done })
+            }
+            ask::What::BringBack(_) => {
+                if !self.may_take_part(member) || !self.boots.is_newest(from, boot) {
+                    return failed("a boot is not confirmed yet");
+                }
+                let brought = member.snapshot_for_repair().await;
+                brought.map_or_else(failed, reply::What::Brought)
+            }
+            of_raft => {
+                let Some(raft) = member.raft() else {
+                    return failed("the Raft group is not running on this node");
+                };
+                if !self.may_take_part(member) {
+                    return failed(NOT_CONFIRMED);
+                }
+                if !member.may_vote() && concerns_votes(&of_raft) {
+                    return failed("this replica has not caught up since it rejoined");
+                }
+                match raft.answer_peer(of_raft).await {
+                    Some(Ok(what)) => what,
+                    Some(Err(error)) => failed(error),
+                    None => failed("unsupported request type"),
+                }
+            }
+        }
+    }
+
+    /// Whether this node may send this request. Until its boot is confirmed, it neither campaigns
+    /// nor requests a repair.
+    pub(super) fn may_ask(&self, group: GroupId, what: &ask::What) -> bool {
+        match what {
+            ask::What::Vote(_) | ask::What::PreVote(_) | ask::What::BringBack(_) => {
+                let is_to_lead = !matches!(what, ask::What::BringBack(_));
+                self.member(group).is_some_and(|member| {
+                    self.may_take_part(&member) && (member.may_vote() || !is_to_lead)
+                })
+            }
+            _ => true,
+        }
+    }
+}

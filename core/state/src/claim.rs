@@ -1,0 +1,274 @@
+//! Claims: a stage's chunks become the content of a version or part, if a quorum of members holds them.
+//!
+//! Apply cannot veto a membership of openraft, which takes effect when it is appended. So the state has its own list of the
+//! members that keep chunks, and openraft's membership follows it (`members`). While one member replaces another, both
+//! memberships count.
+//!
+//! Always true:
+//! * Every chunk that a version, part or intent refers to is on a majority of the members, both
+//!   before and after any change in progress.
+//! * A member or learner that has not fsynced a claimed chunk is on the list of missing copies,
+//!   even if it is about to leave.
+//! * A member's acknowledgment counts only within its *life*: the time since the entry that added
+//!   it (`Member.since_index`). A node that left and came back has removed its copies.
+//!
+//! Failures this prevents: a claim counts a copy on a member that has just left, or one that a
+//! member removed when it left earlier. The next crash then loses the chunk.
+//!
+//! Elsewhere: how a member knows its life (`chunk::receive`), fetching missing copies (`repair`).
+
+use std::collections::BTreeSet;
+
+use minikv_base::ids::{BucketId, StageId, VShard};
+use minikv_base::types::Refusal;
+use minikv_base::types::content::{ChunkRun, Holders, Malformed};
+use minikv_proto::{entry as wire, row};
+
+use super::apply::Dropped;
+use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported};
+use super::apply_result::TryAgain;
+use super::content::of_row;
+use super::keys;
+use super::members::nodes_with_role;
+use super::usage::Delta;
+
+/// In bytes.
+const MAX_CHUNK: u32 = 4 << 20;
+/// A claim lists its chunks as runs that have the same holders. This is the maximum number of runs.
+pub const MAX_COPY_RUNS: usize = 16;
+
+/// The members that keep a group's chunks, as claims count them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ChunkMembers {
+    /// The members before any change in progress.
+    old: BTreeSet<u64>,
+    /// The members after it.
+    new: BTreeSet<u64>,
+    /// The nodes that should have every chunk, with the life of each. Includes learners, because
+    /// they will count, and a retiring member, because it stays if the change is canceled.
+    all: Holders,
+}
+
+impl ChunkMembers {
+    pub fn of(members: &[row::Member]) -> ChunkMembers {
+        use row::MemberRole::*;
+        minikv_base::planted!("learner-counts-as-member" => return ChunkMembers::with_learners(members));
+        ChunkMembers {
+            old: nodes_with_role(members, &[Member, Retiring]),
+            new: nodes_with_role(members, &[Member, Admitted]),
+            all: members.iter().map(|m| (m.node, m.since_index)).collect(),
+        }
+    }
+
+    /// The members among these holders, if they fsynced their copies in their present life.
+    fn holding(&self, holders: &Holders) -> BTreeSet<u64> {
+        minikv_base::planted!("acknowledged-as-earlier-member" => return self.holding_in_any_life(holders));
+        let in_this_life = |(node, life): &(&u64, &u64)| self.all.get(node) == Some(*life);
+        let holding = holders.iter().filter(in_this_life);
+        holding.map(|(node, _)| *node).collect()
+    }
+
+    /// Whether the members among these holders are a majority of both memberships.
+    pub fn has_quorum(&self, holders: &Holders) -> bool {
+        let holding = minikv_base::planted!(
+            "claim-counts-strangers",
+            holders.keys().copied().collect(),
+            self.holding(holders)
+        );
+        self.is_quorum(&holding)
+    }
+
+    /// Whether these nodes are a majority of both memberships.
+    pub fn is_quorum(&self, nodes: &BTreeSet<u64>) -> bool {
+        let majority_of = |members: &BTreeSet<u64>| {
+            let holding = minikv_base::planted!(
+                "claim-counts-strangers",
+                nodes.len(),
+                members.intersection(nodes).count()
+            );
+            let needed = minikv_base::planted!("claim-below-majority", 1, members.len() / 2 + 1);
+            holding >= needed
+        };
+        majority_of(&self.old) && majority_of(&self.new)
+    }
+
+    /// The nodes that a new chunk is sent to, ascending, with the life of each.
+    pub fn receivers(&self) -> &Holders {
+        &self.all
+    }
+}
+
+impl ApplyContext<'_> {
+    /// Claims the chunks of a stage as content, and ends the stage.
+    pub fn claim(
+        &mut self,
+        place: &WriteTarget,
+        staged: &wire::Staged,
+        size: u64,
+        upload: &[u8],
+    ) -> Result<row::Content, Stop> {
+        let (id, stage) = self.claimable_stage(place, staged, upload)?;
+        let content = self.claimed_content(place, id, staged, size)?;
+        self.ledger.delete(keys::stage(place.vshard, id))?;
+        self.charge(place.bucket, stage_room(&stage, -1))?;
+        Ok(content)
+    }
+
+    /// The stage of a claim, if it is open, belongs to this key and is not held by a transaction.
+    pub fn claimable_stage(
+        &mut self,
+        place: &WriteTarget,
+        staged: &wire::Staged,
+        upload: &[u8],
+    ) -> Result<(StageId, row::Stage), Stop> {
+        let id = StageId::of_row(staged.stage.as_ref())?;
+        let stage: Option<row::Stage> = self.ledger.row(&keys::stage(place.vshard, id))?;
+        minikv_base::planted!("late-claim-applies" => if stage.is_none() {
+            return Ok((id, ended_stage()));
+        });
+        let stage = stage.ok_or(Refusal::StageGone)?;
+        let is_same =
+            stage.bucket == place.bucket.0 && stage.key == place.key && stage.upload == upload;
+        if !is_same || stage.held_by.is_some() {
+            return Err(Refusal::StageGone.into());
+        }
+        Ok((id, stage))
+    }
+
+    /// The chunks of a stage as content, if a quorum holds each of them. Lists the copies that members lack.
+    pub fn claimed_content(
+        &mut self,
+        place: &WriteTarget,
+        id: StageId,
+        staged: &wire::Staged,
+        size: u64,
+    ) -> Result<row::Content, Stop> {
+        let run = ChunkRun {
+            vshard: place.vshard,
+            stage: id,
+            count: staged.count,
+            chunk_size: staged.chunk_size,
+            len: staged.len,
+        };
+        check_shape(&run, size)?;
+        let members = ChunkMembers::of(&self.members()?.members);
+        if staged.copies.len() > MAX_COPY_RUNS {
+            return Err(unsupported("a claim of more than 16 runs of chunks"));
+        }
+        let mut next = 0;
+        for copies in &staged.copies {
+            let nodes = copies.nodes.iter().copied();
+            let holders: Holders = nodes.zip(copies.lives.iter().copied()).collect();
+            if copies.first != next || copies.count == 0 || !members.has_quorum(&holders) {
+                return Err(TryAgain::StalePlacement.into());
+            }
+            next = next
+                .checked_add(copies.count)
+                .ok_or(TryAgain::StalePlacement)?;
+            let have = members.holding(&holders);
+            let all = members.all.keys().copied();
+            let missing: Vec<u64> = minikv_base::planted!(
+                "short-list-not-kept",
+                Vec::new(),
+                all.filter(|node| !have.contains(node)).collect()
+            );
+            if !missing.is_empty() {
+                let have = have.into_iter().collect();
+                let item = row::Short {
+                    vshard: u32::from(place.vshard.0),
+                    count: copies.count,
+                    missing,
+                    have,
+                    run: Some(run.to_row()),
+                };
+                self.set_missing_copies(id, copies.first, Some(item))?;
+            }
+        }
+        if next != run.count {
+            return Err(TryAgain::StalePlacement.into());
+        }
+        let kind = row::content::Kind::Chunks(run.to_row());
+        self.claimed.push(run);
+        Ok(row::Content {
+            kind: Some(kind),
+            shared: false,
+        })
+    }
+
+    /// Ends a stage without a claim. Its chunks can have no readers, so they skip the free list.
+    pub fn end_stage(&mut self, place: (VShard, StageId), stage: &row::Stage) -> Result<(), Stop> {
+        let (vshard, id) = place;
+        self.ledger.delete(keys::stage(vshard, id))?;
+        self.charge(BucketId(stage.bucket), stage_room(stage, -1))?;
+        self.dropped.push(Dropped::Stage(vshard, id));
+        Ok(())
+    }
+
+    /// The transaction that held this stage was aborted: its owner may claim or abandon it again.
+    pub fn unhold_stage(
+        &mut self,
+        place: &WriteTarget,
+        content: &row::Content,
+    ) -> Result<(), Stop> {
+        let Some(row::content::Kind::Chunks(run)) = &content.kind else {
+            return Ok(());
+        };
+        let id = of_row(StageId::of_row(run.stage.as_ref()))?;
+        let key = keys::stage(place.vshard, id);
+        if let Some(mut stage) = self.ledger.row::<row::Stage>(&key)? {
+            stage.held_by = None;
+            self.ledger.put_row(key, &stage)?;
+        }
+        self.forget_missing_copies(id)
+    }
+}
+
+/// The quota that a stage reserves.
+pub(super) fn stage_room(stage: &row::Stage, sign: i64) -> Delta {
+    Delta::reserve(
+        sign * stage.reserved as i64,
+        if stage.upload.is_empty() { sign } else { 0 },
+    )
+}
+
+fn check_shape(run: &ChunkRun, size: u64) -> Result<(), Malformed> {
+    let full = u64::from(run.count) * u64::from(run.chunk_size);
+    let fits = run.count > 0
+        && (1..=MAX_CHUNK).contains(&run.chunk_size)
+        && run.len == size
+        && run.len <= full
+        && run.len > full - u64::from(run.chunk_size);
+    if fits {
+        Ok(())
+    } else {
+        Err(Malformed("shape of the chunks"))
+    }
+}
+
+#[cfg(feature = "planted")]
+impl ChunkMembers {
+    /// The planted bug: a learner counts like a member.
+    fn with_learners(members: &[row::Member]) -> ChunkMembers {
+        use row::MemberRole::*;
+        ChunkMembers {
+            old: nodes_with_role(members, &[Member, Retiring, Learner]),
+            new: nodes_with_role(members, &[Member, Admitted, Learner]),
+            all: members.iter().map(|m| (m.node, m.since_index)).collect(),
+        }
+    }
+
+    /// The planted bug: copies count that a member held before it left and came back.
+    fn holding_in_any_life(&self, holders: &Holders) -> BTreeSet<u64> {
+        let nodes = holders.keys().copied();
+        nodes.filter(|node| self.all.contains_key(node)).collect()
+    }
+}
+
+/// The planted bug: a stage that has ended can still be claimed. It no longer reserves any quota.
+#[cfg(feature = "planted")]
+fn ended_stage() -> row::Stage {
+    row::Stage {
+        upload: bytes::Bytes::from_static(b"gone"),
+        ..row::Stage::default()
+    }
+}

@@ -1,0 +1,137 @@
+//! Applies a bucket's lifecycle rules: removes a due version or upload, if it is unchanged since
+//! the leader saw it.
+//!
+//! ```text
+//!   newest       as a delete of the key: removed, or hidden behind a delete marker
+//!   noncurrent   removed permanently
+//!   lone marker  removed permanently
+//!   upload       aborted
+//! ```
+//! Always true:
+//! * An earlier write wins. Nothing happens if another version is the newest, tags changed, a noncurrent version became the
+//!   newest, or parts became an object.
+//! * Nothing happens either if the bucket state, which includes its rules, changed since this was
+//!   planned.
+//! * It is idempotent: a second entry finds another version or none.
+//!
+//! Elsewhere: what is due (`types::lifecycle`), the scan for it (`leader::lifecycle`).
+
+use minikv_base::ids::VersionId;
+use minikv_base::types::Deleted;
+use minikv_base::types::content::{Malformed, upload_name};
+use minikv_proto::entry::{self as wire, expire::What};
+use minikv_proto::row;
+
+use super::apply_context::{ApplyContext, Stop, WriteTarget};
+use super::apply_result::Done;
+use super::entry::crc64;
+use super::keys::{self, KeyRange};
+use super::write_set::decode;
+
+/// Rows read to count the newer versions. If too many of them are delete markers, the version stays.
+const MAX_NEWER_ROWS: usize = 600;
+
+impl ApplyContext<'_> {
+    pub fn expire(&mut self, expire: &wire::Expire) -> Result<Done, Stop> {
+        let place = self.place(expire.target.as_ref())?;
+        let what = expire.what.as_ref().ok_or(Malformed("nothing to expire"))?;
+        let deleted = match what {
+            What::Newest(seq) => self.expire_newest(&place, *seq, expire.tags_crc64)?,
+            What::Noncurrent(seq) => self.expire_noncurrent(&place, *seq, expire)?,
+            What::LoneMarker(seq) => self.expire_lone_marker(&place, *seq)?,
+            What::Upload(name) => self.expire_upload(&place, name)?,
+        };
+        Ok(Done::Deleted(deleted))
+    }
+
+    fn expire_newest(&mut self, place: &WriteTarget, seq: u64, tags: u64) -> Result<Deleted, Stop> {
+        let current = self.current(place)?;
+        let is_it = |v: &row::Version| v.seq == seq && !v.delete_marker && crc64(&v.tags) == tags;
+        if !current.version.as_ref().is_some_and(is_it) {
+            return Ok(Deleted::default());
+        }
+        let marker = self.delete_key(place, current)?;
+        Ok(Deleted {
+            marker: marker
+                .as_ref()
+                .map(|marker| VersionId::seal(place.vshard, marker.seq)),
+            marker_is_null: marker.is_some_and(|marker| marker.null),
+            removed_marker: false,
+            existed: true,
+        })
+    }
+
+    fn expire_noncurrent(
+        &mut self,
+        place: &WriteTarget,
+        seq: u64,
+        expire: &wire::Expire,
+    ) -> Result<Deleted, Stop> {
+        let current = self.current(place)?;
+        let key = keys::older(place.vshard, place.bucket, &place.key, seq);
+        let Some(gone) = self.ledger.row::<row::Version>(&key)? else {
+            return Ok(Deleted::default());
+        };
+        if crc64(&gone.tags) != expire.tags_crc64 || !self.has_newer(place, seq, expire.newer)? {
+            return Ok(Deleted::default());
+        }
+        let deleted = Deleted {
+            removed_marker: gone.delete_marker,
+            existed: true,
+            ..Deleted::default()
+        };
+        self.remove(place, current, gone)?;
+        Ok(deleted)
+    }
+
+    /// Whether there are at least `wanted` versions with content between this one and the newest.
+    fn has_newer(&mut self, place: &WriteTarget, seq: u64, wanted: u32) -> Result<bool, Stop> {
+        if wanted == 0 {
+            return Ok(true);
+        }
+        let between = KeyRange {
+            from: keys::olders_of_key(place.vshard, place.bucket, &place.key).from,
+            to: keys::older(place.vshard, place.bucket, &place.key, seq),
+        };
+        let mut found = 0;
+        for (key, row) in self.ledger.scan(&between, MAX_NEWER_ROWS)? {
+            let version: row::Version = decode(&key, row)?;
+            found += u32::from(!version.delete_marker);
+        }
+        Ok(found >= wanted)
+    }
+
+    fn expire_lone_marker(&mut self, place: &WriteTarget, seq: u64) -> Result<Deleted, Stop> {
+        let current = self.current(place)?;
+        let is_it = |v: &&row::Version| v.seq == seq && v.delete_marker;
+        let Some(marker) = current.version.as_ref().filter(is_it).cloned() else {
+            return Ok(Deleted::default());
+        };
+        let under = keys::olders_of_key(place.vshard, place.bucket, &place.key);
+        if !self.ledger.scan(&under, 1)?.is_empty() {
+            return Ok(Deleted::default());
+        }
+        self.remove(place, current, marker)?;
+        Ok(Deleted {
+            removed_marker: true,
+            existed: true,
+            ..Deleted::default()
+        })
+    }
+
+    fn expire_upload(&mut self, place: &WriteTarget, name: &[u8]) -> Result<Deleted, Stop> {
+        let name = upload_name(name)?;
+        let upload: Option<row::Upload> = self.ledger.row(&keys::upload(place.vshard, &name))?;
+        let is_open = |u: &&row::Upload| {
+            u.bucket == place.bucket.0 && u.key == place.key && !u.freed && u.completed.is_none()
+        };
+        let Some(upload) = upload.as_ref().filter(is_open) else {
+            return Ok(Deleted::default());
+        };
+        self.end_upload(place.vshard, &name, upload)?;
+        Ok(Deleted {
+            existed: true,
+            ..Deleted::default()
+        })
+    }
+}

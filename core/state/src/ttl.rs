@@ -1,0 +1,193 @@
+//! Time to live (TTL): a key exists until its time-out entry is committed.
+//!
+//! ```text
+//!   put, renew  ──> a timer row, referenced by the key's row; timers are sorted in log order
+//!   time out    ──> lists the timers that expired on the leader; their keys are deleted
+//! ```
+//! Always true:
+//! * Only the newest version of a key has a timer, and at most one. It is deleted when another
+//!   version becomes the newest, and replaced by a renewal.
+//! * A time-out therefore identifies a renewal, not a version. A late, duplicate or outdated
+//!   time-out finds no row and does nothing.
+//! * Neither these rules nor reads consult a clock.
+//!
+//! A time-out acts as a delete of the key. With versioning, a delete marker hides the object,
+//! regardless of object lock. Without it, the version is removed. A version that a delete exposes
+//! never expires.
+//!
+//! Elsewhere: waiting for timers to expire (`leader::timers`).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::ids::{BucketId, VShard};
+use minikv_base::types::Refusal;
+use minikv_base::types::content::Malformed;
+use minikv_proto::{entry as wire, row};
+
+use super::apply_context::{ApplyContext, Stop, WriteTarget, intent_of, unsupported, written};
+use super::apply_result::Done;
+use super::content::of_row;
+use super::entry::Body;
+use super::write_set::damaged;
+use super::{conditions, keys};
+
+/// 100 years.
+const MAX_TTL_MS: u64 = 100 * 365 * 86_400_000;
+/// Maximum number of timers in one entry.
+pub const MAX_TIMED_OUT: usize = 64;
+/// Once an entry exceeds this many engine operations, its remaining timers are left for the next
+/// entry.
+const OPERATIONS_PER_ENTRY: u32 = 600;
+
+/// Encodes a TTL for an entry, in milliseconds, rounded up. 0 means no expiry.
+pub fn ttl_to_wire(ttl: Option<Duration>) -> u64 {
+    ttl.map_or(0, |ttl| {
+        let ms = ttl.as_nanos().div_ceil(1_000_000);
+        u64::try_from(ms).unwrap_or(u64::MAX).max(1)
+    })
+}
+
+pub(super) fn ttl_of_row(ttl_ms: u64) -> Option<Duration> {
+    (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms))
+}
+
+pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Malformed> {
+    match ttl_ms > MAX_TTL_MS {
+        true => Err(Malformed("a time to live of more than 100 years")),
+        false => Ok(()),
+    }
+}
+
+/// Whether the entry creates a version with a TTL.
+pub(super) fn sets_one(body: &Body) -> bool {
+    let has_ttl = |new: &Option<wire::NewVersion>| new.as_ref().is_some_and(|new| new.ttl_ms > 0);
+    let part_has = |part: &Option<wire::TxnPart>| {
+        let mut writes = part.iter().flat_map(|part| &part.writes);
+        writes.any(|write| match &write.kind {
+            Some(wire::write::Kind::Put(put)) => has_ttl(&put.version),
+            _ => false,
+        })
+    };
+    match body {
+        Body::Put(put) => has_ttl(&put.version),
+        Body::Copy(copy) => has_ttl(&copy.version),
+        Body::CompleteUpload(complete) => has_ttl(&complete.version),
+        Body::Transact(transact) => part_has(&transact.part),
+        Body::Pending(pending) => part_has(&pending.own),
+        Body::Prepare(prepare) => part_has(&prepare.part),
+        _ => false,
+    }
+}
+
+fn key_of(name: row::TimerName) -> Bytes {
+    keys::timer(name.index, name.ordinal)
+}
+
+impl ApplyContext<'_> {
+    /// Deletes the timer of the newest version, and sets another one unless `ttl_ms` is 0. The caller writes the row of the key.
+    pub fn replace_timer(
+        &mut self,
+        place: &WriteTarget,
+        current: &mut row::Current,
+        ttl_ms: u64,
+    ) -> Result<(), Stop> {
+        if let Some(gone) = current.timer.take() {
+            let name = gone
+                .name
+                .ok_or_else(|| damaged(&place.current(), "timer has no name"))?;
+            self.ledger.delete(key_of(name))?;
+        }
+        if ttl_ms == 0 {
+            return Ok(());
+        }
+        let name = self.next_timer();
+        let timer = row::Timer {
+            bucket: place.bucket.0,
+            key: place.key.clone(),
+            ttl_ms,
+            set_ms: self.now_ms,
+        };
+        self.ledger.put_new_row(key_of(name), &timer)?;
+        current.timer = Some(row::TimerRef {
+            name: Some(name),
+            ttl_ms,
+        });
+        Ok(())
+    }
+
+    /// Restarts the TTL of the newest version without creating a new version.
+    pub fn renew(&mut self, renew: &wire::Renew) -> Result<Done, Stop> {
+        let place = self.place(renew.target.as_ref())?;
+        check_ttl(renew.ttl_ms)?;
+        let mut current = self.current(&place)?;
+        conditions::check(renew.conditions.as_ref(), current.version.as_ref())?;
+        let object = current.version.as_ref().filter(|v| !v.delete_marker);
+        let object = object.ok_or(Refusal::NoSuchKey)?;
+        if renew.seq.is_some_and(|seq| seq != object.seq) {
+            return Err(Refusal::PreconditionFailed.into());
+        }
+        let answer = Done::Written(written(&place, object));
+        minikv_base::planted!("time-out-by-sequence" => current.timer = None);
+        self.replace_timer(&place, &mut current, renew.ttl_ms)?;
+        self.put_current(&place, &current)?;
+        Ok(answer)
+    }
+
+    /// Returns whether any keys remain that could not be removed yet.
+    pub fn time_out(&mut self, out: &wire::TimeOut) -> Result<Done, Stop> {
+        if out.timers.len() > MAX_TIMED_OUT {
+            return Err(unsupported("more than 64 timers in one entry"));
+        }
+        let mut more = false;
+        for name in &out.timers {
+            if self.ledger.operations() > OPERATIONS_PER_ENTRY {
+                more = true;
+                break;
+            }
+            // No row means that the key has since been renewed, overwritten or deleted.
+            if let Some(timer) = self.ledger.row::<row::Timer>(&key_of(*name))? {
+                more |= !self.time_out_key(*name, &timer)?;
+            }
+        }
+        Ok(Done::More(more))
+    }
+
+    /// Returns false if an undecided transaction holds the key.
+    fn time_out_key(&mut self, name: row::TimerName, timer: &row::Timer) -> Result<bool, Stop> {
+        let place = self.place_of(timer)?;
+        let current = self.current_row(&place)?;
+        if intent_of(&place, &current)?.is_some() {
+            return Ok(false);
+        }
+        let named = current.timer.and_then(|timer| timer.name);
+        let is_its = minikv_base::planted!("time-out-by-sequence", true, named == Some(name));
+        if !is_its {
+            return Err(damaged(&key_of(name), "timer is not referenced by its key").into());
+        }
+        self.delete_key(&place, current)?;
+        Ok(true)
+    }
+
+    /// Uses the group's own bucket state. It is current, because a bucket change is acknowledged
+    /// only once all groups have it.
+    fn place_of(&mut self, timer: &row::Timer) -> Result<WriteTarget, Stop> {
+        let bucket = BucketId(timer.bucket);
+        let key: Bytes = timer.key.clone();
+        let facts = self.bucket(bucket)?.and_then(|row| row.facts);
+        let facts =
+            facts.ok_or_else(|| damaged(&keys::bucket(bucket), "bucket state is missing"))?;
+        let versioning = of_row(
+            row::Versioning::try_from(facts.versioning).map_err(|_| Malformed("versioning")),
+        )?;
+        Ok(WriteTarget {
+            vshard: VShard::of(bucket, &key),
+            bucket,
+            key,
+            versioning,
+            // Only new objects are locked.
+            lock: None,
+            origin: Bytes::new(),
+        })
+    }
+}

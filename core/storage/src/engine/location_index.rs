@@ -1,0 +1,636 @@
+//! The location index: where each item (an inline payload or a frame of a chunk) is stored in this
+//! node's log.
+//!
+//! It is not replicated: rows reference items, and each node looks them up here. The index uses the
+//! same SSTables as the engines, under its own memtable of fixed-size rows.
+//!
+//! ```text
+//!   append -> durable -> insert(item, place)        apply drops it -> remove(item)       compaction -> replace_if
+//!   checkpoint(complete) -> SSTable + manifest { complete point, live bytes of each segment }
+//!   open -> manifest; recovery scans the log from the complete point on -> insert_recovered
+//! ```
+//! Always true:
+//! * a segment's live bytes and items match the rows that reference it, even if something is
+//!   inserted or removed twice;
+//! * a checkpoint includes every change made before its call, and declares the index complete only
+//!   as far as a caller already did;
+//! * a location changes only from the expected value (`replace_if`), so a dropped item stays
+//!   dropped;
+//! * an item dropped before a checkpoint stays dropped when recovery finds it in the log
+//!   (`location_ledger`).
+//!
+//! Elsewhere: when to remove (`replica`), what to compact (`log`), the order of checkpoints
+//! (`BeforeDurable`).
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use minikv_base::ids::{StageId, VShard};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
+
+use super::budget::{BudgetShare, OverlayBudget};
+use super::damage::{DamagedFile, RepairedFile, damaged};
+use super::location_key::LocationKey;
+use super::location_ledger::{LiveBytes, LocationLedger};
+use super::manifest::{CURRENT, StoreKind};
+use super::merge::Merger;
+use super::repair::ScrubPosition;
+use super::run_set::RunSet;
+use super::run_store::{RunStore, StoreOptions};
+use super::run_writer::RowSource;
+use super::{EngineError, on_env_thread};
+use crate::log::{Cause, CompleteUpTo, Liveness, LogItem, LogLocation, Stream};
+
+/// Memory per memtable row: 24 bytes of key, 24 of location, and unused B-tree space.
+const ROW_COST: usize = 72;
+/// Memory per void location.
+const VOID_COST: usize = 24;
+/// A large stage is removed in steps of this many frames, so that inserts do not wait long. It is
+/// small in tests so that they take several steps.
+const FRAMES_PER_STEP: usize = if cfg!(test) { 5 } else { 256 };
+/// Shorter records count as this long, because recovery's work also grows with the number of
+/// records.
+const MIN_RECORD_COST: u64 = 4 << 10;
+/// `wait_for_blob_bytes` wakes up once per this many bytes instead of for every frame.
+const BLOB_BYTES_STEP: u64 = 1 << 20;
+
+/// The rows of one memtable; `None` means dropped.
+pub(super) type LocationRows = BTreeMap<LocationKey, Option<LogLocation>>;
+
+pub type ItemsOfSegments = BTreeMap<(Stream, u32), Vec<(LogItem, LogLocation)>>;
+
+#[derive(Clone)]
+pub struct LocationIndex(Arc<Inner>);
+
+pub(super) struct Inner {
+    pub(super) store: Arc<RunStore>,
+    pub(super) table: RwLock<LocationIndexState>,
+    budget: BudgetShare,
+    merger: Arc<Merger>,
+    /// One change at a time, because a change reads the old row before it writes the new one.
+    changing: Mutex<()>,
+    /// One checkpoint at a time. Holds the number of changes that are durable.
+    covered: tokio::sync::Mutex<u64>,
+    /// Notified when `LocationIndexState::new_blob_bytes` passes a multiple of `BLOB_BYTES_STEP`.
+    blob_grown: Notify,
+}
+
+#[derive(Default)]
+pub(super) struct LocationIndexState {
+    pub(super) newest: LocationRows,
+    /// Newest first.
+    pub(super) frozen: Vec<Arc<LocationRows>>,
+    ledger: LocationLedger,
+    /// The ledger of the durable checkpoint.
+    durable: LocationLedger,
+    /// Items dropped from each segment since the index was opened.
+    dropped: BTreeMap<(Stream, u32), LiveBytes>,
+    /// Bytes of the blob records that were recorded since the durable checkpoint began. Recovery would scan them.
+    new_blob_bytes: u64,
+    /// The number of changes so far.
+    changes: u64,
+}
+
+impl LocationIndexState {
+    fn find(&self, key: &LocationKey) -> Option<Option<LogLocation>> {
+        let frozen = || self.frozen.iter().find_map(|rows| rows.get(key));
+        self.newest.get(key).or_else(frozen).copied()
+    }
+
+    fn remove_place(&mut self, place: LogLocation) {
+        self.ledger.remove(place);
+        let segment = (place.stream, place.position.segment());
+        let dropped = self.dropped.entry(segment).or_default();
+        dropped.bytes += u64::from(place.len);
+        dropped.items += 1;
+    }
+
+    fn bytes(&self) -> usize {
+        let rows = self.newest.len() + self.frozen.iter().map(|rows| rows.len()).sum::<usize>();
+        rows * ROW_COST + self.ledger.voids() * VOID_COST
+    }
+}
+
+impl LocationIndex {
+    /// Opens the newest checkpoint. Blocks on a real disk: call it on an env thread.
+    pub async fn open(
+        options: StoreOptions,
+        budget: Arc<OverlayBudget>,
+        merger: Arc<Merger>,
+    ) -> Result<LocationIndex, EngineError> {
+        let store = RunStore::open(options, StoreKind::Places).await?;
+        let set = store.set();
+        let ledger = match set.manifest().extra.is_empty() {
+            true => LocationLedger::default(),
+            false => LocationLedger::decode(&set.manifest().extra).ok_or_else(|| {
+                damaged(
+                    CURRENT,
+                    "the location index summary in its manifest is invalid",
+                )
+            })?,
+        };
+        let table = LocationIndexState {
+            durable: ledger.clone(),
+            ledger,
+            ..LocationIndexState::default()
+        };
+        Ok(LocationIndex(Arc::new(Inner {
+            store,
+            table: RwLock::new(table),
+            budget: BudgetShare::new(budget),
+            merger,
+            changing: Mutex::new(()),
+            covered: tokio::sync::Mutex::new(0),
+            blob_grown: Notify::new(),
+        })))
+    }
+
+    /// Returns `None` if the item was never stored here or was dropped.
+    pub fn get(&self, item: &LogItem) -> Result<Option<LogLocation>, EngineError> {
+        self.0.find(&LocationKey::of(item))
+    }
+
+    /// A view of the current index. Copies the changes since the last checkpoint.
+    pub fn view(&self) -> LocationIndexView {
+        let table = self.0.table.read();
+        let newest = Arc::new(table.newest.clone());
+        LocationIndexView {
+            overlays: [newest].into_iter().chain(table.frozen.clone()).collect(),
+            runs: self.0.store.set(),
+        }
+    }
+
+    /// Returns the item's previous location.
+    pub fn insert(
+        &self,
+        item: &LogItem,
+        place: LogLocation,
+    ) -> Result<Option<LogLocation>, EngineError> {
+        let _guard = self.0.changing.lock();
+        self.0.set(LocationKey::of(item), Some(place))
+    }
+
+    /// Like `insert`, for an item that recovery found in the log. An item dropped before the
+    /// index's checkpoint stays dropped. Returns whether the item was newly added.
+    pub fn insert_recovered(
+        &self,
+        item: &LogItem,
+        place: LogLocation,
+    ) -> Result<bool, EngineError> {
+        if self.0.table.read().ledger.is_void(place) {
+            return Ok(false);
+        }
+        self.insert(item, place).map(|before| before.is_none())
+    }
+
+    /// Returns the item's previous location.
+    pub fn remove(&self, item: &LogItem) -> Result<Option<LogLocation>, EngineError> {
+        let _guard = self.0.changing.lock();
+        self.0.set(LocationKey::of(item), None)
+    }
+
+    /// Removes an item if its location is `place`. Otherwise returns false and changes nothing.
+    pub fn remove_if(&self, item: &LogItem, place: LogLocation) -> Result<bool, EngineError> {
+        let _guard = self.0.changing.lock();
+        let key = LocationKey::of(item);
+        if self.0.find(&key)? != Some(place) {
+            return Ok(false);
+        }
+        self.0.set(key, None).map(|_| true)
+    }
+
+    /// Inserts (`Some`) and removes (`None`) several items sequentially. On error, the earlier
+    /// changes remain.
+    pub fn change(
+        &self,
+        changes: impl IntoIterator<Item = (LogItem, Option<LogLocation>)>,
+    ) -> Result<(), EngineError> {
+        let _guard = self.0.changing.lock();
+        for (item, place) in changes {
+            self.0.set(LocationKey::of(&item), place)?;
+        }
+        Ok(())
+    }
+
+    /// Changes a location from `from` to `to`. If it is no longer `from`, returns false and changes
+    /// nothing.
+    pub fn replace_if(
+        &self,
+        item: &LogItem,
+        from: LogLocation,
+        to: LogLocation,
+    ) -> Result<bool, EngineError> {
+        self.insert_if(item, Some(from), to)
+    }
+
+    /// Sets a location if it is still `before` (`None` if the item has none). Otherwise returns
+    /// false and changes nothing.
+    pub fn insert_if(
+        &self,
+        item: &LogItem,
+        before: Option<LogLocation>,
+        place: LogLocation,
+    ) -> Result<bool, EngineError> {
+        let _guard = self.0.changing.lock();
+        let key = LocationKey::of(item);
+        if self.0.find(&key)? != before {
+            return Ok(false);
+        }
+        self.0.set(key, Some(place)).map(|_| true)
+    }
+
+    /// Marks a location that was written but will not enter the index, so that recovery does not
+    /// record it.
+    pub fn void(&self, place: LogLocation) {
+        let _guard = self.0.changing.lock();
+        let mut table = self.0.table.write();
+        self.0.add_place(&mut table, place);
+        table.remove_place(place);
+        table.changes += 1;
+    }
+
+    /// The frames of a stage's chunks with these ordinals, ascending.
+    pub fn stage_frames(
+        &self,
+        vshard: VShard,
+        stage: StageId,
+        ordinals: Range<u32>,
+    ) -> Result<Vec<(LogItem, LogLocation)>, EngineError> {
+        self.0
+            .stage_rows(vshard, stage, ordinals, None, usize::MAX)?
+            .into_iter()
+            .map(|(key, place)| Ok((key.item()?, place)))
+            .collect()
+    }
+
+    /// Removes the frames of a stage's chunks with these ordinals. Returns how many there were.
+    pub fn remove_stage(
+        &self,
+        vshard: VShard,
+        stage: StageId,
+        ordinals: Range<u32>,
+    ) -> Result<u64, EngineError> {
+        let (mut removed, mut after) = (0, None);
+        loop {
+            let rows =
+                self.0
+                    .stage_rows(vshard, stage, ordinals.clone(), after, FRAMES_PER_STEP)?;
+            let _guard = self.0.changing.lock();
+            for (key, _) in &rows {
+                removed += u64::from(self.0.set(*key, None)?.is_some());
+            }
+            after = rows.last().map(|(key, _)| *key);
+            if rows.len() < FRAMES_PER_STEP {
+                return Ok(removed);
+            }
+        }
+    }
+
+    pub fn live(&self, stream: Stream, segment: u32) -> LiveBytes {
+        self.0.table.read().ledger.live(stream, segment)
+    }
+
+    /// Items dropped from a segment since the index was opened.
+    pub fn dropped(&self, stream: Stream, segment: u32) -> LiveBytes {
+        let table = self.0.table.read();
+        let dropped = table.dropped.get(&(stream, segment));
+        dropped.copied().unwrap_or_default()
+    }
+
+    /// Forgets a deleted segment.
+    pub fn forget_segment(&self, stream: Stream, segment: u32) {
+        self.0.table.write().dropped.remove(&(stream, segment));
+    }
+
+    /// All segments with live items, ascending.
+    pub fn segments(&self) -> Vec<(Stream, u32, LiveBytes)> {
+        self.0.table.read().ledger.segments()
+    }
+
+    /// Whether the current index or its durable checkpoint has a location in a segment. An
+    /// unreferenced segment before `complete` may be deleted.
+    pub fn references(&self, stream: Stream, segment: u32) -> bool {
+        let table = self.0.table.read();
+        table.ledger.live(stream, segment).items > 0
+            || table.durable.live(stream, segment).items > 0
+    }
+
+    /// The items in these segments. Reads the whole index once, for any number of segments.
+    pub fn items_in(&self, segments: &[(Stream, u32)]) -> Result<ItemsOfSegments, EngineError> {
+        let segment_of = |place: &LogLocation| (place.stream, place.position.segment());
+        let inside = |place: &LogLocation| segments.contains(&segment_of(place));
+        let mut found: ItemsOfSegments = segments.iter().map(|of| (*of, Vec::new())).collect();
+        for (key, place) in self.0.collect(Bound::Unbounded, &[], inside, usize::MAX)? {
+            let items = found.entry(segment_of(&place)).or_default();
+            items.push((key.item()?, place));
+        }
+        Ok(found)
+    }
+
+    /// Items after `after` in key order, for paging through the whole index.
+    pub fn items(
+        &self,
+        after: Option<&LogItem>,
+        limit: usize,
+    ) -> Result<Vec<LogItem>, EngineError> {
+        let found = self.items_where(after, |_| true, limit)?;
+        Ok(found.into_iter().map(|(item, _)| item).collect())
+    }
+
+    /// Like `items`, but only those whose location `wanted` accepts. May read the whole index.
+    pub fn items_where(
+        &self,
+        after: Option<&LogItem>,
+        wanted: impl Fn(&LogLocation) -> bool,
+        limit: usize,
+    ) -> Result<Vec<(LogItem, LogLocation)>, EngineError> {
+        let from = after.map_or(Bound::Unbounded, |after| {
+            Bound::Excluded(LocationKey::of(after))
+        });
+        let rows = self.0.collect(from, &[], wanted, limit)?.into_iter();
+        rows.map(|(key, place)| Ok((key.item()?, place))).collect()
+    }
+
+    /// The positions up to which the durable checkpoint has every item. Recovery scans the log from
+    /// there.
+    pub fn complete(&self) -> CompleteUpTo {
+        self.0.table.read().durable.complete()
+    }
+
+    /// Moves the complete point back after damage has truncated the log before that point. New
+    /// records will be written there, and every later recovery would skip them if the index still
+    /// claimed to be complete. Durable on return; call it before anything is appended.
+    pub fn rewind(&self, ends: CompleteUpTo) -> BoxFuture<'static, Result<(), EngineError>> {
+        let mut table = self.0.table.write();
+        if !table.ledger.knows_behind(ends) && !table.durable.knows_behind(ends) {
+            return Box::pin(std::future::ready(Ok(())));
+        }
+        table.ledger.rewind(ends);
+        table.durable.rewind(ends);
+        // Count it as a change, so that the next checkpoint writes it.
+        table.changes += 1;
+        drop(table);
+        self.checkpoint(CompleteUpTo::default())
+    }
+
+    /// Makes every change before this call durable and records that the index is complete up to
+    /// `complete`, which the caller must guarantee. Concurrent calls share one checkpoint.
+    pub fn checkpoint(
+        &self,
+        complete: CompleteUpTo,
+    ) -> BoxFuture<'static, Result<(), EngineError>> {
+        let inner = self.0.clone();
+        let mut table = inner.table.write();
+        table.ledger.advance(complete);
+        let (wanted, at_least) = (table.changes, table.ledger.complete());
+        drop(table);
+        on_env_thread(
+            "places",
+            async move { inner.checkpoint(wanted, at_least).await },
+        )
+    }
+
+    /// Waits until recovery would scan about `bytes` of the blob stream. For one caller at a time.
+    pub async fn wait_for_blob_bytes(&self, bytes: u64) {
+        while self.0.table.read().new_blob_bytes < bytes.max(1) {
+            self.0.blob_grown.notified().await;
+        }
+    }
+
+    /// Bytes in memory that a checkpoint would free.
+    pub fn overlay_bytes(&self) -> usize {
+        self.0.budget.held()
+    }
+
+    /// An upper estimate of the size of the SSTable and manifest that a checkpoint writes.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        let table = self.0.table.read();
+        (table.bytes() + table.ledger.encoded_len()) as u64
+    }
+
+    pub fn store(&self) -> &Arc<RunStore> {
+        &self.0.store
+    }
+
+    pub fn damage(&self) -> Vec<DamagedFile> {
+        self.0.store.damage()
+    }
+
+    /// Files that were repaired since the index was opened.
+    pub fn repaired(&self) -> Vec<RepairedFile> {
+        self.0.store.repaired()
+    }
+
+    /// Repairs damaged files from their mirror copies.
+    pub fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>> {
+        let inner = self.0.clone();
+        on_env_thread("repair", async move { inner.store.repair().await })
+    }
+
+    /// Verifies the next SSTable block. Returns the bytes read, or `None` at the end.
+    pub fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64> {
+        self.0.store.scrub_next(position)
+    }
+}
+
+/// A point-in-time view of the location index.
+pub struct LocationIndexView {
+    /// Newest first.
+    overlays: Vec<Arc<LocationRows>>,
+    runs: Arc<RunSet>,
+}
+
+impl LocationIndexView {
+    pub fn get(&self, item: &LogItem) -> Result<Option<LogLocation>, EngineError> {
+        let key = LocationKey::of(item);
+        match self.overlays.iter().find_map(|rows| rows.get(&key)) {
+            Some(place) => Ok(*place),
+            None => find_in(&self.runs, &key),
+        }
+    }
+}
+
+fn find_in(runs: &RunSet, key: &LocationKey) -> Result<Option<LogLocation>, EngineError> {
+    runs.find(key.bytes())?.flatten().map(decode).transpose()
+}
+
+impl Inner {
+    fn find(&self, key: &LocationKey) -> Result<Option<LogLocation>, EngineError> {
+        let known = self.table.read().find(key);
+        match known {
+            Some(place) => Ok(place),
+            None => find_in(&self.store.set(), key),
+        }
+    }
+
+    fn add_place(&self, table: &mut LocationIndexState, place: LogLocation) {
+        table.ledger.add(place);
+        if place.stream == Stream::Blob {
+            let before = table.new_blob_bytes;
+            table.new_blob_bytes += u64::from(place.len).max(MIN_RECORD_COST);
+            if table.new_blob_bytes / BLOB_BYTES_STEP > before / BLOB_BYTES_STEP {
+                self.blob_grown.notify_one();
+            }
+        }
+    }
+
+    /// The caller holds `changing`.
+    fn set(
+        &self,
+        key: LocationKey,
+        place: Option<LogLocation>,
+    ) -> Result<Option<LogLocation>, EngineError> {
+        let old = self.find(&key)?;
+        if old == place {
+            return Ok(old);
+        }
+        let mut table = self.table.write();
+        if let Some(old) = old {
+            table.remove_place(old);
+        }
+        if let Some(new) = place {
+            self.add_place(&mut table, new);
+        }
+        table.newest.insert(key, place);
+        table.changes += 1;
+        self.budget.set(table.bytes());
+        Ok(old)
+    }
+
+    async fn checkpoint(&self, wanted: u64, at_least: CompleteUpTo) -> Result<(), EngineError> {
+        let mut covered = self.covered.lock().await;
+        let durable = self.table.read().durable.complete();
+        if *covered >= wanted && durable.meta >= at_least.meta && durable.blob >= at_least.blob {
+            return Ok(());
+        }
+        // Freeze only now, so that this checkpoint covers all callers that waited for the previous
+        // one.
+        let (layers, ledger, changes, blob_bytes) = {
+            let _guard = self.changing.lock();
+            let mut table = self.table.write();
+            if !table.newest.is_empty() {
+                let rows = std::mem::take(&mut table.newest);
+                table.frozen.insert(0, Arc::new(rows));
+            }
+            (
+                table.frozen.clone(),
+                table.ledger.clone(),
+                table.changes,
+                table.new_blob_bytes,
+            )
+        };
+        let merged: Arc<LocationRows> = match &layers[..] {
+            [] => Arc::default(),
+            [only] => only.clone(),
+            // The previous checkpoint failed.
+            several => Arc::new(
+                several
+                    .iter()
+                    .rev()
+                    .flat_map(|rows| rows.iter().map(|(key, place)| (*key, *place)))
+                    .collect(),
+            ),
+        };
+        let below = !self.store.set().runs().is_empty();
+        let run = self
+            .store
+            .write_run(&mut RowsOf::new(&merged, below), None)
+            .await?;
+        let extra = ledger.encode();
+        let change = |manifest: &mut super::manifest::EngineManifest| {
+            manifest.runs.splice(0..0, run);
+            manifest.extra = extra;
+        };
+        self.store.switch(change, RunStore::publish).await?;
+        *covered = changes;
+        let mut table = self.table.write();
+        let left = table.frozen.len() - layers.len();
+        let gone = table.frozen.split_off(left);
+        table.durable = ledger;
+        table.new_blob_bytes -= blob_bytes;
+        self.budget.set(table.bytes());
+        drop(table);
+        drop((gone, layers, merged));
+        self.merger.ask(&self.store);
+        Ok(())
+    }
+}
+
+pub(super) fn decode(row: impl AsRef<[u8]>) -> Result<LogLocation, EngineError> {
+    LogLocation::decode(row.as_ref()).ok_or_else(|| {
+        damaged(
+            "an SSTable of the location index",
+            "a row is not a valid location",
+        )
+    })
+}
+
+/// The rows of a memtable, as input for a `RunWriter`.
+struct RowsOf<'a> {
+    rows: std::collections::btree_map::Iter<'a, LocationKey, Option<LogLocation>>,
+    tombstones: bool,
+    key: LocationKey,
+    place: Option<[u8; LogLocation::ENCODED]>,
+}
+
+impl<'a> RowsOf<'a> {
+    fn new(rows: &'a LocationRows, tombstones: bool) -> RowsOf<'a> {
+        RowsOf {
+            rows: rows.iter(),
+            tombstones,
+            key: LocationKey::FIRST,
+            place: None,
+        }
+    }
+}
+
+impl RowSource for RowsOf<'_> {
+    fn advance(&mut self) -> Result<bool, EngineError> {
+        for (key, place) in self.rows.by_ref() {
+            if place.is_some() || self.tombstones {
+                self.key = *key;
+                self.place = place.map(LogLocation::encode);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn key(&self) -> &[u8] {
+        self.key.bytes()
+    }
+
+    fn row(&self) -> Option<&[u8]> {
+        self.place.as_ref().map(|place| &place[..])
+    }
+}
+
+impl Liveness for LocationIndex {
+    fn live_in(&self, stream: Stream, segment: u32) -> (u64, u64) {
+        let live = self.live(stream, segment);
+        (live.bytes, live.items)
+    }
+
+    fn live_items(
+        &self,
+        stream: Stream,
+        segment: u32,
+    ) -> Result<Vec<(LogItem, LogLocation)>, Cause> {
+        let found = self.items_in(&[(stream, segment)]);
+        let found = found.map_err(Cause::new)?;
+        Ok(found.into_values().flatten().collect())
+    }
+
+    fn relocate(&self, item: &LogItem, from: LogLocation, to: LogLocation) -> Result<bool, Cause> {
+        let moved = self.replace_if(item, from, to);
+        let moved = moved.map_err(Cause::new)?;
+        if !moved {
+            // The item was dropped in the meantime. Recovery must not record the copy.
+            self.void(to);
+        }
+        Ok(moved)
+    }
+}

@@ -1,0 +1,443 @@
+//! Tests of the location index on the simulated disk.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use minikv_base::ids::{ChunkId, GroupId, PayloadId, StageId, VShard};
+use minikv_sim::{self as sim, Fault, OpKind, PowerCut, SimDisk};
+use proptest::prelude::*;
+
+use super::EngineError;
+use super::block_cache::BlockCache;
+use super::budget::OverlayBudget;
+use super::location_index::LocationIndex;
+use super::location_ledger::LiveBytes;
+use super::merge::Merger;
+use super::run_store::{IfMissing, StoreOptions};
+use crate::log::{CompleteUpTo, LogItem, LogLocation, Position, Stream};
+
+type Model = BTreeMap<LogItem, LogLocation>;
+
+fn new_disk() -> SimDisk {
+    let disk = SimDisk::new(1);
+    disk.plant_dir("/data").unwrap();
+    disk
+}
+
+async fn open(disk: &SimDisk, twins: bool) -> LocationIndex {
+    let options = StoreOptions {
+        disk: disk.env().disk,
+        dir: PathBuf::from("/data/places"),
+        twins,
+        if_missing: IfMissing::Create,
+        cache: Arc::new(BlockCache::new(1 << 20)),
+    };
+    LocationIndex::open(options, OverlayBudget::new(64 << 20), Merger::new(0))
+        .await
+        .unwrap()
+}
+
+fn payload(index: u64) -> LogItem {
+    LogItem::Payload(PayloadId {
+        group: GroupId(1 + (index % 3) as u16),
+        index,
+        term: 2,
+    })
+}
+
+fn stage(number: u64) -> (VShard, StageId) {
+    (
+        VShard(number as u8),
+        StageId {
+            group: GroupId(1),
+            incarnation: 1,
+            index: number,
+        },
+    )
+}
+
+fn frame(number: u64, ordinal: u32, frame: u32) -> LogItem {
+    let (vshard, stage) = stage(number);
+    LogItem::Frame {
+        chunk: ChunkId {
+            vshard,
+            stage,
+            ordinal,
+        },
+        frame,
+    }
+}
+
+fn place(stream: Stream, segment: u32, offset: u32) -> LogLocation {
+    LogLocation {
+        stream,
+        position: Position::new(segment, offset),
+        len: offset % 1000,
+    }
+}
+
+fn complete(meta: u64, blob: u64) -> CompleteUpTo {
+    CompleteUpTo {
+        meta: Position(meta),
+        blob: Position(blob),
+    }
+}
+
+/// Checks that rows, lookups and per-segment statistics match the model.
+fn same(places: &LocationIndex, model: &Model) {
+    let mut live: BTreeMap<(Stream, u32), LiveBytes> = BTreeMap::new();
+    let mut inside: BTreeMap<(Stream, u32), Model> = BTreeMap::new();
+    for (item, place) in model {
+        assert_eq!(places.get(item).unwrap(), Some(*place));
+        let key = (place.stream, place.position.segment());
+        let figures = live.entry(key).or_default();
+        figures.bytes += u64::from(place.len);
+        figures.items += 1;
+        inside.entry(key).or_default().insert(*item, *place);
+    }
+    let expected: Vec<_> = live
+        .into_iter()
+        .map(|((stream, segment), live)| (stream, segment, live))
+        .collect();
+    assert_eq!(places.segments(), expected);
+    for ((stream, segment), items) in inside {
+        assert_eq!(
+            Model::from_iter(
+                places
+                    .items_in(&[(stream, segment)])
+                    .unwrap()
+                    .into_values()
+                    .flatten()
+            ),
+            items
+        );
+        assert!(places.references(stream, segment));
+    }
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Insert(LogItem, LogLocation),
+    Remove(LogItem),
+    Move(LogItem, bool, LogLocation),
+    RemoveStage(u64, u32, u32),
+    Checkpoint,
+    Merge,
+    Reopen,
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let item = || {
+        prop_oneof![
+            (0u64..40).prop_map(payload),
+            (0u64..3, 0u32..6, 0u32..4)
+                .prop_map(|(number, ordinal, part)| frame(number, ordinal, part)),
+        ]
+    };
+    let place = || {
+        (any::<bool>(), 1u32..4, 0u32..5000).prop_map(|(blob, segment, offset)| {
+            place(
+                if blob { Stream::Blob } else { Stream::Meta },
+                segment,
+                offset,
+            )
+        })
+    };
+    proptest::collection::vec(
+        prop_oneof![
+            10 => (item(), place()).prop_map(|(item, place)| Step::Insert(item, place)),
+            4 => item().prop_map(Step::Remove),
+            4 => (item(), any::<bool>(), place()).prop_map(|(item, right, to)| Step::Move(item, right, to)),
+            1 => (0u64..3, 0u32..6, 0u32..6).prop_map(|(number, from, to)| Step::RemoveStage(number, from, to)),
+            1 => Just(Step::Checkpoint),
+            1 => Just(Step::Merge),
+            1 => Just(Step::Reopen),
+        ],
+        0..120,
+    )
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
+    #[test]
+    fn index_and_segment_statistics_match_a_model(steps in steps()) {
+        sim::run(1, async {
+            let disk = new_disk();
+            let mut places = open(&disk, true).await;
+            let (mut model, mut durable) = (Model::new(), Model::new());
+            for step in steps {
+                match step {
+                    Step::Insert(item, place) => assert_eq!(places.insert(&item, place).unwrap(), model.insert(item, place)),
+                    Step::Remove(item) => assert_eq!(places.remove(&item).unwrap(), model.remove(&item)),
+                    Step::Move(item, right, to) => {
+                        let from = if right { model.get(&item).copied() } else { None };
+                        let from = from.unwrap_or(place(Stream::Meta, 9, 9));
+                        let moves = model.get(&item) == Some(&from);
+                        assert_eq!(places.replace_if(&item, from, to).unwrap(), moves);
+                        if moves {
+                            model.insert(item, to);
+                        }
+                    }
+                    Step::RemoveStage(number, from, to) => {
+                        let inside = |item: &LogItem| matches!(item, LogItem::Frame { chunk, .. }
+                            if chunk.stage == stage(number).1 && (from..to).contains(&chunk.ordinal));
+                        let expected: Vec<_> = model.iter().filter(|(item, _)| inside(item)).map(|(i, p)| (*i, *p)).collect();
+                        let (vshard, id) = stage(number);
+                        assert_eq!(places.stage_frames(vshard, id, from..to).unwrap(), expected);
+                        assert_eq!(places.remove_stage(vshard, id, from..to).unwrap(), expected.len() as u64);
+                        model.retain(|item, _| !inside(item));
+                    }
+                    Step::Checkpoint => {
+                        places.checkpoint(CompleteUpTo::default()).await.unwrap();
+                        durable = model.clone();
+                    }
+                    Step::Merge => while places.store().merge_once(0).await.unwrap() {},
+                    Step::Reopen => {
+                        places = open(&disk, true).await;
+                        model = durable.clone();
+                    }
+                }
+            }
+            same(&places, &model);
+        });
+    }
+}
+
+/// Recovery reinserts items that the checkpoint may already have. Nothing is counted twice.
+#[test]
+fn reinserting_a_location_changes_nothing() {
+    sim::run(1, async {
+        let disk = new_disk();
+        let places = open(&disk, false).await;
+        let spot = place(Stream::Meta, 1, 700);
+        places
+            .change((0..100).map(|n| (payload(n), Some(spot))))
+            .unwrap();
+        places.checkpoint(complete(500, 0)).await.unwrap();
+        let places = open(&disk, false).await;
+        assert_eq!(places.complete(), complete(500, 0));
+        places
+            .change((50..150).map(|n| (payload(n), Some(spot))))
+            .unwrap();
+        assert_eq!(
+            places.live(Stream::Meta, 1),
+            LiveBytes {
+                bytes: 150 * 700,
+                items: 150
+            }
+        );
+        places
+            .change((0..150).chain(0..150).map(|n| (payload(n), None)))
+            .unwrap();
+        assert_eq!(places.live(Stream::Meta, 1), LiveBytes::default());
+    });
+}
+
+/// A segment may be deleted only when neither the index nor its durable checkpoint references an
+/// item in it.
+#[test]
+fn segment_stays_referenced_until_a_checkpoint_is_durable() {
+    sim::run(1, async {
+        let disk = new_disk();
+        let places = open(&disk, false).await;
+        let (old, new) = (place(Stream::Meta, 1, 700), place(Stream::Blob, 5, 700));
+        places.insert(&payload(1), old).unwrap();
+        places.checkpoint(CompleteUpTo::default()).await.unwrap();
+        assert!(places.replace_if(&payload(1), old, new).unwrap());
+        assert_eq!(places.live(Stream::Meta, 1).items, 0);
+        assert!(
+            places.references(Stream::Meta, 1),
+            "a crash now would look for it there"
+        );
+        places.checkpoint(CompleteUpTo::default()).await.unwrap();
+        assert!(!places.references(Stream::Meta, 1) && places.references(Stream::Blob, 5));
+    });
+}
+
+/// Nine groups checkpoint at the same time. Each waits for a checkpoint that includes its changes,
+/// and only a few are written.
+#[test]
+fn concurrent_checkpoints_are_written_together() {
+    sim::run(1, async {
+        let disk = new_disk();
+        let places = open(&disk, false).await;
+        let before = places.store().set().info().generation;
+        let calls: Vec<_> = (0..9)
+            .map(|n| {
+                places
+                    .insert(&payload(n), place(Stream::Meta, 1, 8))
+                    .unwrap();
+                let (places, disk) = (places.clone(), disk.clone());
+                let call = places.checkpoint(complete(n, 0));
+                minikv_base::env::task::spawn(async move {
+                    call.await.unwrap();
+                    let after = disk.after_power_cut(&PowerCut::None);
+                    let reopened = open(&after, false).await;
+                    assert!(
+                        reopened.get(&payload(n)).unwrap().is_some(),
+                        "changes made before the call are durable"
+                    );
+                    assert!(reopened.complete().meta >= Position(n));
+                })
+            })
+            .collect();
+        for call in calls {
+            call.await.unwrap();
+        }
+        let made = places.store().set().info().generation - before;
+        assert!(made <= 2, "{made} checkpoints were written");
+        places.checkpoint(complete(3, 0)).await.unwrap();
+        assert_eq!(
+            places.store().set().info().generation - before,
+            made,
+            "nothing is new"
+        );
+    });
+}
+
+/// A failed checkpoint loses nothing. The next one has the changes of both.
+#[test]
+fn next_checkpoint_includes_the_changes_of_a_failed_one() {
+    sim::run(1, async {
+        for kind in [
+            OpKind::Create,
+            OpKind::Write,
+            OpKind::Sync,
+            OpKind::SyncDir,
+            OpKind::Rename,
+        ] {
+            let disk = new_disk();
+            let places = open(&disk, false).await;
+            let mut model = Model::new();
+            for round in 0..3u32 {
+                for n in 0..50u64 {
+                    let spot = place(Stream::Blob, round + 1, n as u32);
+                    let item = payload(n * u64::from(round + 1));
+                    places.insert(&item, spot).unwrap();
+                    model.insert(item, spot);
+                }
+                if round < 2 {
+                    disk.fail_next(kind, Fault::Eio);
+                    let failed: Result<(), EngineError> =
+                        places.checkpoint(CompleteUpTo::default()).await;
+                    assert!(failed.is_err(), "{kind:?}");
+                    same(&places, &model);
+                }
+            }
+            places.checkpoint(CompleteUpTo::default()).await.unwrap();
+            same(&places, &model);
+            same(&open(&disk, false).await, &model);
+        }
+    });
+}
+
+/// Power fails at every operation. The index has the old checkpoint or the new one, with statistics
+/// that match its rows.
+#[test]
+fn crash_anywhere_leaves_the_old_index_or_the_new_one() {
+    for twins in [false, true] {
+        let disk = new_disk();
+        let mut promises: Vec<(u64, Vec<(Model, CompleteUpTo)>)> =
+            vec![(0, vec![Default::default()])];
+        sim::run(1, async {
+            disk.record_states(true);
+            let places = open(&disk, twins).await;
+            let (mut model, mut durable) = (Model::new(), (Model::new(), CompleteUpTo::default()));
+            for round in 0..3u64 {
+                for n in round * 5..round * 5 + 10 {
+                    let spot = place(Stream::Meta, 1 + round as u32, n as u32);
+                    places.insert(&payload(n), spot).unwrap();
+                    model.insert(payload(n), spot);
+                }
+                places.remove(&payload(round)).unwrap();
+                model.remove(&payload(round));
+                let next = (model.clone(), complete(round + 1, 0));
+                promises.push((disk.op_count(), vec![durable, next.clone()]));
+                places.checkpoint(next.1).await.unwrap();
+                promises.push((disk.op_count(), vec![next.clone()]));
+                durable = next;
+            }
+            places.store().merge_all(0).await.unwrap();
+        });
+        let mut seen = BTreeSet::new();
+        for op in 0..disk.op_count() {
+            let (from, promised) = promises.iter().rfind(|(from, _)| *from <= op).unwrap();
+            let killed = disk.state_before(op).unwrap();
+            for cut in killed.power_cuts() {
+                let after = killed.after_power_cut(&cut);
+                if seen.insert((*from, after.digest())) {
+                    sim::run(2, async {
+                        let places = open(&after, twins).await;
+                        let found = promised.iter().find(|(model, complete)| {
+                            places.complete() == *complete
+                                && model
+                                    .iter()
+                                    .all(|(item, place)| places.get(item).unwrap() == Some(*place))
+                        });
+                        let (model, _) =
+                            found.unwrap_or_else(|| panic!("op {op}, {cut:?}: no promised table"));
+                        same(&places, model);
+                    });
+                }
+            }
+        }
+        assert!(seen.len() > 50);
+    }
+}
+
+/// The index was complete up to a point past the end of the log. After a crash, recovery must read
+/// what has been written there since.
+#[test]
+fn complete_point_rewinds_durably_to_the_end_of_the_log() {
+    sim::run(1, async {
+        let disk = new_disk();
+        let places = open(&disk, true).await;
+        places
+            .insert(&payload(1), place(Stream::Meta, 1, 0))
+            .unwrap();
+        places.checkpoint(complete(70, 90)).await.unwrap();
+        places.rewind(complete(80, 95)).await.unwrap();
+        assert_eq!(places.complete(), complete(70, 90), "the log has all of it");
+        places.rewind(complete(80, 50)).await.unwrap();
+        assert_eq!(places.complete(), complete(70, 50));
+        let again = open(&disk.after_power_cut(&PowerCut::None), true).await;
+        assert_eq!(again.complete(), complete(70, 50), "not durable");
+        again.checkpoint(complete(71, 60)).await.unwrap();
+        assert_eq!(again.complete(), complete(71, 60));
+        assert_eq!(
+            again.get(&payload(1)).unwrap(),
+            Some(place(Stream::Meta, 1, 0))
+        );
+    });
+}
+
+/// The location of a dropped record is void. If the log loses that record, another one may be
+/// written at the same location.
+#[test]
+fn record_written_over_a_lost_void_record_is_recovered() {
+    sim::run(1, async {
+        let disk = new_disk();
+        let places = open(&disk, true).await;
+        let there = place(Stream::Blob, 1, 100);
+        places.insert(&payload(1), there).unwrap();
+        places.remove(&payload(1)).unwrap();
+        places.checkpoint(complete(70, 50)).await.unwrap();
+        let disk = disk.after_kill();
+        let again = open(&disk, true).await;
+        again.insert_recovered(&payload(1), there).unwrap();
+        assert_eq!(again.get(&payload(1)).unwrap(), None, "it was dropped");
+        again
+            .rewind(CompleteUpTo {
+                meta: Position(70),
+                blob: there.position,
+            })
+            .await
+            .unwrap();
+        let again = open(&disk.after_power_cut(&PowerCut::None), true).await;
+        again.insert_recovered(&payload(2), there).unwrap();
+        assert_eq!(again.get(&payload(2)).unwrap(), Some(there));
+    });
+}

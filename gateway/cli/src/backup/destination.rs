@@ -1,0 +1,205 @@
+//! A backup destination: files in a directory, or objects in a bucket.
+//!
+//! Always true: a file is written atomically, and is durable when `write` returns. In a directory,
+//! only its owner can read it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use minikv_base::env::task;
+use minikv_model::config::Environment;
+use minikv_server::atomic_file;
+
+use super::bucket::{BackupBucket, BackupBucketArgs};
+use crate::connection::ServerConnection;
+use crate::exit::{Exit, Failure};
+
+/// Maximum number of bytes read or decompressed from one file. A manifest takes 4 MB per TB of
+/// objects.
+pub const MAX_FILE_BYTES: u64 = 4 << 30;
+const DAMAGED: &str = "BackupDamaged";
+
+/// Paths within the destination, and their lengths.
+pub type Files = BTreeMap<String, u64>;
+
+pub enum BackupDestination {
+    Dir(PathBuf),
+    Bucket(Box<BackupBucket>),
+}
+
+impl std::fmt::Display for BackupDestination {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            BackupDestination::Dir(dir) => dir.display().fmt(f),
+            BackupDestination::Bucket(bucket) => {
+                write!(f, "s3://{}/{}", bucket.name, bucket.prefix)
+            }
+        }
+    }
+}
+
+pub fn damaged(file: &str, how: impl std::fmt::Display) -> Failure {
+    let mut failure = Failure::new(Exit::Failure, format!("{file} of the backup {how}"));
+    failure.code = Some(DAMAGED.to_owned());
+    failure
+}
+
+/// Whether a file is missing or corrupt. Other failures may be transient.
+pub fn is_damage(failure: &Failure) -> bool {
+    failure.code.as_deref() == Some(DAMAGED)
+}
+
+impl BackupDestination {
+    pub fn find(
+        text: &str,
+        args: &BackupBucketArgs,
+        environment: &Environment,
+    ) -> Result<BackupDestination, Failure> {
+        match text.split_once("://") {
+            None if !text.is_empty() => Ok(BackupDestination::Dir(text.into())),
+            Some((scheme, path)) if scheme.eq_ignore_ascii_case("s3") => {
+                let bucket = BackupBucket::find(path, args, environment)?;
+                Ok(BackupDestination::Bucket(Box::new(bucket)))
+            }
+            _ => {
+                let what = format!("`{text}` is neither a directory nor s3://BUCKET/PREFIX");
+                Err(Failure::new(Exit::Usage, what))
+            }
+        }
+    }
+
+    /// Whether the destination would be lost together with this server, judging by path or
+    /// endpoint.
+    pub fn is_in(&self, server: &ServerConnection) -> bool {
+        match self {
+            BackupDestination::Dir(dir) => {
+                let [dir, data] = [dir, &server.data_dir].map(std::path::absolute);
+                dir.is_ok_and(|dir| data.is_ok_and(|data| dir.starts_with(data)))
+            }
+            BackupDestination::Bucket(bucket) => bucket.endpoint == server.s3,
+        }
+    }
+
+    pub async fn write(&self, file: &str, bytes: Bytes) -> Result<(), Failure> {
+        match self {
+            BackupDestination::Bucket(bucket) => bucket.write(file, bytes).await,
+            BackupDestination::Dir(dir) => {
+                on_file("write", dir.join(file), move |at| write(at, &bytes)).await
+            }
+        }
+    }
+
+    /// Returns fewer bytes if the file ends before the range does.
+    pub async fn read(&self, file: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+        let read = match self {
+            BackupDestination::Bucket(bucket) => bucket.read(file, range).await,
+            BackupDestination::Dir(dir) => {
+                on_file("read", dir.join(file), move |at| read(at, range)).await
+            }
+        };
+        read.map_err(|failure| match (failure.exit, failure.code.as_deref()) {
+            (Exit::NotFound, _) => damaged(file, "is missing"),
+            (_, Some("InvalidRange")) => damaged(file, "is too short"),
+            _ => failure,
+        })
+    }
+
+    pub async fn delete(&self, file: &str) -> Result<(), Failure> {
+        match self {
+            BackupDestination::Bucket(bucket) => bucket.delete(file).await,
+            BackupDestination::Dir(dir) => on_file("delete", dir.join(file), delete).await,
+        }
+    }
+
+    /// All files below a folder.
+    pub async fn list(&self, folder: &'static str) -> Result<Files, Failure> {
+        match self {
+            BackupDestination::Bucket(bucket) => bucket.list(folder).await,
+            BackupDestination::Dir(dir) => {
+                on_file("list", dir.join(folder), move |at| list(at, folder)).await
+            }
+        }
+    }
+}
+
+async fn on_file<T: Send + 'static>(
+    verb: &'static str,
+    path: PathBuf,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, Failure> {
+    task::blocking(move || {
+        let cannot = |cause| Failure::io(format!("cannot {verb} {}", path.display()), &cause);
+        work(&path).map_err(cannot)
+    })
+    .await
+}
+
+fn parent(path: &Path) -> &Path {
+    let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}
+
+/// Durably creates the directory and its parents.
+fn make_dir(dir: &Path) -> io::Result<()> {
+    if dir.try_exists()? {
+        return Ok(());
+    }
+    make_dir(parent(dir))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    File::open(parent(dir))?.sync_all()
+}
+
+fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    make_dir(parent(path))?;
+    atomic_file::write(path, bytes, 0o600)
+}
+
+fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {
+    let mut file = File::open(path)?;
+    let Range { start, end } = range.unwrap_or(0..MAX_FILE_BYTES);
+    let len = end.min(file.metadata()?.len()).saturating_sub(start);
+    let mut bytes = Vec::with_capacity(len as usize);
+    file.seek(SeekFrom::Start(start))?;
+    file.take(len).read_to_end(&mut bytes)?;
+    Ok(bytes.into())
+}
+
+/// `None` if the file does not exist. Another backup may have just renamed or deleted it.
+fn if_there<T>(done: io::Result<T>) -> io::Result<Option<T>> {
+    match done {
+        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
+        done => done.map(Some),
+    }
+}
+
+fn delete(path: &Path) -> io::Result<()> {
+    if_there(fs::remove_file(path))?;
+    let dir = parent(path);
+    if !parent(dir).ends_with(super::manifest::DATA) {
+        // A manifest must not reappear after its files have been deleted.
+        return File::open(dir)?.sync_all();
+    }
+    match if_there(fs::remove_dir(dir)) {
+        Err(cause) if cause.kind() == ErrorKind::DirectoryNotEmpty => Ok(()),
+        removed => removed.map(drop),
+    }
+}
+
+fn list(dir: &Path, folder: &str) -> io::Result<Files> {
+    let mut files = Files::new();
+    for entry in if_there(fs::read_dir(dir))?.into_iter().flatten() {
+        let entry = entry?;
+        let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
+        match if_there(entry.metadata())? {
+            Some(found) if found.is_dir() => files.extend(list(&entry.path(), &name)?),
+            Some(found) => _ = files.insert(name, found.len()),
+            None => {}
+        }
+    }
+    Ok(files)
+}

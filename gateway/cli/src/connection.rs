@@ -1,0 +1,432 @@
+//! Resolves the server that a client command connects to, and the keys to use.
+//!
+//! ```text
+//!   --endpoint, --access-key, --secret-key, --ca-cert, --data-dir
+//!     > MINIKV_ENDPOINT, MINIKV_ROOT_*   > AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID, AWS_CA_BUNDLE, …
+//!     > the file that the server keeps in its data directory  > http://127.0.0.1:9000
+//! ```
+//! Always true:
+//! * the access key and the secret key come from the same source;
+//! * the keys record their source, so that an access denied error can name it.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use minikv_model::config::{Environment, Secret, sources};
+use minikv_server::credentials::{self, CredentialsFile};
+
+use super::client::endpoint::Endpoint;
+use super::client::trust::Trust;
+use super::exit::{Exit, Failure};
+
+/// The region that most clients default to.
+const DEFAULT_REGION: &str = "us-east-1";
+/// Set on each flag, because `next_help_heading` would also apply to a command's own flags that follow.
+const HEADING: &str = "Server";
+
+/// Flags of every command that talks to a server.
+#[derive(Args, Clone, Debug, Default)]
+pub struct ConnectionArgs {
+    /// Address of the S3 port, such as http://127.0.0.1:9000 [env: MINIKV_ENDPOINT, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL]
+    #[arg(long, help_heading = HEADING, value_name = "URL")]
+    pub endpoint: Option<String>,
+    /// Address of the HTTP port, such as http://127.0.0.1:9001 [env: MINIKV_HTTP_ENDPOINT]
+    #[arg(long, help_heading = HEADING, value_name = "URL")]
+    pub http_endpoint: Option<String>,
+    /// Access key [env: MINIKV_ROOT_ACCESS_KEY, AWS_ACCESS_KEY_ID]
+    #[arg(
+        long,
+        help_heading = HEADING,
+        value_name = "KEY",
+        requires = "secret_key",
+        allow_hyphen_values = true
+    )]
+    pub access_key: Option<String>,
+    /// Secret key [env: MINIKV_ROOT_SECRET_KEY, AWS_SECRET_ACCESS_KEY]
+    #[arg(
+        long,
+        help_heading = HEADING,
+        value_name = "SECRET",
+        requires = "access_key",
+        allow_hyphen_values = true
+    )]
+    pub secret_key: Option<String>,
+    /// Trust only this CA (a PEM file) for HTTPS [env: AWS_CA_BUNDLE]
+    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    pub ca_cert: Option<PathBuf>,
+    /// Read the server's address and credentials from this data directory [env: MINIKV_DATA_DIR]
+    #[arg(long, help_heading = HEADING, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug)]
+pub struct ClientCredentials {
+    pub access_key: String,
+    pub secret_key: Secret,
+    /// Set for temporary credentials.
+    pub session_token: Option<Secret>,
+    /// Where the keys came from, for error messages.
+    pub from: String,
+}
+
+#[derive(Clone, Debug)]
+pub struct ServerConnection {
+    pub s3: Endpoint,
+    pub http: Endpoint,
+    /// The command line specifies a server on another host, but not its HTTP port.
+    pub misses_http: bool,
+    pub trust: Trust,
+    /// `None` is an error only when a request must be signed.
+    pub keys: Option<ClientCredentials>,
+    pub data_dir: PathBuf,
+    /// The region to sign for.
+    pub region: String,
+}
+
+/// Whether environment variables or the data directory come first.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Prefer {
+    Environment,
+    /// For commands that print the settings of a data directory: `eval "$(minikv env)"` must not
+    /// repeat values that an earlier run has set.
+    DataDirectory,
+    /// For a command that connects to two servers, where the AWS variables refer to the other one.
+    OwnEnvironment,
+}
+
+impl Prefer {
+    /// Whether a variable applies to this server.
+    fn reads(self, variable: &str) -> bool {
+        self != Prefer::OwnEnvironment || !variable.starts_with("AWS_")
+    }
+}
+
+impl ServerConnection {
+    pub fn find(
+        args: &ConnectionArgs,
+        environment: &Environment,
+        prefer: Prefer,
+    ) -> Result<ServerConnection, Failure> {
+        let data_dir = sources::data_dir(args.data_dir.as_deref(), environment)?;
+        let file = credentials::read(&data_dir).map_err(|cause| {
+            Failure::io(
+                format!("cannot read {}", credentials::path(&data_dir).display()),
+                &cause,
+            )
+        })?;
+        // `--data-dir` is a flag, and flags take precedence.
+        let file_first = prefer == Prefer::DataDirectory || args.data_dir.is_some();
+
+        let variable = |names: &[&str]| {
+            names
+                .iter()
+                .filter(|name| prefer.reads(name))
+                .find_map(|name| environment.get(name))
+                .map(|value| value.to_owned())
+        };
+        let choose =
+            |flag: &Option<String>, names: &[&str], filed: Option<&String>, default: &str| {
+                let (first, second) = if file_first {
+                    (filed.cloned(), variable(names))
+                } else {
+                    (variable(names), filed.cloned())
+                };
+                flag.clone()
+                    .or(first)
+                    .or(second)
+                    .unwrap_or_else(|| default.to_owned())
+            };
+        let s3 = choose(
+            &args.endpoint,
+            &["MINIKV_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
+            file.as_ref().map(|f| &f.s3_endpoint),
+            "http://127.0.0.1:9000",
+        );
+        let http = choose(
+            &args.http_endpoint,
+            &["MINIKV_HTTP_ENDPOINT"],
+            file.as_ref().map(|f| &f.http_endpoint),
+            "http://127.0.0.1:9001",
+        );
+        // With the flag, only that CA is trusted. Without it, the certificates of this machine's server are trusted too.
+        let trust = match &args.ca_cert {
+            Some(path) => Trust {
+                ca_cert: Some(path.clone()),
+                ..Trust::default()
+            },
+            None => Trust {
+                ca_cert: environment.get("AWS_CA_BUNDLE").map(PathBuf::from),
+                own_ca: file.as_ref().and_then(|f| f.ca_cert.clone()),
+                server_cert: file.as_ref().and_then(|f| f.server_cert.clone()),
+            },
+        };
+        let keys = find_keys(args, environment, file.as_ref(), prefer, &data_dir)?;
+        let (s3, http): (Endpoint, Endpoint) = (s3.parse()?, http.parse()?);
+        let named = args.endpoint.is_some() && args.http_endpoint.is_none();
+        Ok(ServerConnection {
+            misses_http: named && s3.host() != http.host(),
+            s3,
+            http,
+            trust,
+            keys,
+            data_dir,
+            region: file
+                .and_then(|file| file.region)
+                .unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+        })
+    }
+
+    /// A remote S3 store.
+    pub fn other(
+        endpoint: Endpoint,
+        keys: ClientCredentials,
+        region: Option<String>,
+        ca_cert: Option<&std::path::Path>,
+        environment: &Environment,
+    ) -> ServerConnection {
+        let ca_cert = ca_cert.map(PathBuf::from);
+        let trust = Trust {
+            // A store with a self-signed certificate has no CA, so the file may be the certificate
+            // itself.
+            server_cert: ca_cert.clone(),
+            ca_cert: ca_cert.or_else(|| environment.get("AWS_CA_BUNDLE").map(PathBuf::from)),
+            own_ca: None,
+        };
+        ServerConnection {
+            s3: endpoint.clone(),
+            http: endpoint,
+            misses_http: false,
+            trust,
+            keys: Some(keys),
+            data_dir: PathBuf::new(),
+            region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+        }
+    }
+
+    /// The HTTP port. Fails if it belongs to a different server than the one on the command line.
+    pub fn http(&self) -> Result<&Endpoint, Failure> {
+        if !self.misses_http {
+            return Ok(&self.http);
+        }
+        let s3 = &self.s3;
+        let what =
+            format!("--endpoint is {s3}, but this command also needs that server's HTTP port");
+        let scheme = if s3.is_https() { "https" } else { "http" };
+        let host = s3.host();
+        let host = if host.contains(':') {
+            format!("[{host}]")
+        } else {
+            host.to_owned()
+        };
+        Err(Failure::new(Exit::Usage, what)
+            .fix(format!("add --http-endpoint {scheme}://{host}:9001")))
+    }
+
+    /// The CA that other clients need. `None` over plain HTTP, or if the system CAs are sufficient.
+    pub fn ca_for_clients(&self) -> Option<String> {
+        let ca = self.trust.own_ca.as_ref().or(self.trust.ca_cert.as_ref());
+        let ca = ca.filter(|_| self.s3.is_https())?;
+        let absolute = std::path::absolute(ca).unwrap_or_else(|_| ca.clone());
+        Some(absolute.display().to_string())
+    }
+
+    /// The error explains how to supply keys.
+    pub fn keys(&self) -> Result<&ClientCredentials, Failure> {
+        self.keys.as_ref().ok_or_else(|| {
+            Failure::new(
+                Exit::Denied,
+                format!(
+                    "no credentials: none found in flags or the environment, and {} does not exist",
+                    credentials::path(&self.data_dir).display()
+                ),
+            )
+            .fix("run this command where the server was started, or specify its data directory with --data-dir DIR")
+        })
+    }
+}
+
+fn find_keys(
+    args: &ConnectionArgs,
+    environment: &Environment,
+    file: Option<&CredentialsFile>,
+    prefer: Prefer,
+    data_dir: &std::path::Path,
+) -> Result<Option<ClientCredentials>, Failure> {
+    if let (Some(access_key), Some(secret_key)) = (&args.access_key, &args.secret_key) {
+        return Ok(Some(ClientCredentials {
+            access_key: access_key.clone(),
+            secret_key: Secret::new(secret_key),
+            session_token: None,
+            from: "the command line".to_owned(),
+        }));
+    }
+    let filed = file.map(|file| ClientCredentials {
+        access_key: file.access_key.clone(),
+        secret_key: file.secret_key.clone(),
+        session_token: None,
+        from: credentials::path(data_dir).display().to_string(),
+    });
+    let file_first = prefer == Prefer::DataDirectory || args.data_dir.is_some();
+    if file_first && filed.is_some() {
+        return Ok(filed);
+    }
+    let pairs = [
+        ("MINIKV_ROOT_ACCESS_KEY", "MINIKV_ROOT_SECRET_KEY"),
+        ("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"),
+        ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
+    ];
+    for (access, secret) in pairs.into_iter().filter(|(name, _)| prefer.reads(name)) {
+        let found = (
+            environment.get_or_file(access)?,
+            environment.get_or_file(secret)?,
+        );
+        if let (Some((access_key, _)), Some((secret_key, _))) = found {
+            let from = format!("the environment ({access})");
+            let token = environment.get("AWS_SESSION_TOKEN");
+            let token = token.filter(|_| access.starts_with("AWS_"));
+            return Ok(Some(ClientCredentials {
+                access_key,
+                secret_key: Secret::new(secret_key),
+                session_token: token.map(Secret::new),
+                from,
+            }));
+        }
+    }
+    Ok(filed)
+}
+
+/// Validates and splits `BUCKET/KEY`, with or without `s3://`. A bare `KEY` gets `kv`, until `default_bucket` resolves it.
+pub fn object_name(text: &str) -> Result<(String, String), Failure> {
+    let plain = text.strip_prefix("s3://").unwrap_or(text);
+    let (bucket, key) = match plain.split_once('/') {
+        Some((bucket, key)) => (bucket, key),
+        None => ("kv", plain),
+    };
+    if bucket.is_empty() || key.is_empty() {
+        return Err(Failure::new(
+            Exit::Usage,
+            format!("`{text}` is not an object name; use BUCKET/KEY or KEY"),
+        ));
+    }
+    Ok((bucket.to_owned(), key.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn server_dir() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        let file = CredentialsFile {
+            access_key: "FILED".into(),
+            secret_key: Secret::new("filed-secret"),
+            s3_endpoint: "http://127.0.0.1:7000".into(),
+            http_endpoint: "http://127.0.0.1:7001".into(),
+            ca_cert: Some("/filed/ca.pem".into()),
+            server_cert: None,
+            region: Some("eu-central-1".into()),
+        };
+        credentials::write(dir.path(), &file).unwrap();
+        dir
+    }
+
+    /// Flags, then the environment, then the data directory. A directory passed as a flag overrides
+    /// the environment.
+    #[test]
+    fn keys_come_from_the_source_with_the_highest_precedence() {
+        let dir = server_dir();
+        let path = dir.path().to_str().unwrap();
+        let aws = [("AWS_ACCESS_KEY_ID", "AWS"), ("AWS_SECRET_ACCESS_KEY", "s")];
+        let with_dir = Environment::of(&[("MINIKV_DATA_DIR", path), aws[0], aws[1]]);
+        let found = |args: &ConnectionArgs, env: &Environment, prefer| {
+            ServerConnection::find(args, env, prefer)
+                .unwrap()
+                .keys
+                .unwrap()
+                .access_key
+        };
+        let none = ConnectionArgs::default();
+        assert_eq!(found(&none, &with_dir, Prefer::Environment), "AWS");
+        assert_eq!(found(&none, &with_dir, Prefer::DataDirectory), "FILED");
+        let named = ConnectionArgs {
+            data_dir: Some(path.into()),
+            ..none.clone()
+        };
+        assert_eq!(
+            found(&named, &Environment::of(&aws), Prefer::Environment),
+            "FILED"
+        );
+        let flags = ConnectionArgs {
+            access_key: Some("F".into()),
+            secret_key: Some("s".into()),
+            ..named
+        };
+        assert_eq!(found(&flags, &with_dir, Prefer::Environment), "F");
+        let target = ServerConnection::find(&none, &with_dir, Prefer::Environment).unwrap();
+        assert_eq!(target.s3.to_string(), "http://127.0.0.1:7000");
+        assert_eq!(target.region, "eu-central-1");
+        assert_eq!(
+            target.trust.own_ca.as_deref(),
+            Some("/filed/ca.pem".as_ref())
+        );
+        let bundle = Environment::of(&[("MINIKV_DATA_DIR", path), ("AWS_CA_BUNDLE", "/b.pem")]);
+        let target = ServerConnection::find(&none, &bundle, Prefer::Environment).unwrap();
+        assert_eq!(target.trust.ca_cert.as_deref(), Some("/b.pem".as_ref()));
+        assert!(
+            target.trust.own_ca.is_some(),
+            "a corporate CA bundle must not hide the server's own CA"
+        );
+        let flag = ConnectionArgs {
+            ca_cert: Some("/flag.pem".into()),
+            ..none
+        };
+        let target = ServerConnection::find(&flag, &bundle, Prefer::Environment).unwrap();
+        assert_eq!(target.trust.ca_cert.as_deref(), Some("/flag.pem".as_ref()));
+        assert_eq!(target.trust.own_ca, None);
+    }
+
+    /// Otherwise a command meant for another server would modify the local one.
+    #[test]
+    fn remote_server_requires_an_explicit_http_endpoint() {
+        let dir = server_dir();
+        let environment = Environment::of(&[("MINIKV_DATA_DIR", dir.path().to_str().unwrap())]);
+        let http = |endpoint: &str, http_endpoint: Option<&str>| {
+            let args = ConnectionArgs {
+                endpoint: Some(endpoint.into()),
+                http_endpoint: http_endpoint.map(str::to_owned),
+                ..ConnectionArgs::default()
+            };
+            let target = ServerConnection::find(&args, &environment, Prefer::Environment).unwrap();
+            target.http().cloned()
+        };
+        let refused = http("https://prod:9000", None).unwrap_err();
+        assert_eq!(refused.exit, Exit::Usage);
+        assert!(refused.text().contains("--http-endpoint https://prod:9001"));
+        assert!(http("https://prod:9000", Some("https://prod:9001")).is_ok());
+        assert!(http("http://127.0.0.1:7000", None).is_ok());
+    }
+
+    #[test]
+    fn missing_keys_error_suggests_data_dir() {
+        let args = ConnectionArgs {
+            data_dir: Some("/nonexistent".into()),
+            ..ConnectionArgs::default()
+        };
+        let target =
+            ServerConnection::find(&args, &Environment::default(), Prefer::Environment).unwrap();
+        let failure = target.keys().unwrap_err();
+        assert_eq!(failure.exit, Exit::Denied);
+        assert!(failure.text().contains("--data-dir"), "{}", failure.text());
+    }
+
+    #[test]
+    fn bare_key_defaults_to_bucket_kv() {
+        assert_eq!(object_name("hello").unwrap(), ("kv".into(), "hello".into()));
+        assert_eq!(object_name("a/b/c").unwrap(), ("a".into(), "b/c".into()));
+        assert_eq!(object_name("s3://a/b").unwrap(), ("a".into(), "b".into()));
+        assert!(object_name("a/").is_err());
+        assert!(object_name("/b").is_err());
+        assert!(object_name("").is_err());
+    }
+}

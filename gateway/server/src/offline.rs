@@ -1,0 +1,183 @@
+//! Serves the data directory of a stopped server to this process, without modifying it.
+//!
+//! ```text
+//!   the directory ── an in-memory copy-on-write disk ── a node without a network ── S3 on a port of this machine
+//!                                                 a cluster node drops its peers; a single node drops its damaged entries
+//! ```
+//! Always true:
+//! * everything written by startup, recovery and takeover stays in memory. The disk may therefore
+//!   be full or mounted read-only, and a node can rejoin its cluster afterward;
+//! * nothing is sent anywhere: no events, no replication, no messages to other nodes.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use minikv_admin::http::health::Probes;
+use minikv_base::env::Env;
+use minikv_base::env::disk::{DirLock, MemoryDisk, RealDisk};
+use minikv_cluster::kv::Credentials;
+use minikv_model::config::{Config, LoadedConfig};
+use minikv_model::object::encryption::ring::KeyRing;
+use minikv_node::{
+    Node, NodeOptions, RecoverError, Recovery, RecoveryRefused, StartError, lock, recover,
+    recover_all, stored_node,
+};
+
+use super::admission::RequestLimiter;
+use super::cluster::membership;
+use super::s3_port::S3Port;
+use super::shutdown::{Stopper, stopper};
+use super::{ServeError, descriptors, keyring, listener, lock_holder};
+
+/// Compaction would move the whole store into memory, and a reader does not need sweeps.
+const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+#[derive(Debug, thiserror::Error)]
+pub enum OfflineServerError {
+    #[error("{0} is not a minikv data directory")]
+    NoStore(String),
+    #[error("{dir} is served by a running minikv{}", holder.map_or_else(String::new, |pid| format!(" (process {pid})")))]
+    Running { dir: String, holder: Option<u32> },
+    #[error(
+        "this node has no copy of groups {0:?}, which store part of every bucket on other nodes"
+    )]
+    Partial(Vec<u16>),
+    #[error("this node cannot be read without the others: {0}")]
+    NeedsOthers(RecoveryRefused),
+    #[error(transparent)]
+    Recover(#[from] RecoverError),
+    #[error(transparent)]
+    Serve(Box<ServeError>),
+}
+
+impl From<ServeError> for OfflineServerError {
+    fn from(error: ServeError) -> OfflineServerError {
+        OfflineServerError::Serve(Box::new(error))
+    }
+}
+
+/// Serves until it is dropped.
+pub struct OfflineServer {
+    pub address: SocketAddr,
+    pub root: Credentials,
+    /// The node belongs to a cluster, which may have continued without it.
+    pub has_peers: bool,
+    /// Groups that lost requests because of damage.
+    pub losses: Vec<Recovery>,
+    _stopper: Stopper,
+    _lock: Option<Box<dyn DirLock>>,
+}
+
+/// Only the data directory and key ring settings are used.
+pub async fn serve(loaded: &LoadedConfig) -> Result<OfflineServer, OfflineServerError> {
+    let dir = &loaded.config.data_dir;
+    let stored = stored_node(&RealDisk, dir).map_err(ServeError::Start)?;
+    let stored = stored.ok_or_else(|| OfflineServerError::NoStore(dir.display().to_string()))?;
+    let lock = keep_servers_out(dir)?;
+    descriptors::raise_limit();
+    let disk = MemoryDisk::over(Arc::new(RealDisk), dir).map_err(|cause| ServeError::Io {
+        what: format!("cannot read {}", dir.display()),
+        cause,
+    })?;
+    let env = Env::alone(Arc::new(disk));
+    let mut options = NodeOptions::new(dir);
+    options.limits.compact_every = NEVER;
+    options.limits.sweep_every = NEVER;
+    if let Some(member) = membership::stored(loaded, &stored).map_err(ServeError::Member)? {
+        options.cluster = Some(member.how);
+        options.presence = member.presence;
+    }
+
+    let start = || Node::start(env.clone(), options.clone());
+    let mut losses = Vec::new();
+    let mut started = start().await;
+    if let Err(StartError::LogIncomplete { .. }) = started {
+        losses = recover_all(env.clone(), options.clone(), true).await?;
+        losses.retain(|group| group.trouble.is_some());
+        started = start().await;
+    }
+    let mut node = started.map_err(ServeError::Start)?;
+    let has_peers = !node.other_nodes().is_empty();
+    if has_peers {
+        give_up_others(&node).await?;
+    } else if options.cluster.is_none() {
+        let groups = node.status().await.groups.into_iter();
+        let damaged: Vec<_> = groups.filter(|group| !group.ready).collect();
+        if !damaged.is_empty() {
+            node.shutdown(super::CLOSE_TIMEOUT).await;
+            for group in damaged {
+                losses.push(recover(env.clone(), options.clone(), group.id, true).await?);
+            }
+            node = start().await.map_err(ServeError::Start)?;
+        }
+    }
+    let (address, root, stopper) = listen(node, &loaded.config).await?;
+    Ok(OfflineServer {
+        address,
+        root,
+        has_peers,
+        losses,
+        _stopper: stopper,
+        _lock: lock,
+    })
+}
+
+/// `None`: the disk is mounted read-only, so no server runs on it.
+fn keep_servers_out(dir: &Path) -> Result<Option<Box<dyn DirLock>>, OfflineServerError> {
+    match lock(&RealDisk, dir) {
+        Ok(lock) => Ok(Some(lock)),
+        Err(StartError::Io { cause, .. }) if cause.kind() == ErrorKind::ReadOnlyFilesystem => {
+            Ok(None)
+        }
+        Err(StartError::InUse { dir: name }) => Err(OfflineServerError::Running {
+            dir: name,
+            holder: lock_holder::of(dir),
+        }),
+        Err(error) => Err(ServeError::Start(error).into()),
+    }
+}
+
+async fn give_up_others(node: &Node) -> Result<(), OfflineServerError> {
+    let others = node.other_nodes();
+    let given_up = async {
+        let plan = node.plan_recovery(&others).await?;
+        node.give_up_nodes(&others, plan.incarnation).await
+    };
+    match given_up.await {
+        // In a two-node cluster, either node has all the data.
+        Ok(_) | Err(RecoveryRefused::HasMajority) => Ok(()),
+        Err(RecoveryRefused::NoCopy { groups }) => Err(OfflineServerError::Partial(groups)),
+        Err(refused) => Err(OfflineServerError::NeedsOthers(refused)),
+    }
+}
+
+async fn listen(
+    node: Arc<Node>,
+    given: &Config,
+) -> Result<(SocketAddr, Credentials, Stopper), ServeError> {
+    let root = node.kv().root_credentials().await?;
+    keyring::check(given.keyring.as_deref())?;
+    let ring = match keyring::read(&keyring::path(&given.data_dir, given.keyring.as_deref()))? {
+        Some(ring) => ring,
+        // Reading an encrypted object then returns an explicit error.
+        None => KeyRing::new(keyring::FIRST_KEY, keyring::new_key())
+            .map_err(|error| ServeError::SharedRing(error.into()))?,
+    };
+    let cannot = |cause| ServeError::Io {
+        what: "cannot listen on this machine".to_owned(),
+        cause,
+    };
+    let socket = listener::bind((Ipv4Addr::LOCALHOST, 0).into()).await;
+    let socket = socket.map_err(cannot)?;
+    let address = socket.local_addr().map_err(cannot)?;
+    let config = Config::default();
+    let admission = RequestLimiter::new(config.limits.requests_in_flight);
+    let (kv, probes) = (node.kv(), Probes::new(node));
+    let port = S3Port::new(&config, kv, &root, ring, admission, Arc::default(), probes);
+    let (stopper, stop) = stopper();
+    tokio::spawn(listener::serve(socket, port, config.limits, None, stop));
+    Ok((address, root, stopper))
+}

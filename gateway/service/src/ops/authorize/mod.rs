@@ -1,0 +1,592 @@
+//! Authorization: the only path to the store, for every operation and every caller.
+//!
+//! ```text
+//!   find     the bucket, in a linearizable view of group 0       -> Visit: facts, and no store
+//!   open     checks the action on this bucket and key            -> Opened: the store
+//! ```
+//! Always true:
+//! * the store handle is private to this module, so an operation that skips authorization does not
+//!   compile;
+//! * a missing bucket is reported only after a linearizable read, never from a cache;
+//! * a write that is replanned because its bucket changed is also reauthorized.
+//!
+//! Elsewhere: the decision itself (`auth::permit`).
+
+mod explain;
+mod rules;
+mod service;
+mod upload;
+
+use std::borrow::Cow;
+use std::ops::Deref;
+use std::sync::{Arc, OnceLock};
+
+use minikv_model::auth::acl;
+use minikv_model::auth::caller::{Caller, Override};
+use minikv_model::auth::condition_values::ObjectContext;
+use minikv_model::auth::permit::{Action, BucketRules};
+use minikv_model::auth::policy::Policy;
+use minikv_model::auth::principal::{Principal, PrincipalRole};
+use minikv_model::auth::request_buckets::LoggedBucket;
+use minikv_model::object::acl::ObjectAcl;
+use minikv_model::object::bucket_settings::ObjectSettings;
+use minikv_model::object::compression::Codec;
+use minikv_model::object::encryption::BucketDefault;
+use minikv_model::object::tags::Tags;
+use parking_lot::Mutex;
+pub(super) use rules::{Actions, damaged_settings};
+use rules::{BucketRulesCache, judge};
+pub(super) use service::{BucketVisibility, open_listing, open_service};
+pub(super) use upload::{UploadAccess, open_completion, open_upload};
+
+use crate::ops::version::{acl_of, tags_of};
+use crate::ops::{OpContext, OpError};
+use crate::store::{Bucket, GatewayStore, Version};
+use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::tenant::{directory_name, own_name};
+
+/// The store, reachable only through authorization.
+pub(super) struct GuardedStore {
+    store: GatewayStore,
+    rules: BucketRulesCache,
+}
+
+impl GuardedStore {
+    pub fn new(store: GatewayStore) -> GuardedStore {
+        GuardedStore {
+            store,
+            rules: BucketRulesCache::default(),
+        }
+    }
+
+    /// Ms since 1970.
+    pub fn now_ms(&self) -> u64 {
+        self.store.kv().now_ms()
+    }
+
+    pub fn end_watches(&self) {
+        self.store.end_followers();
+    }
+
+    #[cfg(test)]
+    pub fn take_lookups(&self) -> crate::store::Lookups {
+        self.store.take_lookups()
+    }
+}
+
+/// A bucket that was looked up for a caller. Nothing is authorized yet.
+#[derive(Clone)]
+pub(super) struct ResolvedBucket<'a> {
+    vault: &'a GuardedStore,
+    caller: Cow<'a, Caller>,
+    /// Has the name that the caller uses.
+    facts: Bucket,
+    /// The bucket's name in the directory, if different.
+    stored_name: Option<String>,
+    rules: Arc<BucketRules>,
+    /// Tags in the request body.
+    new_tags: Option<&'a Tags>,
+    /// `None` if the request sets no ACL.
+    new_acl: Option<Box<NewAcl>>,
+    /// Decoded on first use, and only if the bucket has settings.
+    objects: OnceLock<Box<ObjectSettings>>,
+}
+
+/// A bucket, or a key in it, on which the caller is authorized for the requested actions.
+pub(super) struct AuthorizedBucket<'a> {
+    visit: ResolvedBucket<'a>,
+    store: Cow<'a, GatewayStore>,
+    /// A decision deferred until the version is looked up (`settle`), because a policy depends on
+    /// its tags or it may have an ACL.
+    late: Option<DeferredCheck>,
+}
+
+/// The inputs for deciding whether a request may set an ACL.
+#[derive(Clone, Default)]
+pub(super) struct NewAcl {
+    /// The owner of the object being written. The new ACL is excluded, so that a request cannot
+    /// authorize itself.
+    pub owner: ObjectAcl,
+    /// Whether the ACL grants public access.
+    pub is_public: bool,
+}
+
+struct DeferredCheck {
+    actions: Actions,
+    found: SharedVersionFacts,
+}
+
+/// The version attributes that affect the decision. `None` until the version is looked up.
+type SharedVersionFacts = Arc<Mutex<Option<VersionAccessFacts>>>;
+
+#[derive(Default)]
+pub(super) struct VersionAccessFacts {
+    /// `None` if the version does not exist.
+    tags: Option<Tags>,
+    acl: Option<ObjectAcl>,
+}
+
+/// Looks up the bucket and authorizes `actions` on `key`, or on the bucket itself if `key` is
+/// `None`.
+pub(super) async fn open<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    actions: impl Into<Actions>,
+    asked: &BucketRef,
+    key: Option<&str>,
+) -> Result<AuthorizedBucket<'a>, OpError> {
+    find(ctx, caller, asked).await?.open(actions, key)
+}
+
+/// Looks up the bucket named in a request.
+pub(super) async fn find<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    asked: &BucketRef,
+) -> Result<ResolvedBucket<'a>, OpError> {
+    let vault = &ctx.inner.vault;
+    let unseen = |error| unseen(caller, error);
+    let name = directory_name(caller, &asked.name);
+    let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
+    if caller.member.is_some() {
+        // On the heap, so that the future of other callers stays small.
+        let (caller, facts) = Box::pin(find_for_member(ctx, caller, &name, asked)).await?;
+        return ResolvedBucket::new(vault, caller, asked, facts);
+    }
+    let facts = vault.look_up(&name).await.map_err(unseen)?;
+    ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, facts)
+}
+
+/// Hides from anonymous callers whether a bucket exists.
+fn unseen(caller: &Caller, error: OpError) -> OpError {
+    match error {
+        OpError::NoSuchBucket { .. } if caller.role == PrincipalRole::Nobody => OpError::Denied,
+        error => error,
+    }
+}
+
+/// Reads bucket and caller from one view of the directory, so a revocation applies to every request
+/// that starts after it is acknowledged.
+async fn find_for_member<'a>(
+    ctx: &OpContext,
+    caller: &'a Caller,
+    name: &str,
+    asked: &BucketRef,
+) -> Result<(Cow<'a, Caller>, Bucket), OpError> {
+    let read = ctx.inner.vault.store.bucket_and_identity(name).await;
+    let (facts, revision) = read.map_err(|error| OpError::kv(error, &asked.name, ""))?;
+    let who = ctx
+        .identities()
+        .confirm(caller.principal(), revision)
+        .await?;
+    let facts = facts.ok_or_else(|| no_such_bucket(&asked.name))?;
+    Ok((caller.as_now(who), facts))
+}
+
+fn no_such_bucket(name: &str) -> OpError {
+    OpError::NoSuchBucket {
+        bucket: name.to_owned(),
+    }
+}
+
+/// Returns the state of the bucket that `who` knows as `name`, for requests that need no
+/// permission.
+pub(super) async fn look_up(
+    ctx: &OpContext,
+    who: &Principal,
+    name: &str,
+) -> Result<Bucket, OpError> {
+    let stored = directory_name(who, name).ok_or_else(|| no_such_bucket(name))?;
+    ctx.inner.vault.look_up(&stored).await
+}
+
+/// Returns a bucket's logging configuration, for a request that was rejected before the bucket
+/// lookup. `name` is the name in the directory.
+pub(super) async fn logged(
+    ctx: &OpContext,
+    name: &str,
+) -> Result<Option<Arc<LoggedBucket>>, OpError> {
+    let bucket = ctx.inner.vault.look_up(name).await?;
+    Ok(ctx.inner.vault.rules.of(&bucket).logged.clone())
+}
+
+impl GuardedStore {
+    async fn look_up(&self, name: &str) -> Result<Bucket, OpError> {
+        let found = self.store.bucket(name).await;
+        let found = found.map_err(|error| OpError::kv(error, own_name(name), ""))?;
+        found.ok_or_else(|| no_such_bucket(own_name(name)))
+    }
+}
+
+impl<'a> ResolvedBucket<'a> {
+    fn new(
+        vault: &'a GuardedStore,
+        caller: Cow<'a, Caller>,
+        asked: &BucketRef,
+        mut facts: Bucket,
+    ) -> Result<ResolvedBucket<'a>, OpError> {
+        let rules = vault.rules.of(&facts);
+        let found = caller.buckets();
+        found.add(&asked.name, facts.tenant, rules.logged.as_ref());
+        if !asked.expects(&facts.owner, facts.tenant) {
+            return Err(OpError::Denied);
+        }
+        let stored_name = match own_name(&facts.name) {
+            same if same.len() == facts.name.len() => None,
+            own => {
+                let own = own.to_owned();
+                Some(std::mem::replace(&mut facts.name, own))
+            }
+        };
+        Ok(ResolvedBucket {
+            rules,
+            stored_name,
+            new_tags: None,
+            new_acl: None,
+            vault,
+            caller,
+            facts,
+            objects: OnceLock::new(),
+        })
+    }
+
+    /// Sets the tags from the request body.
+    pub fn with_tags(self, tags: &'a Tags) -> ResolvedBucket<'a> {
+        ResolvedBucket {
+            new_tags: Some(tags),
+            ..self
+        }
+    }
+
+    /// Authorizes with these values instead of those in the request.
+    pub fn overriding(self, values: impl IntoIterator<Item = Override>) -> ResolvedBucket<'a> {
+        ResolvedBucket {
+            caller: Cow::Owned(self.caller.overriding(values)),
+            ..self
+        }
+    }
+
+    /// Sets the ACL that the request applies.
+    pub fn with_acl(self, acl: NewAcl) -> ResolvedBucket<'a> {
+        ResolvedBucket {
+            new_acl: Some(Box::new(acl)),
+            ..self
+        }
+    }
+
+    /// Authorizes the actions, or fails.
+    pub fn open(
+        self,
+        actions: impl Into<Actions>,
+        key: Option<&str>,
+    ) -> Result<AuthorizedBucket<'a>, OpError> {
+        let store = self.store_for(actions, key)?;
+        Ok(AuthorizedBucket {
+            visit: self,
+            store,
+            late: None,
+        })
+    }
+
+    /// Whether the decision can depend on the target version.
+    fn asks_version(&self, actions: Actions) -> bool {
+        let policy = self.rules.policy.as_ref();
+        policy.is_some_and(Policy::asks_object_tags)
+            || self.caller.asks_object_tags()
+            || (self.rules.has_acls() && actions.iter().any(acl::asks_object))
+    }
+
+    /// Authorizes an action on a version returned by a listing.
+    pub fn permit_version(
+        &self,
+        action: Action,
+        key: &str,
+        version: &Version,
+    ) -> Result<(), OpError> {
+        let actions = action.into();
+        let facts = match self.asks_version(actions) {
+            true => self.facts_of(Some(version))?,
+            false => VersionAccessFacts::default(),
+        };
+        self.decide(actions, Some(key), facts.tags.as_ref(), facts.acl.as_ref())
+    }
+
+    fn facts_of(&self, version: Option<&Version>) -> Result<VersionAccessFacts, OpError> {
+        let with_acl = version.filter(|_| self.rules.has_acls());
+        Ok(VersionAccessFacts {
+            tags: version.map(|version| tags_of(self, version)).transpose()?,
+            acl: with_acl.map(|version| acl_of(self, version)).transpose()?,
+        })
+    }
+
+    /// Like `open`, for a version that is looked up before anything about it is returned or
+    /// changed.
+    pub fn open_version(
+        self,
+        actions: Actions,
+        key: &str,
+    ) -> Result<AuthorizedBucket<'a>, OpError> {
+        if !self.asks_version(actions) {
+            return self.open(actions, Some(key));
+        }
+        let found = SharedVersionFacts::default();
+        Ok(AuthorizedBucket {
+            store: self.rechecked(actions, Some(key), Some(found.clone())),
+            late: Some(DeferredCheck { actions, found }),
+            visit: self,
+        })
+    }
+
+    /// Like `open`, for a call on many keys.
+    pub fn store_for(
+        &self,
+        actions: impl Into<Actions>,
+        key: Option<&str>,
+    ) -> Result<Cow<'a, GatewayStore>, OpError> {
+        let actions = actions.into();
+        let owner = self.new_acl.as_ref().map(|new| &new.owner);
+        self.decide(actions, key, None, owner)?;
+        Ok(self.rechecked(actions, key, None))
+    }
+
+    fn decide(
+        &self,
+        actions: Actions,
+        key: Option<&str>,
+        of_object: Option<&Tags>,
+        acl: Option<&ObjectAcl>,
+    ) -> Result<(), OpError> {
+        let tags = ObjectContext {
+            new: self.new_tags,
+            of_object,
+            acl,
+            opens: self.new_acl.as_ref().is_some_and(|new| new.is_public),
+        };
+        judge(&self.caller, actions, (&self.facts, &self.rules), key, tags)?;
+        if tags.opens && self.has_own_name() {
+            let why = "This ACL grants public access, but the bucket is in its tenant's own namespace, which only that tenant's users can address";
+            return Err(OpError::Request(why.to_owned()));
+        }
+        match self.caller.asks_public() && !self.rules.has_acls() {
+            true => self.check_public(actions, key, tags),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns a store that reauthorizes a write if it is replanned because its bucket changed.
+    /// `found` holds the version attributes for a deferred decision.
+    fn rechecked(
+        &self,
+        actions: Actions,
+        key: Option<&str>,
+        found: Option<SharedVersionFacts>,
+    ) -> Cow<'a, GatewayStore> {
+        if !actions.has_write() {
+            return Cow::Borrowed(&self.vault.store);
+        }
+        let (caller, key) = (Caller::clone(&self.caller), key.map(str::to_owned));
+        let (new_tags, new_acl) = (self.new_tags.cloned(), self.new_acl.clone());
+        let (sets_tags, had_acls) = (new_tags.is_some(), self.may_have_acls());
+        let still_may = move |changed: &Bucket| {
+            let found = found.as_ref().map(|found| found.lock());
+            let (of_object, acl) = match found.as_deref() {
+                None => (None, new_acl.as_ref().map(|new| &new.owner)),
+                Some(Some(found)) => (found.tags.as_ref(), found.acl.as_ref()),
+                // Nothing may be written before the deferred decision has been made.
+                Some(None) => return false,
+            };
+            let tags = ObjectContext {
+                new: new_tags.as_ref(),
+                of_object,
+                acl,
+                opens: new_acl.as_ref().is_some_and(|new| new.is_public),
+            };
+            let rules = rules::read(changed);
+            // Tags that were planned before objects could have ACLs would overwrite an ACL.
+            if sets_tags && !had_acls && rules.ownership.is_some() {
+                return false;
+            }
+            let changed = (changed, &rules);
+            judge(&caller, actions, changed, key.as_deref(), tags).is_ok()
+        };
+        let store = self.vault.store.with_recheck(Arc::new(still_may));
+        Cow::Owned(store.with_origin(self.caller.origin()))
+    }
+
+    /// A write that requests public access is accepted only if the bucket policy already grants it.
+    fn check_public(
+        &self,
+        actions: Actions,
+        key: Option<&str>,
+        tags: ObjectContext<'_>,
+    ) -> Result<(), OpError> {
+        const WRITES: [Action; 4] = [
+            Action::PutObject,
+            Action::PutObjectAcl,
+            Action::PutObjectVersionAcl,
+            Action::PutBucketAcl,
+        ];
+        if !actions.iter().any(|action| WRITES.contains(&action)) {
+            return Ok(());
+        }
+        let nobody = Caller::alone((**Principal::nobody()).clone());
+        let needed = match key {
+            Some(_) => Action::GetObject,
+            None => Action::ListBucket,
+        };
+        let bucket = (&self.facts, &*self.rules);
+        judge(&nobody, needed.into(), bucket, key, tags).map_err(|_| OpError::NotPublic {
+            action: needed.name(),
+            resource: [
+                self.name.as_str(),
+                key.map_or("", |_| "/"),
+                key.unwrap_or(""),
+            ]
+            .concat(),
+        })
+    }
+
+    /// Authorizes an additional action on an object with these tags.
+    pub fn also(&self, action: Action, key: &str, tags: &Tags) -> Result<(), OpError> {
+        let tags = ObjectContext {
+            of_object: Some(tags),
+            ..ObjectContext::default()
+        };
+        let bucket = (&self.facts, &*self.rules);
+        judge(&self.caller, action.into(), bucket, Some(key), tags)
+    }
+
+    /// Whether the caller may do this regardless of the object's tags or ACL.
+    pub fn may(&self, action: Action, key: Option<&str>) -> bool {
+        let bucket = (&self.facts, &*self.rules);
+        let depends_on_version = key.is_some() && self.asks_version(action.into());
+        (!depends_on_version || self.caller.role == PrincipalRole::Root)
+            && judge(
+                &self.caller,
+                action.into(),
+                bucket,
+                key,
+                ObjectContext::default(),
+            )
+            .is_ok()
+    }
+
+    /// Reveals that something does not exist only to callers that may list the bucket.
+    pub fn absent(&self, error: OpError) -> OpError {
+        let bucket = (&self.facts, &*self.rules);
+        let action = Action::ListBucket.into();
+        match judge(&self.caller, action, bucket, None, ObjectContext::default()) {
+            Ok(()) => error,
+            Err(denied) => denied,
+        }
+    }
+
+    /// The bucket's name in the directory.
+    pub fn directory_name(&self) -> &str {
+        self.stored_name.as_deref().unwrap_or(&self.name)
+    }
+
+    /// Whether the bucket is in its tenant's own namespace, which other callers cannot address.
+    pub fn has_own_name(&self) -> bool {
+        self.stored_name.is_some()
+    }
+
+    /// Whether objects may have an ACL, even if ACLs are now disabled.
+    pub fn may_have_acls(&self) -> bool {
+        self.rules.ownership.is_some()
+    }
+
+    /// The bucket's access rules.
+    pub fn rules(&self) -> &BucketRules {
+        &self.rules
+    }
+
+    /// The encryption for writes that do not request any.
+    pub fn default_encryption(&self) -> Result<Option<BucketDefault>, OpError> {
+        let default = self.object_settings()?.encryption();
+        default.map_err(|error| damaged_settings(self, error))
+    }
+
+    /// The codec used to compress new objects.
+    pub fn codec(&self) -> Result<Option<Codec>, OpError> {
+        let codec = self.object_settings()?.compression();
+        codec.map_err(|error| damaged_settings(self, error))
+    }
+
+    /// The bucket settings that affect object operations, decoded once.
+    pub fn object_settings(&self) -> Result<&ObjectSettings, OpError> {
+        static DEFAULT: ObjectSettings = ObjectSettings::DEFAULT;
+        if self.settings.is_empty() {
+            return Ok(&DEFAULT);
+        }
+        if let Some(read) = self.objects.get() {
+            return Ok(read);
+        }
+        let read = ObjectSettings::decode(&self.settings);
+        let read = read.map_err(|error| damaged_settings(self, error))?;
+        Ok(self.objects.get_or_init(|| Box::new(read)))
+    }
+}
+
+impl<'a> AuthorizedBucket<'a> {
+    pub fn store(&self) -> &GatewayStore {
+        &self.store
+    }
+
+    /// Whether the decision is deferred to `settle`.
+    pub fn is_undecided(&self) -> bool {
+        self.late.is_some()
+    }
+
+    /// Makes the deferred decision, now that the version is known.
+    pub fn settle(&self, key: &str, version: Option<&Version>) -> Result<(), OpError> {
+        let Some(DeferredCheck { actions, found }) = &self.late else {
+            return Ok(());
+        };
+        let facts = self.facts_of(version)?;
+        self.decide(*actions, Some(key), facts.tags.as_ref(), facts.acl.as_ref())?;
+        *found.lock() = Some(facts);
+        Ok(())
+    }
+
+    /// Resolves the source bucket of a copy into this bucket. Usually it is the same bucket, which
+    /// is not looked up again.
+    pub async fn find_source(&self, asked: &BucketRef) -> Result<ResolvedBucket<'a>, OpError> {
+        let vault = self.visit.vault;
+        let caller = self.visit.caller.clone();
+        let facts = match asked.name == self.name {
+            true => Bucket {
+                name: self.directory_name().to_owned(),
+                ..self.visit.facts.clone()
+            },
+            false => {
+                let unseen = |error| unseen(&caller, error);
+                let name = directory_name(&caller, &asked.name);
+                let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
+                vault.look_up(&name).await.map_err(unseen)?
+            }
+        };
+        ResolvedBucket::new(vault, caller, asked, facts)
+    }
+
+    /// Returns only the bucket state.
+    pub fn into_facts(self) -> Bucket {
+        self.visit.facts
+    }
+}
+
+impl Deref for ResolvedBucket<'_> {
+    type Target = Bucket;
+
+    fn deref(&self) -> &Bucket {
+        &self.facts
+    }
+}
+
+impl<'a> Deref for AuthorizedBucket<'a> {
+    type Target = ResolvedBucket<'a>;
+
+    fn deref(&self) -> &ResolvedBucket<'a> {
+        &self.visit
+    }
+}

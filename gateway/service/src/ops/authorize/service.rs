@@ -1,0 +1,135 @@
+//! Authorizes calls that are not about an existing bucket: listing buckets and creating one.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::condition_values::ObjectContext;
+use minikv_model::auth::permit::{AccessTarget, Action, BucketRules, permit};
+
+use super::rules::{Actions, judge};
+use super::{GuardedStore, no_such_bucket};
+use crate::ops::{OpContext, OpError};
+use crate::store::{Bucket, GatewayStore};
+use crate::tenancy::tenant::directory_name;
+
+/// The store, for a call that is not about an existing bucket.
+pub(in crate::ops) struct Service<'a> {
+    vault: &'a GuardedStore,
+    caller: Cow<'a, Caller>,
+}
+
+/// Authorizes listing buckets, or creating `bucket`.
+pub(in crate::ops) async fn open_service<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    actions: impl Into<Actions>,
+    bucket: Option<&str>,
+) -> Result<Service<'a>, OpError> {
+    let actions = actions.into();
+    let who = ctx.identities().confirm_now(caller.principal()).await?;
+    let caller = caller.as_now(who);
+    let target = AccessTarget::Service { bucket };
+    for action in actions.iter() {
+        permit(&caller, action, &target, ObjectContext::default())?;
+    }
+    Ok(Service {
+        vault: &ctx.inner.vault,
+        caller,
+    })
+}
+
+/// Which buckets ListBuckets shows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::ops) enum BucketVisibility {
+    /// Those that the caller may list.
+    Listable,
+    /// All of its tenant, as in MinIO with `s3:ListAllMyBuckets`.
+    All,
+    /// Those that it may use, as in MinIO without `s3:ListAllMyBuckets`. If there are none, the request is denied.
+    Usable,
+}
+
+/// Authorizes ListBuckets.
+pub(in crate::ops) async fn open_listing<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+) -> Result<(Service<'a>, BucketVisibility), OpError> {
+    let who = ctx.identities().confirm_now(caller.principal()).await?;
+    let caller = caller.as_now(who);
+    let (action, target) = (
+        Action::ListAllMyBuckets,
+        AccessTarget::Service { bucket: None },
+    );
+    // The policies of a key or a session only restrict, so they must not widen the listing.
+    let of_minio = || {
+        let attached = caller
+            .member
+            .iter()
+            .flat_map(|member| member.policies.iter());
+        attached
+            .map(|attached| &*attached.policy)
+            .filter(|policy| !policy.dialect().is_aws())
+    };
+    let shown = match permit(&caller, action, &target, ObjectContext::default()) {
+        Ok(()) if of_minio().any(|policy| policy.always_allows(action)) => BucketVisibility::All,
+        Ok(()) => BucketVisibility::Listable,
+        Err(_) if of_minio().next().is_some() => BucketVisibility::Usable,
+        Err(denied) => return Err(denied.into()),
+    };
+    let vault = &ctx.inner.vault;
+    Ok((Service { vault, caller }, shown))
+}
+
+impl<'a> Service<'a> {
+    pub fn store(&self) -> &'a GatewayStore {
+        &self.vault.store
+    }
+
+    /// The directory's name for the bucket that the caller knows as `name`, which need not exist
+    /// yet.
+    pub fn directory_name<'n>(&self, name: &'n str) -> Result<Cow<'n, str>, OpError> {
+        directory_name(&self.caller, name).ok_or_else(|| no_such_bucket(name))
+    }
+
+    /// The access rules of a listed bucket.
+    pub fn rules_of(&self, bucket: &Bucket) -> Arc<BucketRules> {
+        self.vault.rules.of(bucket)
+    }
+
+    /// Whether the caller may perform this action on a listed bucket.
+    pub fn may(&self, action: Action, bucket: &Bucket) -> bool {
+        let rules = self.vault.rules.of(bucket);
+        let bucket = (bucket, &*rules);
+        let tags = ObjectContext::default();
+        judge(&self.caller, action.into(), bucket, None, tags).is_ok()
+    }
+
+    /// Whether the caller may list the top level of a bucket, or get its location.
+    pub fn may_browse(&self, bucket: &Bucket) -> bool {
+        let top_level = [("prefix", ""), ("delimiter", "/")];
+        let top_level = top_level.map(|(name, value)| (name, Some(value.to_owned())));
+        let browsing = Service {
+            vault: self.vault,
+            caller: Cow::Owned(self.caller.overriding(top_level)),
+        };
+        browsing.may(Action::ListBucket, bucket) || self.may(Action::GetBucketLocation, bucket)
+    }
+
+    /// Whether the caller may browse a bucket, or read or write all of its objects.
+    pub fn may_use(&self, bucket: &Bucket) -> bool {
+        let rules = self.vault.rules.of(bucket);
+        let on_objects = |action: Action| {
+            let tags = ObjectContext::default();
+            judge(
+                &self.caller,
+                action.into(),
+                (bucket, &rules),
+                Some(""),
+                tags,
+            )
+            .is_ok()
+        };
+        self.may_browse(bucket) || on_objects(Action::PutObject) || on_objects(Action::GetObject)
+    }
+}

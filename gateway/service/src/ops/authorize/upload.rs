@@ -1,0 +1,88 @@
+//! Authorizes the parts and the completion of a multipart upload.
+//!
+//! These requests do not repeat the headers that describe the object, such as its encryption or
+//! ACL.
+//!
+//! Always true: conditions on those headers are evaluated with the values from
+//! CreateMultipartUpload. Once the upload has ended, those values are gone. A caller that could
+//! upload with some values then gets NoSuchUpload, or the result of the completion that it is
+//! retrying, and cannot write anything.
+
+use std::borrow::Cow;
+
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::condition_values::{UPLOAD_HEADERS, is_of_upload};
+use minikv_model::auth::permit::Action;
+use minikv_model::object::name::ObjectKey;
+
+use super::{AuthorizedBucket, ResolvedBucket, find};
+use crate::ops::upload_part::look_up_upload;
+use crate::ops::{OpContext, OpError};
+use crate::tenancy::bucket::BucketRef;
+
+/// Authorizes writing to an upload of a key.
+pub(in crate::ops) async fn open_upload<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    bucket: &BucketRef,
+    key: &str,
+    upload: &str,
+) -> Result<AuthorizedBucket<'a>, OpError> {
+    match open_completion(ctx, caller, bucket, key, upload).await? {
+        UploadAccess::Write(bucket) => Ok(bucket),
+        UploadAccess::Ended(_) => Err(OpError::NoSuchUpload {
+            upload: upload.to_owned(),
+        }),
+    }
+}
+
+pub(in crate::ops) enum UploadAccess<'a> {
+    /// The caller may write to the upload, if it exists.
+    Write(AuthorizedBucket<'a>),
+    /// The upload is not open. The caller may only learn how it ended.
+    Ended(AuthorizedBucket<'a>),
+}
+
+/// Like `open_upload`, for CompleteMultipartUpload, which a client may retry.
+pub(in crate::ops) async fn open_completion<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    bucket: &BucketRef,
+    key: &str,
+    upload: &str,
+) -> Result<UploadAccess<'a>, OpError> {
+    let mut visit = find(ctx, caller, bucket).await?;
+    if visit.depends_on_upload() {
+        visit.caller = Cow::Owned(Box::pin(visit.caller_of_upload(key, upload)).await?);
+    }
+    let has_ended = visit.caller.has_ended_upload();
+    let bucket = visit.open(Action::PutObject, Some(key))?;
+    Ok(if has_ended {
+        UploadAccess::Ended(bucket)
+    } else {
+        UploadAccess::Write(bucket)
+    })
+}
+
+impl ResolvedBucket<'_> {
+    fn depends_on_upload(&self) -> bool {
+        let mut policies = self.rules.policy.iter().chain(self.caller.policies());
+        policies.any(|policy| policy.uses_key(is_of_upload))
+    }
+
+    async fn caller_of_upload(&self, key: &str, upload: &str) -> Result<Caller, OpError> {
+        let key = ObjectKey::new(key)?;
+        let record = match look_up_upload(&self.vault.store, self, &key, upload).await {
+            Ok(found) => found.record,
+            Err(OpError::NoSuchUpload { .. }) => return Ok(self.caller.with_ended_upload()),
+            Err(error) => return Err(error),
+        };
+        let recorded = record.policy_headers.iter();
+        let recorded = recorded.filter_map(|(name, value)| {
+            let name = UPLOAD_HEADERS.into_iter().find(|known| known == name)?;
+            Some((name, Some(value.clone())))
+        });
+        let caller = self.caller.overriding(recorded);
+        Ok(caller.tagging(record.tags.iter()))
+    }
+}

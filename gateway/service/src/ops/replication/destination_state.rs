@@ -1,0 +1,206 @@
+//! Determines which versions of a key the destination has.
+//!
+//! ```text
+//!   destination  marker  marker  ours 2a1000  another writer's ours 2a0000       newest first
+//!                └── 2 ──┘       └ newest
+//! ```
+//! Always true: our versions arrive in order, so every version older than our newest one is present
+//! or was abandoned.
+
+use http::Method;
+use minikv_cluster::kv::Revision;
+use minikv_model::object::{metadata, replica};
+
+use super::link::ReplicationLink;
+use crate::outbound::store::{StoreError, StoreRequest, StoreResponse};
+use crate::outbound::xml::{Element, url_decoded};
+
+/// The maximum number of versions checked while searching for one of ours.
+const MOST_HEADS: usize = 100;
+/// An upper bound on the size of the mark header.
+const MARK_BYTES: usize = 128;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DestinationState {
+    /// The newest version that came from this store.
+    pub newest: Option<Revision>,
+    /// Delete markers above it.
+    pub markers: usize,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Listed {
+    Marker,
+    Version(String),
+}
+
+/// A version at the destination that came from this store.
+pub struct Replica {
+    pub id: String,
+    revision: Revision,
+    /// Its mark, if that is a tag because it did not fit in the metadata.
+    pub mark_tag: Option<String>,
+}
+
+impl ReplicationLink {
+    pub async fn there(&self, key: &str) -> Result<DestinationState, StoreError> {
+        match self.head(key, None).await {
+            Ok(answer) => {
+                if let Some(newest) = self.identify(&answer, key).await? {
+                    return Ok(DestinationState {
+                        newest: Some(newest.revision),
+                        markers: 0,
+                    });
+                }
+            }
+            Err(error) if is_hidden(&error) => {}
+            Err(error) if error.is_missing() => return Ok(DestinationState::default()),
+            Err(error) => return Err(error),
+        }
+        let (mut there, mut heads) = (DestinationState::default(), 0);
+        for listed in self.listed(key).await? {
+            match listed {
+                Listed::Marker => there.markers += 1,
+                Listed::Version(_) if heads == MOST_HEADS => break,
+                Listed::Version(id) => {
+                    heads += 1;
+                    let answer = self.head(key, Some(&id)).await?;
+                    there.newest = self
+                        .identify(&answer, key)
+                        .await?
+                        .map(|found| found.revision);
+                    if there.newest.is_some() {
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(there)
+    }
+
+    /// The replica of a version.
+    pub async fn replica_of(
+        &self,
+        key: &str,
+        revision: Revision,
+    ) -> Result<Option<Replica>, StoreError> {
+        match self.head(key, None).await {
+            Ok(answer) => {
+                let found = self.identify(&answer, key).await?;
+                if let Some(found) = found.filter(|found| found.revision == revision) {
+                    return Ok(Some(found));
+                }
+            }
+            Err(error) if !error.is_missing() && !is_hidden(&error) => return Err(error),
+            _ => {}
+        }
+        let versions = self.listed(key).await?.into_iter();
+        let versions = versions.filter_map(|listed| match listed {
+            Listed::Marker => None,
+            Listed::Version(id) => Some(id),
+        });
+        for id in versions.take(MOST_HEADS) {
+            let answer = self.head(key, Some(&id)).await?;
+            match self.identify(&answer, key).await? {
+                Some(found) if found.revision == revision => {
+                    return Ok(Some(Replica { id, ..found }));
+                }
+                Some(older) if older.revision < revision => return Ok(None),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    async fn head(&self, key: &str, version: Option<&str>) -> Result<StoreResponse, StoreError> {
+        let ask = StoreRequest::key(Method::HEAD, &self.to.bucket, key);
+        self.ask(match version {
+            Some(version) => ask.query("versionId", version),
+            None => ask,
+        })
+        .await
+    }
+
+    /// Reads the mark from a HEAD response. Returns `None` if the version did not come from this
+    /// store.
+    async fn identify(
+        &self,
+        head: &StoreResponse,
+        key: &str,
+    ) -> Result<Option<Replica>, StoreError> {
+        let id = head.header("x-amz-version-id").unwrap_or("null");
+        let replica = |mark: &str, is_tag: bool| {
+            Some(Replica {
+                id: id.to_owned(),
+                revision: self.origin.revision(mark, &self.to.bucket, key)?,
+                mark_tag: is_tag.then(|| mark.to_owned()),
+            })
+        };
+        if let Some(mark) = head.header(replica::HEADER) {
+            return Ok(replica(mark, false));
+        }
+        // MinIO counts the prefix of each name, so this is the largest size that a store may see.
+        let user_metadata = head
+            .headers
+            .iter()
+            .filter(|(name, _)| name.as_str().starts_with("x-amz-meta-"));
+        let bytes: usize = user_metadata
+            .map(|(name, value)| name.as_str().len() + value.len())
+            .sum();
+        if bytes + MARK_BYTES <= metadata::MAX_BYTES {
+            return Ok(None);
+        }
+        let ask = StoreRequest::key(Method::GET, &self.to.bucket, key).query("tagging", "");
+        let tagging = self.ask(ask.query("versionId", id)).await?.xml();
+        let mut tags = tagging.all("TagSet").flat_map(|set| set.all("Tag"));
+        let mark = tags.find(|tag| tag.text_of("Key") == replica::NAME);
+        Ok(mark.and_then(|mark| replica(mark.text_of("Value"), true)))
+    }
+
+    /// The newest versions of a key.
+    async fn listed(&self, key: &str) -> Result<Vec<Listed>, StoreError> {
+        let ask = StoreRequest::bucket(Method::GET, &self.to.bucket)
+            .query("versions", "")
+            .query("prefix", key)
+            .query("encoding-type", "url");
+        Ok(versions_of(&self.ask(ask).await?.xml(), key))
+    }
+}
+
+/// Whether a delete marker is the newest version.
+fn is_hidden(error: &StoreError) -> bool {
+    match error {
+        StoreError::Refused { headers, .. } => headers
+            .get("x-amz-delete-marker")
+            .is_some_and(|said| said == "true"),
+        StoreError::Unreached(_) => false,
+    }
+}
+
+/// Extracts one key's versions from a page that may include other keys with the same prefix.
+fn versions_of(page: &Element, key: &str) -> Vec<Listed> {
+    let of_key = |line: &&Element| url_decoded(line.text_of("Key")) == key;
+    let lines = page.children.iter().filter(of_key);
+    lines
+        .filter_map(|line| match line.name.as_str() {
+            "DeleteMarker" => Some(Listed::Marker),
+            "Version" => Some(Listed::Version(line.text_of("VersionId").to_owned())),
+            _ => None,
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn version_listing_is_filtered_to_one_key() {
+        let page = "<ListVersionsResult><Prefix>a%20b</Prefix><DeleteMarker><Key>a%20b</Key><VersionId>3</VersionId></DeleteMarker>\
+                    <Version><Key>a%20b</Key><VersionId>2</VersionId></Version><Version><Key>a%20bc</Key><VersionId>1</VersionId></Version>\
+                    </ListVersionsResult>";
+        let found = versions_of(&Element::parse(page).unwrap(), "a b");
+        assert_eq!(found, [Listed::Marker, Listed::Version("2".to_owned())]);
+    }
+}
