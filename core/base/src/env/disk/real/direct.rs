@@ -161,7 +161,8 @@ fn write(file: &fs::File, blocks: &[u8], at: u64) -> io::Result<Appended> {
     let mut done = 0;
     while done < blocks.len() {
         match rustix::io::pwrite(file, &blocks[done..], at + done as u64) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            // No progress, and a retry could loop forever. A buffered write succeeds or names the cause.
+            Ok(written) if written < BLOCK => return Ok(Appended::Unsupported),
             // A write may end within a block: that block is written again.
             Ok(written) => done += written - written % BLOCK,
             Err(Errno::INTR) => {}
