@@ -392,8 +392,12 @@ fn all(arguments: &Arguments) -> ExitCode {
 }
 
 fn replay(arguments: &Arguments, seed: u64) -> String {
+    let features = arguments
+        .plant
+        .as_ref()
+        .map_or("", |_| " --features planted");
     format!(
-        "cargo run --release -p minikv-tests --bin simulate -- --seeds 1 --from {seed} {}",
+        "cargo run --release -p minikv-tests{features} --bin simulate -- --seeds 1 --from {seed} {}",
         arguments.plan_flags()
     )
 }
