@@ -20,3 +20,4 @@ mod recover;
 mod repository;
 mod scrub;
 mod simulate;
+mod style;
