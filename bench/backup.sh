@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# What a backup and a restore take, and how long writes wait for the moment of one: on a single node, then on three.
-#   bench/backup.sh [GIB]     2 GiB of objects of 1 MiB unless given, and 100,000 of 1 KiB for each GiB
-# Needs cargo build --release -p minikv -p s3load first. Data lies in MINIKV_BENCH_DIR or a temporary directory: four times GIB.
+# Measures backup and restore time, and how long a backup pauses writes: on one node, then on three.
+#   bench/backup.sh [GIB]     GIB of 1 MiB objects (default: 2), plus 100,000 1 KiB objects per GiB
+# Run cargo build --release -p minikv -p s3load first. Needs four times GIB of space in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 gib=${1:-2}
@@ -26,7 +26,7 @@ timed() { # TITLE ARGUMENT...
   local TIMEFORMAT="$1: %1R s"
   time "$bin" "${@:2}"
 }
-pauses() { # Under as many writes as it takes, none of which may fail.
+pauses() { # Measured under full write load. No write may fail.
   local paused=()
   for _ in 1 2 3 4 5; do
     put --size 1KiB --concurrency 64 --duration 1 &
@@ -40,10 +40,10 @@ pauses() { # Under as many writes as it takes, none of which may fail.
 start server --data-dir "$dir/store" --s3-addr 127.0.0.1:19410 --http-addr 127.0.0.1:19411
 put --size 1MiB --count $((gib * 1024))
 put --size 1KiB --count $((gib * 100000)) --concurrency 64
-timed "the first" backup "$dir/vault"
-timed "nothing has changed" backup "$dir/vault"
+timed "initial backup" backup "$dir/vault"
+timed "backup with no changes" backup "$dir/vault"
 put --size 1KiB --count $((gib * 1000))
-timed "a hundredth more small objects" backup "$dir/vault"
+timed "backup with 1% more small objects" backup "$dir/vault"
 timed "verify" backup "$dir/vault" --verify
 timed "restore" restore "$dir/vault" --data-dir "$dir/restored"
 pauses "one node"

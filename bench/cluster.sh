@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# What three nodes cost over one, in one run: CPU of all servers per operation, measured with bench/s3load.
-#   bench/cluster.sh [SECONDS]     seconds per operation, 10 unless given; needs cargo build --release -p minikv -p s3load first
-# Starts a server that is alone and `minikv dev-cluster 3` beside it, on fresh data directories (in MINIKV_BENCH_DIR or a temporary one).
+# Compares three nodes with one in the same run: total server CPU per operation, measured with bench/s3load.
+#   bench/cluster.sh [SECONDS]     seconds per operation (default: 10); run cargo build --release -p minikv -p s3load first
+# Starts a standalone server and `minikv dev-cluster 3` on new data directories (in MINIKV_BENCH_DIR or a temporary directory).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 seconds=${1:-10}
@@ -24,9 +24,9 @@ three=http://127.0.0.1:19310,http://127.0.0.1:19320,http://127.0.0.1:19330
 ticks() { awk '{ sum += $14 + $15 } END { print sum }' $(for pid in ${pids//,/ }; do echo "/proc/$pid/stat"; done); }
 before=$(ticks)
 sleep 10
-echo "idle: $(( ($(ticks) - before) / 3 )).$(( ($(ticks) - before) % 3 * 10 / 3 )) ms of CPU a second and node; RSS $(for pid in ${pids//,/ }; do awk '/VmRSS/ { printf "%.0f ", $2 / 1024 }' "/proc/$pid/status"; done)MiB"
+echo "idle: $(( ($(ticks) - before) / 3 )).$(( ($(ticks) - before) % 3 * 10 / 3 )) ms of CPU per second per node; RSS $(for pid in ${pids//,/ }; do awk '/VmRSS/ { printf "%.0f ", $2 / 1024 }' "/proc/$pid/status"; done)MiB"
 
-one() { # ENDPOINTS PIDS ARGS...: CPU per 1000 operations, operations a second, p50, p99
+one() { # ENDPOINTS PIDS ARGS...: CPU per 1000 operations, operations per second, p50, p99
   local endpoints=$1 accounted=$2
   shift 2
   "$load" --endpoint "$endpoints" --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" --bucket bench --create-bucket \

@@ -1,9 +1,9 @@
-"""The same load against several S3 servers on this machine, in turn: what each operation costs them, and the ratios to the first.
+"""Runs the same load against each of several local S3 servers, and prints the cost of each operation and its ratio to the first server's.
 
-A server is one of
-  NAME=URL,PID,ACCESS,SECRET   one that runs: MinIO, versitygw, Garage, ... What is written stays in its bucket `compare`
-  NAME=BINARY[,CORES]          a minikv that is started for each cell; CORES as for taskset, such as 0 or 0-3
-  ideal                        bench/null-s3, which computes the MD5 and keeps nothing
+Specify each server as one of:
+  NAME=URL,PID,ACCESS,SECRET   a running server (MinIO, versitygw, Garage, ...); written objects remain in its bucket `compare`
+  NAME=BINARY[,CORES]          a minikv binary, started for each cell; CORES as for taskset, such as 0 or 0-3
+  ideal                        bench/null-s3, which computes the MD5 and stores nothing
 
 Examples, after `cargo build --release -p minikv -p s3load -p null-s3`:
   bench/compare.sh minikv=target/release/minikv ideal minio=http://127.0.0.1:9000,$(pidof minio),minioadmin,minioadmin
@@ -56,11 +56,11 @@ def free_port() -> int:
 
 @contextmanager
 def running(server: str) -> Iterator[list[str]]:
-    """URL, process id, access key and secret key."""
+    """Returns the URL, process ID, access key and secret key."""
     where = server.partition("=")[2]
     if "://" in where:
         if where.count(",") < 3:
-            sys.exit("a server that runs is NAME=URL,PID,ACCESS,SECRET")
+            sys.exit("specify a running server as NAME=URL,PID,ACCESS,SECRET")
         yield where.split(",", 3)
         return
     port = free_port()
@@ -87,23 +87,23 @@ def wait_for(process: "subprocess.Popen[bytes]", port: int) -> None:
             if client.connect_ex(("127.0.0.1", port)) == 0:
                 return
         time.sleep(0.05)
-    sys.exit("a server has ended before it listened")
+    sys.exit("a server exited before it started listening")
 
 
 def measure(name: str, server: list[str], cell: Cell, seconds: int, region: str) -> tuple[float, float]:
-    """CPU, and operations a second."""
+    """Returns the CPU cost and operations per second."""
     url, pid, access, secret = server
     command = [str(RELEASE / "s3load"), "--endpoint", url, "--pids", pid, "--access", access, "--secret", secret, "--region", region]
     command += ["--bucket", "compare", "--create-bucket", *cell.load.split()]
     if "--count" not in command:
         command += ["--duration", str(seconds), "--warmup", "1"]
-    # What the server before has left unwritten must not slow this one.
+    # Flush the previous server's pending writes so that they do not slow this one down.
     os.sync()
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         sys.exit(f"{cell.title} of {name} had errors: {done.stdout}{done.stderr}")
     result = json.loads(done.stdout.splitlines()[-1])
-    # s3load rounds its rate to a tenth, which says little of one long request.
+    # s3load rounds its rate to one decimal place, which is too coarse for a single long request.
     rate = 1000 / result["p50_ms"] if "--concurrency 1 " in cell.load else result["ops_per_s"]
     return result[cell.figure], rate
 
@@ -111,13 +111,13 @@ def measure(name: str, server: list[str], cell: Cell, seconds: int, region: str)
 def main() -> None:
     parser = argparse.ArgumentParser("bench/compare.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("servers", nargs="+", metavar="SERVER")
-    parser.add_argument("--cell", action="append", choices=CELLS, help="only this one; may be repeated")
-    parser.add_argument("--seconds", type=int, default=3, help="of a run (3)")
-    parser.add_argument("--rounds", type=int, default=3, help="runs of each server; the median counts (3)")
+    parser.add_argument("--cell", action="append", choices=CELLS, help="run only this cell; may be repeated")
+    parser.add_argument("--seconds", type=int, default=3, help="duration of each run (default: 3)")
+    parser.add_argument("--rounds", type=int, default=3, help="runs per server; the median is reported (default: 3)")
     parser.add_argument("--region", default="us-east-1")
     args = parser.parse_args()
     servers = {server.partition("=")[0]: server for server in args.servers}
-    print("| CPU (times the first); operations a second | " + " | ".join(servers) + " |\n" + "|---" * (len(servers) + 1) + "|")
+    print("| CPU (ratio to the first); operations per second | " + " | ".join(servers) + " |\n" + "|---" * (len(servers) + 1) + "|")
     for cell in (CELLS[name] for name in args.cell or CELLS):
         with ExitStack() as stack:
             able = (name for name in servers if not (cell.needs_storage and name == "ideal"))

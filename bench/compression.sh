@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# What compression of a bucket costs and gives: server CPU per GB of PUT and GET of 1 MiB, and bytes stored, for lines of a
-# log and for noise.
-#   bench/compression.sh [SECONDS]     seconds per run, 4 unless given; needs cargo build --release -p minikv -p s3load first
+# Measures the cost and benefit of bucket compression: server CPU per GB for 1 MiB PUTs and GETs, and bytes stored, for log
+# lines and for random data.
+#   bench/compression.sh [SECONDS]     seconds per run (default: 4); run cargo build --release -p minikv -p s3load first
 set -euo pipefail
 cd "$(dirname "$0")/.."
 seconds=${1:-4}

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# The engines on the same work: server CPU per PUT, GET and HEAD, memory, disk, and the restart after kill -9.
-#   bench/engines.sh [OBJECTS] [ENGINE...]    100000, native memory sled unless given; needs cargo build --release --workspace first
-# For rocksdb: cargo build --release -p minikv --features rocksdb, then name it. Objects are of 1 KiB; a restart is counted
-# from exec to the first signed HEAD, three times, each after kill -9 (the median; starting curl is ~10 ms of it).
-# RSS is taken 10 s after the PUTs, and after the reads. Data goes to MINIKV_BENCH_DIR, or a temporary directory.
+# Compares the storage engines on the same workload: server CPU per PUT, GET and HEAD, memory, disk, and restart time after kill -9.
+#   bench/engines.sh [OBJECTS] [ENGINE...]    defaults: 100000, native memory sled; run cargo build --release --workspace first
+# For rocksdb, run cargo build --release -p minikv --features rocksdb and pass it as an ENGINE. Objects are 1 KiB. Restart time is
+# measured from exec to the first signed HEAD (median of three restarts, each after kill -9; includes ~10 ms to start curl).
+# RSS is sampled 10 s after the PUTs, and after the reads. Data is stored in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 objects=${1:-100000}
@@ -23,12 +23,12 @@ begin() { # ENGINE
   "$bin" server --engine "$1" --data-dir "$dir/store" --s3-addr $s3 --http-addr 127.0.0.1:19221 --rpc-addr 127.0.0.1:19222 >>"$dir/log" 2>&1 &
   server=$!
 }
-end() { # until nobody listens any more: a process of many threads is a zombie before all of them are gone
+end() { # Waits until the port is closed: a multithreaded process becomes a zombie before all its threads have exited.
   kill -9 $server
   wait $server 2>/dev/null || true
   while (exec 3<>"/dev/tcp/${s3/:/\/}") 2>/dev/null; do sleep 0.01; done
 }
-head_of() { # KEY: a signed request
+head_of() { # KEY: sends a signed request
   curl -sf -o /dev/null -I -H "x-amz-content-sha256: UNSIGNED-PAYLOAD" --aws-sigv4 aws:amz:us-east-1:s3 --user "$MINIKV_ROOT_ACCESS_KEY:$MINIKV_ROOT_SECRET_KEY" "http://$s3/bench/$1"
 }
 rss() { awk '/VmRSS/ { printf "%.0f", $2 / 1024 }' /proc/$server/status; }
@@ -43,7 +43,7 @@ errors = sum(errors.values()) if isinstance(errors, dict) else errors
 print("%.4f%s" % (r["server_cpu_s_per_1000_ops"], " (%d errors)" % errors if errors else ""))'
 }
 
-echo "| engine, objects | PUT ms | GET ms | HEAD ms | RSS after PUTs, reads | its disk, all | restart ms (CPU ms) |"
+echo "| engine, objects | PUT ms | GET ms | HEAD ms | RSS after PUTs, reads | disk: engine, total | restart ms (CPU ms) |"
 echo "|---|---|---|---|---|---|---|"
 for engine in "${engines[@]}"; do
   rm -rf "$dir/store"
@@ -55,7 +55,7 @@ for engine in "${engines[@]}"; do
   get=$(cpu --op get --count 100000 --objects "$objects" --prefix o/ --no-preload)
   stat=$(cpu --op stat --count 100000 --objects "$objects" --prefix o/ --no-preload)
   read=$(rss)
-  # What the engine reads: its database, or else the runs, once (their twins are there for healing).
+  # The data that the engine reads: its database, or else the SSTables, counted once (mirror copies are only used for repair).
   case $engine in
     sled | rocksdb) own=$(mib "$dir/store/$engine") ;;
     memory) own=0 ;;

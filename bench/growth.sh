@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# How cost and memory grow with the number of objects: one store filled with 1 KiB objects to 10k, 100k, 1M (and 10M) of them.
-#   bench/growth.sh [--full] [LEVEL...]     10000 100000 1000000 unless given; --full adds 10000000 (about 20 GB, half an hour)
-# needs cargo build --release -p minikv -p s3load first. At each level: PUT from the level below up to this one (everything that came
-# of it included: the server's CPU until it has been quiet again), then PUT, GET, HEAD, LIST, listings with a delimiter, the first page
-# and the last one, RSS, disk, what was written, and the time from exec to the first signed HEAD after kill -9 (as bench/restart.sh).
-# Data goes to MINIKV_BENCH_DIR, or a temporary directory. GROWTH_LOCKS may name files that are locked while figures
-# are taken, for a machine that is shared with other work; the long fills run without.
+# Measures how cost and memory grow with the object count, by filling one store to 10k, 100k, 1M (and 10M) objects of 1 KiB.
+#   bench/growth.sh [--full] [LEVEL...]     default: 10000 100000 1000000; --full adds 10000000 (about 20 GB, half an hour)
+# Run cargo build --release -p minikv -p s3load first. Measures at each level: the PUTs that fill the store from the previous level (including
+# background work: server CPU is counted until it is idle again), then PUT, GET, HEAD, LIST, listings with a delimiter, the first and last
+# pages, RSS, disk usage, bytes written, and the time from exec to the first signed HEAD after kill -9 (as in bench/restart.sh).
+# Data is stored in MINIKV_BENCH_DIR or a temporary directory. On a shared machine, GROWTH_LOCKS can list files to lock
+# during measurements; the long fills run without the locks.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 levels=()
@@ -33,10 +33,10 @@ begin() {
 ready() { until curl -sf http://$http/readyz >/dev/null; do sleep 0.05; done; }
 rss() { awk '/VmRSS/ { printf "%.0f", $2 / 1024 }' "/proc/$server/status"; }
 ticks() { awk '{ print $14 + $15 }' "/proc/$server/stat"; }
-metric() { # NAME [LABELS]: the sum of its series that hold LABELS
+metric() { # NAME [LABELS]: the sum of the metric's series that match LABELS
   curl -sf http://$http/metrics | awk -v name="$1" -v labels="${2:-}" '{ split($1, part, "{"); if (part[1] == name && index($1, labels)) sum += $2 } END { printf "%.0f", sum }'
 }
-settle() { # until two seconds took less than 2 % of a core, at most three minutes
+settle() { # Waits until CPU usage over two seconds is below 2% of a core, for at most three minutes.
   local before now
   for _ in $(seq 90); do
     before=$(ticks); sleep 2; now=$(ticks)
@@ -44,7 +44,7 @@ settle() { # until two seconds took less than 2 % of a core, at most three minut
   done
 }
 ask() { curl -sf -o /dev/null -H "x-amz-content-sha256: UNSIGNED-PAYLOAD" --aws-sigv4 aws:amz:us-east-1:s3 --user "$MINIKV_ROOT_ACCESS_KEY:$MINIKV_ROOT_SECRET_KEY" "$@"; }
-drive() { # ARGS...: one run over the objects there are
+drive() { # ARGS...: one run over the existing objects
   "$load" --endpoint http://$s3 --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" --bucket bench --create-bucket --size 1KiB \
     --folders $folders --prefix growth/ --seed 1 --pids $server "$@"
 }
@@ -55,7 +55,7 @@ r = json.loads(sys.argv[2])
 errors = r.get("errors", 0)
 print("  %-26s %8.4f ms CPU/op %9.0f op/s  p50 %7.2f  p99 %8.2f ms%s" % (sys.argv[1], r["server_cpu_s_per_1000_ops"], r["ops_per_s"], r["p50_ms"], r["p99_ms"], "  %d ERRORS: %s" % (errors, r.get("first_error")) if errors else ""))' "$1" "$2"
 }
-written() { # what was written so far: log, rows by checkpoint and merge, places by both, moved
+written() { # Bytes written so far: log, rows (checkpoints, merges), location index (checkpoints, merges), compaction.
   echo "$(metric minikv_log_written_bytes_total) $(metric minikv_run_written_bytes_total 'rows",by="checkpoint') $(metric minikv_run_written_bytes_total 'rows",by="merge')" \
     "$(metric minikv_run_written_bytes_total 'places",by="checkpoint') $(metric minikv_run_written_bytes_total 'places",by="merge') $(metric minikv_compaction_moved_bytes_total)"
 }
@@ -65,14 +65,14 @@ measured() { # LEVEL
   figure "PUT"                      "$(drive --op put --prefix probe/"$level"/ --count 50000 --concurrency 64)"
   figure "GET"                      "$(drive --op get --no-preload --objects "$level" --duration 5 --warmup 1 --concurrency 64)"
   figure "HEAD"                     "$(drive --op stat --no-preload --objects "$level" --duration 5 --warmup 1 --concurrency 64)"
-  figure "LIST 1000, anywhere"      "$(drive --op list --list-from random --objects "$level" --no-preload --duration 5 --warmup 1 --concurrency 16)"
+  figure "LIST 1000, random start"  "$(drive --op list --list-from random --objects "$level" --no-preload --duration 5 --warmup 1 --concurrency 16)"
   figure "LIST first page, 1 conn"  "$(drive --op list --list-from first --objects "$level" --no-preload --duration 3 --warmup 1 --concurrency 1)"
   figure "LIST last page, 1 conn"   "$(drive --op list --list-from last --objects "$level" --no-preload --duration 3 --warmup 1 --concurrency 1)"
   figure "LIST delimiter, 1 conn"   "$(drive --op list --list-from first --delimiter / --objects "$level" --no-preload --duration 3 --warmup 1 --concurrency 1)"
   echo "  RSS after these: $(rss) MiB"
 }
 
-restarts() { # three times: kill -9, start, the object that was written last
+restarts() { # Three times: kill -9, start, and request the most recently written object.
   local took=() before round
   for round in 1 2 3; do
     ask -X PUT --data-binary "round $round" "http://$s3/bench/last-$round"
@@ -88,7 +88,7 @@ restarts() { # three times: kill -9, start, the object that was written last
 begin; ready; sleep 2
 echo "commit $(git rev-parse --short HEAD), $(date -u +%F), openssl md5 64 KiB: $(openssl speed -seconds 1 -bytes 65536 md5 2>/dev/null | awk '/^md5/ { print $2 }')"
 echo "RSS idle, empty: $(rss) MiB"
-hold() { # the files of GROWTH_LOCKS, two at most
+hold() { # Locks the files in GROWTH_LOCKS (at most two).
   if [ ${#locks[@]} -gt 0 ]; then exec 6>"${locks[0]}"; flock -x 6; fi
   if [ ${#locks[@]} -gt 1 ]; then exec 7>"${locks[1]}"; flock -x 7; fi
 }
@@ -108,9 +108,9 @@ have, level, cpu, filled, quiet = map(int, sys.argv[1:6])
 r, n = json.loads(sys.argv[6]), level - have
 b, a = [list(map(int, x.split())) for x in sys.argv[7:9]]
 d = [y - x for x, y in zip(b, a)]
-print("  filled from %d: %.4f ms CPU/op until quiet (%.4f while it ran), %.0f op/s, p99 %.1f ms, errors %d" % (have, (quiet - cpu) * 10.0 / n, (filled - cpu) * 10.0 / n, r["ops_per_s"], r["p99_ms"], r["errors"]))
+print("  filled from %d: %.4f ms CPU/op until idle (%.4f during the fill), %.0f op/s, p99 %.1f ms, errors %d" % (have, (quiet - cpu) * 10.0 / n, (filled - cpu) * 10.0 / n, r["ops_per_s"], r["p99_ms"], r["errors"]))
 size = n * 1024.0
-print("  written per object byte: log %.2f, rows %.2f checkpoints + %.2f merges, places %.2f + %.2f, compaction %.2f: %.2f in all" % (*[x / size for x in d], sum(d) / size))
+print("  written per object byte: log %.2f, rows %.2f checkpoints + %.2f merges, location index %.2f + %.2f, compaction %.2f: %.2f in total" % (*[x / size for x in d], sum(d) / size))
 PY
   have=$level
   echo "  RSS idle: $(rss) MiB; on disk: $(du -sm "$dir/store" | cut -f1) MiB"

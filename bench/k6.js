@@ -1,9 +1,9 @@
-// Load from k6 (https://k6.io), over S3 and over the key API. Beside a running server, in the directory in which it was started:
+// A k6 (https://k6.io) load test of S3 and the key-value API. Run it in the working directory of a running server:
 //
 //   eval "$(minikv env)" && k6 run bench/k6.js
 //   k6 run -e CLIENTS=50 -e SECONDS=60 -e BYTES=4096 bench/k6.js
 //
-// Bucket k6-load is made, and stays. For the cost of an operation see bench/run.sh: k6 itself takes more CPU than the server.
+// Creates the bucket k6-load and does not delete it. To measure cost per operation, use bench/run.sh: k6 uses more CPU than the server.
 import crypto from "k6/crypto";
 import encoding from "k6/encoding";
 import http from "k6/http";
@@ -34,13 +34,13 @@ export const options = {
     kv_put: scenario("putKey", 2),
     kv_get: scenario("getKey", 3),
   },
-  // With a threshold, k6 shows each operation in its summary.
+  // A threshold makes k6 show each operation in its summary.
   thresholds: Object.fromEntries(
     ["s3_put", "s3_get", "kv_put", "kv_get"].map((name) => [`http_req_duration{scenario:${name}}`, ["p(99)<10000"]]),
   ),
 };
 
-/** Headers with Signature Version 4. @param {string} method @param {string} path */
+/** Returns headers signed with Signature Version 4. @param {string} method @param {string} path */
 function signed(method, path) {
   const now = new Date().toISOString().replace(/[-:]|\.\d+/g, "");
   const scope = `${now.slice(0, 8)}/us-east-1/s3/aws4_request`;
@@ -60,16 +60,16 @@ function signed(method, path) {
   };
 }
 
-/** One object for each client, so that whoever reads finds it. */
+/** One object per client, so that every read finds its object. */
 const name = () => `k6-load/${__VU % clients}`;
 
 /** @param {import("k6/http").RefinedResponse<any>} answer */
 const isOk = (answer) => check(answer, { "200": ({ status }) => status === 200 });
 
 export function setup() {
-  if (!access) throw new Error('no access key: eval "$(minikv env)"');
+  if (!access) throw new Error('no access key: run eval "$(minikv env)"');
   const made = http.put(`${s3}/k6-load`, "", { headers: signed("PUT", "/k6-load") });
-  if (!isOk(made)) throw new Error(`bucket k6-load cannot be made: ${made.error || made.body}`);
+  if (!isOk(made)) throw new Error(`cannot create bucket k6-load: ${made.error || made.body}`);
   for (let client = 0; client < clients; client++) isOk(http.put(`${keys}/k6-load/${client}`, value, { headers: password }));
 }
 

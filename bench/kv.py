@@ -1,7 +1,7 @@
-"""What the key API costs, beside S3 in the same run: bench/kv.py BINARY
+"""Compares the cost of the key-value API with S3 in the same run: bench/kv.py BINARY
 
-CPU is that of the server (user and system) per call. One client, four connections, unless a line says otherwise.
-The lines of gRPC need the package grpcio.
+CPU is server time (user and system) per call. Unless stated otherwise, one client uses four connections.
+The gRPC measurements require the grpcio package.
 """
 
 import base64
@@ -31,7 +31,7 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def signed(service: str, port: int, method: str, path: str, query: str = "") -> dict[str, str]:
-    """The headers of a request, with Signature Version 4. `query`: encoded, and sorted by name."""
+    """Returns request headers signed with Signature Version 4. `query` must be encoded and sorted by name."""
     now = datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ")
     day = now[:8]
     headers = {"host": f"127.0.0.1:{port}", "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
@@ -63,7 +63,7 @@ class Server:
             except OSError:
                 pass
             time.sleep(0.05)
-        sys.exit(f"the server does not start: {(directory / 'log').read_text()}")
+        sys.exit(f"the server failed to start: {(directory / 'log').read_text()}")
 
     def cpu(self) -> float:
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
@@ -103,7 +103,7 @@ Work = Callable[[http.client.HTTPConnection, int], object]
 
 
 def measure(server: Server, name: str, port: int, count: int, work: Work, connections: int = CONNECTIONS) -> None:
-    """Does `work` `count` times, and prints what it cost."""
+    """Runs `work` `count` times and prints the cost."""
     times: list[float] = []
 
     def run(first: int) -> None:
@@ -130,7 +130,7 @@ def quantiles(seconds: list[float]) -> str:
 
 
 def groups(connection: http.client.HTTPConnection, needed: int) -> list[str]:
-    """Keys that lie in different groups: the one whose last entry moves has the key."""
+    """Returns keys that belong to different groups. A key's group is the one whose applied index advances when the key is written."""
 
     def applied() -> dict[int, int]:
         path = "/admin/v1/status"
@@ -152,7 +152,7 @@ def groups(connection: http.client.HTTPConnection, needed: int) -> list[str]:
 
 
 def asked(method: str, path: str, body: bytes | None = None) -> Work:
-    """The same request every time."""
+    """Sends the same request every time."""
     return lambda connection, _: ok(call(connection, method, path, body))
 
 
@@ -162,7 +162,7 @@ def transaction(keys: list[str]) -> Work:
 
 
 def grpc(name: str, value: bytes = b"") -> Work:
-    """A call of the gRPC service about one key. Its request has the key and the value as fields 1 and 2."""
+    """A gRPC call for one key. The request has the key in field 1 and the value in field 2."""
     module = importlib.import_module("grpc")
     send = module.insecure_channel(f"127.0.0.1:{HTTP}").unary_unary(f"/minikv.kv.v1.KeyValue/{name}")
     metadata = [("authorization", BASIC["Authorization"])]
@@ -187,7 +187,7 @@ def watcher(token: str, prefix: str) -> socket.socket:
 
 
 def delays(server: Server, connection: http.client.HTTPConnection, others: int) -> None:
-    """From the answer to a PUT until a watcher reads the event. `others` watch keys that do not change."""
+    """Measures the delay from a PUT response until a watcher reads the event. `others` more watchers watch keys that do not change."""
     token = watch_token(connection)
     memory = server.memory()
     crowd = [watcher(token, "quiet/") for _ in range(others)]
@@ -269,7 +269,7 @@ def run(server: Server) -> None:
         if importlib.util.find_spec("grpc"):
             measure(server, "gRPC Put, with a password", HTTP, 4000, grpc("Put", VALUE))
             measure(server, "gRPC Get, with a password", HTTP, 8000, grpc("Get"))
-    # The first range switches the feed on.
+    # The first range request enables the change feed.
     measure(server, "PUT without the feed", HTTP, 2000, kv("PUT", VALUE, basic=True))
     print("-- ranges")
     for limit in (10, 1000):

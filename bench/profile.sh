@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# The ten costliest functions of a server at work, of user and kernel together, in % of its CPU time:
-# PUT 4 KiB, GET 4 KiB, PUT 1 MiB and LIST, as bench/run.sh makes them; HEAD, DELETE and GET 1 MiB if named.
-#   bench/profile.sh [OPERATION...]     put get large list unless given, also head delete download; needs perf, and cargo build --release -p minikv -p s3load first
-# MINIKV_BINARY names another server, for before and after. Data goes to MINIKV_BENCH_DIR, or a temporary directory.
+# Prints the ten most expensive functions (user and kernel) of a server under load, as a percentage of its CPU time, for
+# PUT 4 KiB, GET 4 KiB, PUT 1 MiB and LIST as in bench/run.sh, and on request for HEAD, DELETE and GET 1 MiB.
+#   bench/profile.sh [OPERATION...]     default: put get large list; also: head delete download; requires perf; run cargo build --release -p minikv -p s3load first
+# MINIKV_BINARY selects another server binary, for comparisons. Data is stored in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 operations=("$@")
@@ -28,9 +28,9 @@ for operation in "${operations[@]}"; do
     delete) args=(--op delete --size 1KiB --concurrency 64 --objects 250000) ;;
     download) args=(--op get --size 1MiB --concurrency 16 --objects 200) ;;
     list) args=(--op list --size 1KiB --concurrency 64 --objects 20000) ;;
-    *) echo "no such operation: $operation" >&2; exit 2 ;;
+    *) echo "unknown operation: $operation" >&2; exit 2 ;;
   esac
-  # What must be there is there before the measured part begins: the recording starts within it.
+  # Required objects are loaded before the measured phase begins, and recording starts during that phase.
   "$load" --endpoint http://127.0.0.1:19240 --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" --bucket bench --create-bucket \
     --warmup 5 --duration 6 --pids $server "${args[@]}" >"$dir/load" &
   loading=$!

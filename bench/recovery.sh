@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# How fast an empty disk gets its copies back, and what clients notice meanwhile: one of three nodes loses its disk, and a new one takes its place.
-#   bench/recovery.sh [GIB] [--interrupt]     2 GiB of objects of 1 MiB unless given; --interrupt: kill -9 of the new node halfway
-# Needs cargo build --release -p minikv -p s3load first. Data lies in MINIKV_BENCH_DIR or a temporary directory: four times GIB.
+# Measures how fast an empty disk is rebuilt, and the effect on clients: one of three nodes loses its disk and is replaced by a new node.
+#   bench/recovery.sh [GIB] [--interrupt]     GIB of 1 MiB objects (default: 2); --interrupt: kill -9 the new node halfway through
+# Run cargo build --release -p minikv -p s3load first. Needs four times GIB of space in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 gib=2 interrupt=
@@ -27,14 +27,14 @@ for _ in $(seq 300); do [ -s "$dir/ready" ] && break; sleep 0.2; done
 two=http://127.0.0.1:19310,http://127.0.0.1:19320
 
 s3load() { "$load" --endpoint "$two" --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" "$@"; }
-# Few requests at a steady rate, so that latencies are those of the store and not of a queue.
+# A low, steady request rate, so that latencies reflect the store rather than queueing.
 small() { s3load --bucket small --create-bucket --op mixed --size 4KiB --concurrency 8 --rate 100 --duration 5 >>"$dir/$1"; }
-told() { # FILE: one line for each five seconds
+told() { # FILE: has one line per five-second interval
   python3 -c '
 import json, sys
 runs = [json.loads(line) for line in open(sys.argv[1]) if line.startswith("{")]
 median = lambda name: sorted(run[name] for run in runs)[len(runs) // 2]
-print("p50 %.1f ms, p99 %.1f ms (medians of %d times 5 s), longest %.0f ms, errors %d" % (
+print("p50 %.1f ms, p99 %.1f ms (medians of %d 5-second intervals), max %.0f ms, errors %d" % (
     median("p50_ms"), median("p99_ms"), len(runs), max(run["max_ms"] for run in runs), sum(run["errors"] for run in runs)))' "$dir/$1"
 }
 status() { "$bin" cluster status --json --http-endpoint http://127.0.0.1:19311; }
@@ -43,7 +43,7 @@ start_new() {
     --zone node-2 "$@" >>"$dir/new.log" 2>&1 &
   new=$!
 }
-written() { # Bytes that this run of the new node has written to its logs
+written() { # Bytes that the new node has written to its logs since it last started
   curl -sf -u "$MINIKV_ROOT_ACCESS_KEY:$MINIKV_ROOT_SECRET_KEY" http://127.0.0.1:19341/metrics | awk '/^minikv_log_written_bytes_total/ { sum += $2 } END { printf "%.0f\n", sum }'
 }
 
@@ -77,7 +77,7 @@ print(sum(not group["settled"] or len(group["placed"]) < 3 or bool(group["missin
 done
 seconds=$(python3 -c "import time; print(round(time.time() - $began, 1))")
 touch "$dir/done"
-python3 -c "print('%d GiB are back after $seconds s: %.0f MB/s; the new node wrote %.2f times as much' % ($gib, $gib * 1073.741824 / $seconds, ($(written) + $lost) / ($gib * 1073741824)))"
+python3 -c "print('%d GiB recovered in $seconds s: %.0f MB/s; the new node wrote %.2f times as much' % ($gib, $gib * 1073.741824 / $seconds, ($(written) + $lost) / ($gib * 1073741824)))"
 wait "$clients"
 clients=
-echo "meanwhile: $(told meanwhile)"
+echo "during recovery: $(told meanwhile)"

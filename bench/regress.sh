@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Compares two builds of minikv by instructions per operation, counted by callgrind: a figure that does not depend on the load of the machine.
-#   bench/regress.sh BEFORE [AFTER]     commits; AFTER is the working tree unless given
-#   bench/regress.sh --binaries BEFORE AFTER     two binaries that are there already (built with --release)
-#   bench/regress.sh --recorded BINARY           one binary against the counts in bench/instructions.txt; what CI does
-#   bench/regress.sh --record BINARY             writes these counts: in the commit that changes them, so that a rise is seen
-#   bench/regress.sh --users BINARY              what of a request goes into permission and quotas: for root, and for users with policies
-# Exit code 1 when HEAD, GET 4 KiB, PUT 4 KiB or DELETE takes more than REGRESS_LIMIT percent (3) more instructions than before;
-# with --users, when permission and quotas take more than 10 percent.
-# Counts of another compiler or C library are printed and not judged. One connection: more of them share batches, by chance.
-# Needs valgrind and curl. Instructions are no time: callgrind has no AVX-512 and no SHA-NI, and counts each step of a `rep movsb`.
+# Compares two builds of minikv by instructions per operation. The counts come from callgrind and do not depend on machine load.
+#   bench/regress.sh BEFORE [AFTER]     two commits; AFTER defaults to the working tree
+#   bench/regress.sh --binaries BEFORE AFTER     two existing binaries (built with --release)
+#   bench/regress.sh --recorded BINARY           compare one binary with the counts in bench/instructions.txt, as CI does
+#   bench/regress.sh --record BINARY             update those counts; do so in the commit that changes them, so that increases are visible
+#   bench/regress.sh --users BINARY              the share of a request spent on authorization and quotas, for root and for users with policies
+# Exits with 1 if HEAD, GET 4 KiB, PUT 4 KiB or DELETE takes over REGRESS_LIMIT percent (default: 3) more instructions than before,
+# or, with --users, if authorization and quotas take more than 10 percent.
+# Counts from a different compiler or C library are printed but not checked. Uses one connection, because several would share batches unpredictably.
+# Requires valgrind and curl. Instruction counts are not timings: callgrind lacks AVX-512 and SHA-NI, and counts each iteration of `rep movsb`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 limit=${REGRESS_LIMIT:-3}
@@ -59,7 +59,7 @@ start() { # BINARY
 }
 stop() { kill $server; wait $server || true; }
 
-one() { # NAME COUNT ARGS...: the least of four, since what runs beside (timers, on a slow machine more of them) only adds
+one() { # NAME COUNT ARGS...: the minimum of four runs, since background work (timers, which fire more often per run on a slow machine) only adds
   local name=$1 times=$2 least=
   shift 2
   for round in $rounds; do
@@ -73,7 +73,7 @@ one() { # NAME COUNT ARGS...: the least of four, since what runs beside (timers,
   echo "$name $least"
 }
 
-count() { # BINARY: operation and instructions per operation, a line each
+count() { # BINARY: prints one line per operation, with its instruction count
   start "$1"
   for round in 1 2 3 4; do load --create-bucket --op put --count 300 --prefix "$round/" >/dev/null; done
   one HEAD 300 --op stat --no-preload --objects 300
@@ -86,7 +86,7 @@ count() { # BINARY: operation and instructions per operation, a line each
 if [ "$1" = --users ]; then
   admin() { "$after" "$@" --data-dir "$dir/store"; }
   start "$after"
-  # The statement that allows it is the last of ten, and has a condition.
+  # The statement that allows the request is the last of ten, and has a condition.
   statements=$(for team in 1 2 3 4 5 6 7; do echo "{\"Effect\":\"Allow\",\"Action\":[\"s3:GetObject\",\"s3:PutObject\"],\"Resource\":\"arn:aws:s3:::team-$team/*\"},"; done)
   cat >"$work/ten.json" <<JSON
 {"Version": "2012-10-17", "Statement": [$statements
@@ -106,7 +106,7 @@ JSON
     load --create-bucket --op put --count 300 --prefix read/ >/dev/null
     [ "$bucket" = bench ] || admin quota set --bucket "$bucket" --bytes 1TiB >/dev/null
   done
-  # What finding the bucket, the decision and the quota take, of all that a request takes. Other than the whole, this never varies.
+  # The instructions spent on the bucket lookup, authorization and the quota check. Unlike the request total, this count never varies.
   deciding() { # OPERATION COUNT
     callgrind_annotate --inclusive=yes --threshold=100 "$dir/out.$dumps" 2>/dev/null | awk -v times="$2" '
       { gsub(",", "", $1); cost = $1 + 0 }
@@ -127,7 +127,7 @@ JSON
   done
   stop
   paste -d' ' "$work"/{root,readwrite,ten}.txt | awk '
-    BEGIN { printf "%-5s %9s   %s\n", "", "request", "of this for who may do it, and quotas: root, readwrite, ten statements" }
+    BEGIN { printf "%-5s %9s   %s\n", "", "request", "spent on authorization and quotas: root, readwrite, ten statements" }
     { printf "%-5s %9d   %6d %4.1f %%  %6d %4.1f %%  %6d %4.1f %%\n", $1, $2, $3, $3 / $2 * 100, $6, $6 / $2 * 100, $9, $9 / $2 * 100
       if ($3 == 0 || $6 > $2 / 10 || $9 > $2 / 10) bad = 1 }
     END { exit bad || NR != 3 }'
@@ -137,7 +137,7 @@ fi
 if [ "$1" = --recorded ]; then
   grep -v '^#' $recorded >"$work/before.txt"
   if ! grep -qxF "$tools" $recorded; then
-    echo "skipped: $recorded was counted with other tools: not judged"
+    echo "skipped: $recorded was recorded with a different toolchain, so the limit is not enforced"
     limit=1000
   fi
 elif [ "$1" != --record ]; then
@@ -148,13 +148,13 @@ compare() {
   paste -d' ' "$work/before.txt" "$work/after.txt" | awk -v limit="$limit" '
     BEGIN { printf "%-8s %12s %12s\n", "", "before", "after" }
     { more = ($4 / $2 - 1) * 100; note = ""
-      if (more > limit) { note = "  more than the limit"; bad = 1 }
+      if (more > limit) { note = "  exceeds the limit"; bad = 1 }
       printf "%-8s %12d %12d  %+.1f %%%s\n", $1, $2, $4, more, note }
     END { if (NR != 4) { print "not all operations were counted" > "/dev/stderr"; bad = 1 } exit bad }'
 }
 
 count "$after" >"$work/after.txt"
-# A disturbed count only adds: what is too much is counted again before it is believed, and what is recorded is, too.
+# Noise only increases a count, so measure again before reporting a regression or recording a baseline.
 for again in 1 2; do
   [ "$1" != --record ] && compare >/dev/null && break
   count "$after" >"$work/again.txt"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# From exec to the first signed HEAD answered, after kill -9 with 100,000 objects of 1 KiB and, apart, of 64 KiB.
-#   bench/restart.sh [OBJECTS] [SIZE...]     100000 1KiB 64KiB unless given; needs cargo build --release (and -p s3load) first
-# The HEAD asks for the object that was written last, right before the kill. Five restarts each, with a kill -9 between them;
-# a figure holds the ~10 ms that starting curl takes. Data goes to MINIKV_BENCH_DIR, or a temporary directory.
+# Measures the time from exec to the first signed HEAD response after kill -9, with 100,000 objects of 1 KiB and, separately, of 64 KiB.
+#   bench/restart.sh [OBJECTS] [SIZE...]     defaults: 100000 1KiB 64KiB; run cargo build --release (and -p s3load) first
+# The HEAD requests the last object written before the kill. Each size gets five restarts, with a kill -9 between them.
+# Each result includes ~10 ms to start curl. Data is stored in MINIKV_BENCH_DIR or a temporary directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 objects=${1:-100000}
@@ -22,7 +22,7 @@ begin() {
   MINIKV_LOG=${RESTART_LOG:-info} "$bin" server --data-dir "$dir/store" --s3-addr $s3 --http-addr 127.0.0.1:19011 --rpc-addr 127.0.0.1:19012 >>"$dir/log" 2>&1 &
   server=$!
 }
-ask() { # METHOD-ARGS... : a signed request
+ask() { # METHOD-ARGS...: sends a signed request
   curl -sf -o /dev/null -H "x-amz-content-sha256: UNSIGNED-PAYLOAD" --aws-sigv4 aws:amz:us-east-1:s3 --user "$MINIKV_ROOT_ACCESS_KEY:$MINIKV_ROOT_SECRET_KEY" "$@"
 }
 end() { kill -9 $server; { wait $server; } 2>/dev/null || true; }

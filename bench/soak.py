@@ -1,7 +1,7 @@
 """Checks that memory, descriptors, CPU per operation and restart time do not grow with the bytes stored. Run it as bench/soak.sh.
 
-The load is paced so that the wanted number of segments is reached at the end. All nodes are then killed under load and started again, and
-every object is read. Figures of a cluster are those of its worst node; CPU and segments are sums.
+The load is paced so that the target number of segments is reached at the end. All nodes are then killed under load and restarted, and
+every object is read. A cluster reports the figures of its worst node, except for CPU and segments, which are totals.
 """
 
 import argparse
@@ -36,11 +36,11 @@ MAX_RSS_GROWTH_MIB = 32
 MAX_DESCRIPTORS = 1024
 MAX_CPU_GROWTH_PERCENT = 25
 MAX_RESTART_SECONDS = 2
-# Small, so that growth cannot hide in them.
+# The caches are small so that they cannot mask memory growth.
 CACHES_MIB = {"OVERLAY": 8, "BLOCK_CACHE": 8}
 CLIENTS = 10
 REPLICAS = 3
-# Live bytes per byte of segment that the pace assumes. Compaction leaves less, so the count is reached in time.
+# Live bytes per segment byte assumed for pacing. The real ratio after compaction is lower, so the segment count is reached in time.
 SEGMENT_FILL = 0.8
 
 
@@ -90,7 +90,7 @@ class Node:
         return int((self.proc() / "statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") / MIB
 
     def descriptors(self) -> int:
-        """Without connections."""
+        """Excludes connections."""
         count = 0
         for descriptor in (self.proc() / "fd").iterdir():
             with suppress(FileNotFoundError):
@@ -102,14 +102,14 @@ class Node:
 
 
 def form_cluster(nodes: list[Node]) -> None:
-    """Lets dev-cluster join the nodes and place the groups, and stops it."""
+    """Runs dev-cluster until the nodes have joined and the groups are placed, then stops it."""
     first = nodes[0]
 
     def command(node: Node, *arguments: str) -> str:
         return subprocess.run([node.binary, *arguments, f"--data-dir={node.data}"], env=node.env, capture_output=True, text=True, check=True).stdout
 
     def is_settled() -> bool:
-        """A member of each group says so."""
+        """True if a member of each group reports it as settled."""
         groups = [group for node in nodes for group in json.loads(command(node, "cluster", "status", "--json"))["groups"]]
         return {group["id"] for group in groups if group["settled"] and len(group["placed"]) >= min(len(nodes), REPLICAS)} == {group["id"] for group in groups}
 
@@ -139,10 +139,10 @@ class Sample:
 
 
 def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Namespace) -> list[Sample]:
-    """Runs the clients for the duration and until there are enough segments, then kills all nodes under load."""
+    """Runs the clients until the duration has elapsed and there are enough segments, then kills all nodes under load."""
     live_bytes = options.segments * options.segment_mib * MIB * SEGMENT_FILL / min(len(nodes), REPLICAS)
     rate = live_bytes / NET_BYTES_PER_OPERATION / options.seconds
-    print(f"{len(nodes)} node(s): {rate:.0f} operations a second for {options.seconds} s", flush=True)
+    print(f"{len(nodes)} node(s): {rate:.0f} operations per second for {options.seconds} s", flush=True)
     began, stop = time.monotonic(), threading.Event()
 
     def sample() -> Sample:
@@ -166,7 +166,7 @@ def apply_load(nodes: list[Node], clients: list[Client], options: argparse.Names
                 if len(samples) % 20 == 0:
                     print(f"  {last.seconds:5.0f} s  {last.operations:7} operations  {last.segments:6} segments  RSS {max(last.rss_mib):.0f} MiB", flush=True)
         finally:
-            # The clients are not told first, so that requests are in flight.
+            # The clients are not stopped first, so that requests are in flight.
             for node in nodes:
                 if node.process:
                     node.process.send_signal(signal.SIGSTOP)
@@ -184,7 +184,7 @@ def restart(nodes: list[Node]) -> float:
     *peers, largest = sorted(nodes, key=Node.segments)
     for node in peers:
         node.start()
-    # Fewer than three nodes have no majority without it.
+    # With fewer than three nodes, there is no majority without this node.
     for node in peers if len(nodes) >= REPLICAS else []:
         node.wait_until_ready()
     began = time.monotonic()
@@ -200,12 +200,12 @@ def cpu_ms_per_operation(samples: list[Sample]) -> float:
 
 
 def final_rss_mib(samples: list[Sample]) -> list[float]:
-    """Of each node: the median of the last five samples."""
+    """Returns the median of each node's last five samples."""
     return [statistics.median(of_node) for of_node in zip(*(sample.rss_mib for sample in samples[-5:]), strict=True)]
 
 
 def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -> bool:
-    """Prints each figure beside its limit. Returns whether all limits are met."""
+    """Prints each figure next to its limit. Returns whether all limits are met."""
     end = samples[-1]
     first = [sample for sample in samples if sample.seconds <= end.seconds / 10]
     last = [sample for sample in samples if sample.seconds >= end.seconds * 9 / 10]
@@ -233,7 +233,7 @@ def judge(samples: list[Sample], restart_seconds: float, wanted_segments: int) -
 
 def soak(count: int, home: Path, options: argparse.Namespace) -> bool:
     settings = {f"{name}_MIB": mib for name, mib in CACHES_MIB.items()} | {"SEGMENT_MIB": options.segment_mib}
-    # So that releases and compaction are part of the first tenth, too.
+    # Ensures that releases and compaction also occur in the first tenth of the run.
     settings["RELEASE_AFTER_SECONDS"] = max(1, options.seconds // 120)
     env = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET} | {f"MINIKV_STORE_{name}": str(value) for name, value in settings.items()}
     nodes = [Node(options.binary, home / f"node-{number}", options.port + 10 * number, env) for number in range(count)]
@@ -277,20 +277,20 @@ def counts(text: str) -> list[int]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="bench/soak.sh", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("--binary", required=True, help="the minikv program")
+    parser.add_argument("--binary", required=True, help="the minikv binary")
     parser.add_argument("--nodes", type=counts, default="1,5", help="one run for each of these cluster sizes")
-    parser.add_argument("--seconds", type=positive, default=1800, help="duration of the load; up to twice that if segments are missing")
-    parser.add_argument("--segments", type=positive, default=10_000, help="segments at the end, on all nodes together")
+    parser.add_argument("--seconds", type=positive, default=1800, help="duration of the load; up to twice that if there are too few segments")
+    parser.add_argument("--segments", type=positive, default=10_000, help="target number of segments across all nodes")
     parser.add_argument("--segment-mib", type=positive, default=1, help="store.segment-mib")
-    parser.add_argument("--port", type=positive, default=19400, help="the first port; each node takes ten")
+    parser.add_argument("--port", type=positive, default=19400, help="the first port; each node uses ten")
     options = parser.parse_args()
     parent = os.environ.get("MINIKV_BENCH_DIR", tempfile.gettempdir())
     needed, free = int(options.segments * options.segment_mib * 1.6) + 2048, shutil.disk_usage(parent).free // MIB
     if not os.access(options.binary, os.X_OK):
-        parser.error(f"{options.binary} does not exist; first: cargo build --release -p minikv")
+        parser.error(f"{options.binary} does not exist; run cargo build --release -p minikv")
     if free < needed:
         parser.error(f"{parent} has {free} MiB free, and the run needs {needed}; set MINIKV_BENCH_DIR")
-    # So that the nodes are stopped and their data is removed.
+    # Ensures that the nodes are stopped and their data is removed.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     passed = True
     for count in options.nodes:

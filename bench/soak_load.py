@@ -17,7 +17,7 @@ KIB, MIB = 1 << 10, 1 << 20
 BUCKET = "/soak"
 PART = 5 * MIB
 SMALL, LARGE, MULTIPART = 4 * KIB, 256 * KIB, PART + 256 * KIB
-# Shares of all operations. The rest are GETs.
+# Fractions of all operations. The rest are GETs.
 NEW_OBJECTS = {SMALL: 0.26, LARGE: 0.04, MULTIPART: 0.002}
 OVERWRITES = DELETES = 0.1
 # An overwrite keeps the size, and a delete removes an average object.
@@ -51,7 +51,7 @@ class Connection:
         self.retries = 0
 
     def once(self, method: str, path: str, query: str = "", body: bytes = b"") -> tuple[int, bytes, str]:
-        """Status, body and ETag. Status 0: no response."""
+        """Returns the status, body and ETag. Status 0 means no response."""
         try:
             self.http.request(method, f"{path}?{query}" if query else path, body, signed("s3", self.port, method, path, query))
             response = self.http.getresponse()
@@ -84,12 +84,12 @@ class Client:
         self.random = random.Random(number)
         self.objects: dict[str, Version] = {}
         self.keys: list[str] = []
-        # The key of the write in flight, and what it would become. None: deleted.
+        # The key of the write in flight, and its new value (None for a delete).
         self.in_flight: tuple[str, Version | None] | None = None
         self.operations = 0
 
     def run(self, interval: float, stop: threading.Event) -> None:
-        """One operation per interval until `stop` is set. A call that fails after that was cut off by the kill."""
+        """Runs one operation per interval until `stop` is set. A call that fails after that was interrupted by the kill."""
         due = time.monotonic() + self.random.random() * interval
         while not stop.wait(max(0, due - time.monotonic())):
             due += interval
@@ -158,7 +158,7 @@ class Client:
                 return set(keys)
 
     def verify(self) -> int:
-        """Reads every object, and checks that no deleted one is back. Returns the number of objects."""
+        """Reads every object, and checks that no deleted object has reappeared. Returns the number of objects."""
         self.connection.http.close()
         certain, listed = dict(self.objects), self.listed()
         if self.in_flight:
@@ -166,7 +166,7 @@ class Client:
             self.check(key, [certain.pop(key, None), new])
             listed.discard(key)
         if wrong := listed ^ certain.keys():
-            raise SoakError(f"{len(wrong)} keys are missing or were deleted and are back, such as {min(wrong)}")
+            raise SoakError(f"{len(wrong)} keys are missing or reappeared after deletion, such as {min(wrong)}")
         for key, version in certain.items():
             self.check(key, [version])
         return len(certain)

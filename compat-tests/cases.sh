@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# cases.sh BIN: runs the cases of applications.
+# cases.sh BIN: runs the application test cases.
 set -euo pipefail
 cd "$(dirname "$0")"
 

@@ -1,6 +1,6 @@
-# Sourced by every client's run.sh. One check is one promise: `check NAME COMMAND...` runs the command and records
+# Sourced by every client's run.sh. `check NAME COMMAND...` runs the command as one check and records
 # the outcome in $RESULTS as "client<TAB>scheme<TAB>name<TAB>ok|FAIL<TAB>reason".
-# Given by run.sh: CLIENT, SCHEME, ENDPOINT, BUCKET (made and emptied by the client itself), DATA (files), WORK (scratch), RESULTS.
+# Set by run.sh: CLIENT, SCHEME, ENDPOINT, BUCKET (created and emptied by the client), DATA (files), WORK (scratch), RESULTS.
 
 record() { # NAME ok|FAIL REASON
   printf '%s\t%s\t%s\t%s\t%s\n' "$CLIENT" "$SCHEME" "$1" "$2" "$3" >>"$RESULTS"
@@ -15,11 +15,11 @@ check() {
   fi
 }
 
-# The command must fail, and say this word.
+# The command must fail, and its output must contain the given word.
 refused() {
   local word=$1 out
   shift
-  if out=$("$@" 2>&1); then echo "it succeeded"; return 1; fi
+  if out=$("$@" 2>&1); then echo "the command unexpectedly succeeded"; return 1; fi
   printf '%s' "$out" | grep -q -- "$word" && return 0
   printf '%s' "$out"
   return 1

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# console.sh BIN: types and rules of the console's scripts, and a walk through its pages in headless Chromium, on a server of its own.
+# console.sh BIN: type-checks and lints the console's scripts, then tests its pages in headless Chromium against a dedicated server.
 #
-# SCREENSHOTS=DIR keeps pictures of the pages. CHROMIUM names another browser than the one in PATH.
+# SCREENSHOTS=DIR saves screenshots of the pages. CHROMIUM overrides the browser found in PATH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 bin=$(realpath "$1")

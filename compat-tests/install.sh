@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Installs other people's clients, pinned, into a directory of their own (default: ~/.cache/minikv-compat).
+# Installs pinned versions of third-party clients into a separate directory (default: ~/.cache/minikv-compat).
 #
-#   compat-tests/install.sh          those of the fast lane: aws CLI, boto3, rclone, mc, gRPC and prometheus_client for Python; and Schemathesis for openapi.sh
+#   compat-tests/install.sh          the default set: aws CLI, boto3, rclone, mc, gRPC and prometheus_client for Python; and Schemathesis for openapi.sh
 #   compat-tests/install.sh --full   also s3cmd, minio-py, s5cmd, restic, for Node @aws-sdk/client-s3 and minio, for Rust
-#                                    aws-sdk-s3, object_store and opendal, Debian's aws CLI 2 (beside the pinned one), and
-#                                    applications: Django with django-storages, chDB, a tus server, a container registry, aptly, and a MinIO server to move from
+#                                    aws-sdk-s3, object_store and opendal, Debian's aws CLI 2 (alongside the pinned one), and
+#                                    applications: Django with django-storages, chDB, a tus server, a container registry, aptly, and a MinIO server to migrate from
 #
-# Prints what it could not install; `run.sh` then reports that client as skipped and never stands in for it.
+# Prints what it could not install; `run.sh` then reports that client as skipped and never substitutes another.
 set -u
 cache=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}
 mkdir -p "$cache/bin"
@@ -27,20 +27,20 @@ $pip "grpcio==1.86.1" "grpcio-tools==1.86.0" \
   || $pip grpcio grpcio-tools \
   || echo "install: pip could not install gRPC for Python" >&2
 
-# Beside the others, because it wants other versions than they do.
+# Installed separately, because its dependency versions conflict with the other clients'.
 [ -x "$cache/openapi/bin/python" ] || python3 -m venv "$cache/openapi" || echo "install: python3 -m venv failed" >&2
 "$cache/openapi/bin/pip" install --quiet --disable-pip-version-check --requirement "$here/openapi/requirements.txt" \
   || echo "install: pip could not install Schemathesis" >&2
 
 go_install() { # NAME MODULE@VERSION
   [ -x "$cache/bin/$1" ] && return
-  command -v go >/dev/null 2>&1 || { echo "install: no go here, so no $1" >&2; return; }
+  command -v go >/dev/null 2>&1 || { echo "install: go is not installed; skipping $1" >&2; return; }
   GOBIN="$cache/bin" go install "$2" || echo "install: go could not install $1" >&2
 }
-# From the module's own directory: `go install` asks for the list of versions, which not every proxy gives.
+# Builds in the module's directory, because `go install` requests the version list, which some proxies do not serve.
 go_build() { # NAME MODULE VERSION PACKAGE
   [ -x "$cache/bin/$1" ] && return
-  command -v go >/dev/null 2>&1 || { echo "install: no go here, so no $1" >&2; return; }
+  command -v go >/dev/null 2>&1 || { echo "install: go is not installed; skipping $1" >&2; return; }
   local dir
   dir=$(cd "$cache" && go mod download -json "$2@$3" | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')
   (cd "$dir" && go build -o "$cache/bin/$1" "$4") || echo "install: go could not build $1" >&2
@@ -60,20 +60,20 @@ if [ "$full" = --full ]; then
     npm install --silent --no-audit --no-fund --prefix "$cache/node" "@aws-sdk/client-s3@3" "@aws-sdk/s3-request-presigner@3" "@aws-sdk/lib-storage@3" "minio@8" "@tus/server@2" "@tus/s3-store@2" \
       || echo "install: npm could not install @aws-sdk/client-s3, minio and the tus server" >&2
   else
-    echo "install: no npm here, so no @aws-sdk/client-s3, minio-js and tus" >&2
+    echo "install: npm is not installed; skipping @aws-sdk/client-s3, minio-js and tus" >&2
   fi
   if command -v cargo >/dev/null 2>&1; then
     cargo build --quiet --locked --manifest-path "$here/rust/Cargo.toml" --target-dir "$cache/rust" \
       && cp "$cache/rust/debug/minikv-compat" "$cache/bin/" \
       || echo "install: cargo could not build the Rust clients" >&2
   else
-    echo "install: no cargo here, so no aws-sdk-s3, object_store and opendal" >&2
+    echo "install: cargo is not installed; skipping aws-sdk-s3, object_store and opendal" >&2
   fi
   if [ ! -x "$cache/minio/bin/minio" ]; then
     micromamba create --yes --quiet --prefix "$cache/minio" --channel conda-forge "minio-server==2025.01.20.14.49.07" >/dev/null \
       || echo "install: micromamba could not install the MinIO server" >&2
   fi
-  # Its `aws` is in /usr/bin, behind the pinned one in the PATH of run.sh.
+  # Debian's `aws` is in /usr/bin, which comes after the pinned version in run.sh's PATH.
   for package in awscli aptly; do
     dpkg -s "$package" >/dev/null 2>&1 && continue
     apt-get install -qqy --no-install-recommends "$package" >/dev/null || echo "install: apt could not install $package" >&2

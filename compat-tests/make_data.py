@@ -1,4 +1,4 @@
-"""Lays down the files every client copies: sizes around the interesting limits, and a tree of awkward names."""
+"""Creates the files that every client copies: sizes around the relevant limits, and a tree of awkward names."""
 
 import pathlib
 import random

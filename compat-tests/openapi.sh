@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# openapi.sh BIN: does the HTTP port do what /admin/v1/openapi.json says? Schemathesis makes requests from the document, good and bad ones,
-# sends them to a server of its own on this machine, and compares every answer with it. An answer of 500, too, is a failure.
-# openapi/schemathesis.toml names the operations and checks that are left out, and why.
+# openapi.sh BIN: checks that the HTTP API conforms to /admin/v1/openapi.json. Schemathesis generates valid and invalid requests from the
+# document, sends them to a dedicated local server, and validates every response against it. A 500 response is also a failure.
+# openapi/schemathesis.toml lists the excluded operations and checks, with reasons.
 #
-# SEED and EXAMPLES (requests for each route) choose another run; one that fails names its seed. It has TIME_LIMIT seconds.
-# compat-tests/install.sh installs Schemathesis, in the versions of openapi/requirements.txt.
+# SEED and EXAMPLES (requests per route) vary the run; a failed run prints its seed. The run is limited to TIME_LIMIT seconds.
+# compat-tests/install.sh installs Schemathesis, with the versions pinned in openapi/requirements.txt.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 bin=$(realpath "$1")
 schemathesis=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}/openapi/bin/schemathesis
-[ -x "$schemathesis" ] || { echo "Schemathesis is not installed: compat-tests/install.sh" >&2; exit 2; }
+[ -x "$schemathesis" ] || { echo "Schemathesis is not installed: run compat-tests/install.sh" >&2; exit 2; }
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-openapi.XXXXXX")
 server=""
 trap '[ -z "$server" ] || kill "$server" 2>/dev/null; wait; rm -rf "$scratch"' EXIT
@@ -22,7 +22,7 @@ PY
 )
 export MINIKV_ROOT_ACCESS_KEY=openapi-test-key MINIKV_ROOT_SECRET_KEY="openapi-$(head -c 18 /dev/urandom | base64 | tr -d '/+=')"
 export SERVER="http://127.0.0.1:$http" NO_PROXY=127.0.0.1
-# A cluster of one node, so that the routes about clusters answer, too.
+# Use a single-node cluster, so that the cluster routes also respond.
 "$bin" server --data-dir "$scratch/data" --s3-addr "127.0.0.1:$s3" --http-addr "127.0.0.1:$http" --rpc-addr "127.0.0.1:$rpc" \
   --advertise-addr "127.0.0.1:$rpc" >"$scratch/server.log" 2>&1 &
 server=$!
@@ -35,8 +35,8 @@ ask() { # METHOD PATH [BODY]
     -X "$1" ${3:+-H "content-type: application/json" --data "$3"} "$SERVER/admin/v1/$2"
 }
 ask GET openapi.json >"$scratch/openapi.json" \
-  || { cat "$scratch/server.log" >&2; echo "the server does not give its document" >&2; exit 1; }
-# What openapi/schemathesis.toml names.
+  || { cat "$scratch/server.log" >&2; echo "the server did not return its OpenAPI document" >&2; exit 1; }
+# Create the resources that openapi/schemathesis.toml refers to.
 {
   ask POST cluster/upgrade
   ask POST tenants '{"name":"acme"}'
@@ -54,7 +54,7 @@ PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$here/openapi" SCHEMATHESIS_HOOKS=signed t
   --phases examples,coverage,fuzzing --max-examples "${EXAMPLES:-10}" --seed "${SEED:-17}" --continue-on-failure \
   --generation-database none >said 2>&1 || status=$?
 cat said
-[ $status -ne 124 ] || echo "it took longer than its time limit; EXAMPLES=5 sends less" >&2
-kill -0 "$server" 2>/dev/null || { tail -n 20 "$scratch/server.log"; echo "the server has ended" >&2; exit 1; }
-if grep -n panicked "$scratch/server.log"; then echo "the server has panicked" >&2; exit 1; fi
+[ $status -ne 124 ] || echo "the time limit was exceeded; set EXAMPLES=5 to send fewer requests" >&2
+kill -0 "$server" 2>/dev/null || { tail -n 20 "$scratch/server.log"; echo "the server exited" >&2; exit 1; }
+if grep -n panicked "$scratch/server.log"; then echo "the server panicked" >&2; exit 1; fi
 exit $status

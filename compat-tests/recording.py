@@ -1,4 +1,4 @@
-"""Runs the promises of a Python client and keeps each outcome, as check.sh does for the shell."""
+"""Runs the checks for a Python client and records each result, as check.sh does for shell scripts."""
 
 import os
 import traceback
@@ -6,14 +6,14 @@ from collections.abc import Callable, Iterable
 
 
 def _reason(error: Exception) -> str:
-    """What was raised, and the line of the promise that raised it."""
+    """Describes the exception and the line of the check that raised it."""
     frames = traceback.extract_tb(error.__traceback__)
     line = frames[min(1, len(frames) - 1)].line
     return " ".join(f"{type(error).__name__}: {error} at {line}".split())[:300]
 
 
 def run(client: str, version: str, promises: Iterable[Callable[[], None]]) -> None:
-    """Calls each promise; its name, in words, is what is promised."""
+    """Runs each check. The function name, with spaces between the words, is the name of the check."""
     print(client, version)
     scheme = os.environ["SCHEME"]
     with open(os.environ["RESULTS"], "a", encoding="utf-8") as results:
@@ -22,7 +22,7 @@ def run(client: str, version: str, promises: Iterable[Callable[[], None]]) -> No
             outcome, reason = "ok", ""
             try:
                 promise()
-            except Exception as error:  # noqa: BLE001 a client's own exceptions are what we want to see
+            except Exception as error:  # noqa: BLE001 any exception from the client must be reported
                 outcome, reason = "FAIL", _reason(error)
             print(f"  {outcome:5} {client}/{scheme} {name}{': ' + reason if reason else ''}")
             results.write(f"{client}\t{scheme}\t{name}\t{outcome}\t{reason}\n")

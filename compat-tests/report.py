@@ -2,8 +2,8 @@
 
     report.py RESULTS VERSIONS
 
-RESULTS has a line for each promise: client, scheme, promise, "ok" or "FAIL", reason. VERSIONS has one for each client: its
-name and what it says of its version. Fields are separated by tabs.
+RESULTS has one line per check: client, scheme, check, "ok" or "FAIL", reason. VERSIONS has one line per client: its
+name and its version output. Fields are separated by tabs.
 """
 
 import datetime
@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 SCHEMES = ("http", "https")
 
-# What no row shows: what is not run, and what a client needs to be told. A promise that is broken is a row of the run.
+# What the results do not show: untested cases and required client settings. Failed checks appear in the results instead.
 KNOWN_GAPS = """\
 | Gap | Reason |
 |---|---|
@@ -36,7 +36,7 @@ compat-tests/run.sh --user boto3   # as an ordinary user with the policy readwri
 
 
 class Row(NamedTuple):
-    """The outcome of one promise."""
+    """The result of one check."""
 
     client: str
     scheme: str
@@ -46,13 +46,13 @@ class Row(NamedTuple):
 
 
 def fields(path: str, count: int) -> list[list[str]]:
-    """The first fields of each line of a table; the last one may hold anything."""
+    """Splits each line of a table into `count` fields. The last field may contain tabs."""
     lines = pathlib.Path(path).read_text(encoding="utf-8").split("\n")
     return [line.split("\t", count - 1) for line in lines if line]
 
 
 def version(said: str) -> str:
-    """The number in what a client says of its version, or else all of it."""
+    """Returns the version number in a client's version output, or the whole output if it has none."""
     number = re.search(r"(?<![\w.])v?\d+(\.\d+)+[^\s,)]*", said)
     return number.group() if number else said
 

@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Other people's clients and applications against our server, as a user would run them: default settings, default checksums.
+# Runs third-party clients and applications against the server as a user would, with default settings and default checksums.
 #
-#   compat-tests/run.sh [CLIENT...]   the fast lane: aws CLI, boto3, rclone, mc, gRPC; or those that are named
-#   compat-tests/run.sh --full        every client there is; one that is not installed counts as a failure;
-#                                     writes the summary to docs/compat.md and each promise to compat-tests/results.tsv
-#   compat-tests/run.sh --cluster [CLIENT...]   the fast lane over http, with three nodes. The clients know one of them; the other two are
-#                                     killed in turn and started again, all the time
-#   compat-tests/run.sh --five-nodes [CLIENT...]   the fast lane over http, through a gateway in front of five nodes with three replicas,
+#   compat-tests/run.sh [CLIENT...]   the given clients, or the default set: aws CLI, boto3, rclone, mc, gRPC
+#   compat-tests/run.sh --full        all clients; one that is not installed counts as a failure;
+#                                     writes the summary to docs/compat.md and each result to compat-tests/results.tsv
+#   compat-tests/run.sh --cluster [CLIENT...]   the default set over http, with three nodes. The clients use one node; the other two are
+#                                     continuously killed and restarted in turn
+#   compat-tests/run.sh --five-nodes [CLIENT...]   the default set over http, through a gateway in front of five nodes with three replicas,
 #                                     so that no process hosts every group. Also fails if a background job does
-#   compat-tests/run.sh --user [CLIENT...]   the same as an ordinary user instead of root: one of a tenant of its own, with the policy
-#                                     `readwrite`. No client needs root: only the commands that make users, set quotas or run the server do
+#   compat-tests/run.sh --user [CLIENT...]   run as an ordinary user instead of root. The user has its own tenant and the policy
+#                                     `readwrite`. No client needs root: only the commands that create users, set quotas or run the server do
 #
-# Everything over http and over https (with --tls auto), unless SCHEME=http or SCHEME=https says otherwise.
-# MINIKV_BIN names the server binary. Prints one line per promise and a closing "N passed, N failed, N skipped".
-# A client that is not installed is printed as "skipped: not installed" and never stood in for; compat-tests/install.sh
-# installs them (with --full: all). MINIKV_COMPAT_RESULTS=FILE keeps the outcomes there (client, scheme, promise, outcome, reason).
+# Runs over both http and https (with --tls auto), unless SCHEME=http or SCHEME=https is set.
+# MINIKV_BIN is the server binary. Prints one line per check, then "N passed, N failed, N skipped".
+# A missing client is reported as "skipped: not installed" and is never substituted; compat-tests/install.sh
+# installs the clients (all of them with --full). MINIKV_COMPAT_RESULTS=FILE saves the results (client, scheme, check, outcome, reason).
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 cache=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}
@@ -34,12 +34,12 @@ clients=("$@")
 if [ ${#clients[@]} -eq 0 ]; then
   clients=(aws-cli boto3 rclone mc grpcio)
   [ $full = no ] || clients+=(aws-cli-v2 s3cmd minio-py s5cmd aws-sdk-js minio-js aws-sdk-rust object_store opendal restic)
-  [ $full = no ] || clients+=(django-storages chdb tus docker-registry aptly from-minio to-minio) # applications, a move, and replication
+  [ $full = no ] || clients+=(django-storages chdb tus docker-registry aptly from-minio to-minio) # applications, migration, and replication
 fi
 case ${SCHEME:-both} in
   both) schemes=(http https) ;;
   http | https) schemes=("$SCHEME") ;;
-  *) echo "SCHEME is http, https or both" >&2; exit 2 ;;
+  *) echo "SCHEME must be http, https or both" >&2; exit 2 ;;
 esac
 
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-compat.XXXXXX")
@@ -67,7 +67,7 @@ unset AWS_SESSION_TOKEN AWS_PROFILE
 
 free_port() { python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'; }
 
-# What each client reads to trust our CA; over http none of it matters.
+# The variables that make each client trust our CA. They have no effect over http.
 trust() { # CA
   export CA=$1 AWS_CA_BUNDLE=$1 CURL_CA_BUNDLE=$1 REQUESTS_CA_BUNDLE=$1 SSL_CERT_FILE=$1 NODE_EXTRA_CA_CERTS=$1 RESTIC_CACERT=$1 RCLONE_CA_CERT=$1
 }
@@ -76,7 +76,7 @@ start_server() { # SCHEME
   local s3_port http_port rpc_port tls=() store="$scratch/store-$1"
   s3_port=$(free_port) http_port=$(free_port) rpc_port=$(free_port)
   export SCHEME=$1 ENDPOINT="$1://127.0.0.1:$s3_port"
-  export STORE=$store # with its root credentials
+  export STORE=$store # contains the root credentials
   export AWS_ENDPOINT_URL="$ENDPOINT" HTTP_ENDPOINT="$1://127.0.0.1:$http_port"
   [ "$1" = http ] || tls=(--tls auto)
   MINIKV_ROOT_ACCESS_KEY=compat-test-key MINIKV_ROOT_SECRET_KEY=$root_secret \
@@ -85,14 +85,14 @@ start_server() { # SCHEME
   for _ in $(seq 100); do
     if [ -f "$store/tls/ca.pem" ]; then trust "$store/tls/ca.pem"; fi
     curl -sf "$1://127.0.0.1:$http_port/readyz" >/dev/null 2>&1 && return
-    kill -0 "$server" 2>/dev/null || { cat "$scratch/server.log"; echo "the server ended at its start" >&2; exit 1; }
+    kill -0 "$server" 2>/dev/null || { cat "$scratch/server.log"; echo "the server exited during startup" >&2; exit 1; }
     sleep 0.1
   done
   echo "the server is not ready after 10 s" >&2
   exit 1
 }
 
-# Nodes on ports of their own: base, base + 10 and so on, each with the two after it. Sets `base`.
+# Starts nodes on ports base, base + 10 and so on; each node also uses the next two ports. Sets `base`.
 start_nodes() { # COUNT
   local store="$scratch/cluster"
   base=$(python3 - "$1" <<'PY'
@@ -122,7 +122,7 @@ PY
     sleep 0.1
   done
   tail -n 20 "$scratch/server.log" "$store"/*.log
-  echo "the cluster does not start" >&2
+  echo "the cluster failed to start" >&2
   exit 1
 }
 
@@ -130,7 +130,7 @@ start_cluster() {
   start_nodes 3
   kill_nodes "$scratch/cluster" "$base" &
   killer=$!
-  # curl repeats nothing by itself, and the clients use it for presigned addresses.
+  # curl does not retry by default, and the client tests use it for presigned URLs.
   printf 'retry = 5\nretry-all-errors\n' >"$scratch/.curlrc"
   export CURL_HOME=$scratch
 }
@@ -149,22 +149,22 @@ start_five_nodes_and_gateway() {
     sleep 0.1
   done
   tail -n 20 "$scratch/cluster/gateway.log"
-  echo "the gateway does not start" >&2
+  echo "the gateway failed to start" >&2
   exit 1
 }
 
-# From here on the clients are a user like many: of a tenant with neighbours, allowed what `readwrite` allows.
+# From here on, the clients run as an ordinary user with the `readwrite` policy, in one of several tenants.
 become_user() { # DATA-DIR
   local made
   "$bin" tenant create compat --data-dir "$1" >/dev/null \
     && "$bin" user create ordinary --tenant compat --policy readwrite --data-dir "$1" >/dev/null \
     && made=$("$bin" access-key create --user ordinary --tenant compat --json --data-dir "$1") \
-    || { echo "the user was not made" >&2; exit 1; }
+    || { echo "failed to create the user" >&2; exit 1; }
   AWS_ACCESS_KEY_ID=$(sed -n 's/.*"access_key":"\([^"]*\)".*/\1/p' <<<"$made")
   AWS_SECRET_ACCESS_KEY=$(sed -n 's/.*"secret_key":"\([^"]*\)".*/\1/p' <<<"$made")
 }
 
-# Kills one node after the other, each when the last one serves again. `dev-cluster --restart` starts them.
+# Kills the nodes in turn, waiting until the previous one is serving again. `dev-cluster --restart` restarts them.
 kill_nodes() { # DIR BASE
   local node=1 pid
   while sleep 2; do
@@ -175,7 +175,7 @@ kill_nodes() { # DIR BASE
   done
 }
 
-# What a client says of its version is its first line. An mc that `go install` built does not know it: Go reads it from the binary.
+# A client's version is the first line of its output. An mc built by `go install` does not know its version, so Go reads it from the binary.
 version_of() { # FILE
   local said
   said=$(head -n 1 "$1")
@@ -206,19 +206,19 @@ for scheme in "${schemes[@]}"; do
     if [ $status -eq 77 ]; then
       echo "skipped: not installed: $client"
       skipped=$((skipped + 1))
-      [ $full = no ] || printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "it is installed" FAIL "compat-tests/install.sh --full" >>"$RESULTS"
+      [ $full = no ] || printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "the client is installed" FAIL "compat-tests/install.sh --full" >>"$RESULTS"
     elif [ $status -ne 0 ]; then
-      printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "the script ran to its end" FAIL "exit $status" >>"$RESULTS"
+      printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "the script ran to completion" FAIL "exit $status" >>"$RESULTS"
     fi
     echo "   $((SECONDS - began)) s"
     if [ $cluster = yes ]; then
       kills=$(wc -l <"$scratch/killed")
-      echo "   nodes killed meanwhile: $kills"
-      [ "$kills" -gt 0 ] || printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "nodes are killed while it works" FAIL "none was" >>"$RESULTS"
+      echo "   nodes killed during the run: $kills"
+      [ "$kills" -gt 0 ] || printf '%s\t%s\t%s\t%s\t%s\n' "$client" "$SCHEME" "nodes are killed while the client runs" FAIL "no node was killed" >>"$RESULTS"
     fi
     rm -rf "$WORK"
   done
-  kill -0 "$server" 2>/dev/null || printf 'server\t%s\tit was still alive at the end\tFAIL\t\n' "$SCHEME" >>"$RESULTS"
+  kill -0 "$server" 2>/dev/null || printf 'server\t%s\tthe server is still running at the end\tFAIL\t\n' "$SCHEME" >>"$RESULTS"
   if [ $five = yes ] && grep "background job is failing" "$scratch"/cluster/*.log; then
     printf 'server\t%s\tno background job fails\tFAIL\t\n' "$SCHEME" >>"$RESULTS"
   fi

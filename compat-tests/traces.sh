@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# traces.sh BIN: a server sends its traces to OpenTelemetry's own collector, which must have understood them.
+# traces.sh BIN: checks that the official OpenTelemetry collector can parse the traces that a server sends.
 #
-# Builds the collector with Go at the first time (some minutes), into ~/.cache/minikv-compat. COLLECTOR names one that is there.
+# The first run builds the collector with Go (a few minutes) in ~/.cache/minikv-compat. Set COLLECTOR to use an existing binary.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 bin=$(realpath "$1")
@@ -51,7 +51,7 @@ for words in "service.name: Str(minikv)" "Name           : PutObject" "Name     
     passed=$((passed + 1))
   else
     failed=$((failed + 1))
-    echo "the collector did not say: $words" >&2
+    echo "missing from the collector output: $words" >&2
   fi
 done
 [ "$failed" -eq 0 ] || cat "$scratch/spans" "$scratch/server.log" >&2

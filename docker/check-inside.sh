@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What users of the image do, beside the engine that engine.sh started; run by check.sh.
+# Tests typical uses of the image against the Docker engine that engine.sh started. Run by check.sh.
 set -Eeuo pipefail
 here=$(realpath "$(dirname "$0")")
 passed=0
@@ -18,13 +18,13 @@ trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
 
 size=$(docker image inspect -f '{{.Size}}' minikv)
 packed=$(docker save minikv | gzip -1 | wc -c)
-say "the image has $((size / 1000000)) MB, $((packed / 1000000)) MB to download"
+say "the image is $((size / 1000000)) MB, $((packed / 1000000)) MB to download"
 
-# As at a user's first try: no settings of other times.
+# Start like a first-time user, with no existing settings.
 export AWS_CONFIG_FILE=$PWD/none AWS_SHARED_CREDENTIALS_FILE=$PWD/none AWS_EC2_METADATA_DISABLED=true
 head -c 3000000 /dev/urandom >file
 s3() { aws s3 "$@" --only-show-errors; }
-# Repeats a command for up to a minute.
+# Retries a command for up to a minute.
 soon() {
   local started
   started=$(now)
@@ -32,13 +32,13 @@ soon() {
 }
 same_file() { rm -f back; s3 cp "s3://$1/file" back; cmp file back; }
 state() { docker inspect -f "{{.$2}}" "$1"; }
-# The project of the next steps: project NAME FILE...
+# Selects the Compose project for the following steps: project NAME FILE...
 project() {
   compose=(docker-compose -p "$1")
   for file in "${@:2}"; do compose+=(-f "$here/$file"); done
 }
 up() { "${compose[@]}" up -d "$@" >up.log 2>&1 || { cat up.log >&2; return 1; }; }
-# Ends all containers by SIGTERM. Each must end well, and soon.
+# Stops all containers with SIGTERM. Each must exit cleanly and promptly.
 stop() {
   local started id
   started=$(now)
@@ -47,7 +47,7 @@ stop() {
   for id in $("${compose[@]}" ps -aq); do
     [ "$(state "$id" State.ExitCode)" = 0 ] || fail "$(state "$id" Name): exit code $(state "$id" State.ExitCode)"
   done
-  [ "$took" -lt 15000 ] || fail "the stop took $took ms"
+  [ "$took" -lt 15000 ] || fail "shutdown took $took ms"
 }
 down() { "${compose[@]}" down -v >/dev/null 2>&1; }
 
@@ -57,24 +57,24 @@ up
 soon "${compose[@]}" exec -T minikv minikv env >env
 . ./env
 soon s3 cp file s3://demo/file
-say "compose.yaml: the first aws s3 cp has succeeded $(since "$started") ms after 'up'"
+say "compose.yaml: the first aws s3 cp succeeded $(since "$started") ms after 'up'"
 same_file demo
 id=$("${compose[@]}" ps -q minikv)
 status=/proc/$(state "$id" State.Pid)/status
 [ "$(awk '/^Uid:/ { print $3 }' "$status")" = 65532 ]
 [ "$(awk '/^CapEff:/ { print $2 }' "$status")" = 0000000000000000 ]
 [ "$(state "$id" HostConfig.ReadonlyRootfs)" = true ]
-say "it runs as a user without rights, and can write to its volume only"
+say "the container runs as an unprivileged user and can write only to its volume"
 up --wait
-say "'up --wait' ends when it is healthy"
+say "'up --wait' returns when the container is healthy"
 stop
-say "it stops in $took ms, with exit code 0"
+say "the container stops in $took ms, with exit code 0"
 up --wait
 same_file demo
-say "started again, it has the file"
+say "the file still exists after a restart"
 down
 
-# Its certificate is of a CA that only the client's image knows.
+# The server's certificate is issued by a CA that only the client's image trusts.
 docker network create https >/dev/null
 docker run -d --name store --hostname store --network https -e MINIKV_TLS=auto -e MINIKV_ROOT_ACCESS_KEY=admin \
   -e MINIKV_ROOT_SECRET_KEY=of-the-https-store minikv >/dev/null
@@ -85,7 +85,7 @@ client() {
 }
 soon client -v "$PWD/ca.pem:/etc/ssl/certs/ca-certificates.crt:ro" >buckets
 ! client >/dev/null 2>refused
-grep -qi certificate refused || { cat refused >&2; fail "the refusal names no certificate"; }
+grep -qi certificate refused || { cat refused >&2; fail "the error does not mention the certificate"; }
 docker rm -fv store >/dev/null
 say "a client in the image trusts the CAs in /etc/ssl/certs, and no others"
 
@@ -98,7 +98,7 @@ same_file photos
 curl -sf http://127.0.0.1:9000/minio/v2/metrics/cluster >metrics
 grep -q '^minikv_' metrics
 stop
-say "the compose file of a MinIO user works, with its variables and command"
+say "a MinIO user's compose file works, with its variables and command"
 down
 
 project three compose.cluster.yaml
@@ -107,7 +107,7 @@ started=$(now)
 up --wait
 export AWS_ACCESS_KEY_ID=admin AWS_SECRET_ACCESS_KEY=$MINIKV_ROOT_SECRET_KEY AWS_DEFAULT_REGION=us-east-1
 soon s3 cp file s3://demo/file
-say "compose.cluster.yaml: three nodes found each other by name; the first aws s3 cp has succeeded $(since "$started") ms after 'up --wait'"
+say "compose.cluster.yaml: three nodes found each other by name; the first aws s3 cp succeeded $(since "$started") ms after 'up --wait'"
 MINIKV_GATEWAY_JOIN=$("${compose[@]}" exec -T node-1 minikv cluster token --role gateway --join-only)
 export MINIKV_GATEWAY_JOIN
 compose+=(--profile gateway)
@@ -116,18 +116,18 @@ export AWS_ENDPOINT_URL=http://127.0.0.1:9030
 same_file demo
 docker kill "$("${compose[@]}" ps -q node-2)" >/dev/null
 soon s3 cp file s3://demo/second
-say "a gateway serves them, also when a node is killed"
+say "a gateway serves requests, even when a node is killed"
 up --wait
 stop
 say "all four stop in $took ms, with exit code 0"
 down
 
-# Grafana and Jaeger would have to be downloaded. Debian's Prometheus stands in for the image of the same program.
+# Grafana and Jaeger are not tested because they would have to be downloaded. Debian's Prometheus replaces the Prometheus image.
 mkdir -p prometheus/bin
 cp "$(command -v prometheus)" prometheus/bin/
 for library in $(ldd prometheus/bin/prometheus | grep -oE '/[^ ]+'); do install -D "$library" "prometheus$library"; done
 printf 'FROM scratch\nCOPY . /\nENTRYPOINT ["/bin/prometheus"]\n' |
-  docker build -q -f - -t prom/prometheus:v3.5.0 prometheus >build.log 2>&1 || { cat build.log >&2; fail "no image of Prometheus"; }
+  docker build -q -f - -t prom/prometheus:v3.5.0 prometheus >build.log 2>&1 || { cat build.log >&2; fail "cannot build the Prometheus image"; }
 project watched compose.yaml compose.observability.yaml
 up minikv prometheus
 prometheus() { curl -sf "http://127.0.0.1:9090/api/v1/$1" >answer && grep -q "$2" answer; }
@@ -135,6 +135,6 @@ soon prometheus 'query?query=minikv_ready' '"value":\[[0-9.]*,"1"\]'
 prometheus rules '"health":"'
 soon prometheus 'rules' '"health":"ok"'
 if grep -o '"health":"err"' answer; then cat answer >&2; fail "an alert cannot be evaluated"; fi
-say "compose.observability.yaml: Prometheus reads the metrics, and evaluates $(grep -o '"type":"alerting"' answer | wc -l) alerts"
+say "compose.observability.yaml: Prometheus scrapes the metrics and evaluates $(grep -o '"type":"alerting"' answer | wc -l) alerts"
 down
 echo "$passed passed, 0 failed"

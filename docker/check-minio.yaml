@@ -1,4 +1,4 @@
-# What somebody has who runs MinIO in one container. For minikv only `image` was changed, and the health check left out.
+# A typical compose file for MinIO in one container. The only changes for minikv are `image` and the removal of the health check.
 services:
   minio:
     image: minikv

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Starts the image of a static minikv and each compose file as a user would: docker/check.sh [--must] BINARY
-# As root; --must and what is needed: engine.sh. What is tried: check-inside.sh.
+# Starts the image built from a static minikv, and each compose file, as a user would: docker/check.sh [--must] BINARY
+# Run as root. See engine.sh for --must and the requirements, and check-inside.sh for the tests.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci

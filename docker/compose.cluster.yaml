@@ -1,10 +1,10 @@
-# Three nodes that are one store. To try it out on one machine: in earnest, each node has its own.
+# A three-node cluster for evaluation on one machine. In production, run each node on its own machine.
 #
 #   export MINIKV_ROOT_SECRET_KEY=...                      at least 8 characters
 #   docker compose -f docker/compose.cluster.yaml up -d --build --wait
 #   docker compose -f docker/compose.cluster.yaml exec node-1 minikv cluster status
 #
-# S3 is at http://127.0.0.1:9000, 9010 and 9020: any node serves all data. With a gateway, which keeps nothing and finds a node that lives, at 9030:
+# S3 is at http://127.0.0.1:9000, 9010 and 9020; any node serves all data. To add a stateless gateway on 9030 that routes to a live node:
 #
 #   export MINIKV_GATEWAY_JOIN=$(docker compose -f docker/compose.cluster.yaml exec node-1 minikv cluster token --role gateway --join-only)
 #   docker compose -f docker/compose.cluster.yaml --profile gateway up -d --wait

@@ -1,12 +1,12 @@
-# Prometheus with alerts, Grafana with a dashboard, and Jaeger with a trace of each request, beside one node:
+# Adds Prometheus with alerts, Grafana with a dashboard, and Jaeger with a trace of each request to a single node:
 #
 #   docker compose -f docker/compose.yaml -f docker/compose.observability.yaml up -d --build
 #
-# Grafana: http://127.0.0.1:3000. Prometheus, with the state of the alerts: http://127.0.0.1:9090. Jaeger: http://127.0.0.1:16686
+# Grafana: http://127.0.0.1:3000. Prometheus, with alert status: http://127.0.0.1:9090. Jaeger: http://127.0.0.1:16686
 services:
   minikv:
     environment:
-      # For the network of these containers; on the host, port 9001 stays for this machine only.
+      # Applies to the container network; on the host, port 9001 remains local-only.
       MINIKV_PUBLIC_METRICS: "true"
       OTEL_EXPORTER_OTLP_ENDPOINT: http://jaeger:4318
   prometheus:
@@ -23,7 +23,7 @@ services:
     image: grafana/grafana:12.1.1
     restart: unless-stopped
     environment:
-      # Everybody on this machine may look; nobody may change anything.
+      # All users of this machine have read-only access.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_DISABLE_LOGIN_FORM: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/minikv/dashboard.json
@@ -33,7 +33,7 @@ services:
       - ./observability/grafana/datasources.yml:/etc/grafana/provisioning/datasources/minikv.yml:ro
       - ./observability/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/minikv.yml:ro
       - ./observability/grafana/dashboard.json:/etc/grafana/minikv/dashboard.json:ro
-  # Keeps traces in memory, until it stops.
+  # Keeps traces in memory, so they are lost when it stops.
   jaeger:
     image: jaegertracing/jaeger:2.17.0
     restart: unless-stopped

@@ -1,9 +1,9 @@
-# One node, for this machine only:
+# One node, reachable only from this machine:
 #
 #   docker compose -f docker/compose.yaml up -d --build
 #   docker compose -f docker/compose.yaml exec minikv minikv credentials show
 #
-# For other machines: leave out `127.0.0.1:` in `ports`. Keys of your own: uncomment `environment`.
+# To allow remote access, remove `127.0.0.1:` from `ports`. To set your own keys, uncomment `environment`.
 services:
   minikv:
     image: minikv
@@ -23,7 +23,7 @@ services:
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    # Requests may finish for 10 s, and checkpoints take up to 30 s.
+    # Requests get 10 s to finish, and checkpoints take up to 30 s.
     stop_grace_period: 45s
 
 volumes:

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Runs a script beside a Docker engine that has the image `minikv`: docker/engine.sh [--must] BINARY SCRIPT [ARGUMENT...]
+# Runs a script against a Docker engine that has the `minikv` image: docker/engine.sh [--must] BINARY SCRIPT [ARGUMENT...]
 #
-# As root. The engine and the script have network, processes, mounts and control groups of their own, and nothing is left of
-# them. The script starts in an empty directory, with DOCKER_HOST set; it reaches ports of containers on 127.0.0.1.
-# Without an engine that works here it says what is missing and ends with success; with --must, with a failure.
+# Run as root. The engine and the script have their own network, processes, mounts and control groups, and leave nothing
+# behind. The script starts in an empty directory with DOCKER_HOST set, and can reach container ports on 127.0.0.1.
+# If no engine works on this machine, prints what is missing and exits successfully, or fails if --must is given.
 #
-# Elsewhere: the image (Dockerfile, files.sh), what is tried with it (check.sh, packaging/helm/run.sh).
+# Elsewhere: the image (Dockerfile, files.sh), the tests that use it (check.sh, packaging/helm/run.sh).
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 
@@ -47,19 +47,19 @@ clean() {
 }
 trap clean EXIT
 not_here() {
-  if [ -n "$must" ]; then echo "FAILED: no container can be run here: $1" >&2; exit 1; fi
-  echo "skipped: no container can be run here: $1"
+  if [ -n "$must" ]; then echo "FAILED: cannot run containers on this machine: $1" >&2; exit 1; fi
+  echo "skipped: cannot run containers on this machine: $1"
   exit 0
 }
 
-[ "$(id -u)" = 0 ] || not_here "Docker's engine needs root"
+[ "$(id -u)" = 0 ] || not_here "the Docker engine requires root"
 if ! command -v dockerd >/dev/null; then
-  # RUNLEVEL: only the programs are wanted, and no service.
+  # RUNLEVEL: install the programs without starting a service.
   { apt-get update -q && RUNLEVEL=1 apt-get install -qy --no-install-recommends docker.io; } >"$work/apt" 2>&1 ||
     not_here "$(tail -1 "$work/apt")"
 fi
 "$here/files.sh" "$binary" "$work/image"
-# When the first process inside ends, so does everything that it started.
+# When the first process in the namespace exits, all the processes that it started are terminated.
 unshare --net --mount --pid --fork --kill-child --mount-proc "$here/engine.sh" --inside "$work" "$@" &
 inside=$!
 trap 'kill -9 $inside; exit 130' INT TERM

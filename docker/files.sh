@@ -1,12 +1,12 @@
 #!/bin/sh
-# Lays out the files of the image for a static minikv: docker/files.sh BINARY DIR
+# Assembles the image's files for a static minikv binary: docker/files.sh BINARY DIR
 #
-# An image has nothing else, so all that the program wants from its system is here. For name resolution Docker brings
+# The image contains nothing else, so every system file that minikv needs is added here. For name resolution, Docker provides
 # /etc/hosts and /etc/resolv.conf.
 set -eu
 here=$(dirname "$0")
 if readelf -lW "$1" | grep -q INTERP; then
-    echo "$1 needs libraries, and the image has none. Build it with:" >&2
+    echo "$1 needs shared libraries, but the image has none. Build it with:" >&2
     echo "  cargo rustc --release --locked -p minikv --bin minikv -- -C target-feature=+crt-static" >&2
     exit 1
 fi
@@ -14,6 +14,6 @@ mkdir -p "$2/root" "$2/owned"
 install -D "$1" "$2/root/usr/bin/minikv"
 strip "$2/root/usr/bin/minikv"
 install -D -m 644 "$here/minikv.toml" "$2/root/etc/minikv/minikv.toml"
-# For https to other servers: import, replication, webhooks.
+# For HTTPS connections to other servers: import, replication, webhooks.
 install -D -m 644 /etc/ssl/certs/ca-certificates.crt "$2/root/etc/ssl/certs/ca-certificates.crt"
 install -d -m 700 "$2/owned/data"

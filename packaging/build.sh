@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a Debian package and a tarball.
-#   packaging/build.sh              optimised, and without libraries, so it runs on any Linux; takes 20 minutes
-#   packaging/build.sh BINARY DIR   of a program that is built already, into DIR (by default ./packages)
+#   packaging/build.sh              an optimized, statically linked build that runs on any Linux; takes 20 minutes
+#   packaging/build.sh BINARY DIR   package an existing binary into DIR (default: ./packages)
 set -euo pipefail
 cd "$(dirname "$0")/.."
 binary=${1:-}
@@ -11,7 +11,7 @@ if [ -z "$binary" ]; then
   cargo rustc --profile dist --locked -p minikv --bin minikv -- -C target-feature=+crt-static
   binary=${CARGO_TARGET_DIR:-target}/dist/minikv
 elif readelf -lW "$binary" | grep -q INTERP; then
-  # As new as those of this machine: the package is for it, and for newer ones.
+  # Require at least this machine's library version: the package targets this system and newer ones.
   libraries=", libc6 (>= $(ldd --version | sed -nE '1s/.* ([0-9.]+)$/\1/p'))"
 fi
 version=$("$binary" --version | cut -d' ' -f2)

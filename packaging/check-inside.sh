@@ -1,5 +1,5 @@
 #!/bin/bash
-# Run by check.sh inside the Debian.
+# Run by check.sh inside the Debian container.
 set -euo pipefail
 say() { echo "ok: $1"; passed=$((passed + 1)); }
 passed=0
@@ -9,42 +9,42 @@ export DEBIAN_FRONTEND=noninteractive
 
 dpkg -i minikv.deb
 [ "$(systemctl is-active minikv)" = active ] && [ "$(systemctl is-enabled minikv)" = enabled ]
-say "an installed package serves at once, and after every start of the machine"
+say "the service starts on installation and at every boot"
 [ "$(systemctl show minikv -p StatusText --value)" = "serving S3 at http://127.0.0.1:9000" ]
-say "systemctl status says where"
+say "systemctl status shows the address"
 [ "$(stat -c %a:%G /etc/minikv /etc/minikv/minikv.toml | tr '\n' ' ')" = "750:minikv-config 640:minikv-config " ]
-say "settings are for root and the server only"
+say "only root and the server can read the settings"
 
 echo hello >hello
 user put hello ./hello && [ "$(user get hello)" = hello ]
-say "a file goes in and comes back"
+say "a file can be uploaded and downloaded"
 old=$(systemctl show minikv -p MainPID --value)
 kill -9 "$old"
 for _ in $(seq 50); do systemctl is-active -q minikv && user health >/dev/null 2>&1 && break; sleep 0.2; done
 [ "$(systemctl show minikv -p MainPID --value)" != "$old" ] && [ "$(user get hello)" = hello ]
-say "a killed server is started again, with everything in it"
+say "a killed server restarts with its data intact"
 systemctl reload minikv
 systemctl is-active -q minikv
 journalctl -u minikv -o cat | grep -q 'reloaded the settings'
-say "reload is taken"
+say "reload is applied"
 
 sed -i 's/^#s3-addr = .*/s3-addr = "127.0.0.1:9100"/' /etc/minikv/minikv.toml
 systemctl restart minikv
 [ "$(user get hello)" = hello ] && grep -q 9100 <(user status --json; systemctl show minikv -p StatusText)
-say "settings in /etc/minikv/minikv.toml count"
+say "settings in /etc/minikv/minikv.toml take effect"
 [ -s /usr/share/man/man1/minikv-put.1.gz ] && [ -s /usr/share/bash-completion/completions/minikv ]
 bash -c 'source /usr/share/bash-completion/completions/minikv'
-say "man pages and completion are there"
+say "man pages and shell completions are installed"
 
 systemctl stop minikv
 tar -C /var/lib/private -czpf backup.tar.gz minikv
 rm -r /var/lib/private/minikv
 tar -C /var/lib/private -xzpf backup.tar.gz
-chown -R 64999:64999 /var/lib/private/minikv # as from another machine
+chown -R 64999:64999 /var/lib/private/minikv # as if copied from another machine
 systemd-run -qPG --wait -p DynamicUser=yes -p User=minikv -p StateDirectory=minikv minikv key rotate --data-dir /var/lib/minikv
 systemctl start minikv
 [ "$(user get hello)" = hello ]
-say "a copy of the directory is put back, and a key rotated while the server is stopped"
+say "a copy of the directory is restored, and a key is rotated while the server is stopped"
 
 minikv backup vault --data-dir /var/lib/minikv
 systemctl stop minikv
@@ -57,13 +57,13 @@ say "a backup of the running service is restored"
 old=$(systemctl show minikv -p MainPID --value)
 dpkg -i minikv.deb
 [ "$(systemctl show minikv -p MainPID --value)" != "$old" ] && [ "$(user get hello)" = hello ] && grep -q 9100 /etc/minikv/minikv.toml
-say "an upgrade starts the new program, with data and settings"
+say "an upgrade starts the new binary and keeps data and settings"
 dpkg -r minikv
 ! systemctl is-active -q minikv && [ ! -e /usr/bin/minikv ]
 dpkg -i minikv.deb
 [ "$(user get hello)" = hello ] && grep -q 9100 /etc/minikv/minikv.toml
-say "removed and installed again, it has its data and settings"
+say "data and settings survive removal and reinstallation"
 dpkg -P minikv && [ -d /var/lib/private/minikv/log ] && [ ! -e /etc/minikv/minikv.toml ]
-say "a purge takes the settings, and leaves the data"
+say "a purge removes the settings and keeps the data"
 echo "$passed passed, 0 failed"
 echo passed >result

@@ -1,20 +1,20 @@
 #!/bin/sh
-# Fills a small file system to the brim, five times, with small and with large objects (gateway/tests/disk_full.rs).
+# Completely fills a small file system five times, with small and large objects (gateway/tests/disk_full.rs).
 #
-#   tests/disk_full.sh [SIZE]      SIZE of the tmpfs, 2G by default; root only, else it says "skipped"
+#   tests/disk_full.sh [SIZE]      SIZE of the tmpfs, 2G by default; requires root, otherwise prints "skipped"
 #
-# MINIKV_BINARY names the server; without it, a release build is made: at this size the dev one takes too long.
+# MINIKV_BINARY is the server binary. If unset, a release binary is built, because a dev build is too slow at this size.
 set -eu
 cd "$(dirname "$0")/.."
 size=${1:-2G}
 if [ "$(id -u)" != 0 ]; then
-    echo "skipped: mounting a tmpfs takes root"
+    echo "skipped: mounting a tmpfs requires root"
     exit 0
 fi
 dir=$(mktemp -d)
 trap 'umount "$dir" 2>/dev/null || true; rmdir "$dir"' EXIT
 if ! mount -t tmpfs -o "size=$size,mode=700" minikv-disk-full "$dir"; then
-    echo "skipped: no tmpfs can be mounted here"
+    echo "skipped: cannot mount a tmpfs on this machine"
     exit 0
 fi
 if [ -z "${MINIKV_BINARY:-}" ]; then

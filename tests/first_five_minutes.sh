@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# A newcomer's first five minutes, in an empty directory: start, paste, copy a file in and out with the AWS CLI.
-# Three commands to the first `aws s3 cp`; the whole thing within ten seconds.
+# Tests a new user's first five minutes in an empty directory: start the server, paste the settings, upload and download with the AWS CLI.
+# The first `aws s3 cp` must take three commands and at most ten seconds in total.
 #   tests/first_five_minutes.sh PATH-TO-MINIKV
 set -euo pipefail
 bin=$(realpath "$1")
@@ -15,7 +15,7 @@ stop() {
 trap stop EXIT
 cd "$dir"
 export AWS_CONFIG_FILE="$dir/none" AWS_SHARED_CREDENTIALS_FILE="$dir/none" AWS_EC2_METADATA_DISABLED=true
-if curl -s "http://127.0.0.1:9000/" >/dev/null; then echo "port 9000 is taken here; this check needs the default ports" >&2; exit 1; fi
+if curl -s "http://127.0.0.1:9000/" >/dev/null; then echo "port 9000 is in use; this check needs the default ports" >&2; exit 1; fi
 
 started=$(date +%s%N)
 "$bin" >server.log 2>&1 & # 1
@@ -39,8 +39,8 @@ fi
 "$bin" delete own.txt
 "$bin" status >/dev/null
 if grep -q "$AWS_SECRET_ACCESS_KEY" server.log; then echo "the secret is in the log" >&2; exit 1; fi
-if "$bin" >second.log 2>&1; then echo "a second process on the same data directory was let in" >&2; exit 1; fi
+if "$bin" >second.log 2>&1; then echo "a second process on the same data directory was allowed to start" >&2; exit 1; fi
 kill -TERM "$server"
-wait "$server" || { echo "the graceful stop failed" >&2; tail server.log >&2; exit 1; }
+wait "$server" || { echo "graceful shutdown failed" >&2; tail server.log >&2; exit 1; }
 server=""
 echo "first five minutes: ok"

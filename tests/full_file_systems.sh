@@ -25,7 +25,7 @@ fail() {
   exit 1
 }
 
-start() { # On another port each time, so that credentials.toml changes.
+start() { # Uses a different port each time, so that credentials.toml changes.
   port=$((port + 3))
   "$binary" server --data-dir "$disk/data" --s3-addr 127.0.0.1:$port --http-addr 127.0.0.1:$((port + 1)) \
     --rpc-addr 127.0.0.1:$((port + 2)) >>"$home/log" 2>&1 &
@@ -35,7 +35,7 @@ start() { # On another port each time, so that credentials.toml changes.
     kill -0 "$server" 2>/dev/null || break
     sleep 0.1
   done
-  fail "the server does not start"
+  fail "the server failed to start"
 }
 
 s3() { # PATH CURL-ARGUMENTS...
@@ -50,7 +50,7 @@ fill() { # Some file systems find more space after a sync.
   done
 }
 
-compact() { # It borrows reserved space for a checkpoint.
+compact() { # Compaction borrows reserved space for a checkpoint.
   if [ "$kind" != btrfs ]; then
     "$binary" compact --data-dir "$disk/data" >/dev/null || fail "compact on the full disk"
     return
@@ -83,7 +83,7 @@ for kind in "$@"; do
     fill
     start
     s3 /0 | cmp -s - "$home/body" || fail "GET after SIG$signal"
-    ! s3 "/$key" -o /dev/null || fail "a deleted object is back after SIG$signal"
+    ! s3 "/$key" -o /dev/null || fail "a deleted object reappeared after SIG$signal"
   done
   rm "$disk"/filler-*
   sync -f "$disk"

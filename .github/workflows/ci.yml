@@ -1,4 +1,4 @@
-# The same steps as a developer's: .ci/run.
+# Runs the same steps that a developer runs locally: .ci/run.
 name: ci
 on:
   push:

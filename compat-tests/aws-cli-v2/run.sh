@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# An old aws CLI 2, as Debian has it: from before the SDKs' change of 2025, so Content-MD5 and no trailers. The same
-# promises as for the current CLI, but for those that it has no options for.
+# Debian's older AWS CLI 2. It predates the 2025 SDK change, so it sends Content-MD5 and no trailers. Runs the same
+# checks as the current CLI, except those that need options it lacks.
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 /usr/bin/aws --version 2>/dev/null | grep -q '^aws-cli/2' || exit 77
-# It does not know AWS_ENDPOINT_URL, and must never ask anybody else.
+# This version does not support AWS_ENDPOINT_URL, and must never contact any other endpoint.
 mkdir -p "$WORK/bin"
 printf '#!/bin/sh\nexec /usr/bin/aws --endpoint-url "%s" "$@"\n' "$ENDPOINT" >"$WORK/bin/aws"
 chmod +x "$WORK/bin/aws"

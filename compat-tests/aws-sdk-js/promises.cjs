@@ -1,4 +1,4 @@
-// @aws-sdk/client-s3's view of minikv: each entry is one promise; its name is printed with the outcome.
+// Tests minikv with @aws-sdk/client-s3. Each entry is one check; its name is printed with the result.
 const assert = require("node:assert");
 const crypto = require("node:crypto");
 const fs = require("node:fs");
@@ -18,7 +18,7 @@ const promises = {
     await s3.createBucket({ Bucket });
     assert((await s3.listBuckets({})).Buckets.some((b) => b.Name === Bucket));
   },
-  "files come back as they were": async () => {
+  "files round-trip unchanged": async () => {
     for (const name of ["empty", "five", "inline-64k", "over-64k", "5MiB"]) {
       const body = fs.readFileSync(`${DATA}/${name}`);
       await s3.putObject({ Bucket, Key: `files/${name}`, Body: body });
@@ -30,7 +30,7 @@ const promises = {
     const hash = crypto.createHash("sha256").update(await bytes(await s3.getObject({ Bucket, Key: "stream" }))).digest("hex");
     assert.equal(hash, crypto.createHash("sha256").update(fs.readFileSync(`${DATA}/100MiB`)).digest("hex"));
   },
-  "a stream of unknown length goes up in parts": async () => {
+  "a stream of unknown length is uploaded in parts": async () => {
     const Body = Readable.from((function* () { for (let i = 0; i < 12; i++) yield Buffer.alloc(1 << 20, i); })());
     await new Upload({ client: s3, params: { Bucket, Key: "unknown", Body } }).done();
     assert.equal((await s3.headObject({ Bucket, Key: "unknown" })).ContentLength, 12 << 20);
@@ -62,7 +62,7 @@ const promises = {
     const get = await getSignedUrl(s3, new sdk.GetObjectCommand({ Bucket, Key: "pre" }), { expiresIn: 60 });
     assert.equal(await (await fetch(get)).text(), "pre");
   },
-  "missing things are told by name": async () => {
+  "missing resources return specific error codes": async () => {
     assert.equal(await codeOf(s3.getObject({ Bucket, Key: "no/such" })), "NoSuchKey");
     assert.equal(await codeOf(s3.listObjectsV2({ Bucket: "no-such-bucket-here" })), "NoSuchBucket");
   },

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# aws-sdk-s3 for Rust, with its defaults. The promises are in ../rust/src/aws_sdk.rs.
+# aws-sdk-s3 for Rust, with its defaults. The checks are in ../rust/src/aws_sdk.rs.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v minikv-compat >/dev/null || exit 77

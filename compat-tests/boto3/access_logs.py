@@ -1,4 +1,4 @@
-"""Server access logs, as boto3 turns them on and log analysers read them. On a server of its own: a stop writes what it has gathered."""
+"""Server access logs, as boto3 enables them and log analyzers read them. Uses its own server, because a shutdown flushes buffered records."""
 
 import json
 import os
@@ -16,7 +16,7 @@ import boto3
 import recording
 
 STORE = os.path.join(os.environ["WORK"], "logged-store")
-# Amazon's expression for Athena, and its names of the columns.
+# Amazon's regular expression and column names for Athena.
 ATHENA = re.compile(
     r'([^ ]*) ([^ ]*) \[(.*?)\] ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ("[^"]*"|-) (-|[0-9]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ("[^"]*"|-) ([^ ]*)'
     r"(?: ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*))?.*$"
@@ -49,7 +49,7 @@ class Server:
         assert self.process.wait(60) == 0
 
     def written(self, bucket: str, prefix: str = "") -> dict[str, str]:
-        """The log objects that a stop leaves."""
+        """Returns the log objects that exist after a shutdown."""
         self.stop()
         self.start()
         listed = self.s3.list_objects_v2(Bucket=bucket, Prefix=prefix).get("Contents", [])
@@ -164,7 +164,7 @@ def a_bucket_may_keep_its_own_log_and_encrypts_it_as_the_rest():
     assert len(keys) == 2 and re.fullmatch(r"000000000001/us-east-1/own/\d{4}/\d\d/\d\d/\d{4}-\d\d-\d\d-00-00-00-[0-9A-F]{16}", keys[0]), keys
     assert server.s3.head_object(Bucket="own", Key=keys[0])["ServerSideEncryption"] == "AES256"
     server.s3.put_bucket_logging(Bucket="own", BucketLoggingStatus={})
-    # What was written is no request: after two more stops only this one's requests have been added.
+    # Writing a log is not itself logged: after two more shutdowns, only the requests from this run have been added.
     before = len(server.written("own"))
     assert before == 3 and len(server.written("own")) == 3
     server.stop()

@@ -1,4 +1,4 @@
-"""ACLs as boto3 sends them, between two tenants that do not trust each other, on a server of its own."""
+"""Tests ACLs as boto3 sends them, between two mutually untrusted tenants, on a dedicated server."""
 
 import json
 import os
@@ -40,7 +40,7 @@ def client(**arguments):
 
 
 def user_of(tenant: str):
-    """A user of a new tenant, who may do what that tenant may do."""
+    """A user in a new tenant, with all of that tenant's permissions."""
     minikv("tenant", "create", tenant)
     minikv("user", "create", "ann", "--tenant", tenant, "--policy", "readwrite")
     key = minikv("access-key", "create", "--user", "ann", "--tenant", tenant)

@@ -1,4 +1,4 @@
-"""boto3's view of minikv: each function below is one promise; its name is printed with the outcome."""
+"""Tests minikv with boto3. Each function below is one check; its name is printed with the result."""
 
 import datetime
 import email.utils
@@ -174,7 +174,7 @@ def conditions_decide():
 
 
 def presigned_urls_work():
-    # For us-east-1 boto3 still presigns with the retired SigV2 unless it is told otherwise.
+    # For us-east-1 boto3 still presigns with the retired SigV2 by default.
     s3 = boto3.client("s3", endpoint_url=os.environ["ENDPOINT"], config=botocore.config.Config(signature_version="s3v4"))
     url = s3.generate_presigned_url("put_object", Params={"Bucket": BUCKET, "Key": "signed"}, ExpiresIn=60)
     urllib.request.urlopen(urllib.request.Request(url, data=b"by url", method="PUT")).read()
@@ -190,7 +190,7 @@ def a_browser_form_uploads_what_its_policy_allows():
 
     conditions = [["content-length-range", 1, 3 * MIB], ["starts-with", "$Content-Type", "image/"], {"success_action_status": "201"}]
     fields = {"Content-Type": "image/png", "success_action_status": "201"}
-    # For us-east-1 boto3 still signs forms with the retired SigV2 unless it is told otherwise, as `minikv client-config boto3` does.
+    # For us-east-1 boto3 still signs forms with the retired SigV2 by default; `minikv client-config boto3` overrides that.
     signed = boto3.client("s3", endpoint_url=os.environ["ENDPOINT"], config=botocore.config.Config(signature_version="s3v4"))
     form = signed.generate_presigned_post(BUCKET, "form/${filename}", Fields=fields, Conditions=conditions, ExpiresIn=60)
     picture = os.urandom(2 * MIB)
@@ -269,7 +269,7 @@ def versions_and_delete_markers_come_and_go():
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
     assert s3.put_object(Bucket=bucket, Key="k", Body=b"null again")["VersionId"] == "null"
     assert code_of(s3.delete_object, Bucket=bucket, Key="k", IfMatch='"other"') == "PreconditionFailed"
-    # Page by page, each deleted before the next is listed.
+    # Delete each page before listing the next.
     boto3.resource("s3", endpoint_url=os.environ["ENDPOINT"]).Bucket(bucket).object_versions.page_size(2).delete()
     s3.delete_bucket(Bucket=bucket)
 

@@ -1,4 +1,4 @@
-"""Temporary credentials as boto3 gets and uses them: each function below is one promise."""
+"""Tests temporary credentials as boto3 obtains and uses them. Each function below is one check."""
 
 import json
 import os
@@ -42,7 +42,7 @@ def client_of(credentials, **config):
 
 
 def reader(**config):
-    """A client that may only read, although its parent may do everything."""
+    """A read-only client whose parent has full permissions."""
     account = sts.get_caller_identity()["Account"]
     made = sts.assume_role(RoleArn=f"arn:aws:iam::{account}:role/reader", RoleSessionName="compat", Policy=json.dumps(READ_ONLY), DurationSeconds=900)
     assert made["AssumedRoleUser"]["Arn"].endswith(":assumed-role/reader/compat")
@@ -77,7 +77,7 @@ def a_session_presigns_urls_for_what_it_may_do():
         except urllib.error.HTTPError as error:
             assert error.code == 403, version
         else:
-            raise AssertionError(f"{version}: a session that may only read has written")
+            raise AssertionError(f"{version}: a read-only session was able to write")
 
 
 def a_session_signs_browser_forms():

@@ -1,4 +1,4 @@
-"""ClickHouse's view of minikv: its table function `s3` writes and reads files there."""
+"""Tests minikv with ClickHouse, whose `s3` table function writes and reads files."""
 
 import os
 
@@ -42,7 +42,7 @@ def an_existing_file_is_replaced_only_when_asked():
     except RuntimeError as error:
         assert "already exists" in str(error), error
     else:
-        raise AssertionError("it was replaced")
+        raise AssertionError("the file was overwritten")
     said(f"INSERT INTO FUNCTION {at('day/0.csv', 'CSV')} SETTINGS s3_truncate_on_insert = 1 SELECT 7")
     assert said(f"SELECT c1 FROM {at('day/0.csv', 'CSV')}") == "7"
 

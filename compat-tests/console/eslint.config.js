@@ -13,9 +13,9 @@ export default [
       "no-implied-eval": "error",
       "no-restricted-properties": [
         "error",
-        ...["innerHTML", "outerHTML", "insertAdjacentHTML"].map((property) => ({ property, message: "Text stays text." })),
+        ...["innerHTML", "outerHTML", "insertAdjacentHTML"].map((property) => ({ property, message: "Do not render text as HTML." })),
       ],
-      // A component stands in a template, where this rule does not look; tsc finds names that are not used.
+      // This rule does not see components that are used in templates; tsc reports unused names instead.
       "no-unused-vars": "off",
     },
   },

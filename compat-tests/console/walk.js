@@ -129,7 +129,7 @@ await step(visitor, `the first paint comes within ${FIRST_PAINT_MS} ms`, async (
     await fresh.getByLabel("Access key").waitFor();
     const painted = () => performance.getEntriesByName("first-contentful-paint")[0]?.startTime;
     times.push(await (await fresh.waitForFunction(painted)).jsonValue());
-    if (turn === 4) console.log(`    first paint after ${Math.round(Math.min(...times))} ms (the quickest of 5, nothing cached), ${Math.round((await loaded(fresh)) / 1024)} KiB`);
+    if (turn === 4) console.log(`    first paint after ${Math.round(Math.min(...times))} ms (fastest of 5, nothing cached), ${Math.round((await loaded(fresh)) / 1024)} KiB`);
     await fresh.context().close();
   }
   assert(Math.min(...times) < FIRST_PAINT_MS, times.join(" "));
@@ -629,6 +629,6 @@ await step(page, "a bucket and its contents are deleted after its name is typed"
 
 const files = readdirSync("gateway/console", { recursive: true }).filter((name) => /\.(js|css|svg|html)$/.test(name));
 const sizes = await Promise.all(files.map((name) => sent(`${address}/console/${name}`)));
-console.log(`    all pages together: ${Math.round(sizes.reduce((sum, size) => sum + size) / 1024)} KiB`);
+console.log(`    total for all pages: ${Math.round(sizes.reduce((sum, size) => sum + size) / 1024)} KiB`);
 await browser.close();
 console.log(`${passed} passed, 0 failed in ${((Date.now() - began) / 1000).toFixed(1)} s`);

@@ -1,4 +1,4 @@
-"""A Django site that keeps its uploads and its static files in minikv."""
+"""A Django site that stores its uploads and static files in minikv."""
 
 import os
 import pathlib

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Django's files in S3, as its documentation sets them up.
+# Django file storage in S3, configured as its documentation describes.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v python >/dev/null && python -c 'import storages, django' 2>/dev/null || exit 77

@@ -1,4 +1,4 @@
-"""A registry of container images that keeps its layers in minikv; images are pushed and pulled as `docker` does it."""
+"""A container registry that stores its layers in minikv. Images are pushed and pulled the way `docker` does."""
 
 import hashlib
 import json
@@ -43,7 +43,7 @@ def digest(content: bytes) -> str:
 
 
 def push(content: bytes, pieces: int = 1) -> dict:
-    """A blob in pieces: each is a call of its own, which the registry adds to the upload."""
+    """Uploads a blob in chunks. Each chunk is a separate request, which the registry appends to the upload."""
     where = requests.post(f"{images}/blobs/uploads/", timeout=60).headers["Location"]
     size = -(-len(content) // pieces)
     for start in range(0, len(content), size):
@@ -66,7 +66,7 @@ def an_image_is_pushed():
 def it_is_pulled_by_links_into_the_bucket():
     manifest = requests.get(f"{images}/manifests/latest", headers={"Accept": MANIFEST}, timeout=60).json()
     answer = requests.get(f"{images}/blobs/{manifest['layers'][0]['digest']}", timeout=60)
-    assert answer.history and answer.url.startswith(os.environ["ENDPOINT"]), "the registry sent the layer itself"
+    assert answer.history and answer.url.startswith(os.environ["ENDPOINT"]), "the registry served the layer instead of redirecting"
     assert answer.content == LAYER
 
 

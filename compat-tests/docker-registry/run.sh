@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The registry of container images, with its layers in S3.
+# A container registry that stores its layers in S3.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v registry >/dev/null && command -v python >/dev/null || exit 77

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A move from a MinIO server, in each way of docs/from-minio.md: minikv import, mc mirror, rclone sync.
+# Migrates from a MinIO server with each method in docs/from-minio.md: minikv import, mc mirror, rclone sync.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v minio >/dev/null && command -v mc >/dev/null && command -v rclone >/dev/null || exit 77
@@ -19,12 +19,12 @@ done
 export MC_CONFIG_DIR="$WORK/mc"
 if [ "$SCHEME" = https ]; then mkdir -p "$MC_CONFIG_DIR/certs/CAs" && cp "$CA" "$MC_CONFIG_DIR/certs/CAs/minikv.pem"; fi
 mc="mc --quiet --no-color"
-remote() { # ENDPOINT KEY SECRET: of rclone
+remote() { # ENDPOINT KEY SECRET: an rclone remote
   echo ":s3,provider=Minio,endpoint='$1',access_key_id='$2',secret_access_key='$3':"
 }
 from=$(remote "$old" "${keys[@]}") to=$(remote "$ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY")
 
-# The old store: versions, a delete marker, tags, an object in parts, a locked one.
+# The source store has versions, a delete marker, tags, a multipart object and a locked object.
 fill() {
   $mc alias set old "$old" "${keys[@]}" && $mc alias set new "$ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY" \
     && $mc mb --with-lock "old/$BUCKET" && $mc mirror "$DATA/tree" "old/$BUCKET/tree" \
@@ -45,12 +45,12 @@ for line in sys.stdin:
 
 check "MinIO has a bucket with versions, tags and locks" fill
 check "import copies it" import
-check "every version is here, with its ETag" bash -c "$(declare -f versions); mc='$mc' BUCKET='$BUCKET'; [ \$(versions old | wc -l) -gt 205 ] && diff <(versions old) <(versions new)"
-check "tags and metadata are here" bash -c "$mc tag list --json --version-id \"\$($mc ls --versions --json new/$BUCKET/five | sed -n 's/.*\"versionId\":\"\([^\"]*\)\".*/\1/p' | tail -n 1)\" new/$BUCKET/five | grep -q '\"team\":\"a\"'"
-check "the lock is here" bash -c "$mc retention info new/$BUCKET/kept | grep -qi governance"
+check "every version is imported with its ETag" bash -c "$(declare -f versions); mc='$mc' BUCKET='$BUCKET'; [ \$(versions old | wc -l) -gt 205 ] && diff <(versions old) <(versions new)"
+check "tags and metadata are imported" bash -c "$mc tag list --json --version-id \"\$($mc ls --versions --json new/$BUCKET/five | sed -n 's/.*\"versionId\":\"\([^\"]*\)\".*/\1/p' | tail -n 1)\" new/$BUCKET/five | grep -q '\"team\":\"a\"'"
+check "the lock is imported" bash -c "$mc retention info new/$BUCKET/kept | grep -qi governance"
 check "import again copies nothing" bash -c "$(declare -f import); keys=(${keys[*]}) old='$old' CA='${CA:-}'; import --json | grep -q '\"copied\":0'"
 check "mc mirror copies the newest versions" bash -c "$mc mb --with-lock new/$BUCKET-mc && $mc mirror --preserve old/$BUCKET new/$BUCKET-mc"
-check "mc diff finds none" bash -c "[ -z \"\$($mc diff old/$BUCKET new/$BUCKET-mc)\" ]"
+check "mc diff finds no difference" bash -c "[ -z \"\$($mc diff old/$BUCKET new/$BUCKET-mc)\" ]"
 check "rclone sync copies them, too" rclone sync --checksum --metadata "$from$BUCKET" "$to$BUCKET-rclone"
 check "rclone check finds no difference" rclone check "$from$BUCKET" "$to$BUCKET-rclone"
-check "replication into minikv is refused by name" refused "minikv import" $mc replicate add "old/$BUCKET" --remote-bucket "${ENDPOINT/:\/\//://$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY@}/$BUCKET-mc"
+check "replication into minikv is rejected with an error that suggests minikv import" refused "minikv import" $mc replicate add "old/$BUCKET" --remote-bucket "${ENDPOINT/:\/\//://$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY@}/$BUCKET-mc"

@@ -1,4 +1,4 @@
-"""gRPC's own client for Python: each function below is one promise; its name is printed with the outcome."""
+"""Tests minikv with the official Python gRPC client. Each function below is one check; its name is printed with the result."""
 
 import base64
 import os
@@ -36,7 +36,7 @@ def refused(call, request) -> grpc.RpcError:
         call(request, metadata=key)
     except grpc.RpcError as error:
         return error
-    raise AssertionError("it was done")
+    raise AssertionError("the call unexpectedly succeeded")
 
 
 def the_example_of_the_manual_works_as_written():

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# grpcio: gRPC's own client for Python, with the code that grpcio-tools makes of the .proto file.
+# grpcio: the official Python gRPC client, with code that grpcio-tools generates from the .proto file.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v python >/dev/null && python -c 'import grpc_tools' 2>/dev/null || exit 77

@@ -1,4 +1,4 @@
-"""A webhook: prints each body on a line of its own. Its port is written into the file that is named."""
+"""A webhook receiver that prints each request body on its own line. It writes its port to the given file."""
 
 import http.server
 import sys

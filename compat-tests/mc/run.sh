@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The MinIO client: its users are looking for a home.
+# The MinIO client, for users who are migrating from MinIO.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v mc >/dev/null && mc --version 2>/dev/null | grep -qi minio || mc --version 2>&1 | grep -q "^mc version" || exit 77
@@ -28,8 +28,8 @@ check "rm --purge is rejected" bash -c "$mc rm --force --purge m/$BUCKET/meta 2>
 check "cat" bash -c "$mc cat m/$BUCKET/files/5MiB | cmp - '$DATA/5MiB'"
 check "pipe" bash -c "$mc pipe m/$BUCKET/piped <'$DATA/5MiB' && $mc cat m/$BUCKET/piped | cmp - '$DATA/5MiB'"
 check "share download (presigned GET)" bash -c "curl -sf \"\$($mc share download --json m/$BUCKET/files/five | sed -n 's/.*\"share\":\"\([^\"]*\)\".*/\1/p' | sed 's/\\\\u0026/\&/g')\" | cmp - '$DATA/five'"
-check "diff finds none" bash -c "[ -z \"\$($mc diff '$DATA/tree' m/$BUCKET/tree)\" ]"
-watched() { # mc does not say when it has begun to listen
+check "diff finds no difference" bash -c "[ -z \"\$($mc diff '$DATA/tree' m/$BUCKET/tree)\" ]"
+watched() { # mc does not report when it has started listening
   $mc watch --json "m/$BUCKET/watched" >"$WORK/watched" 2>&1 &
   local pid=$! found=1
   for _ in $(seq 50); do
@@ -54,8 +54,8 @@ check "retention set --default" $mc retention set --default governance 30d "$loc
 check "retention info --default" bash -c "$mc retention info --default $locked | grep -i governance | grep -qi 30DAYS"
 check "cp into a locked bucket" $mc cp "$DATA/five" "$locked/five"
 check "retention info" bash -c "$mc retention info $locked/five | grep -qi governance"
-check "rm hides, and takes no version" bash -c "$mc rm $locked/five && [ \$($mc ls --versions $locked | grep -c five) -eq 2 ]"
-check "undo brings it back" bash -c "$mc undo --force $locked/five && $mc cat $locked/five | cmp - '$DATA/five'"
+check "rm hides the object without deleting a version" bash -c "$mc rm $locked/five && [ \$($mc ls --versions $locked | grep -c five) -eq 2 ]"
+check "undo restores the object" bash -c "$mc undo --force $locked/five && $mc cat $locked/five | cmp - '$DATA/five'"
 check "rm --versions is refused" refused "protected by object lock" $mc rm --versions --force "$locked/five"
 check "retention set compliance is refused" refused "protected by object lock" $mc retention set compliance 40d "$locked/five"
 check "retention set longer" $mc retention set governance 40d "$locked/five"
@@ -69,9 +69,9 @@ check "cp --retention-mode" $mc cp --retention-mode governance --retention-durat
 check "stat shows the lock" bash -c "$mc stat $locked/kept | grep -qi governance"
 check "legalhold clear again" $mc legalhold clear "$locked/kept"
 check "retention clear" $mc retention clear "$locked/kept"
-check "rb --force of a bucket that keeps nothing" $mc rb --force "$locked"
+check "rb --force of a bucket with no locked objects" $mc rb --force "$locked"
 
-# Whoever runs the server defines a webhook, and users say what it is told of.
+# The operator defines a webhook, and users choose which events it receives.
 python3 "$(dirname "$0")/receiver.py" "$WORK/port" >"$WORK/events" &
 hook=$!
 until [ -s "$WORK/port" ]; do sleep 0.1; done
@@ -82,21 +82,21 @@ check "target add" target add --url "http://127.0.0.1:$(cat "$WORK/port")/"
 check "mb for events" $mc mb "$events"
 check "event add" $mc event add "$events" "$arn" --event put,delete --suffix .txt
 check "event ls" bash -c "$mc event ls $events | grep -q '$arn.*s3:ObjectCreated:\*,s3:ObjectRemoved:\*.*.txt'"
-check "event add of what never happens is refused" refused "event put,delete" $mc event add "$events" "$arn" --event get
-check "a cp is told" bash -c "$mc cp '$DATA/five' $events/a.txt && $mc cp '$DATA/five' $events/a.bin"
-check "the webhook has heard of it" heard '"EventName":"s3:ObjectCreated:Put","Key":"[^"]*/a.txt"'
+check "event add of an unsupported event is rejected" refused "event put,delete" $mc event add "$events" "$arn" --event get
+check "cp into the bucket with events" bash -c "$mc cp '$DATA/five' $events/a.txt && $mc cp '$DATA/five' $events/a.bin"
+check "the webhook receives the event" heard '"EventName":"s3:ObjectCreated:Put","Key":"[^"]*/a.txt"'
 check "event rm" $mc event rm --force "$events"
 check "event ls is empty" bash -c "[ -z \"\$($mc event ls $events)\" ]"
 check "rb of the bucket with events" $mc rb --force "$events"
 check "target delete" target delete
 kill "$hook"
 
-# Administration. A user of MinIO is a user with an access key of its name.
+# Administration. A MinIO user maps to a user with an access key of the same name.
 user="$CLIENT-user" key="$CLIENT-key-1" policy="$CLIENT-photos"
 cat >"$WORK/policy.json" <<JSON
 {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::$BUCKET/*"]}]}
 JSON
-as_user() { # SECRET COMMAND...: mc with the alias `u` of that user
+as_user() { # SECRET COMMAND...: runs mc with the alias `u` set to that user
   local secret=$1
   shift
   $mc alias set u "$ENDPOINT" "$key_of_user" "$secret" && $mc "$@"
@@ -105,42 +105,42 @@ key_of_user=$user
 check "admin info" bash -c "$mc admin info m | grep -q 'minikv'"
 check "admin user add" $mc admin user add m "$user" first-secret
 check "admin user ls" bash -c "$mc admin user ls m | grep enabled | grep -q $user"
-check "a user without a policy may do nothing" refused "Access Denied" as_user first-secret mb "u/$BUCKET"
+check "a user without a policy has no permissions" refused "Access Denied" as_user first-secret mb "u/$BUCKET"
 check "admin policy create" $mc admin policy create m "$policy" "$WORK/policy.json"
 check "admin policy ls" bash -c "$mc admin policy ls m | grep -qx '$policy *'"
 check "admin policy info" bash -c "$mc admin policy info m $policy | grep -q s3:GetObject"
 check "admin policy attach" $mc admin policy attach m "$policy" readwrite --user "$user"
 check "admin policy attach again" $mc admin policy attach m "$policy" --user "$user"
-check "admin policy attach to nobody is refused" refused "there is no user" $mc admin policy attach m "$policy" --user nobody-here
-check "admin policy attach of none is refused" refused "there is no policy" $mc admin policy attach m none-such --user "$user"
+check "admin policy attach to an unknown user is rejected" refused "there is no user" $mc admin policy attach m "$policy" --user nobody-here
+check "admin policy attach of an unknown policy is rejected" refused "there is no policy" $mc admin policy attach m none-such --user "$user"
 check "admin user info" bash -c "$mc admin user info m $user | grep -q $policy"
 check "admin user policy" bash -c "$mc admin user policy m $user | grep -q s3:GetObject"
 check "admin policy entities" bash -c "$mc admin policy entities m --policy $policy | grep -q $user && $mc admin policy entities m --user $user | grep -q readwrite && $mc admin policy entities m | grep -q $user"
 check "the user may do what its policies allow" as_user first-secret mb "u/$BUCKET"
-check "admin of an ordinary user is refused" refused "do not allow" as_user first-secret admin user ls u
-check "admin user add gives a new secret" bash -c "$mc admin user add m $user second-secret"
+check "admin commands are denied to an ordinary user" refused "do not allow" as_user first-secret admin user ls u
+check "admin user add sets a new secret" bash -c "$mc admin user add m $user second-secret"
 check "the old secret is refused" refused "" as_user first-secret ls u
-check "the new secret is good" as_user second-secret ls u
+check "the new secret is accepted" as_user second-secret ls u
 check "admin accesskey create" $mc admin accesskey create m "$user" --access-key "$key" --secret-key key-secret-1 --expiry-duration 24h
 check "admin accesskey ls" bash -c "$mc admin accesskey ls m | grep $key | grep -q 'from now' && $mc admin accesskey ls m $user | grep -q $key"
 check "admin accesskey info" bash -c "$mc admin accesskey info m $key | grep -q $user"
 key_of_user=$key
-check "the access key is good" as_user key-secret-1 ls "u/$BUCKET"
+check "the access key is accepted" as_user key-secret-1 ls "u/$BUCKET"
 check "admin accesskey edit" $mc admin accesskey edit m "$key" --secret-key key-secret-2 --policy "$WORK/policy.json"
-check "the edited access key may do less than its user" refused "Access Denied" as_user key-secret-2 ls "u/$BUCKET"
+check "the edited access key has fewer permissions than its user" refused "Access Denied" as_user key-secret-2 ls "u/$BUCKET"
 check "admin accesskey create --name is refused" refused "does not store a name" $mc admin accesskey create m "$user" --name laptop
 check "admin accesskey disable" $mc admin accesskey disable m "$key"
 check "admin accesskey info shows that it is disabled" bash -c "$mc admin accesskey info m $key | grep -q disabled"
 check "admin accesskey enable" $mc admin accesskey enable m "$key"
 check "admin accesskey rm" $mc admin accesskey rm m "$key"
-check "admin accesskey info of none is refused" bash -c "$mc admin accesskey info m $key 2>&1 | grep -q 'no access key'"
+check "admin accesskey info of an unknown key fails" bash -c "$mc admin accesskey info m $key 2>&1 | grep -q 'no access key'"
 check "admin user svcacct" bash -c "$mc admin user svcacct add m $user --access-key $key --secret-key key-secret-3 && $mc admin user svcacct ls m $user | grep -q $key && $mc admin user svcacct info m $key | grep -q $user && $mc admin user svcacct edit m $key --secret-key key-secret-4 && $mc admin user svcacct rm m $key"
 check "quota set" $mc quota set "m/$BUCKET" --size 1KiB
 check "quota info" bash -c "$mc quota info m/$BUCKET | grep -q '1.0 KiB'"
-check "the quota holds" refused "quota" $mc cp "$DATA/over-64k" "m/$BUCKET/too-much"
+check "the quota is enforced" refused "quota" $mc cp "$DATA/over-64k" "m/$BUCKET/too-much"
 check "quota clear" $mc quota clear "m/$BUCKET"
-check "without a quota it fits" $mc cp "$DATA/over-64k" "m/$BUCKET/enough"
-check "quota of no bucket is refused" refused "does not exist" $mc quota info "m/$BUCKET-none"
+check "the upload succeeds without the quota" $mc cp "$DATA/over-64k" "m/$BUCKET/enough"
+check "quota info of an unknown bucket fails" refused "does not exist" $mc quota info "m/$BUCKET-none"
 check "admin user disable" $mc admin user disable m "$user"
 key_of_user=$user
 check "a disabled user is refused" refused "" as_user second-secret ls u
@@ -149,9 +149,9 @@ check "admin policy detach" $mc admin policy detach m "$policy" --user "$user"
 check "admin policy detach again" $mc admin policy detach m "$policy" --user "$user"
 check "admin policy rm" $mc admin policy rm m "$policy"
 check "admin user rm" $mc admin user rm m "$user"
-check "admin user info of none is refused" refused "there is no user" $mc admin user info m "$user"
-check "admin heal names what to use" refused "minikv status" $mc admin heal m
-check "admin service restart names what to use" refused "systemctl" $mc --json admin service restart m
-check "admin config names what to use" refused "minikv config show" $mc admin config get m api
-check "admin group names what to use" refused "no groups" $mc admin group ls m
+check "admin user info of an unknown user fails" refused "there is no user" $mc admin user info m "$user"
+check "admin heal suggests an alternative" refused "minikv status" $mc admin heal m
+check "admin service restart suggests an alternative" refused "systemctl" $mc --json admin service restart m
+check "admin config suggests an alternative" refused "minikv config show" $mc admin config get m api
+check "admin group suggests an alternative" refused "no groups" $mc admin group ls m
 check "rb the bucket again" $mc rb --force "m/$BUCKET"

@@ -1,4 +1,4 @@
-// minio-js's view of minikv: each entry is one promise; its name is printed with the outcome.
+// Tests minikv with minio-js. Each entry is one check; its name is printed with the result.
 const assert = require("node:assert");
 const fs = require("node:fs");
 const Minio = require("minio");
@@ -16,14 +16,14 @@ const promises = {
     await client.makeBucket(BUCKET);
     assert(await client.bucketExists(BUCKET));
   },
-  "files come back as they were": async () => {
+  "files round-trip unchanged": async () => {
     for (const name of ["empty", "five", "inline-64k", "over-64k", "5MiB", "100MiB"]) {
       await client.fPutObject(BUCKET, `files/${name}`, `${DATA}/${name}`);
       await client.fGetObject(BUCKET, `files/${name}`, `${WORK}/${name}`);
       assert(fs.readFileSync(`${WORK}/${name}`).equals(fs.readFileSync(`${DATA}/${name}`)), name);
     }
   },
-  "metadata comes back": async () => {
+  "metadata is returned": async () => {
     await client.putObject(BUCKET, "meta", "x", undefined, { colour: "blue" });
     assert.equal((await client.statObject(BUCKET, "meta")).metaData.colour, "blue");
   },
@@ -37,7 +37,7 @@ const promises = {
     const part = Buffer.concat(await all(await client.getPartialObject(BUCKET, "files/5MiB", 100, 50)));
     assert(part.equals(fs.readFileSync(`${DATA}/5MiB`).subarray(100, 150)));
   },
-  "copy on the server": async () => {
+  "server-side copy": async () => {
     await client.copyObject(BUCKET, "copied", `/${BUCKET}/files/5MiB`, new Minio.CopyConditions());
     assert.equal((await client.statObject(BUCKET, "copied")).size, 5 << 20);
   },
@@ -57,7 +57,7 @@ const promises = {
     form.append("file", new Blob(["hi"]), "a.txt");
     assert.equal((await fetch(postURL, { method: "POST", body: form })).status, 204);
   },
-  "a missing key is told": async () => {
+  "a missing key is reported": async () => {
     await assert.rejects(client.getObject(BUCKET, "no/such"), { code: "NoSuchKey" });
   },
   "the bucket can be emptied and removed": async () => {

@@ -1,4 +1,4 @@
-"""minio-py's view of minikv: each function below is one promise; its name is printed with the outcome."""
+"""Tests minikv with minio-py. Each function below is one check; its name is printed with the result."""
 
 import datetime
 import io

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# minio-py: MinIO's own library for Python.
+# minio-py: the official MinIO library for Python.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v python >/dev/null && python -c 'import minio' 2>/dev/null || exit 77

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# object_store, which Arrow, DataFusion, Polars and delta-rs read with. The promises are in ../rust/src/object_store.rs.
+# object_store, the library used by Arrow, DataFusion, Polars and delta-rs. The checks are in ../rust/src/object_store.rs.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v minikv-compat >/dev/null || exit 77

@@ -1,4 +1,4 @@
-"""Signs what Schemathesis sends, as botocore signs for AWS. Nothing goes anywhere but to the server under test."""
+"""Signs Schemathesis requests the way botocore does for AWS. Requests are sent only to the server under test."""
 
 import os
 from urllib.parse import parse_qsl, quote, unquote

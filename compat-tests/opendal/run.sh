@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# OpenDAL. The promises are in ../rust/src/opendal.rs.
+# OpenDAL. The checks are in ../rust/src/opendal.rs.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v minikv-compat >/dev/null || exit 77

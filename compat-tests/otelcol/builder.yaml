@@ -1,7 +1,7 @@
-# A collector of OpenTelemetry's own parts, and nothing else: compat-tests/traces.sh builds it.
+# A collector made only of official OpenTelemetry components. compat-tests/traces.sh builds it.
 dist:
   name: otelcol-minikv
-  description: Prints the traces that it is sent
+  description: Prints the traces that it receives
   output_path: ./out
 receivers:
   - gomod: go.opentelemetry.io/collector/receiver/otlpreceiver v0.166.0

@@ -7,7 +7,7 @@ restic version
 export RESTIC_REPOSITORY="s3:$ENDPOINT/$BUCKET/repo" RESTIC_PASSWORD=compat RESTIC_CACHE_DIR="$WORK/cache"
 [ "$SCHEME" = https ] || unset RESTIC_CACERT
 
-check "init makes the bucket" restic init
+check "init creates the bucket" restic init
 check "backup" restic backup --quiet "$DATA/tree" "$DATA/5MiB" "$DATA/100MiB"
 check "backup again" restic backup --quiet "$DATA/tree" "$DATA/five"
 check "snapshots" bash -c "[ \$(restic snapshots --json | grep -o '\"short_id\"' | wc -l) -eq 2 ]"

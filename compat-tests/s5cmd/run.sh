@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# s5cmd: many requests at once, 1000 keys in each DeleteObjects.
+# s5cmd: many concurrent requests, and 1000 keys per DeleteObjects request.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v s5cmd >/dev/null || exit 77
@@ -18,7 +18,7 @@ check "same tree" same_tree "$DATA/tree" "$WORK/tree"
 check "ls counts 200" bash -c "[ \$(s5cmd ls 's3://$BUCKET/tree/*' | wc -l) -eq 200 ]"
 check "cat" bash -c "s5cmd cat s3://$BUCKET/files/5MiB | cmp - '$DATA/5MiB'"
 check "pipe" bash -c "s5cmd pipe s3://$BUCKET/piped <'$DATA/5MiB' && s5cmd cat s3://$BUCKET/piped | cmp - '$DATA/5MiB'"
-check "copy on the server" bash -c "s5cmd cp s3://$BUCKET/files/5MiB s3://$BUCKET/copied && s5cmd cat s3://$BUCKET/copied | cmp - '$DATA/5MiB'"
+check "server-side copy" bash -c "s5cmd cp s3://$BUCKET/files/5MiB s3://$BUCKET/copied && s5cmd cat s3://$BUCKET/copied | cmp - '$DATA/5MiB'"
 check "du" s5cmd du "s3://$BUCKET/*"
 check "presign" bash -c "curl -sf \"\$(s5cmd presign s3://$BUCKET/files/five)\" | cmp - '$DATA/five'"
 check "rm all" s5cmd rm "s3://$BUCKET/*"

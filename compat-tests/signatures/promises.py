@@ -1,7 +1,7 @@
-"""Requests that botocore signs. Every one must be accepted, and do what it says.
+"""Requests signed by botocore. Each one must be accepted and have the intended effect.
 
 Keys, values and headers are drawn from pieces that signers and servers are known to encode differently. The requests are counted as
-they are sent, so that one that is repeated after a refusal is not counted as accepted: there are no retries.
+they are sent, and retries are disabled, so a request that is rejected and then repeated cannot count as accepted.
 """
 
 import http.client
@@ -27,7 +27,7 @@ PIECES = (
     + ["\\", "^", "`", "{", "}", "|", '"', "<", ">", "[", "]", "_", "-", ".", "..", "/", "//", "/./", "/../", "\t"]
     + ["ü", "u\u0308", "ß", "日本語", "п", "😀", "\u00a0", "\u200b", "\u202e", "é", "\ufb01"]
 )
-# What may stand in a header, which is ASCII.
+# Pieces that are valid in a header, which must be ASCII.
 VISIBLE = [piece for piece in PIECES if piece.isascii() and piece != "\t"]
 
 
@@ -43,7 +43,7 @@ def client(version: str):
 
 
 v4 = client("s3v4")
-v2 = client("s3")  # for URLs and forms; requests themselves it signs with Version 2, too
+v2 = client("s3")  # for URLs and forms; it also signs ordinary requests with Version 2
 
 
 def words(pieces: list[str], most: int) -> str:
@@ -51,7 +51,7 @@ def words(pieces: list[str], most: int) -> str:
 
 
 def key() -> str:
-    # A key of dots alone is a folder to http clients.
+    # HTTP clients treat a key that consists only of dots as a directory.
     return "k" + words(PIECES, 12)
 
 
@@ -91,7 +91,7 @@ def listings(s3) -> None:
 
 
 class Stream:
-    """Its length is not known, so its checksum follows in a trailer."""
+    """The length is unknown, so the checksum is sent in a trailer."""
 
     def __init__(self, body: bytes) -> None:
         self.read = io.BytesIO(body).read
@@ -115,7 +115,7 @@ def chunks(s3) -> None:
 
 
 def visit(method: str, url: str, body: bytes | None = None, headers: dict | None = None) -> bytes:
-    """Sends a URL as it stands: other libraries take `/../` out of it."""
+    """Sends a URL unmodified; other libraries remove `/../` from it."""
     connection = (http.client.HTTPSConnection if ENDPOINT.scheme == "https" else http.client.HTTPConnection)(ENDPOINT.netloc, timeout=60)
     target = url.split(ENDPOINT.netloc, 1)[1]
     connection.request(method, target, body, headers or {})
@@ -154,7 +154,7 @@ def forms(s3) -> None:
 
 
 def accepted(*ways) -> None:
-    """Does each of these in turn until their share of the requests is sent."""
+    """Runs each of these in turn until their share of the requests has been sent."""
     enough = counted["requests"] + WANTED // 4
     while counted["requests"] < enough:
         for way, s3 in ways:

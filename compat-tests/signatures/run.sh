@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# botocore's signatures: SIGNED_REQUESTS of them (600), with whatever a signature can stumble over. SIGNED_SEED chooses others.
+# Sends SIGNED_REQUESTS (default: 600) botocore-signed requests that cover signing edge cases. SIGNED_SEED selects different requests.
 set -u
 . "$(dirname "$0")/../check.sh"
 command -v python >/dev/null && python -c 'import boto3' 2>/dev/null || exit 77

@@ -1,4 +1,4 @@
-// A tus server that keeps its uploads in minikv: each entry is one promise; its name is printed with the outcome.
+// A tus server that stores its uploads in minikv. Each entry is one check; its name is printed with the result.
 const assert = require("node:assert");
 const fs = require("node:fs");
 const path = require("node:path");
@@ -29,12 +29,12 @@ const stored = async (upload) => {
 };
 
 const promises = {
-  "a small file arrives whole": async () => {
+  "a small file is uploaded intact": async () => {
     const upload = await create(5, "five");
     assert.equal(await send(upload, 0, Buffer.from("hello")), 5);
     assert.equal((await stored(upload)).toString(), "hello");
   },
-  "an upload goes on where it broke off": async () => {
+  "an interrupted upload resumes": async () => {
     const body = fs.readFileSync(`${DATA}/100MiB`).subarray(0, 21 * MIB);
     const upload = await create(body.length, "large");
     let offset = 0;
@@ -44,7 +44,7 @@ const promises = {
     }
     assert((await stored(upload)).equals(body));
   },
-  "an unfinished upload is given up": async () => {
+  "an unfinished upload is aborted": async () => {
     const upload = await create(20 * MIB, "given up");
     await send(upload, 0, Buffer.alloc(6 * MIB));
     assert.equal((await fetch(upload, { method: "DELETE", headers: tus })).status, 204);
@@ -59,7 +59,7 @@ const promises = {
 };
 
 (async () => {
-  // Modules of today's kind, which NODE_PATH does not reach.
+  // These are ES modules, for which NODE_PATH is ignored.
   const load = (name) => import(require.resolve(name));
   const { Server } = await load("@tus/server");
   const { S3Store } = await load("@tus/s3-store");

@@ -1,4 +1,4 @@
-# Everything that the chart can do, at once.
+# Enables all of the chart's features at once.
 replicas: 5
 image: { repository: registry.example.com/minikv, tag: "1", pullPolicy: Always }
 imagePullSecrets: [{ name: registry }]

@@ -11,7 +11,7 @@ import yaml
 
 Resource = dict[str, Any]
 
-# Of the Prometheus operator, not of Kubernetes.
+# Defined by the Prometheus operator, not by Kubernetes.
 WITHOUT_SCHEMA = {"ServiceMonitor"}
 ALERTS = Path(__file__).resolve().parents[2] / "docker/observability/alerts.yml"
 YEAR_SECONDS = 365 * 86400

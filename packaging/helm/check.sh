@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Renders the chart in its main forms, and checks every resource against Kubernetes' own schemas: packaging/helm/check.sh PYTHON
-# PYTHON has the packages kubernetes-validate and pyyaml.
+# Renders the chart's main configurations and validates every resource against the Kubernetes schemas: packaging/helm/check.sh PYTHON
+# PYTHON must have the kubernetes-validate and pyyaml packages.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 python=$1
@@ -8,7 +8,7 @@ chart=$here/minikv
 if ! command -v helm >/dev/null; then
   tools=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci/helm
   [ -x "$tools/bin/helm" ] || micromamba create -y -q -p "$tools" -c conda-forge kubernetes-helm >/dev/null ||
-    { echo "skipped: there is no helm here, and it could not be installed"; exit 0; }
+    { echo "skipped: helm was not found and could not be installed"; exit 0; }
   PATH=$tools/bin:$PATH
 fi
 helm lint --strict --quiet "$chart"
@@ -23,6 +23,6 @@ limit='ingress.annotations.nginx\.org/client-max-body-size=5g'
 render limited --values "$here/check-values.yaml" --set-string "$limit"
 grep -q 'nginx.org/client-max-body-size: 5g' "$rendered/limited.yaml" || { echo "an annotation did not override the chart's default" >&2; exit 1; }
 for wrong in replicas=2 storage.size=big images.tag=x ingress.enabled=true 'buckets={A}'; do
-  if helm template store "$chart" --set "$wrong" >/dev/null 2>&1; then echo "$wrong was not refused" >&2; exit 1; fi
+  if helm template store "$chart" --set "$wrong" >/dev/null 2>&1; then echo "$wrong was not rejected" >&2; exit 1; fi
 done
 echo "12 passed, 0 failed: the chart"

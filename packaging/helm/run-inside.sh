@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# A Kubernetes of one machine, and the chart in it; run by run.sh.
+# Starts a single-machine Kubernetes cluster and installs the chart in it. Run by run.sh.
 #
-#   etcd, API server, controllers, scheduler, kubelet, proxy     the real ones
+#   etcd, API server, controllers, scheduler, kubelet, proxy     the real components
 #   containerd                                                   with the image that docker/engine.sh has built
-#   names of pods and services                                   from dnsmasq, which is told what the API server knows
+#   names of pods and services                                   served by dnsmasq, using data from the API server
 set -Eeuo pipefail
 here=$(realpath "$(dirname "$0")")
 address=10.99.0.1
@@ -20,7 +20,7 @@ ended() {
   } >&2 || true
 }
 trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
-# Repeats a command for up to two minutes.
+# Retries a command for up to two minutes.
 soon() {
   local started
   started=$(now)
@@ -28,8 +28,8 @@ soon() {
 }
 run() { "$@" >"$(basename "$1").log" 2>&1 & }
 
-# The kubelet and its plugins write to places of the machine; here these are empty. It also sets how the kernel handles
-# a lack of memory, unless that is as it wants.
+# The kubelet and its plugins write to system directories, so mount empty ones over them. The kubelet also changes the kernel's
+# out-of-memory settings, unless they already have the values it expects.
 for place in /var/lib /var/log /run /etc/cni /opt; do mkdir -p "$place"; mount -t tmpfs none "$place"; done
 for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
   kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
@@ -42,7 +42,7 @@ ip addr add $address/24 dev node
 ip link set node up
 ip link set network up
 ip route add default dev node
-# Docker closed the way from pod to pod.
+# Docker blocks traffic between pods.
 iptables -P FORWARD ACCEPT
 
 mkdir -p /etc/cni/net.d disks
@@ -127,7 +127,7 @@ spec:
   nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions: [{ key: kubernetes.io/hostname, operator: In, values: [node] }] }] } }
 END
 done
-# Names as CoreDNS gives them: of services, and of the pods of a service without an address of its own.
+# The DNS names that CoreDNS would provide: for services, and for the pods of a headless service.
 names() {
   kubectl get services -A -o go-template='{{range .items}}{{if ne .spec.clusterIP "None"}}{{.spec.clusterIP}} {{.metadata.name}}.{{.metadata.namespace}}.svc.cluster.local
 {{end}}{{end}}'
@@ -160,11 +160,11 @@ AWS_ENDPOINT_URL=http://$(kubectl get service store-minikv -o go-template='{{.sp
 export AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_ENDPOINT_URL AWS_DEFAULT_REGION=us-east-1 AWS_EC2_METADATA_DISABLED=true
 head -c 3000000 /dev/urandom >file
 aws s3 cp --only-show-errors file s3://photos/file
-say "a file goes through the service into the bucket that the chart has made"
+say "a file is uploaded through the service to the bucket that the chart created"
 started=$(now)
 kubectl rollout restart statefulset/store-minikv >/dev/null
 kubectl rollout status statefulset/store-minikv --timeout 4m >/dev/null
 aws s3 cp --only-show-errors s3://photos/file back
 cmp file back
-say "all nodes are replaced one by one in $(($(now) - started)) s, and the file is there"
+say "all nodes are replaced one by one in $(($(now) - started)) s, and the file still exists"
 echo "$passed passed, 0 failed"

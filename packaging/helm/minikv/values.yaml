@@ -1,40 +1,40 @@
-# 1 node, or a cluster of 3 or 5. A store of one node can become one of three later: its data stays where it is.
+# 1 node, or a cluster of 3 or 5. A single node can later be expanded to three; its data stays in place.
 replicas: 3
 
 image:
   # Build it with docker/Dockerfile, and push it to your registry.
   repository: minikv
-  # By default the version of the chart.
+  # Defaults to the chart's version.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 rootCredentials:
-  # A Secret of yours with `access-key` and `secret-key`. Without one the first installation makes a random secret key and keeps it. Tools that
-  # only render the chart (Argo CD) would make another one each time: with them, name a Secret here.
+  # An existing Secret with `access-key` and `secret-key`. If unset, the first installation generates a random secret key and keeps it. Tools that
+  # only render the chart (Argo CD) would generate a new key each time, so set this if you use one.
   existingSecret: ""
 
 storage:
   size: 100Gi
-  # By default that of the cluster. It must be a disk on which an fsync counts.
+  # Defaults to the cluster's default storage class. The disk must honor fsync.
   className: ""
 
 tls:
-  # A Secret of type kubernetes.io/tls, for both ports. Its certificate needs the names of the service. A new one is taken without a restart.
+  # A Secret of type kubernetes.io/tls, used for both ports. Its certificate must include the service's names. A new one is loaded without a restart.
   existingSecret: ""
-  # Whether that Secret also has the CA, as `ca.crt`.
+  # Whether that Secret also contains the CA, as `ca.crt`.
   hasCa: false
 
-# Buckets that are there after the installation.
+# Buckets to create during installation.
 buckets: []
 
-# Users with buckets of their own. Others are made while the store runs: minikv user create, minikv access-key create.
+# Users with their own buckets. To add more at runtime, use minikv user create and minikv access-key create.
 users: []
 #  - accessKey: ALICESKEY
 #    secretKey: at-least-8-characters
 #    tenant: photos
 
-# More settings, as in config.example.toml.
+# Additional settings, as in config.example.toml.
 config: ""
 
 service:
@@ -50,14 +50,14 @@ ingress:
   # Added to the chart's own annotations, which remove NGINX's limit on request bodies. Yours take precedence.
   annotations: {}
 
-# hard: two nodes of the store never run on one machine. soft: only if there is no other.
+# hard: two nodes never run on the same machine. soft: they do only if no other machine is available.
 antiAffinity: hard
 
-# Lets only the nodes of this store reach port 9002.
+# Allows only this store's nodes to reach port 9002.
 networkPolicy: true
 
 metrics:
-  # For the Prometheus operator. It opens /metrics to everybody who reaches port 9001.
+  # For the Prometheus operator. Makes /metrics available to any client that can reach port 9001.
   serviceMonitor: false
   interval: 30s
 

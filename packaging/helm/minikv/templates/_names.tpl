@@ -1,4 +1,4 @@
-{{/* The release, with the chart's name unless it is in there already. */}}
+{{/* The release name, plus the chart name unless the release name already contains it. */}}
 {{- define "minikv.name" -}}
 {{- if contains "minikv" .Release.Name }}{{ .Release.Name | trunc 50 | trimSuffix "-" }}
 {{- else }}{{ printf "%s-minikv" (.Release.Name | trunc 43 | trimSuffix "-") }}{{ end }}

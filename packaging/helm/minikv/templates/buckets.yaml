@@ -21,7 +21,7 @@ spec:
       {{- end }}
       containers:
         {{- range $number, $bucket := .Values.buckets }}
-        # A bucket that is there already is left as it is.
+        # An existing bucket is left unchanged.
         - name: bucket-{{ $number }}
           image: {{ include "minikv.image" $ }}
           imagePullPolicy: {{ $.Values.image.pullPolicy }}

@@ -7,7 +7,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "minikv.labels" . | nindent 4 }}
   annotations:
-    # Whoever deletes the release keeps the disks, and needs the key for them.
+    # Deleting the release keeps the volumes, and the key is needed to use them.
     helm.sh/resource-policy: keep
 data:
   access-key: {{ index $known "access-key" | default (b64enc "admin") }}

@@ -5,7 +5,7 @@ metadata:
   name: {{ include "minikv.name" . }}
   labels: {{- include "minikv.labels" . | nindent 4 }}
 spec:
-  # Gives job="minikv", which the alerts select. The default would be the name of the service.
+  # Sets job="minikv", which the alerts select. The default would be the name of the service.
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:

@@ -8,7 +8,7 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-nodes
-  # The first start needs all of them. Updates still go one by one.
+  # The first start requires all pods. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "minikv.chosen" . | nindent 6 }}
@@ -23,7 +23,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # On SIGTERM a node hands its leaderships over and finishes its requests.
+      # On SIGTERM, a node transfers its leaderships and finishes in-flight requests.
       terminationGracePeriodSeconds: 45
       securityContext: {{- include "minikv.podRights" . | nindent 8 }}
       {{- with .Values.imagePullSecrets }}
@@ -123,7 +123,7 @@ spec:
             storage: {{ .Values.storage.size }}
 {{- if gt (int .Values.replicas) 1 }}
 ---
-# The store serves while a majority of its nodes runs.
+# The store is available while a majority of its nodes are running.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

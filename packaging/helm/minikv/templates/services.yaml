@@ -14,7 +14,7 @@ spec:
     - { name: s3, port: 9000, targetPort: s3 }
     - { name: http, port: 9001, targetPort: http }
 ---
-# Gives each node a name of its own.
+# Gives each node its own DNS name.
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,7 +24,7 @@ metadata:
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
-  # Nodes find each other before they are ready.
+  # Nodes must find each other before they are ready.
   publishNotReadyAddresses: true
   selector: {{- include "minikv.chosen" . | nindent 4 }}
   ports:
