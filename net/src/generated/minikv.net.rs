@@ -23,29 +23,30 @@ pub mod frame {
         Passed(super::Passed),
     }
 }
-/// The nodes to which the sender has a connection now. Told whenever that changes.
+/// The nodes to which the sender is currently connected. Sent on every change.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Reaches {
     #[prost(uint64, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
 }
-/// A message between two nodes that have no connection to each other. The node between them passes it on as it came.
+/// A message between two nodes that are not directly connected. The relay node forwards it
+/// unchanged.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Passed {
     #[prost(uint64, tag = "1")]
     pub from: u64,
     #[prost(uint64, tag = "2")]
     pub to: u64,
-    /// Of `peer.proto`.
+    /// A message of `peer.proto`.
     #[prost(bytes = "bytes", tag = "3")]
     pub message: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hello {
-    /// From the node that dials: which lane this is.
+    /// Set by the dialing node: the traffic class of this connection.
     #[prost(enumeration = "LaneKind", tag = "1")]
     pub lane: i32,
-    /// Differs in every run of the sender.
+    /// Changes each time the sender starts.
     #[prost(fixed64, tag = "2")]
     pub run: u64,
 }
@@ -57,7 +58,7 @@ pub struct Ping {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pong {
-    /// As in the ping.
+    /// The timestamp from the ping.
     #[prost(uint64, tag = "1")]
     pub asked_ms: u64,
     /// The sender's wall clock.
@@ -72,7 +73,7 @@ pub struct JoinRequest {
     pub zone: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub weight: u32,
-    /// The node whose place this one takes. 0: none.
+    /// The node that this one replaces, or 0 for none.
     #[prost(uint64, tag = "4")]
     pub replaces: u64,
     #[prost(string, tag = "5")]

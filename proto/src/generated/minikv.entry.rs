@@ -11,10 +11,10 @@ pub struct LogPoint {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Entry {
-    /// Set by the leader. Apply knows no other time.
+    /// Set by the leader. Apply uses no other clock.
     #[prost(uint64, tag = "1")]
     pub now_ms: u64,
-    /// Absent: proposed by the leader itself.
+    /// Absent if the leader itself proposed the entry.
     #[prost(message, optional, tag = "2")]
     pub command: ::core::option::Option<Command>,
     /// Bytes after this message.
@@ -151,17 +151,17 @@ pub struct Command {
     pub session: u64,
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
-    /// Every lower sequence is closed: the gateway will not ask for its result again.
+    /// All lower sequences are closed: the gateway will not request their results again.
     #[prost(uint64, tag = "3")]
     pub lowest: u64,
 }
 /// The first entry of a group.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FormGroup {
-    /// Nodes that keep its chunks.
+    /// The nodes that store its chunks.
     #[prost(uint64, repeated, tag = "1")]
     pub members: ::prost::alloc::vec::Vec<u64>,
-    /// The vshards it owns.
+    /// The shards that it owns.
     #[prost(uint32, repeated, tag = "2")]
     pub vshards: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint64, tag = "3")]
@@ -175,20 +175,21 @@ pub struct RaiseIncarnation {
     #[prost(uint32, tag = "1")]
     pub incarnation: u32,
 }
-/// Nodes are lost for good, and with them the majority of this group (`cluster recover --lost`). The first entry after that. Raises the
-/// group's incarnation, too.
+/// The first entry after the group has permanently lost its majority (`cluster recover --lost`).
+/// Also raises the group's incarnation.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GiveUpNodes {
-    /// The members that are left. They keep their copies.
+    /// The surviving members. They keep their copies.
     #[prost(uint64, repeated, tag = "1")]
     pub members: ::prost::alloc::vec::Vec<u64>,
-    /// In group 0: the nodes of the cluster that are left. All others are gone.
+    /// In group 0: the surviving nodes of the cluster. All others are removed.
     #[prost(uint64, repeated, tag = "2")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
-    /// In group 0: the lowest id for new nodes. The lost ones may have given out ids that nobody here has heard of.
+    /// In group 0: the lowest ID for new nodes. The lost nodes may have assigned IDs that no survivor
+    /// knows.
     #[prost(uint64, tag = "3")]
     pub next_node: u64,
-    /// In group 0: the groups that gave up members, and the nodes on which they lie from now on.
+    /// In group 0: the groups that dropped members, and the nodes that now host them.
     #[prost(message, repeated, tag = "4")]
     pub groups: ::prost::alloc::vec::Vec<LeftOn>,
 }
@@ -211,20 +212,20 @@ pub struct EndSessions {
     #[prost(uint64, repeated, tag = "1")]
     pub sessions: ::prost::alloc::vec::Vec<u64>,
 }
-/// A key, and the epochs that its command was planned with.
+/// A key, and the epochs with which its command was planned.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Target {
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// Epoch of the bucket's facts.
+    /// Epoch of the bucket state.
     #[prost(uint64, tag = "3")]
     pub epoch: u64,
-    /// Epoch of the vshard in the map.
+    /// Epoch of the shard in the shard map.
     #[prost(uint64, tag = "4")]
     pub vshard_epoch: u64,
-    /// Who requested the write, in the gateway's encoding. It is copied to the change feed. Needs cluster version 7.
+    /// The requester, in the gateway's encoding. Copied to the change feed. Needs cluster version 7.
     #[prost(bytes = "bytes", tag = "5")]
     pub origin: ::prost::bytes::Bytes,
 }
@@ -258,10 +259,10 @@ pub struct NewVersion {
     pub meta: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "4")]
     pub tags: ::prost::bytes::Bytes,
-    /// As the client asked. Apply adds the bucket's default retention.
+    /// As requested by the client. Apply adds the bucket's default retention.
     #[prost(message, optional, tag = "5")]
     pub lock: ::core::option::Option<super::row::Lock>,
-    /// Time to live in milliseconds. 0: it stays for ever. Parts have none. Needs cluster version 5.
+    /// TTL in milliseconds, or 0 for no expiry. Parts have no TTL. Needs cluster version 5.
     #[prost(uint64, tag = "6")]
     pub ttl_ms: u64,
 }
@@ -284,7 +285,8 @@ pub struct Copies {
     pub count: u32,
     #[prost(uint64, repeated, tag = "3")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
-    /// In the same order: the life of each node when it did, see `Member.since_index`. A node without one does not count.
+    /// In the same order: each node's life at the time of the fsync (see `Member.since_index`). A node
+    /// without one does not count.
     #[prost(uint64, repeated, tag = "4")]
     pub lives: ::prost::alloc::vec::Vec<u64>,
 }
@@ -302,7 +304,7 @@ pub struct Staged {
     #[prost(message, repeated, tag = "5")]
     pub copies: ::prost::alloc::vec::Vec<Copies>,
 }
-/// Without a kind: empty.
+/// Empty content if no kind is set.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NewContent {
     #[prost(oneof = "new_content::Kind", tags = "1, 2")]
@@ -318,7 +320,7 @@ pub mod new_content {
         Staged(super::Staged),
     }
 }
-/// A new version. With a staged content it is a claim.
+/// A new version. With staged content, this is a claim.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Put {
     #[prost(message, optional, tag = "1")]
@@ -334,14 +336,14 @@ pub struct Put {
 pub struct OpenStage {
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
-    /// Checked early as a hint. The claim decides.
+    /// Checked early as a hint. The check at claim time is authoritative.
     #[prost(message, optional, tag = "2")]
     pub conditions: ::core::option::Option<Conditions>,
     #[prost(bytes = "bytes", tag = "3")]
     pub principal: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "4")]
     pub reserve: u64,
-    /// 16 bytes: for a part of this upload.
+    /// The upload ID (16 bytes), if the stage is for a part.
     #[prost(bytes = "bytes", tag = "5")]
     pub upload: ::prost::bytes::Bytes,
 }
@@ -378,10 +380,10 @@ pub struct Delete {
 pub struct DeleteVersion {
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
-    /// Of the named version.
+    /// Conditions on the specified version.
     #[prost(message, optional, tag = "2")]
     pub conditions: ::core::option::Option<Conditions>,
-    /// Also a version that a retention of mode GOVERNANCE protects.
+    /// Allows deleting a version protected by a GOVERNANCE retention.
     #[prost(bool, tag = "5")]
     pub bypass_governance: bool,
     #[prost(oneof = "delete_version::Version", tags = "3, 4")]
@@ -397,7 +399,7 @@ pub mod delete_version {
         Seq(u64),
     }
 }
-/// Makes a new version of a key from another version in the same vshard. They share their bytes.
+/// Creates a new version of a key from another version in the same shard. The two share their data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Copy {
     #[prost(message, optional, tag = "1")]
@@ -412,27 +414,27 @@ pub struct Copy {
     pub source_epoch: u64,
     #[prost(bytes = "bytes", tag = "6")]
     pub source_key: ::prost::bytes::Bytes,
-    /// The very version that was read when this was planned.
+    /// The exact version that was read when the copy was planned.
     #[prost(uint64, tag = "7")]
     pub source_seq: u64,
 }
-/// Replaces the tags of a version, which stays the same version.
+/// Replaces the tags of a version without creating a new version.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetTags {
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
     #[prost(bytes = "bytes", tag = "4")]
     pub tags: ::prost::bytes::Bytes,
-    /// Refused unless the version has these tags now. Needs cluster version 4.
+    /// Rejected unless the version currently has these tags. Needs cluster version 4.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub replaces: ::core::option::Option<::prost::bytes::Bytes>,
-    /// Absent: the newest version.
+    /// If absent, the latest version.
     #[prost(oneof = "set_tags::Version", tags = "2, 3")]
     pub version: ::core::option::Option<set_tags::Version>,
 }
 /// Nested message and enum types in `SetTags`.
 pub mod set_tags {
-    /// Absent: the newest version.
+    /// If absent, the latest version.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Version {
         #[prost(bool, tag = "2")]
@@ -449,15 +451,15 @@ pub struct Retention {
     #[prost(uint64, tag = "2")]
     pub until_ms: u64,
 }
-/// Changes the lock of a version, which stays the same version.
+/// Changes the lock of a version without creating a new version.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLock {
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
-    /// A retention of mode GOVERNANCE may be shortened, changed or removed.
+    /// Allows shortening, changing or removing a GOVERNANCE retention.
     #[prost(bool, tag = "6")]
     pub bypass_governance: bool,
-    /// Absent: the newest version.
+    /// If absent, the latest version.
     #[prost(oneof = "set_lock::Version", tags = "2, 3")]
     pub version: ::core::option::Option<set_lock::Version>,
     #[prost(oneof = "set_lock::Change", tags = "4, 5")]
@@ -465,7 +467,7 @@ pub struct SetLock {
 }
 /// Nested message and enum types in `SetLock`.
 pub mod set_lock {
-    /// Absent: the newest version.
+    /// If absent, the latest version.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Version {
         #[prost(bool, tag = "2")]
@@ -487,7 +489,7 @@ pub struct CreateUpload {
     pub target: ::core::option::Option<Target>,
     #[prost(bytes = "bytes", tag = "2")]
     pub meta: ::prost::bytes::Bytes,
-    /// For the version that Complete makes.
+    /// Applied to the version that Complete creates.
     #[prost(message, optional, tag = "3")]
     pub lock: ::core::option::Option<super::row::Lock>,
 }
@@ -534,7 +536,7 @@ pub struct UploadAt {
     #[prost(bytes = "bytes", tag = "2")]
     pub upload: ::prost::bytes::Bytes,
 }
-/// Aborts those of these uploads that were created before this time.
+/// Aborts each listed upload that was created before this time.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExpireUploads {
     #[prost(message, repeated, tag = "1")]
@@ -556,8 +558,8 @@ pub struct Release {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AdvanceFree {}
-/// Removes what is due by a bucket's lifecycle rules. The leader of the group proposes it and names what it saw. If something
-/// else is there when this is applied, nothing happens.
+/// Removes something that is due under a bucket's lifecycle rules. The group's leader proposes it
+/// and records what it saw. If the state differs at apply time, the entry has no effect.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Expire {
     #[prost(message, optional, tag = "1")]
@@ -565,7 +567,8 @@ pub struct Expire {
     /// CRC64NVME of the version's tags as the leader saw them.
     #[prost(fixed64, tag = "6")]
     pub tags_crc64: u64,
-    /// For a noncurrent version: at least so many versions with content must lie between it and the newest.
+    /// For a noncurrent version: the minimum number of versions with content between it and the
+    /// latest.
     #[prost(uint32, tag = "7")]
     pub newer: u32,
     #[prost(oneof = "expire::What", tags = "2, 3, 4, 5")]
@@ -575,31 +578,32 @@ pub struct Expire {
 pub mod expire {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum What {
-        /// Sequence of the newest version, which is no delete marker. Acts as a delete of the key.
+        /// Sequence of the latest version, which is not a delete marker. Acts as a delete of the key.
         #[prost(uint64, tag = "2")]
         Newest(u64),
-        /// Sequence of a version that is not the newest. Removed for good.
+        /// Sequence of a noncurrent version, which is removed permanently.
         #[prost(uint64, tag = "3")]
         Noncurrent(u64),
-        /// Sequence of a delete marker that is the only version. Removed for good.
+        /// Sequence of a delete marker that is the only version. It is removed permanently.
         #[prost(uint64, tag = "4")]
         LoneMarker(u64),
-        /// An open upload, 16 bytes. Aborted.
+        /// An open upload (16 bytes), which is aborted.
         #[prost(bytes, tag = "5")]
         Upload(::prost::bytes::Bytes),
     }
 }
-/// From now on a data group keeps what happens to its keys. If it already does, only these settings change.
+/// Enables the change feed of a data group. If it is already enabled, only updates these settings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeepChanges {
-    /// At least so many changes are kept.
+    /// The minimum number of changes to retain.
     #[prost(uint64, tag = "1")]
     pub limit: u64,
     /// Sets `Feed.records_uncovered`. False leaves it as it is. Needs cluster version 6.
     #[prost(bool, tag = "2")]
     pub record_uncovered: bool,
 }
-/// Gives the newest version of a key another time to live, counted anew. It stays the same version.
+/// Sets a new TTL on the latest version of a key and restarts its countdown, without creating a new
+/// version.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Renew {
     #[prost(message, optional, tag = "1")]
@@ -609,12 +613,12 @@ pub struct Renew {
     /// The newest version must be this one.
     #[prost(uint64, optional, tag = "3")]
     pub seq: ::core::option::Option<u64>,
-    /// 0: it stays for ever from now on.
+    /// 0 removes the TTL.
     #[prost(uint64, tag = "4")]
     pub ttl_ms: u64,
 }
-/// Removes the keys of these timers, as deletes do. The leader of the group has seen their time pass. Of a timer that is gone
-/// nothing happens: the key was renewed or written since.
+/// Deletes the keys of these timers, which the group's leader has seen expire. A timer that no
+/// longer exists is ignored, because its key has been renewed or written since.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TimeOut {
     #[prost(message, repeated, tag = "1")]
@@ -668,10 +672,10 @@ pub struct TxnPart {
     pub checks: ::prost::alloc::vec::Vec<Check>,
     #[prost(message, repeated, tag = "2")]
     pub writes: ::prost::alloc::vec::Vec<Write>,
-    /// DeleteBucket: ends the bucket's facts in a data group, its name in group 0.
+    /// DeleteBucket: closes the bucket state in a data group, and removes the name in group 0.
     #[prost(uint64, tag = "3")]
     pub close_bucket: u64,
-    /// Open uploads do not hold the bucket: they end with it. Without this, one of them keeps it.
+    /// Open uploads are aborted with the bucket. If unset, any open upload blocks the deletion.
     #[prost(bool, tag = "4")]
     pub close_with_uploads: bool,
 }
@@ -681,7 +685,8 @@ pub struct Transact {
     #[prost(message, optional, tag = "1")]
     pub part: ::core::option::Option<TxnPart>,
 }
-/// Begins a transaction with its record in the coordinator's group. The session and sequence of this command are its name.
+/// Begins a transaction by creating its record in the coordinator's group. This command's session
+/// and sequence identify it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Pending {
     #[prost(message, optional, tag = "1")]
@@ -706,13 +711,13 @@ pub struct Commit {
     #[prost(message, optional, tag = "1")]
     pub txn: ::core::option::Option<super::row::TxnName>,
 }
-/// Decides to abort, in the coordinator's group. Anybody may propose it.
+/// Decides to abort, in the coordinator's group. Any node may propose it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Aborted {
     #[prost(message, optional, tag = "1")]
     pub txn: ::core::option::Option<super::row::TxnRef>,
 }
-/// Brings the decision to a participant.
+/// Delivers the decision to a participant.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Finish {
     #[prost(message, optional, tag = "1")]
@@ -724,7 +729,7 @@ pub struct Finish {
 pub struct DropTxn {
     #[prost(message, optional, tag = "1")]
     pub txn: ::core::option::Option<super::row::TxnName>,
-    /// Participants that have the decision.
+    /// Participants that have received the decision.
     #[prost(uint32, repeated, tag = "2")]
     pub confirmed: ::prost::alloc::vec::Vec<u32>,
 }
@@ -737,10 +742,10 @@ pub struct Learner {
 pub struct Admit {
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// The member it replaces; 0: none.
+    /// The member that it replaces, or 0 for none.
     #[prost(uint64, tag = "2")]
     pub retire: u64,
-    /// It has everything that the state referred to at this index.
+    /// The node has all data that the state referred to at this index.
     #[prost(uint64, tag = "3")]
     pub confirmed_index: u64,
 }
@@ -749,7 +754,8 @@ pub struct Admit {
 pub struct Retired {
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// The leader's term when it saw that. In another term nothing happens. 0: in any.
+    /// The leader's term when it observed this. The entry has no effect in another term. 0 matches any
+    /// term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
@@ -762,7 +768,7 @@ pub struct CancelAdmit {
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
-/// A member has a missing copy now.
+/// A member has obtained a missing copy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShortDone {
     #[prost(message, optional, tag = "1")]
@@ -771,14 +777,15 @@ pub struct ShortDone {
     pub first: u32,
     #[prost(uint64, tag = "3")]
     pub node: u64,
-    /// It has none, because it is no member any more. If it still is one, nothing happens.
+    /// The node needs no copy because it is no longer a member. No effect if it still is one.
     #[prost(bool, tag = "4")]
     pub gone: bool,
-    /// `Member.since_index` as the node knows it, unless it is gone. A report from before it left and came back does not count.
+    /// `Member.since_index` as known to the node, unless `gone` is set. A report from before it left
+    /// and rejoined is ignored.
     #[prost(uint64, tag = "5")]
     pub since_index: u64,
 }
-/// The owner of room under a limit.
+/// The tenant or bucket to which a quota applies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccountName {
     #[prost(oneof = "account_name::Owner", tags = "1, 2")]
@@ -794,7 +801,8 @@ pub mod account_name {
         Bucket(u64),
     }
 }
-/// A deal begins: until the share of this epoch comes, this group takes nothing for the account. Answers what it uses.
+/// Starts a quota allocation. The group charges nothing to the account until its share for this
+/// epoch arrives. Returns the current usage.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLimited {
     #[prost(message, optional, tag = "1")]
@@ -802,14 +810,15 @@ pub struct SetLimited {
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
 }
-/// In group 0, after all data groups answered SetLimited: the limit, and the share of each group. The first one of an epoch wins.
+/// In group 0, after all data groups have responded to SetLimited: the limit and each group's share.
+/// The first entry of an epoch wins.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Deal {
     #[prost(message, optional, tag = "1")]
     pub account: ::core::option::Option<AccountName>,
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
-    /// The epoch of the row that it was planned with. Another one: the deal is void.
+    /// The row's epoch when the allocation was planned. If it has changed, the allocation is void.
     #[prost(uint64, tag = "3")]
     pub after: u64,
     /// Absent: no limit.
@@ -817,16 +826,16 @@ pub struct Deal {
     pub bytes: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "5")]
     pub objects: ::core::option::Option<u64>,
-    /// What all groups answered, together.
+    /// The total usage that the groups reported.
     #[prost(uint64, tag = "6")]
     pub used_bytes: u64,
     #[prost(uint64, tag = "7")]
     pub used_objects: u64,
-    /// Ascending by group. Empty: more is in use than the limit allows.
+    /// Sorted by group. Empty if usage exceeds the limit.
     #[prost(message, repeated, tag = "8")]
     pub shares: ::prost::alloc::vec::Vec<super::row::GroupShare>,
 }
-/// Brings a group its share. It counts once, and only in its epoch.
+/// Delivers a group's share. It is applied once, and only in its epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Credit {
     #[prost(message, optional, tag = "1")]
@@ -880,7 +889,7 @@ pub struct FoundCluster {
     pub root: ::core::option::Option<super::row::Credential>,
     #[prost(message, optional, tag = "6")]
     pub first_node: ::core::option::Option<super::row::Node>,
-    /// The other nodes that the cluster begins with, ascending by id.
+    /// The other initial nodes of the cluster, sorted by ID.
     #[prost(message, repeated, tag = "7")]
     pub other_nodes: ::prost::alloc::vec::Vec<super::row::Node>,
 }
@@ -916,7 +925,7 @@ pub struct ChangeBucket {
     /// Enables object lock. Versioning must be enabled.
     #[prost(bool, tag = "6")]
     pub lock: bool,
-    /// Of mode NONE: removes the default.
+    /// Mode NONE removes the default.
     #[prost(message, optional, tag = "7")]
     pub retention: ::core::option::Option<super::row::DefaultRetention>,
 }
@@ -934,11 +943,12 @@ pub struct FactsConfirmed {
 pub struct PutTenant {
     #[prost(message, optional, tag = "1")]
     pub tenant: ::core::option::Option<super::row::DirectoryTenant>,
-    /// Cluster version 3. Only id and revision of `tenant` count then.
+    /// Needs cluster version 3. If set, only the ID and revision of `tenant` are used.
     #[prost(message, optional, tag = "2")]
     pub delete: ::core::option::Option<DeleteTenant>,
 }
-/// The planner has seen no bucket and no user of the tenant. Both numbers say that there is none since.
+/// The planner saw no bucket and no user of the tenant. The two numbers prove that none has been
+/// created since.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteTenant {
     /// The identity revision.
@@ -957,7 +967,8 @@ pub struct PutOpaque {
     /// Absent: delete.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// The revision that was read. 0: there was no row. Of table 3 (identity): the identity revision that was read.
+    /// The revision that was read, or 0 if there was no row. For table 3 (identity), the identity
+    /// revision that was read.
     #[prost(uint64, tag = "4")]
     pub revision: u64,
 }
@@ -968,7 +979,8 @@ pub struct PutCredential {
     /// Absent: delete.
     #[prost(message, optional, tag = "2")]
     pub credential: ::core::option::Option<super::row::Credential>,
-    /// The identity revision that was read. Absent: whatever is there is replaced (before cluster version 3).
+    /// The identity revision that was read. If absent (before cluster version 3), the write is
+    /// unconditional.
     #[prost(uint64, optional, tag = "3")]
     pub identity: ::core::option::Option<u64>,
 }
@@ -977,8 +989,9 @@ pub struct PutNode {
     #[prost(message, optional, tag = "1")]
     pub node: ::core::option::Option<super::row::Node>,
 }
-/// Makes a disk a node of the cluster, or changes what is known of it. Asked twice, it is still one node. Of `node`, only id (0: the
-/// one that this disk has, or the next free one), address, zone, weight, `join` and `seat` (a removed node) are used.
+/// Adds a disk to the cluster as a node, or updates its record. Idempotent. The only fields of
+/// `node` that are used are id (0 for the one that this disk has, or the next free one), address,
+/// zone, weight, `join` and `seat` (a removed node).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinNode {
     #[prost(message, optional, tag = "1")]
@@ -993,7 +1006,7 @@ pub struct SetNodeState {
     pub revision: u64,
     #[prost(enumeration = "super::row::NodeState", tag = "3")]
     pub state: i32,
-    /// Even if groups are placed on it, or it was not drained.
+    /// Applies even if groups are placed on the node or it has not been drained.
     #[prost(bool, tag = "4")]
     pub forced: bool,
 }
@@ -1060,10 +1073,10 @@ pub mod done {
         Session(u64),
         #[prost(message, tag = "9")]
         Bucket(super::super::row::DirectoryBucket),
-        /// A step of longer work is done. True: more is left.
+        /// One step of a longer task is done. True if more remains.
         #[prost(bool, tag = "10")]
         More(bool),
-        /// What the record of a transaction says now.
+        /// The current state in the transaction's record.
         #[prost(enumeration = "super::super::row::TxnState", tag = "11")]
         Txn(i32),
         #[prost(message, tag = "12")]
@@ -1089,7 +1102,7 @@ pub struct Written {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Deleted {
-    /// Version id of the delete marker that was made.
+    /// Version ID of the delete marker that was created.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub marker: ::core::option::Option<::prost::bytes::Bytes>,
     /// That marker is the null version.
@@ -1154,7 +1167,7 @@ pub mod refused {
         /// The transaction was aborted.
         #[prost(message, tag = "13")]
         Aborted(super::Nothing),
-        /// This build does not do it, or the entry makes no sense. The text says what.
+        /// The entry is invalid or unsupported by this build. The text gives details.
         #[prost(string, tag = "14")]
         Unsupported(::prost::alloc::string::String),
         #[prost(message, tag = "15")]
@@ -1167,7 +1180,7 @@ pub mod refused {
         LockNeedsVersions(super::Nothing),
     }
 }
-/// The account, and the room that the entry would take from it.
+/// The account, and the quota that the entry would consume.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NeedsAllowance {
     #[prost(message, optional, tag = "1")]
@@ -1188,17 +1201,17 @@ pub mod try_again {
     pub enum Why {
         #[prost(message, tag = "1")]
         StalePlacement(super::Nothing),
-        /// The epoch of the facts in this group.
+        /// The epoch of the bucket state in this group.
         #[prost(uint64, tag = "2")]
         StaleEpoch(u64),
-        /// The bucket whose facts this group lacks.
+        /// The bucket whose state this group lacks.
         #[prost(uint64, tag = "3")]
         FactsBehind(u64),
         #[prost(message, tag = "4")]
         NeedsAllowance(super::NeedsAllowance),
         #[prost(message, tag = "5")]
         Blocked(super::super::row::TxnRef),
-        /// The epoch of the vshard in this group. 0: it is not here.
+        /// The epoch of the shard in this group, or 0 if the group does not have it.
         #[prost(uint64, tag = "6")]
         Moved(u64),
         #[prost(message, tag = "7")]
@@ -1206,10 +1219,10 @@ pub mod try_again {
         /// A part was added after Complete was planned.
         #[prost(message, tag = "8")]
         PartsChanged(super::Nothing),
-        /// The source of a copy is another version by now.
+        /// The source of a copy has been replaced by another version.
         #[prost(message, tag = "9")]
         SourceChanged(super::Nothing),
-        /// Too early: a record whose sequence is still open, or a full session.
+        /// Too early: the record's sequence is still open, or the session is full.
         #[prost(message, tag = "10")]
         NotYet(super::Nothing),
     }

@@ -9,7 +9,7 @@ pub struct Message {
     pub from: u64,
     #[prost(uint64, tag = "3")]
     pub boot: u64,
-    /// Identifies a request among those of the same boot. The reply repeats both.
+    /// Identifies a request within a boot. The reply echoes both.
     #[prost(uint64, tag = "4")]
     pub number: u64,
     #[prost(uint64, tag = "5")]
@@ -31,7 +31,7 @@ pub mod message {
 pub struct Ask {
     #[prost(uint32, tag = "1")]
     pub group: u32,
-    /// How long the sender still waits for the answer, in milliseconds. 0: it does not say.
+    /// How much longer the sender will wait for the response, in milliseconds. 0 if unspecified.
     #[prost(uint64, tag = "15")]
     pub within_ms: u64,
     #[prost(
@@ -212,7 +212,7 @@ pub struct RaftVote {
 pub struct LogEntry {
     #[prost(message, optional, tag = "1")]
     pub id: ::core::option::Option<LogId>,
-    /// As it is in the log.
+    /// Encoded as in the log.
     #[prost(bytes = "bytes", tag = "2")]
     pub data: ::prost::bytes::Bytes,
     /// Length of the inline payload, which is at the end of `data`.
@@ -229,7 +229,7 @@ pub struct Append {
     pub entries: ::prost::alloc::vec::Vec<LogEntry>,
     #[prost(message, optional, tag = "4")]
     pub committed: ::core::option::Option<LogId>,
-    /// How long fsyncs take on a majority of the members. Election timeouts follow them.
+    /// The fsync latency on a majority of the members. Election timeouts adapt to it.
     #[prost(uint32, tag = "5")]
     pub fsync_ms: u32,
     /// The receiver has acknowledged `previous` to this leader. If it lacks that entry, its log is damaged.
@@ -244,7 +244,7 @@ pub struct Appended {
     pub upto: ::core::option::Option<LogId>,
     #[prost(message, optional, tag = "3")]
     pub vote: ::core::option::Option<RaftVote>,
-    /// How long fsyncs take on the receiver.
+    /// The receiver's fsync latency.
     #[prost(uint32, tag = "4")]
     pub fsync_ms: u32,
     /// The receiver's disk is below the soft mark.
@@ -318,7 +318,7 @@ pub struct Voted {
     pub last: ::core::option::Option<LogId>,
     #[prost(bool, tag = "3")]
     pub granted: bool,
-    /// How long fsyncs take on the receiver.
+    /// The receiver's fsync latency.
     #[prost(uint32, tag = "4")]
     pub fsync_ms: u32,
 }
@@ -335,13 +335,13 @@ pub struct Transfer {
 pub struct Transferred {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Propose {
-    /// As it would be in the log. The leader sets its own time.
+    /// Encoded as in the log. The leader sets the timestamp.
     #[prost(bytes = "bytes", tag = "1")]
     pub entry: ::prost::bytes::Bytes,
-    /// It frees room, or is needed for that. Taken even if the disk is nearly full.
+    /// The entry frees space or is needed to do so. It is accepted even if the disk is nearly full.
     #[prost(bool, tag = "2")]
     pub releasing: bool,
-    /// The run of the receiver that it is for, by its boot number. Any other run refuses it.
+    /// The boot number of the intended receiver. Any other boot rejects the request.
     #[prost(uint64, tag = "3")]
     pub to_boot: u64,
 }
@@ -359,13 +359,13 @@ pub mod proposed {
     pub enum Outcome {
         #[prost(message, tag = "1")]
         Answer(super::super::entry::Answer),
-        /// It was certainly not proposed. The text says why.
+        /// Definitely not proposed. The text gives the reason.
         #[prost(string, tag = "2")]
         Refused(::prost::alloc::string::String),
-        /// It may be committed or not. The text says why.
+        /// May or may not be committed. The text gives the reason.
         #[prost(string, tag = "3")]
         Unknown(::prost::alloc::string::String),
-        /// The disk is full. The text says more.
+        /// The disk is full. The text gives details.
         #[prost(string, tag = "4")]
         NoRoom(::prost::alloc::string::String),
     }
@@ -400,7 +400,7 @@ pub struct FrameName {
     #[prost(uint32, tag = "4")]
     pub frame: u32,
 }
-/// Stores a frame of an open stage. Asked twice, it is stored once.
+/// Stores a frame of an open stage. Idempotent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoreFrame {
     #[prost(message, optional, tag = "1")]
@@ -415,8 +415,8 @@ pub struct StoreFrame {
 pub struct FrameStored {
     #[prost(enumeration = "frame_stored::Outcome", tag = "1")]
     pub outcome: i32,
-    /// With STORED: the life of this member, which is `Member.since_index` in its state before it looked for the frame. 0: its
-    /// state does not list it.
+    /// With STORED: this member's life, which is `Member.since_index` in its state before it looked up
+    /// the frame. 0 if its state does not list it.
     #[prost(uint64, tag = "2")]
     pub life: u64,
 }
@@ -438,9 +438,9 @@ pub mod frame_stored {
         Unknown = 0,
         /// It is durable here.
         Stored = 1,
-        /// Not stored: the stage is not open, or ended meanwhile.
+        /// Not stored: the stage is not open, or has ended in the meantime.
         Closed = 2,
-        /// This node has other bytes under this name.
+        /// This node has different data under this name.
         OtherBytes = 3,
         /// The disk is full.
         NoRoom = 4,
@@ -481,13 +481,14 @@ pub struct FetchFrame {
 pub struct FetchPayload {
     #[prost(message, optional, tag = "1")]
     pub piece: ::core::option::Option<super::row::Payload>,
-    /// The whole payload, with the pieces of other contents. Then `piece` gives its entry and length, and its checksum is not used.
+    /// Fetch the whole payload, including pieces of other contents. `piece` then gives only its entry
+    /// and length, and its checksum is ignored.
     #[prost(bool, tag = "2")]
     pub whole: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fetched {
-    /// Absent: this node does not have them, or they are damaged.
+    /// Absent if this node does not have the data or it is corrupt.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub bytes: ::core::option::Option<::prost::bytes::Bytes>,
     /// CRC64NVME of the bytes.
@@ -497,54 +498,56 @@ pub struct Fetched {
 /// Keeps stages from being abandoned and chunks from being released, for a gateway on another node.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Touch {
-    /// Bytes came for these since the last `Touch`.
+    /// Stages that have received data since the last `Touch`.
     #[prost(message, repeated, tag = "1")]
     pub stages: ::prost::alloc::vec::Vec<super::row::StageName>,
-    /// Chunks of these are being read.
+    /// Stages whose chunks are being read.
     #[prost(message, repeated, tag = "2")]
     pub pins: ::prost::alloc::vec::Vec<super::row::StageName>,
-    /// How long the pins hold unless they are repeated.
+    /// How long the pins last unless they are renewed.
     #[prost(uint64, tag = "3")]
     pub believe_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Touched {
-    /// The leader, as far as the sender knows: what it does not hear may be abandoned or released. 0: unknown.
+    /// The leader, as far as the sender knows, or 0 if unknown. Stages and pins that are not reported
+    /// to it may be abandoned or released.
     #[prost(uint64, tag = "1")]
     pub leader: u64,
     /// The leader's term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
-/// The sender's boot. Asks the receiver to record it.
+/// Asks the receiver to record the sender's boot.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Boot {
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub nonce: ::prost::bytes::Bytes,
-    /// The newest boot of every node that the sender knows of.
+    /// The latest boot of every node known to the sender.
     #[prost(message, repeated, tag = "3")]
     pub table: ::prost::alloc::vec::Vec<KnownBoot>,
     /// An earlier boot of the sender, from its own disk: the one that the receiver named in `instead`.
     #[prost(message, optional, tag = "4")]
     pub after: ::core::option::Option<KnownBoot>,
-    /// Where the nodes are reached that the sender knows of, itself included.
+    /// The addresses of the nodes known to the sender, including itself.
     #[prost(message, repeated, tag = "5")]
     pub addresses: ::prost::alloc::vec::Vec<KnownAddress>,
     #[prost(message, optional, tag = "6")]
     pub recovered: ::core::option::Option<Recovered>,
 }
-/// The cluster lost its majority, and an operator let some nodes go on without the others.
+/// The cluster lost its majority, and an operator let some nodes continue without the others.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Recovered {
-    /// The cluster's incarnation: how often that has happened. The highest one counts.
+    /// The cluster's incarnation, which counts these recoveries. The highest one wins.
     #[prost(uint64, tag = "1")]
     pub incarnation: u64,
-    /// The nodes that went on.
+    /// The surviving nodes.
     #[prost(uint64, repeated, tag = "2")]
     pub survivors: ::prost::alloc::vec::Vec<u64>,
-    /// Of all other nodes, those with an id from here on joined later. Those below are refused for ever.
+    /// Other nodes with this ID or higher joined later. Those with a lower ID are rejected
+    /// permanently.
     #[prost(uint64, tag = "3")]
     pub next_node: u64,
 }
@@ -561,7 +564,7 @@ pub struct KnownBoot {
 pub struct KnownAddress {
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// The boot in which the node had this address. 0: it was named by somebody else.
+    /// The boot in which the node had this address. 0 if the address came from another source.
     #[prost(uint64, tag = "2")]
     pub boot: u64,
     /// HOST:PORT
@@ -575,25 +578,27 @@ pub struct Booted {
     pub number: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub nonce: ::prost::bytes::Bytes,
-    /// Absent: the sender's boot is recorded durably. Otherwise this one is recorded, and the sender must show with `after` that it
-    /// came later. If it cannot, it has another disk than the one of that boot.
+    /// Absent if the sender's boot is durably recorded. Otherwise this is the recorded boot, and the
+    /// sender must prove with `after` that its own came later. If it cannot, its disk is not the one
+    /// used in that boot.
     #[prost(message, optional, tag = "3")]
     pub instead: ::core::option::Option<KnownBoot>,
     #[prost(message, repeated, tag = "4")]
     pub table: ::prost::alloc::vec::Vec<KnownBoot>,
     #[prost(message, repeated, tag = "5")]
     pub addresses: ::prost::alloc::vec::Vec<KnownAddress>,
-    /// If it does not name the sender among the nodes that went on, the boot is not recorded, and the sender must take part in nothing.
+    /// If the sender is not among the survivors, its boot is not recorded and it must not participate
+    /// in anything.
     #[prost(message, optional, tag = "6")]
     pub recovered: ::core::option::Option<Recovered>,
 }
-/// From a gateway, again and again: it is there. Before that it is answered nothing else.
+/// A periodic heartbeat from a gateway. Its other requests are not served until it has sent one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Greet {
     /// HOST:PORT at which clients reach it, as far as it knows.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
-    /// The newest cluster version that it reads.
+    /// The newest cluster version that it supports.
     #[prost(uint32, tag = "2")]
     pub newest: u32,
 }
@@ -604,13 +609,13 @@ pub struct Greeted {
     pub number: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub nonce: ::prost::bytes::Bytes,
-    /// Where the nodes are reached that the receiver knows of.
+    /// The addresses of the nodes known to the receiver.
     #[prost(message, repeated, tag = "3")]
     pub addresses: ::prost::alloc::vec::Vec<KnownAddress>,
-    /// Those that have greeted the receiver lately.
+    /// The gateways that have recently greeted the receiver.
     #[prost(message, repeated, tag = "4")]
     pub gateways: ::prost::alloc::vec::Vec<Gateway>,
-    /// The gateway must stop. The text says why.
+    /// The gateway must stop. The text gives the reason.
     #[prost(string, tag = "5")]
     pub refused: ::prost::alloc::string::String,
 }
@@ -631,7 +636,7 @@ pub struct Install {
     /// Identifies it among all checkpoints of the sender.
     #[prost(uint64, tag = "2")]
     pub checkpoint: u64,
-    /// As it is in the leader's engine.
+    /// Encoded as in the leader's engine.
     #[prost(bytes = "bytes", tag = "3")]
     pub manifest: ::prost::bytes::Bytes,
 }
@@ -640,15 +645,16 @@ pub struct Installed {
     /// Done.
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<RaftVote>,
-    /// It failed. The text says why. With neither field it is under way.
+    /// The installation failed. The text gives the reason. If neither field is set, it is in progress.
     #[prost(string, tag = "2")]
     pub failed: ::prost::alloc::string::String,
 }
-/// From a member that lost data to damage, perhaps data that it had acknowledged. Asks the leader for a checkpoint that is made
-/// after this request and holds everything up to the leader's newest entry.
+/// From a member that lost data to corruption, possibly data that it had acknowledged. Requests a
+/// checkpoint that the leader creates after this request and that covers its latest entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BringBack {}
-/// From the member: asks for bytes of a file (numbered as in the manifest), from the beginning of a block on.
+/// From the member: requests bytes of a file (numbered as in the manifest), starting at a block
+/// boundary.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Piece {
     #[prost(uint64, tag = "1")]
@@ -664,10 +670,11 @@ pub struct PieceOf {
     #[prost(bytes = "bytes", tag = "1")]
     pub bytes: ::prost::bytes::Bytes,
 }
-/// To `Piece` and `Payloads`: the node does not have that checkpoint any more, and asking again is of no use.
+/// Response to `Piece` and `Payloads`: the node no longer has that checkpoint, so retrying is
+/// pointless.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckpointGone {}
-/// Asks for inline payloads that the checkpoint refers to.
+/// Requests inline payloads that the checkpoint refers to.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Payloads {
     #[prost(uint64, tag = "1")]
@@ -682,7 +689,7 @@ pub struct PayloadName {
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
-/// Payloads of the first names, at least one.
+/// The payloads for a nonempty prefix of the requested names.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PayloadsOf {
     #[prost(message, repeated, tag = "1")]
@@ -699,12 +706,12 @@ pub mod payload {
     pub enum What {
         #[prost(bytes, tag = "1")]
         Bytes(::prost::bytes::Bytes),
-        /// It is damaged. The text says how.
+        /// The payload is corrupt. The text gives details.
         #[prost(string, tag = "2")]
         Damaged(::prost::alloc::string::String),
     }
 }
-/// From the leader: keep a member of this group, if there is none yet.
+/// From the leader: create a replica of this group if the node does not have one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Host {
     /// The newest committed entry. The member does not vote before it has applied this one, because the node may have acknowledged
@@ -721,26 +728,27 @@ pub struct Host {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hosted {}
-/// From the leader to a learner: does it have everything that its own state refers to?
+/// From the leader to a learner: checks whether it has all data that its own state refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Confirm {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Confirmed {
-    /// It has everything that the state referred to at this entry. 0: not yet.
+    /// It has all data that the state referred to at this entry. 0 if not yet.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// With index 0: what it lacks, for people.
+    /// If index is 0, a human-readable description of the missing data.
     #[prost(string, tag = "2")]
     pub lacks: ::prost::alloc::string::String,
 }
-/// From a node that may not be a member any more: which nodes keep this group? The answer is linearizable.
+/// From a node that may no longer be a member: requests the nodes that host this group. The response
+/// is linearizable.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Members {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersAre {
     #[prost(uint64, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
-    /// Unknown. The text says why.
+    /// The members are unknown. The text gives the reason.
     #[prost(string, tag = "2")]
     pub refused: ::prost::alloc::string::String,
 }
@@ -751,7 +759,7 @@ pub struct Rows {
     pub gets: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(message, repeated, tag = "2")]
     pub scans: ::prost::alloc::vec::Vec<Scan>,
-    /// A state that an earlier answer has kept. 0: a new one.
+    /// A state retained by an earlier response, or 0 for a new one.
     #[prost(uint64, tag = "3")]
     pub moment: u64,
 }
@@ -772,13 +780,15 @@ pub struct RowsAre {
     pub gets: ::prost::alloc::vec::Vec<Got>,
     #[prost(message, repeated, tag = "2")]
     pub scans: ::prost::alloc::vec::Vec<Scanned>,
-    /// The request failed. The text says why.
+    /// The request failed. The text gives the reason.
     #[prost(string, tag = "3")]
     pub refused: ::prost::alloc::string::String,
-    /// Not everything fit. The state is kept for a while under this number, for further requests. 0: everything fit.
+    /// If not everything fit, the state is retained for a while under this number for further
+    /// requests. Otherwise 0.
     #[prost(uint64, tag = "4")]
     pub moment: u64,
-    /// No row is newer than this entry. A member that has not applied it must not be read beside these rows.
+    /// No row is newer than this entry. Reads from a member that has not applied it must not be
+    /// combined with these rows.
     #[prost(uint64, tag = "5")]
     pub applied: u64,
 }
@@ -803,7 +813,7 @@ pub struct Found {
     #[prost(bytes = "bytes", tag = "2")]
     pub row: ::prost::bytes::Bytes,
 }
-/// Asks for the directory's nodes and placements, as far as the receiver knows them.
+/// Requests the directory's nodes and placements, as far as the receiver knows them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Directory {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -818,29 +828,31 @@ pub struct DirectoryIs {
     /// The cluster version. 0: the first one, as far as the sender knows.
     #[prost(uint32, tag = "4")]
     pub version: u32,
-    /// How many copies the cluster keeps of everything, and the revision of the row that says so. 0: nobody has chosen a number.
+    /// The cluster's replica count, and the revision of the row that stores it. 0 if no count has been
+    /// set.
     #[prost(uint32, tag = "5")]
     pub replicas: u32,
     #[prost(uint64, tag = "6")]
     pub replicas_revision: u64,
-    /// What the sender's clock shows.
+    /// The sender's wall clock.
     #[prost(uint64, tag = "7")]
     pub now_ms: u64,
 }
-/// Which cluster versions does the node read?
+/// Requests the cluster versions that the node supports.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Versions {
-    /// The node's disk is to be refused by every build that does not read this version, from now on. 0: nothing changes.
+    /// From now on, builds that do not support this version must reject the node's disk. 0 changes
+    /// nothing.
     #[prost(uint32, tag = "1")]
     pub keep: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VersionsAre {
-    /// The newest one. If it is lower than `keep`, nothing has changed.
+    /// The newest supported version. If it is lower than `keep`, nothing was changed.
     #[prost(uint32, tag = "1")]
     pub newest: u32,
 }
-/// Which groups does the node lead?
+/// Requests the groups that the node leads.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leading {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -852,11 +864,11 @@ pub struct LeadingAre {
 pub struct Led {
     #[prost(uint32, tag = "1")]
     pub group: u32,
-    /// Empty while its members change: then it stays where it is.
+    /// Empty during a membership change, when leadership is not moved.
     #[prost(uint64, repeated, tag = "2")]
     pub voters: ::prost::alloc::vec::Vec<u64>,
 }
-/// The leader is to let another voter lead.
+/// Requests a leadership transfer to another voter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandOver {
     #[prost(uint64, tag = "1")]
@@ -864,7 +876,7 @@ pub struct HandOver {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HandedOver {
-    /// The receiver does not lead any more.
+    /// The receiver is no longer the leader.
     #[prost(bool, tag = "1")]
     pub done: bool,
 }
@@ -880,10 +892,10 @@ pub struct GroupPlacement {
 pub struct Report {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeReport {
-    /// The newest cluster version that the node reads.
+    /// The newest cluster version that the node supports.
     #[prost(uint32, tag = "1")]
     pub newest_version: u32,
-    /// Of the file system of the data directory. Capacity 0: it could not be read.
+    /// For the file system of the data directory. Capacity is 0 if it could not be read.
     #[prost(uint64, tag = "2")]
     pub capacity_bytes: u64,
     #[prost(uint64, tag = "3")]
@@ -909,7 +921,7 @@ pub struct MemberReport {
     pub leader: u64,
     #[prost(uint64, tag = "4")]
     pub applied: u64,
-    /// Every node that the group's rows or its Raft membership name.
+    /// Every node listed in the group's rows or its Raft membership.
     #[prost(message, repeated, tag = "5")]
     pub members: ::prost::alloc::vec::Vec<super::row::Member>,
     /// The voters. Empty while the membership changes.
@@ -920,10 +932,10 @@ pub struct MemberReport {
     /// Why `missing_copies` could not be read.
     #[prost(string, optional, tag = "8")]
     pub missing_copies_unknown: ::core::option::Option<::prost::alloc::string::String>,
-    /// On the leader: what a membership change waits for.
+    /// On the leader: what a membership change is waiting for.
     #[prost(string, optional, tag = "9")]
     pub waits_for: ::core::option::Option<::prost::alloc::string::String>,
-    /// Why this member does not serve.
+    /// Why this member is not serving requests.
     #[prost(string, optional, tag = "10")]
     pub trouble: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -935,7 +947,8 @@ pub struct MissingCopies {
     #[prost(uint64, tag = "2")]
     pub runs: u64,
 }
-/// An operator says that these nodes are lost. What does the receiver have of each group, and does it hear any of those nodes?
+/// An operator has declared these nodes lost. Requests the receiver's state of each group, and which
+/// of those nodes still respond.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Survey {
     #[prost(uint64, repeated, tag = "1")]
@@ -943,7 +956,7 @@ pub struct Survey {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Surveyed {
-    /// Of the nodes that are said to be lost.
+    /// The nodes declared lost that still respond.
     #[prost(uint64, repeated, tag = "1")]
     pub answering: ::prost::alloc::vec::Vec<u64>,
     #[prost(message, repeated, tag = "2")]
@@ -951,7 +964,7 @@ pub struct Surveyed {
     /// The newest incarnation of the cluster that the node knows of.
     #[prost(uint64, tag = "3")]
     pub incarnation: u64,
-    /// All nodes that it has heard of and that were not removed.
+    /// All nodes that it knows of and that have not been removed.
     #[prost(uint64, repeated, tag = "4")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
 }
@@ -964,7 +977,7 @@ pub struct GroupCopy {
     /// Two sets during a joint membership change.
     #[prost(message, repeated, tag = "3")]
     pub voters: ::prost::alloc::vec::Vec<Voters>,
-    /// Why the group cannot go on from this copy. Empty: it can.
+    /// Why the group cannot recover from this copy. Empty if it can.
     #[prost(string, tag = "4")]
     pub trouble: ::prost::alloc::string::String,
     /// Time of the newest write in it, in milliseconds since 1970. 0: not known.
@@ -979,12 +992,13 @@ pub struct Voters {
     #[prost(uint64, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
 }
-/// Go on without the lost nodes. First all survivors are told with no group: they refuse the lost nodes from then on.
+/// Continue without the lost nodes. It is first sent to all survivors with no groups, after which
+/// they reject the lost nodes.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GoOn {
     #[prost(message, optional, tag = "1")]
     pub recovered: ::core::option::Option<Recovered>,
-    /// The receiver leads these into the new incarnation.
+    /// The receiver leads these groups into the new incarnation.
     #[prost(message, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<TakeOver>,
 }
@@ -997,7 +1011,7 @@ pub struct TakeOver {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GoesOn {}
-/// A disk asks to join the cluster, and later to become active.
+/// A disk's request to join the cluster, and later to become active.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Join {
     #[prost(message, optional, tag = "1")]
@@ -1005,10 +1019,10 @@ pub struct Join {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Joined {
-    /// The node's row after that.
+    /// The node's row after the change.
     #[prost(message, optional, tag = "1")]
     pub node: ::core::option::Option<super::row::Node>,
-    /// It must not join, for good. The text says why.
+    /// The join is rejected permanently. The text gives the reason.
     #[prost(string, tag = "2")]
     pub refused: ::prost::alloc::string::String,
 }
