@@ -121,7 +121,7 @@ fn another_process_sees_the_same_world_without_starting_threads() {
         println!("\nworld {world}");
         return;
     }
-    let name = "env::sim::tests::another_process_sees_the_same_world_without_starting_threads";
+    let name = "tests::another_process_sees_the_same_world_without_starting_threads";
     let child = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", name, "--nocapture"])
         .env(CHILD, "1")
