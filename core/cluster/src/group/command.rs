@@ -62,6 +62,7 @@ impl<'a> Proposal<'a> {
     }
 
     /// The approximate number of bytes that it takes in the log.
+    #[allow(clippy::len_without_is_empty, reason = "a proposal is never empty")]
     pub fn len(&self) -> usize {
         self.entry.encoded_len() + self.payload.len() + 128
     }

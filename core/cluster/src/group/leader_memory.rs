@@ -79,6 +79,12 @@ impl RemotePins {
     }
 }
 
+impl Default for LeaderMemory {
+    fn default() -> LeaderMemory {
+        LeaderMemory::new()
+    }
+}
+
 impl LeaderMemory {
     pub fn new() -> LeaderMemory {
         LeaderMemory {

@@ -62,6 +62,12 @@ pub struct World {
     pub log: Option<Vec<(u64, Entry, u128)>>,
 }
 
+impl Default for World {
+    fn default() -> World {
+        World::new()
+    }
+}
+
 impl World {
     pub fn new() -> World {
         World::of(GROUP, (0..=255).collect())
