@@ -8,7 +8,8 @@ use cluster::Cluster;
 use http::Method;
 use minikv::auth::policy::builtin;
 use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
-use minikv::http::actions::{OF_ROOT, ROUTES};
+use minikv::http::actions::Permission;
+use minikv::http::routes::ROUTES;
 use process::{Server, fails, ok, run, text};
 use serde_json::Value;
 
@@ -459,18 +460,20 @@ fn each_role_can_call_only_its_own_routes() {
         ok(dir, &["user", "create", role, "--policy", role]);
         let key = new_key(dir, &["--user", role]);
         let policy = &builtin::find(role).unwrap().policy;
-        let routes = ROUTES
-            .iter()
-            .map(|(method, path, action)| (method, *path, Some(*action)));
-        let of_root = OF_ROOT.iter().map(|path| (&Method::GET, *path, None));
-        for (method, path, action) in routes.chain(of_root) {
+        for route in ROUTES {
+            let may = match route.permission {
+                Permission::Public | Permission::Metrics | Permission::Bucket => continue,
+                Permission::AnyKey => true,
+                Permission::Policy(action) => policy.always_allows(action),
+                Permission::Root | Permission::Invite => false,
+            };
+            let (method, path) = (&route.method, route.path);
             let path = path.split('/').map(|part| match part.strip_prefix('{') {
                 Some(_) => "none",
                 None => part,
             });
             let path = path.collect::<Vec<_>>().join("/");
             let (status, said) = signed(&server.http, method, &path, &key);
-            let may = action.is_some_and(|action| policy.always_allows(action));
             assert_eq!(
                 status != 403,
                 may,

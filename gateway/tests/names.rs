@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
+use minikv::http::routes::ROUTES;
 use process::{Server, http, ok, run, text};
 use serde_json::Value;
 
@@ -171,6 +172,16 @@ fn wait_for_audit_records(server: &Server, dir: &Path) {
     panic!("the audit trail is still empty");
 }
 
+/// Whether a request path matches a route's pattern.
+pub fn matches_route(route: &str, path: &str) -> bool {
+    let path = path.split('?').next().unwrap();
+    let (patterns, segments) = (route.split('/'), path.split('/'));
+    patterns.clone().count() == segments.clone().count()
+        && patterns
+            .zip(segments)
+            .all(|(pattern, segment)| pattern == segment || pattern.starts_with('{'))
+}
+
 fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String> {
     let asked = [
         ("GET", "/livez"),
@@ -256,30 +267,8 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/policies/readonly/attach?user=alice"),
         ("GET", "/no/such/route"),
     ];
-    let source = include_str!("../admin/src/http/mod.rs");
-    for route in source.split(".route(").skip(1) {
-        let route = route.split('"').nth(1).unwrap();
-        let route = route
-            .replace("{kind}/{name}", "buckets/demo")
-            .replace("{request}", "00000000000000AB")
-            .replace("{bucket}", "demo")
-            .replace("{tenant}", "acme")
-            .replace("{user}/{what}", "alice/disable")
-            .replace("{user}", "alice")
-            .replace("{key}/{what}", "NONE/rotate")
-            .replace("{key}", "NONE")
-            .replace("{*key}", "a")
-            .replace("{policy}/{what}", "readonly/attach")
-            .replace("{policy}", "readonly")
-            .replace("{node}", "1")
-            .replace("{backup}", "7")
-            .replace("{number}", "1")
-            .replace("{copies}", "3")
-            .replace("{what}", "drain")
-            .replace("{task}", "verify")
-            .replace("{target}", "hooks")
-            .replace("{site}", "away");
-        let known = asked.iter().any(|(_, path)| path.starts_with(&route));
+    for route in ROUTES.iter().map(|route| route.path) {
+        let known = asked.iter().any(|(_, path)| matches_route(route, path));
         assert!(known, "add the new route {route} to this test");
     }
     wait_for_audit_records(server, dir);

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::Key;
 use super::process::Server;
 use super::schema::check;
+use crate::names::matches_route;
 
 const POLICY: &str = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::photos/*"}}"#;
 
@@ -173,17 +174,9 @@ const ASKED: &[(&str, &str, &str)] = &[
 
 /// The document path that matches a request path. Paths with fewer parameters take precedence.
 fn route<'a>(document: &'a Value, path: &str) -> &'a String {
-    let path = path.split('?').next().unwrap();
     let routes = document["paths"].as_object().unwrap().keys();
-    let fits = |route: &&String| {
-        let (ours, theirs) = (route.split('/'), path.split('/'));
-        ours.clone().count() == theirs.clone().count()
-            && ours
-                .zip(theirs)
-                .all(|(our, their)| our == their || our.starts_with('{'))
-    };
     let found = routes
-        .filter(fits)
+        .filter(|route| matches_route(route, path))
         .min_by_key(|route| route.matches('{').count());
     found.unwrap_or_else(|| panic!("{path} is not described"))
 }

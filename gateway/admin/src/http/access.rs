@@ -17,7 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use axum::body::{Body, to_bytes};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::request::Parts;
-use axum::http::{Extensions, HeaderMap, Method, StatusCode, header};
+use axum::http::{Extensions, HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use minikv_base::ids::TenantId;
@@ -37,19 +37,13 @@ use minikv_service::tenancy::identity::rights::Rights;
 use minikv_service::tenancy::identity::{Identities, NotConfirmed};
 use sha2::{Digest, Sha256};
 
+use super::actions::Permission;
 use super::backups;
 use super::bearer::Tokens;
 use super::console::session;
 use super::{HttpState, actions, refusal};
 
 pub(super) const MAX_BODY_BYTES: usize = 1 << 20;
-
-/// These routes admit a machine for longer than a token is valid.
-const INVITES: [&str; 3] = [
-    "/admin/v1/cluster/token",
-    "/admin/v1/cluster/initial-nodes",
-    "/admin/v1/cluster/gateway-tokens",
-];
 
 /// Address of the client. The port's handler adds it to each request.
 #[derive(Clone, Copy, Debug)]
@@ -157,10 +151,9 @@ impl Gate {
         let caller = self.caller(parts, query, who.clone(), now);
         let may = |action| may(&caller, action);
         let route = parts.extensions.get::<MatchedPath>();
-        let action = route.and_then(|route| actions::of_route(&parts.method, route.as_str()));
-        let is_of_all = route.is_some_and(|route| actions::OF_ALL.contains(&route.as_str()));
-        let invites = route.is_some_and(|route| INVITES.contains(&route.as_str()));
-        if who.session.is_some() && invites && parts.method == Method::POST {
+        let permission = route.map(|route| Permission::of(&parts.method, route.as_str()));
+        let action = permission.and_then(Permission::action);
+        if who.session.is_some() && permission == Some(Permission::Invite) {
             return Err(denied(
                 "a token cannot be used to invite machines, because their access would outlive it; sign this request with the root key",
             ));
@@ -175,7 +168,7 @@ impl Gate {
         let is_allowed = match action {
             Some(Action::ReadUsage | Action::ReadAudit) if all_tenants => true,
             Some(action) => may(action),
-            None => is_of_all || who.role == PrincipalRole::Root,
+            None => permission == Some(Permission::AnyKey) || who.role == PrincipalRole::Root,
         };
         if !is_allowed {
             return Err(match action {

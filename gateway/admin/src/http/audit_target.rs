@@ -22,12 +22,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::access::{Administrator, MAX_BODY_BYTES};
+use super::routes::{KEYS, POLICIES, TENANTS, USERS};
 use super::{HttpState, refusal};
-
-const TENANTS: &str = "/admin/v1/tenants";
-const USERS: &str = "/admin/v1/users";
-const KEYS: &str = "/admin/v1/access-keys";
-const POLICIES: &str = "/admin/v1/policies";
 
 /// The longest valid name. Longer ones are truncated, so that a request cannot inflate its record.
 const MAX_NAME_BYTES: usize = 128;

@@ -9,7 +9,7 @@
 //!   /_minikv/default-bucket                        any valid key (`kv::default_bucket`)
 //!   /s3/…                                          the demo, if configured (then everything listens on loopback)
 //!   everything else                                signed: SigV4, service `minikv`, with the root key or the key of a user whose
-//!                                                  policies allow it (`actions`); or with a token for such a key
+//!                                                  policies allow it (`routes`); or with a token for such a key
 //! ```
 //! Always true: any other path requires a signature or a token. This includes 404 responses, so
 //! that anonymous users cannot discover which paths exist.
@@ -44,6 +44,7 @@ pub mod rebalance;
 pub mod recover;
 pub mod replication;
 pub mod requests;
+pub mod routes;
 pub mod sites;
 pub mod status;
 pub mod targets;
@@ -54,12 +55,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use access::Gate;
+use actions::Permission;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{StatusCode, header};
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post, put};
 use demo::Demo;
 use health::Probes;
 use metrics::Metrics;
@@ -103,145 +104,19 @@ impl HttpState {
 }
 
 pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
-    let open = Router::new()
-        .route("/livez", get(health::live))
-        .route("/readyz", get(health::ready))
-        .route("/health/live", get(health::live))
-        .route("/health/ready", get(health::ready));
-    let local = Router::new()
-        .route("/metrics", get(metrics::scrape))
-        .layer(from_fn_with_state(state.clone(), access::local_or_signed));
-    let keys = Router::new()
-        .route("/kv/v1/_get", post(kv::several))
-        .route("/kv/v1/_txn", post(kv::transact::transact))
-        .route("/kv/v1/_batch", post(kv::transact::batch))
-        .route("/kv/v1/{bucket}", get(kv::range))
-        .route(
-            "/kv/v1/{bucket}/{*key}",
-            get(kv::get)
-                .put(kv::put)
-                .patch(kv::renew)
-                .delete(kv::delete),
-        )
-        .method_not_allowed_fallback(other_methods);
-    let signed = Router::new()
-        .route("/admin/v1/openapi.json", get(openapi::answer))
-        .route("/admin/v1/status", get(status::status))
-        .route(
-            "/admin/v1/upkeep/{task}",
-            get(maintenance::report).post(maintenance::begin),
-        )
-        .route("/admin/v1/backups", post(backups::begin))
-        .route(
-            "/admin/v1/backups/{backup}",
-            put(backups::keep).delete(backups::end),
-        )
-        .route("/admin/v1/backups/{backup}/read", post(backups::read))
-        .route("/admin/v1/cluster", get(cluster::status))
-        .route(
-            "/admin/v1/cluster/rebalance",
-            get(rebalance::plan).post(rebalance::run),
-        )
-        .route(
-            "/admin/v1/cluster/replicas/{copies}",
-            post(cluster::replicas),
-        )
-        .route(
-            "/admin/v1/cluster/recover",
-            get(recover::plan).post(recover::run),
-        )
-        .route("/admin/v1/cluster/token", post(cluster::token))
-        .route("/admin/v1/cluster/initial-nodes", post(cluster::introduce))
-        .route(
-            "/admin/v1/cluster/gateway-tokens",
-            get(gateways::tokens).post(gateways::invite),
-        )
-        .route(
-            "/admin/v1/cluster/gateway-tokens/{number}",
-            delete(gateways::revoke),
-        )
-        .route("/admin/v1/cluster/upgrade", post(cluster::upgrade))
-        .route(
-            "/admin/v1/cluster/nodes/{node}/{what}",
-            post(cluster::change),
-        )
-        .route("/admin/v1/audit", get(audit::search))
-        .route("/admin/v1/audit/verify", get(audit::verify))
-        .route("/admin/v1/requests/{request}", get(requests::explain))
-        .route("/admin/v1/buckets", get(buckets::all))
-        .route(
-            "/admin/v1/buckets/{bucket}/compression",
-            get(buckets::compression).put(buckets::set_compression),
-        )
-        .route("/admin/v1/targets", get(targets::all))
-        .route(
-            "/admin/v1/targets/{target}",
-            put(targets::define).delete(targets::delete),
-        )
-        .route("/admin/v1/targets/{target}/test", post(targets::test))
-        .route("/admin/v1/sites", get(sites::all))
-        .route(
-            "/admin/v1/sites/{site}",
-            put(sites::define).delete(sites::delete),
-        )
-        .route("/admin/v1/sites/{site}/test", post(sites::test))
-        .route("/admin/v1/replication", get(replication::status))
-        .route(
-            "/admin/v1/replication/{bucket}/resync",
-            post(replication::resync),
-        )
-        .route("/admin/v1/usage", get(quotas::usage))
-        .route("/admin/v1/usage/history", get(quotas::history))
-        .route(
-            "/admin/v1/quotas/{kind}/{name}",
-            get(quotas::get).put(quotas::set).delete(quotas::unset),
-        )
-        .route(
-            "/admin/v1/tenants",
-            get(identity::tenants).post(identity::create_tenant),
-        )
-        .route(
-            "/admin/v1/tenants/{tenant}",
-            delete(identity::delete_tenant),
-        )
-        .route(
-            "/admin/v1/users",
-            get(identity::users).post(identity::create_user),
-        )
-        .route("/admin/v1/users/{user}", delete(identity::delete_user))
-        .route("/admin/v1/users/{user}/{what}", post(identity::change_user))
-        .route(
-            "/admin/v1/access-keys",
-            get(identity::access_keys).post(identity::create_access_key),
-        )
-        .route(
-            "/admin/v1/access-keys/{key}",
-            delete(identity::delete_access_key),
-        )
-        .route(
-            "/admin/v1/access-keys/{key}/rotate",
-            post(identity::rotate_access_key),
-        )
-        .route(
-            "/admin/v1/access-keys/{key}/edit",
-            post(identity::edit_access_key),
-        )
-        .route(
-            "/admin/v1/access-keys/{key}/{what}",
-            post(identity::change_access_key),
-        )
-        .route("/admin/v1/explain", get(explain::explain))
-        .route("/admin/v1/policies", get(identity::policies))
-        .route(
-            "/admin/v1/policies/{policy}",
-            get(identity::policy)
-                .put(identity::put_policy)
-                .delete(identity::delete_policy),
-        )
-        .route(
-            "/admin/v1/policies/{policy}/{what}",
-            post(identity::change_policy),
-        )
+    let [mut open, mut local, mut keys, mut signed] = std::array::from_fn(|_| Router::new());
+    for route in routes::ROUTES {
+        let (path, handler) = (route.path, (route.handler)());
+        match route.permission {
+            Permission::Public => open = open.route(path, handler),
+            Permission::Metrics => local = local.route(path, handler),
+            Permission::Bucket => keys = keys.route(path, handler),
+            _ => signed = signed.route(path, handler),
+        }
+    }
+    let local = local.layer(from_fn_with_state(state.clone(), access::local_or_signed));
+    let keys = keys.method_not_allowed_fallback(other_methods);
+    let signed = signed
         .fallback(async || refusal(StatusCode::NOT_FOUND, "NotFound", "no such path"))
         .method_not_allowed_fallback(other_methods)
         .layer(from_fn_with_state(state.clone(), gateways::left_to_nodes))

@@ -1,15 +1,13 @@
 //! `/admin/v1/openapi.json`: an OpenAPI 3.1 description of this port, generated from the handlers'
 //! types.
 //!
-//! Always true: it lists exactly the routes of the router. A test enforces this.
+//! Elsewhere: the entry of each route (`routes`).
 
-mod keys;
-mod operations;
+pub(super) mod headers;
 pub mod rules;
 
 use std::sync::LazyLock;
 
-use axum::http::Method;
 use axum::response::{IntoResponse, Response};
 use minikv_model::auth::action::Action;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
@@ -17,25 +15,25 @@ use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::actions;
+use super::actions::{self, Permission};
+use super::routes::{ROUTES, Route};
 use super::wire::Json;
 
 type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
+/// Name, description and value pattern of each header.
+type Headers = &'static [(&'static str, &'static str, &'static str)];
 
-/// One method of one route.
-struct Operation {
+/// The OpenAPI entry of a route.
+pub(super) struct Operation {
     /// Its name in generated clients.
     id: &'static str,
-    method: Method,
-    path: &'static str,
     about: &'static str,
     query: Option<SchemaOf>,
     /// Query parameters that this method requires.
     needs: &'static [&'static str],
     /// Path parameters that accept only certain values.
-    places: Vec<(&'static str, SchemaOf)>,
-    /// Name, description and value pattern of each header.
-    headers: &'static [(&'static str, &'static str, &'static str)],
+    places: [Option<(&'static str, SchemaOf)>; 2],
+    headers: Headers,
     body: Option<SchemaOf>,
     /// Whether the body is arbitrary bytes.
     takes_bytes: bool,
@@ -51,20 +49,13 @@ struct Operation {
     errors: &'static [u16],
 }
 
-fn operation(
-    id: &'static str,
-    method: Method,
-    path: &'static str,
-    about: &'static str,
-) -> Operation {
+pub(super) const fn operation(id: &'static str, about: &'static str) -> Operation {
     Operation {
         id,
-        method,
-        path,
         about,
         query: None,
         needs: &[],
-        places: Vec::new(),
+        places: [None; 2],
         headers: &[],
         body: None,
         takes_bytes: false,
@@ -77,63 +68,73 @@ fn operation(
 }
 
 impl Operation {
-    fn query<T: JsonSchema>(mut self) -> Operation {
+    pub(super) const fn query<T: JsonSchema>(mut self) -> Operation {
         self.query = Some(T::json_schema);
         self
     }
 
-    fn needs(mut self, names: &'static [&'static str]) -> Operation {
+    pub(super) const fn needs(mut self, names: &'static [&'static str]) -> Operation {
         self.needs = names;
         self
     }
 
-    fn place<T: JsonSchema>(mut self, name: &'static str) -> Operation {
-        self.places.push((name, T::json_schema));
+    pub(super) const fn place<T: JsonSchema>(mut self, name: &'static str) -> Operation {
+        assert!(self.places[1].is_none(), "`places` is full");
+        self.places = [Some((name, T::json_schema)), self.places[0]];
         self
     }
 
-    fn body<T: JsonSchema>(mut self) -> Operation {
+    pub(super) const fn body<T: JsonSchema>(mut self) -> Operation {
         self.body = Some(SchemaGenerator::subschema_for::<T>);
         self
     }
 
-    fn answers<T: JsonSchema>(mut self) -> Operation {
+    pub(super) const fn answers<T: JsonSchema>(mut self) -> Operation {
         self.answer = Some(SchemaGenerator::subschema_for::<T>);
         self
     }
 
-    fn or_lines<T: JsonSchema>(mut self) -> Operation {
+    pub(super) const fn or_lines<T: JsonSchema>(mut self) -> Operation {
         self.line = Some(SchemaGenerator::subschema_for::<T>);
         self
     }
 
-    fn text(mut self, kind: &'static str) -> Operation {
+    pub(super) const fn text(mut self, kind: &'static str) -> Operation {
         self.kind = kind;
         self
     }
 
-    fn or(mut self, errors: &'static [u16]) -> Operation {
+    pub(super) const fn headers(mut self, headers: Headers) -> Operation {
+        self.headers = headers;
+        self
+    }
+
+    pub(super) const fn takes_bytes(mut self) -> Operation {
+        self.takes_bytes = true;
+        self
+    }
+
+    pub(super) const fn done(mut self, statuses: &'static [u16]) -> Operation {
+        self.done = statuses;
+        self
+    }
+
+    pub(super) const fn or(mut self, errors: &'static [u16]) -> Operation {
         self.errors = errors;
         self
     }
 
-    fn is_open(&self) -> bool {
-        !self.path.starts_with("/admin/") && !self.is_of_keys()
-    }
-
-    fn is_of_keys(&self) -> bool {
-        self.path.starts_with("/kv/")
-    }
-
-    fn is_probe(&self) -> bool {
-        self.is_open() && self.path != "/metrics"
-    }
-
-    fn describe(&self, requests: &mut SchemaGenerator, answers: &mut SchemaGenerator) -> Value {
+    fn describe(
+        &self,
+        route: &Route,
+        requests: &mut SchemaGenerator,
+        answers: &mut SchemaGenerator,
+    ) -> Value {
         let mut parameters = Vec::new();
-        for name in self.path.split('{').skip(1) {
+        for name in template(route).split('{').skip(1) {
             let name = name.split('}').next().unwrap_or_default();
-            let place = self.places.iter().find(|(place, _)| *place == name);
+            let mut places = self.places.iter().flatten();
+            let place = places.find(|(place, _)| *place == name);
             let schema = match place {
                 Some((_, schema)) => schema(requests).to_value(),
                 None => json!({ "type": "string", "minLength": 1 }),
@@ -164,7 +165,7 @@ impl Operation {
             "operationId": self.id,
             "summary": self.about,
             "parameters": parameters,
-            "responses": self.responses(answers),
+            "responses": self.responses(route.permission, answers),
         });
         if let Some(body) = self.body {
             described["requestBody"] = json!({
@@ -175,32 +176,35 @@ impl Operation {
         if self.takes_bytes {
             described["requestBody"] = json!({ "content": { "application/octet-stream": {} } });
         }
-        if self.is_open() {
-            described["security"] = json!([]);
-        } else if self.is_of_keys() {
-            described["security"] =
-                json!([{ "signature": [] }, { "secret": [] }, { "token": [] }, {}]);
-            let who = "Requires the same permissions as the equivalent S3 request, from the caller's policies or the bucket policy.";
-            described["description"] = who.into();
-        } else {
-            let who = match actions::of_route(&self.method, self.path) {
-                Some(action @ (Action::ReadUsage | Action::ReadAudit)) => format!(
-                    "Requires `{}` for the caller's own tenant, or `{}` for all tenants.",
-                    action.name(),
-                    actions::of_all_tenants(Some(action)).name(),
-                ),
-                Some(action) => format!("Requires `{}`.", action.name()),
-                None if actions::OF_ALL.contains(&self.path) => {
-                    "Available to any access key.".to_owned()
-                }
-                None => "Requires the root key.".to_owned(),
-            };
-            described["description"] = who.into();
-        }
+        let who = match route.permission {
+            Permission::Public | Permission::Metrics => {
+                described["security"] = json!([]);
+                return described;
+            }
+            Permission::Bucket => {
+                described["security"] =
+                    json!([{ "signature": [] }, { "secret": [] }, { "token": [] }, {}]);
+                let who = "Requires the same permissions as the equivalent S3 request, from the caller's policies or the bucket policy.";
+                who.to_owned()
+            }
+            Permission::AnyKey => "Available to any access key.".to_owned(),
+            Permission::Policy(action @ (Action::ReadUsage | Action::ReadAudit)) => format!(
+                "Requires `{}` for the caller's own tenant, or `{}` for all tenants.",
+                action.name(),
+                actions::of_all_tenants(Some(action)).name(),
+            ),
+            Permission::Policy(action) => format!("Requires `{}`.", action.name()),
+            Permission::Root | Permission::Invite => "Requires the root key.".to_owned(),
+        };
+        described["description"] = who.into();
         described
     }
 
-    fn responses(&self, answers: &mut SchemaGenerator) -> Map<String, Value> {
+    fn responses(
+        &self,
+        permission: Permission,
+        answers: &mut SchemaGenerator,
+    ) -> Map<String, Value> {
         let mut content = match self.answer {
             Some(answer) => json!({ "application/json": { "schema": answer(answers) } }),
             None => json!({ self.kind: { "schema": { "type": "string" } } }),
@@ -218,10 +222,9 @@ impl Operation {
             }
             all.insert(status.to_string(), done);
         }
-        let always: &[u16] = if self.is_open() {
-            &[]
-        } else {
-            &[400, 403, 503]
+        let always: &[u16] = match permission {
+            Permission::Public | Permission::Metrics => &[],
+            _ => &[400, 403, 503],
         };
         for status in always.iter().chain(self.errors) {
             let about = match status {
@@ -237,9 +240,9 @@ impl Operation {
                 507 => "the disk is full, or a quota is exceeded",
                 _ => "temporarily unavailable; try again",
             };
-            let content = match self.is_probe() {
-                true => json!({ "text/plain": { "schema": { "type": "string" } } }),
-                false => json!({
+            let content = match permission {
+                Permission::Public => json!({ "text/plain": { "schema": { "type": "string" } } }),
+                _ => json!({
                     "application/json": { "schema": answers.subschema_for::<Refusal>() },
                 }),
             };
@@ -248,6 +251,11 @@ impl Operation {
         }
         all
     }
+}
+
+/// The route's path in OpenAPI syntax, which has no wildcard for a parameter that spans slashes.
+fn template(route: &Route) -> String {
+    route.path.replace("{*", "{")
 }
 
 fn parameter(place: &str, name: &str, required: bool, schema: Value) -> Value {
@@ -297,10 +305,10 @@ pub fn document() -> Value {
     let mut requests = settings.clone().for_deserialize().into_generator();
     let mut answers = settings.for_serialize().into_generator();
     let mut paths = Map::new();
-    for operation in operations::all().into_iter().chain(keys::all()) {
-        let path = paths.entry(operation.path).or_insert_with(|| json!({}));
-        let method = operation.method.as_str().to_lowercase();
-        path[method] = operation.describe(&mut requests, &mut answers);
+    for route in ROUTES {
+        let path = paths.entry(template(route)).or_insert_with(|| json!({}));
+        let method = route.method.as_str().to_lowercase();
+        path[method] = route.operation.describe(route, &mut requests, &mut answers);
     }
     let mut schemas = answers.take_definitions(true);
     schemas.extend(requests.take_definitions(true));
@@ -351,43 +359,11 @@ mod tests {
 
     use super::*;
 
-    /// The path and method of every route, parsed from the router's source.
-    fn routes() -> BTreeSet<(String, String)> {
-        let source = include_str!("../mod.rs");
-        let source = source.split("fn json(").next().unwrap();
-        let mut routes = BTreeSet::new();
-        for route in source.split(".route(").skip(1) {
-            // `{*key}` matches slashes too.
-            let path = route.split('"').nth(1).unwrap().replace("{*", "{");
-            for method in ["get", "post", "put", "patch", "delete"] {
-                let calls = route.match_indices(&format!("{method}(")).any(|(at, _)| {
-                    !route[..at].ends_with(|c: char| c.is_alphanumeric() || "_:".contains(c))
-                });
-                if calls {
-                    routes.insert((path.clone(), method.to_owned()));
-                }
-            }
-        }
-        routes
-    }
-
-    #[test]
-    fn document_describes_exactly_the_routes_of_the_router() {
-        let document = document();
-        let mut described = BTreeSet::new();
-        for (path, methods) in document["paths"].as_object().unwrap() {
-            for method in methods.as_object().unwrap().keys() {
-                described.insert((path.clone(), method.clone()));
-            }
-        }
-        assert_eq!(described, routes());
-    }
-
     /// Each name becomes a type or function in generated clients.
     #[test]
     fn names_in_generated_clients_are_unique_and_readable() {
         let mut ids = BTreeSet::new();
-        for operation in operations::all().into_iter().chain(keys::all()) {
+        for Route { operation, .. } in ROUTES {
             assert!(ids.insert(operation.id), "{} is used twice", operation.id);
         }
         let document = document();

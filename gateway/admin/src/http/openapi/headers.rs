@@ -1,0 +1,25 @@
+//! The request headers of the key-value API: name, description and value pattern.
+
+/// Matches a revision in ETag form, or `*`.
+const TAG: &str = r#"^("[0-9a-f]{16}"|\*)$"#;
+pub const OF_READS: &[(&str, &str, &str)] = &[
+    (
+        "If-None-Match",
+        "A revision that the client has cached; returns 304 if it is still current",
+        TAG,
+    ),
+    ("If-Match", "Only if the key has this revision", TAG),
+    ("Range", "bytes=FIRST-LAST", "^bytes=[0-9]+-[0-9]*$"),
+];
+pub const OF_WRITES: &[(&str, &str, &str)] = &[
+    (
+        "If-Match",
+        "Only if the key has this revision; `*`: only if it exists",
+        TAG,
+    ),
+    (
+        "If-None-Match",
+        "`*`: only if the key does not exist. Cannot be combined with If-Match",
+        r"^\*$",
+    ),
+];
