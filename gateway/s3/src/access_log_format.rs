@@ -20,6 +20,8 @@ use minikv_model::auth::claim;
 use minikv_model::object::dates;
 use minikv_model::object::redact::redact;
 
+use super::route_table::find_route;
+
 /// Longer client text is truncated. A path and its query can be up to 64 KiB.
 const MAX_TEXT: usize = 4 << 10;
 
@@ -191,57 +193,16 @@ pub fn operation(api: &str, method: &Method, has_key: bool) -> String {
     let resource = match api {
         "CopyObject" => return "REST.COPY.OBJECT".to_owned(),
         "UploadPartCopy" => return "REST.COPY.PART".to_owned(),
-        "GetBucketAcl" | "GetObjectAcl" | "PutBucketAcl" | "PutObjectAcl" => "ACL",
-        "GetBucketAccelerateConfiguration" | "PutBucketAccelerateConfiguration" => "ACCELERATE",
-        "GetBucketPolicy" | "PutBucketPolicy" | "DeleteBucketPolicy" => "BUCKETPOLICY",
-        "GetBucketPolicyStatus" => "POLICY_STATUS",
-        "GetBucketCors" | "PutBucketCors" | "DeleteBucketCors" => "CORS",
-        "GetBucketEncryption" | "PutBucketEncryption" | "DeleteBucketEncryption" => "ENCRYPTION",
-        "GetBucketLifecycleConfiguration"
-        | "PutBucketLifecycleConfiguration"
-        | "DeleteBucketLifecycle" => "LIFECYCLE",
-        "GetBucketLocation" => "LOCATION",
-        "GetBucketLogging" | "PutBucketLogging" => "LOGGING_STATUS",
-        "GetBucketNotificationConfiguration" | "PutBucketNotificationConfiguration" => {
-            "NOTIFICATION"
-        }
-        "GetBucketOwnershipControls"
-        | "PutBucketOwnershipControls"
-        | "DeleteBucketOwnershipControls" => "OWNERSHIP_CONTROLS",
-        "GetPublicAccessBlock" | "PutPublicAccessBlock" | "DeletePublicAccessBlock" => {
-            "PUBLIC_ACCESS_BLOCK"
-        }
-        "GetBucketReplication" | "PutBucketReplication" | "DeleteBucketReplication" => {
-            "REPLICATION"
-        }
-        "GetBucketRequestPayment" | "PutBucketRequestPayment" => "REQUEST_PAYMENT",
-        "GetBucketTagging"
-        | "PutBucketTagging"
-        | "DeleteBucketTagging"
-        | "ListTagsForResource"
-        | "TagResource"
-        | "UntagResource" => "TAGGING",
-        "GetBucketVersioning" | "PutBucketVersioning" => "VERSIONING",
-        "GetBucketWebsite" | "DeleteBucketWebsite" => "WEBSITE",
-        "GetObjectLockConfiguration" | "PutObjectLockConfiguration" => "OBJECT_LOCK_CONFIGURATION",
-        "GetObjectTagging" | "PutObjectTagging" | "DeleteObjectTagging" => "OBJECT_TAGGING",
-        "GetObjectAttributes" => "OBJECT_ATTRIBUTES",
-        "GetObjectLegalHold" | "PutObjectLegalHold" => "LEGAL_HOLD",
-        "GetObjectRetention" | "PutObjectRetention" => "RETENTION",
-        "RestoreObject" => "RESTORE",
-        "DeleteObjects" => "MULTI_OBJECT_DELETE",
-        "ListObjectVersions" => "BUCKETVERSIONS",
-        "ListMultipartUploads" | "CreateMultipartUpload" => "UPLOADS",
+        "ListTagsForResource" | "TagResource" | "UntagResource" => "TAGGING",
         "ListParts" | "CompleteMultipartUpload" | "AbortMultipartUpload" => "UPLOAD",
         "UploadPart" => "PART",
         "PostObject" => "OBJECT",
         "Preflight" => "PREFLIGHT",
-        api if api.contains("Analytics") => "ANALYTICS",
-        api if api.contains("IntelligentTiering") => "INTELLIGENT_TIERING",
-        api if api.contains("Inventory") => "INVENTORY",
-        api if api.contains("Metrics") => "METRICS",
-        _ if has_key => "OBJECT",
-        _ => "BUCKET",
+        _ => match find_route(api).and_then(|found| found.log_name) {
+            Some(name) => name,
+            None if has_key => "OBJECT",
+            None => "BUCKET",
+        },
     };
     format!("REST.{method}.{resource}")
 }
@@ -384,6 +345,8 @@ mod tests {
             ),
             ("PutBucketLogging", "PUT", false, "REST.PUT.LOGGING_STATUS"),
             ("GetBucketPolicy", "GET", false, "REST.GET.BUCKETPOLICY"),
+            ("GetBucketTagging", "GET", false, "REST.GET.TAGGING"),
+            ("GetObjectTagging", "GET", true, "REST.GET.OBJECT_TAGGING"),
             ("Preflight", "OPTIONS", true, "REST.OPTIONS.PREFLIGHT"),
             ("Unknown", "GET", true, "REST.GET.OBJECT"),
             ("Unknown", "GET", false, "REST.GET.BUCKET"),

@@ -13,6 +13,7 @@ use http::HeaderMap;
 
 use self::Empty::{Absent, Refused, Value};
 use super::error::WireError;
+use super::route_table::{OTHERS, SUB_RESOURCES};
 
 /// What an empty value means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -135,38 +136,18 @@ pub const HEADERS: [(&str, Empty); 97] = [
     ("x-amz-write-offset-bytes", Refused),
 ];
 
-/// Query parameters, sorted. Sub-resources such as `?acl` have no value.
-pub const PARAMETERS: [(&str, Empty); 83] = [
-    ("abac", Value),
-    ("accelerate", Value),
-    ("acl", Value),
-    ("analytics", Value),
-    ("annotation", Value),
+/// Query parameters that have a value.
+const ARGUMENTS: [(&str, Empty); 33] = [
     ("annotation-prefix", Absent),
     ("annotationName", Refused),
-    ("annotations", Value),
-    ("append", Value),
-    ("attributes", Value),
     ("bucket-region", Absent),
     ("continuation-token", Absent),
-    ("cors", Value),
-    ("default-storage-class", Value),
-    ("delete", Value),
     ("delimiter", Absent),
     ("encoding-type", Absent),
-    ("encryption", Value),
-    ("events", Value),
     ("fetch-owner", Absent),
     ("id", Refused),
-    ("intelligent-tiering", Value),
-    ("inventory", Value),
     ("key-marker", Absent),
-    ("lambdaArn", Value),
-    ("legal-hold", Value),
-    ("lifecycle", Value),
     ("list-type", Absent),
-    ("location", Value),
-    ("logging", Value),
     ("marker", Absent),
     ("max-annotation-results", Absent),
     ("max-buckets", Absent),
@@ -175,52 +156,50 @@ pub const PARAMETERS: [(&str, Empty); 83] = [
     ("max-parts", Absent),
     ("max-uploads", Absent),
     ("metadata", Absent),
-    ("metadataAnnotationTable", Value),
-    ("metadataConfiguration", Value),
-    ("metadataInventoryTable", Value),
-    ("metadataJournalTable", Value),
-    ("metadataTable", Value),
-    ("metrics", Value),
-    ("notification", Value),
-    ("object-lock", Value),
-    ("ownershipControls", Value),
-    ("part", Value),
     ("part-number-marker", Absent),
     ("partNumber", Refused),
-    ("policy", Value),
-    ("policyStatus", Value),
     ("prefix", Absent),
-    ("publicAccessBlock", Value),
-    ("renameObject", Value),
-    ("replication", Value),
-    ("replication-check", Value),
-    ("replication-metrics", Value),
-    ("replication-reset", Value),
-    ("replication-reset-status", Value),
-    ("requestPayment", Value),
     ("response-cache-control", Absent),
     ("response-content-disposition", Absent),
     ("response-content-encoding", Absent),
     ("response-content-language", Absent),
     ("response-content-type", Absent),
     ("response-expires", Absent),
-    ("restore", Value),
-    ("retention", Value),
-    ("select", Value),
     ("select-type", Absent),
-    ("session", Value),
     ("start-after", Absent),
-    ("tagging", Value),
-    ("torrent", Value),
     ("upload-id-marker", Absent),
     ("uploadId", Refused),
-    ("uploads", Value),
     ("version-id-marker", Absent),
     ("versionId", Refused),
-    ("versioning", Value),
-    ("versions", Value),
-    ("website", Value),
 ];
+
+/// All query parameters, sorted: `ARGUMENTS`, and those that select an operation, such as `?acl`.
+pub const PARAMETERS: [(&str, Empty); ARGUMENTS.len() + SUB_RESOURCES.len() + OTHERS.len()] = {
+    let mut table = [("", Value); _];
+    let mut next = 0;
+    while next < table.len() {
+        table[next] = match next.checked_sub(ARGUMENTS.len()) {
+            None => ARGUMENTS[next],
+            Some(at) if at < OTHERS.len() => (OTHERS[at].0, Value),
+            Some(at) => (SUB_RESOURCES[at - OTHERS.len()].name, Value),
+        };
+        // Insertion sort, because `sort` and `Ord` are not available in constants.
+        let mut at = next;
+        while at > 0 && precedes(table[at].0.as_bytes(), table[at - 1].0.as_bytes()) {
+            table.swap(at, at - 1);
+            at -= 1;
+        }
+        next += 1;
+    }
+    table
+};
+
+const fn precedes(left: &[u8], right: &[u8]) -> bool {
+    match (left, right) {
+        ([a, left @ ..], [b, right @ ..]) => *a < *b || (*a == *b && precedes(left, right)),
+        _ => !right.is_empty(),
+    }
+}
 
 /// Form fields, other than those named like a header. Lowercase and sorted.
 pub const FIELDS: [(&str, Empty); 13] = [
@@ -300,23 +279,11 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
-    use crate::route;
 
     #[test]
     fn tables_are_sorted_and_have_no_duplicates() {
         for table in [&HEADERS[..], &PARAMETERS, &FIELDS] {
             assert!(table.windows(2).all(|pair| pair[0].0 < pair[1].0));
-        }
-    }
-
-    /// A parameter that selects an operation must not be dropped as unknown.
-    #[test]
-    fn every_parameter_that_selects_an_operation_is_in_the_table() {
-        for name in route::selecting() {
-            assert!(
-                parameter(name).is_some_and(|empty| empty != Absent),
-                "{name}"
-            );
         }
     }
 

@@ -52,6 +52,7 @@ pub mod request_body;
 pub mod request_id;
 pub mod request_xml;
 pub mod route;
+mod route_table;
 pub mod service;
 mod sts;
 mod tagging;

@@ -8,51 +8,21 @@ use quick_xml::events::attributes::Attributes;
 
 use super::tree::Element;
 use super::{elements, shown};
+use crate::route_table::SUB_RESOURCES;
 
 /// The children of each root. CreateBucketConfiguration is not checked: none of its elements can cause a loss.
 fn children_of_root(root: &str) -> Option<&'static [&'static str]> {
-    Some(match root {
-        "AccelerateConfiguration" | "LegalHold" | "ObjectLockLegalHold" => &["Status"],
-        "AccessControlPolicy" => &["AccessControlList", "Owner"],
-        "BucketLoggingStatus" => &["LoggingEnabled"],
-        "CORSConfiguration" => &["CORSRule"],
-        "CompleteMultipartUpload" => &["Part"],
-        "Delete" => &["Object", "Quiet"],
-        // The last two are informational; other servers return them, and clients send them back.
-        "LifecycleConfiguration" | "BucketLifecycleConfiguration" => &[
-            "Rule",
-            "ExpiryUpdatedAt",
-            "TransitionDefaultMinimumObjectSize",
-        ],
-        "NotificationConfiguration" => &[
-            "QueueConfiguration",
-            "TopicConfiguration",
-            "CloudFunctionConfiguration",
-            "EventBridgeConfiguration",
-        ],
-        "ObjectLockConfiguration" => &["ObjectLockEnabled", "Rule"],
-        "OwnershipControls" | "ServerSideEncryptionConfiguration" => &["Rule"],
-        "PublicAccessBlockConfiguration" => &[
-            "BlockPublicAcls",
-            "BlockPublicPolicy",
-            "IgnorePublicAcls",
-            "RestrictPublicBuckets",
-        ],
-        "ReplicationConfiguration" => &["Role", "Rule"],
-        "RequestPaymentConfiguration" => &["Payer"],
-        "Retention" | "ObjectLockRetention" => &["Mode", "RetainUntilDate"],
-        "TagResourceRequest" => &["Tags"],
-        "Tagging" => &["TagSet"],
-        // `s3::buckets` reads the last three, which MinIO's clients send.
-        "VersioningConfiguration" => &[
-            "Status",
-            "MfaDelete",
-            "MFADelete",
-            "ExcludedPrefixes",
-            "ExcludeFolders",
-        ],
-        _ => return None,
-    })
+    let root = match root {
+        "CompleteMultipartUpload" => return Some(&["Part"]),
+        "TagResourceRequest" => return Some(&["Tags"]),
+        // Alternative names of a sub-resource's root.
+        "BucketLifecycleConfiguration" => "LifecycleConfiguration",
+        "ObjectLockLegalHold" => "LegalHold",
+        "ObjectLockRetention" => "Retention",
+        root => root,
+    };
+    let mut documents = SUB_RESOURCES.iter().filter_map(|resource| resource.xml);
+    documents.find_map(|(name, children)| (name == root).then_some(children))
 }
 
 /// `text`: the document that `root` was parsed from.
