@@ -3,18 +3,15 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{ALLOW, CONTENT_TYPE, EXPECT, HOST};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
-use http_body_util::BodyExt;
-use minikv_base::env::clock;
 use minikv_model::auth::canonical;
 use minikv_model::object::name::{KV_BUCKET, check_bucket_name};
 use minikv_model::object::origin::Address;
-use minikv_service::ops::{OpContext, OpError};
+use minikv_service::ops::{OpContext, OpError, drain_body};
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use s3s::validation::{AwsNameValidation, NameValidation};
@@ -43,11 +40,6 @@ use super::wire::Wire;
 
 /// The message that s3s returns if it finds no operation.
 const NO_OPERATION: &str = "Unknown operation";
-/// How many bytes of a rejected body to drain, so that the client gets the error instead of a
-/// reset.
-const DRAIN_BYTES: u64 = 8 << 20;
-/// The maximum time to spend draining.
-const DRAIN_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct S3Options {
@@ -190,8 +182,10 @@ impl S3Service {
             ))
             .await;
         }
-        if response.status().as_u16() >= 400 {
-            Box::pin(drain(&leftover, waits)).await;
+        if response.status().as_u16() >= 400
+            && let Some((body, started)) = leftover.take()
+        {
+            Box::pin(drain_body(body, waits, started)).await;
         }
         response.extensions_mut().insert(ApiName(operation));
         response
@@ -349,29 +343,6 @@ impl ErrorContext {
         };
         error.render(self.id, self.uri.path(), self.method != Method::HEAD)
     }
-}
-
-/// Drains some of a rejected body. A client that waits for `100 Continue` has not sent anything
-/// yet.
-async fn drain(leftover: &Leftover, waits: bool) {
-    let Some((mut body, started)) = leftover.take() else {
-        return;
-    };
-    if waits && !started {
-        return;
-    }
-    let reading = async {
-        let mut left = DRAIN_BYTES;
-        while let Some(Ok(frame)) = body.frame().await {
-            let read = frame.data_ref().map_or(0, |data| data.len() as u64);
-            left = left.saturating_sub(read);
-            if left == 0 {
-                break;
-            }
-        }
-    };
-    // A body that is too slow or too long leads to a reset of the connection.
-    let _ = clock::timeout(DRAIN_TIME, reading).await;
 }
 
 impl<B> tower::Service<Request<B>> for S3Service

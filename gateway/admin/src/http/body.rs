@@ -7,18 +7,12 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt;
+use minikv_service::ops::drain_body;
 use minikv_service::store::payload::{PayloadError, PayloadSource};
 use parking_lot::Mutex;
-
-/// Maximum number of bytes to drain from a rejected body.
-const DRAIN_BYTES: usize = 8 << 20;
-/// Maximum time to spend draining.
-const DRAIN_TIME: Duration = Duration::from_secs(3);
 
 /// Holds a request body until it is read, and the unread remainder afterward.
 #[derive(Clone)]
@@ -72,24 +66,9 @@ impl Upload {
     /// before it sends anything.
     pub async fn drain(&self, waits: bool) {
         let unread = self.0.lock().take();
-        let Some(Unread { mut body, is_begun }) = unread else {
-            return;
-        };
-        if body.is_end_stream() || (waits && !is_begun) {
-            return;
+        if let Some(Unread { body, is_begun }) = unread {
+            drain_body(body, waits, is_begun).await;
         }
-        let reading = async {
-            let mut left = DRAIN_BYTES;
-            while let Some(Ok(frame)) = body.frame().await {
-                let read = frame.data_ref().map_or(0, Bytes::len);
-                left = left.saturating_sub(read);
-                if left == 0 {
-                    break;
-                }
-            }
-        };
-        // A body that is too slow or too long leads to a reset of the connection.
-        let _ = tokio::time::timeout(DRAIN_TIME, reading).await;
     }
 }
 

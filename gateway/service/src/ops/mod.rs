@@ -18,6 +18,7 @@ mod default_bucket;
 mod delete_bucket;
 mod delete_object;
 mod delete_objects;
+mod drain;
 mod encryption;
 mod error;
 mod explain;
@@ -84,6 +85,7 @@ pub use default_bucket::{DefaultBucket, default_bucket, defaults_to_kv, private_
 pub use delete_bucket::delete_bucket;
 pub use delete_object::{DeleteObject, DeleteReply, delete_object};
 pub use delete_objects::{DeleteObjects, DeleteOutcome, DeleteTarget, delete_objects};
+pub use drain::drain_body;
 pub use encryption::random_key;
 pub use error::{Marker, Missing, OpError};
 pub use explain::{ExplainQuery, Explained, explain};
