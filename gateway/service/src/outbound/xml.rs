@@ -2,7 +2,7 @@
 
 use minikv_model::auth::canonical::decode;
 use quick_xml::Reader;
-use quick_xml::escape::resolve_predefined_entity;
+use quick_xml::escape::{partial_escape, resolve_predefined_entity};
 use quick_xml::events::Event;
 
 /// S3 responses are never deeper than this. Without a limit, a hostile server could exhaust the
@@ -80,9 +80,7 @@ fn local(name: &[u8]) -> String {
 
 /// For text between tags.
 pub fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
+    partial_escape(text).into_owned()
 }
 
 /// Decodes `encoding-type=url`: `%XX`, and `+` for a space. Text that cannot be decoded is returned
