@@ -8,6 +8,7 @@
 //! * memory holds at most the fields, one piece of the body and a delimiter;
 //! * a body that ends before its last delimiter is an error, not a shorter file.
 
+use std::borrow::Cow;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -179,7 +180,8 @@ struct Head {
 
 /// `Content-Disposition: form-data; name="key"; filename="a.txt"`, among other lines.
 fn read_head(bytes: &[u8]) -> Result<Head, FormError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| FormError::NotText("file".to_owned()))?;
+    // Invalid UTF-8 is rejected below, once the field's name is known.
+    let text = String::from_utf8_lossy(bytes);
     let disposition = text.split("\r\n").find_map(|line| {
         let (name, value) = line.split_once(':')?;
         name.trim()
@@ -188,8 +190,12 @@ fn read_head(bytes: &[u8]) -> Result<Head, FormError> {
     });
     let parameters = disposition.ok_or(PayloadError::Form)?;
     let name = parameter(parameters, "name").ok_or(PayloadError::Form)?;
+    let name = name.to_ascii_lowercase();
+    if matches!(text, Cow::Owned(_)) {
+        return Err(FormError::NotText(name));
+    }
     Ok(Head {
-        name: name.to_ascii_lowercase(),
+        name,
         filename: parameter(parameters, "filename"),
     })
 }
@@ -392,6 +398,28 @@ mod tests {
             read(form(&whole(&long, b""), 1000), None),
             Err(FormError::FieldsTooLarge)
         ));
+    }
+
+    #[test]
+    fn part_header_that_is_not_utf8_is_reported_for_its_own_field() {
+        let error = |parameters: &[u8]| {
+            let start = b"--B\r\nContent-Disposition: form-data; ".as_slice();
+            let body = [start, parameters, b"\r\n\r\nx\r\n--B--\r\n"].concat();
+            read(form(&body, 7), None).unwrap_err()
+        };
+        for (parameters, field) in [
+            (b"name=\"Key\"\r\nX-Note: \xe4".as_slice(), "key"),
+            (b"name=\"x-amz-meta-\xe4\"", "x-amz-meta-\u{fffd}"),
+            (b"name=\"file\"; filename=\"\xe4.txt\"", "file"),
+        ] {
+            let error = error(parameters);
+            assert!(
+                matches!(&error, FormError::NotText(name) if name == field),
+                "{error}"
+            );
+        }
+        let nameless = error(b"\xe4");
+        assert!(matches!(nameless, FormError::Payload(PayloadError::Form)));
     }
 
     #[test]
