@@ -6,7 +6,8 @@
 //!   and is durable before any of its keys is used to encrypt;
 //! * every change holds a lock on the directory, so concurrent `minikv key` commands cannot lose a
 //!   key;
-//! * if the file becomes unreadable, a running server keeps its current ring and logs an error.
+//! * if the file becomes unreadable, a running server keeps its current ring, and the job
+//!   `key-ring` is failing until the file is replaced.
 
 use std::fs::File;
 use std::io;
@@ -14,6 +15,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use minikv_base::jobs::JobError;
 use minikv_model::config::text_file;
 use minikv_model::object::encryption::keys::MasterKey;
 use minikv_model::object::encryption::ring::{KeyRing, RingError};
@@ -170,6 +172,7 @@ fn version(path: &Path) -> Option<(u64, i64, i64)> {
 
 /// Reloads the ring in the running server when the file changes.
 pub async fn watch(path: PathBuf, ops: OpContext) {
+    let job = ops.outbound().kv().jobs().register("key-ring");
     let mut seen = version(&path);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -178,18 +181,18 @@ pub async fn watch(path: PathBuf, ops: OpContext) {
             continue;
         }
         seen = now;
-        match read(&path) {
+        let why = match read(&path) {
             Ok(Some(ring)) => {
                 tracing::info!(path = %path.display(), "using the changed key ring");
                 ops.replace_ring(ring);
+                job.succeeded();
+                continue;
             }
-            Ok(None) => {
-                tracing::error!(path = %path.display(), "the key ring file is missing; the server keeps using the ring it has loaded");
-            }
-            Err(error) => {
-                tracing::error!(%error, "the changed key ring cannot be used; the server keeps using the old one")
-            }
-        }
+            Ok(None) => format!("the key ring {} is missing", path.display()),
+            Err(error) => error.to_string(),
+        };
+        let why = format!("{why}; the server keeps using the ring it has loaded");
+        job.failed(JobError::persistent(why));
     }
 }
 

@@ -98,6 +98,9 @@ async fn changed_key_ring_is_reloaded_without_a_restart() {
     std::fs::write(&file, "current = ").unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(*world.ops.ring(), rotated);
+    let jobs = world.ops.outbound().kv().jobs().statuses();
+    let job = jobs.iter().find(|job| job.name == "key-ring").unwrap();
+    assert_eq!(job.failing.len(), 1, "{job:?}");
     watching.abort();
     world.stop().await;
 }
