@@ -6,11 +6,10 @@
 //!
 //! Always true: only HMAC-SHA512 is accepted, regardless of the algorithm that the token declares.
 //!
-//! Elsewhere: tokens for the whole port (`auth::bearer`).
+//! Elsewhere: parsing a JWT, and tokens for the whole port (`auth::bearer`).
 
-use axum::http::{HeaderMap, header};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use axum::http::HeaderMap;
+use minikv_model::auth::bearer::{self, Jwt};
 use ring::hmac;
 use serde::Deserialize;
 
@@ -38,28 +37,20 @@ impl Tokens {
 
     /// Whether the request has a token that is valid at `now`.
     pub fn admit(&self, headers: &HeaderMap, now: u64) -> bool {
-        let value = headers.get(header::AUTHORIZATION);
-        let value = value.and_then(|value| value.to_str().ok());
-        let token = value.and_then(|value| value.split_once(' '));
-        token.is_some_and(|(kind, token)| {
-            kind.eq_ignore_ascii_case("bearer") && self.is_good(token.trim(), now).is_some()
-        })
-    }
-
-    fn is_good(&self, token: &str, now: u64) -> Option<()> {
-        let (signed, signature) = token.rsplit_once('.')?;
-        let signature = BASE64.decode(signature).ok()?;
-        // In constant time.
-        hmac::verify(&self.secret, signed.as_bytes(), &signature).ok()?;
-        let (_header, claims) = signed.split_once('.')?;
-        let claims: Claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
-        (claims.sub == self.access_key && now < claims.exp).then_some(())
+        let verify = |signed: &[u8], tag: &[u8]| hmac::verify(&self.secret, signed, tag).is_ok();
+        bearer::of_headers(headers)
+            .and_then(|token| Jwt::parse(token)?.verified_claims::<Claims>(verify))
+            .is_some_and(|claims| claims.sub == self.access_key && now < claims.exp)
     }
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use axum::http::header;
+    use base64::Engine;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+
     use super::*;
 
     fn token(header: &str, claims: &str, secret: &str) -> String {

@@ -75,6 +75,38 @@ fn read<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&BASE64URL.decode(part).ok()?).ok()
 }
 
+/// A JWT whose signature has not been verified.
+pub struct Jwt<'a> {
+    /// `header.claims`.
+    signed: &'a str,
+    header: &'a str,
+    claims: &'a str,
+    signature: Vec<u8>,
+}
+
+impl<'a> Jwt<'a> {
+    pub fn parse(token: &'a str) -> Option<Jwt<'a>> {
+        let (signed, signature) = token.rsplit_once('.')?;
+        let (header, claims) = signed.split_once('.')?;
+        let signature = BASE64URL.decode(signature).ok()?;
+        Some(Jwt {
+            signed,
+            header,
+            claims,
+            signature,
+        })
+    }
+
+    /// Parses the claims if `verify(message, signature)` is true. The caller chooses the algorithm,
+    /// never the token.
+    pub fn verified_claims<T: DeserializeOwned>(
+        &self,
+        verify: impl FnOnce(&[u8], &[u8]) -> bool,
+    ) -> Option<T> {
+        verify(self.signed.as_bytes(), &self.signature).then(|| read(self.claims))?
+    }
+}
+
 /// Creates a token that is valid from `now` until `expires`, in seconds since 1970.
 pub fn make(
     audience: Audience,
@@ -126,16 +158,12 @@ pub fn authenticate(
     now: u64,
 ) -> Result<Arc<Principal>, AuthError> {
     let invalid = || AuthError::Token;
-    let (signed, signature) = token.rsplit_once('.').ok_or_else(invalid)?;
-    let (header, claims) = signed.split_once('.').ok_or_else(invalid)?;
-    let signature = BASE64URL.decode(signature).map_err(|_| invalid())?;
-    let header: Header = read(header).ok_or_else(invalid)?;
+    let token = Jwt::parse(token).ok_or_else(invalid)?;
+    let header: Header = read(token.header).ok_or_else(invalid)?;
     let key = keys.get(&header.kid);
     let key = key.ok_or_else(|| AuthError::UnknownKey(header.kid.clone()))?;
-    if !key.has_signed(signed.as_bytes(), &signature) {
-        return Err(invalid());
-    }
-    let claims: Claims = read(claims).ok_or_else(invalid)?;
+    let claims = token.verified_claims(|signed, signature| key.has_signed(signed, signature));
+    let claims: Claims = claims.ok_or_else(invalid)?;
     if header.alg != ALGORITHM || claims.aud != audience.name() {
         return Err(invalid());
     }

@@ -14,30 +14,22 @@
 //! is the one that is executed.
 
 use http::{HeaderMap, Method};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use sha2::{Digest, Sha256};
+
+use crate::object::percent::{self, COMPONENT};
 
 /// A path or query that is not UTF-8 after percent-decoding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the request URI is not valid UTF-8 after percent-decoding")]
 pub struct BadUri;
 
-const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+const PATH: &AsciiSet = &COMPONENT.remove(b'/');
 
 /// Percent-encodes as SigV4 requires. `/` is kept if `keep_slash` is set.
 pub fn encode_into(out: &mut String, text: &str, keep_slash: bool) {
-    for byte in text.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(byte))
-            }
-            b'/' if keep_slash => out.push('/'),
-            _ => {
-                out.push('%');
-                out.push(char::from(DIGITS[usize::from(byte >> 4)]));
-                out.push(char::from(DIGITS[usize::from(byte & 15)]));
-            }
-        }
-    }
+    let set = if keep_slash { PATH } else { COMPONENT };
+    out.extend(utf8_percent_encode(text, set));
 }
 
 /// Percent-encodes as SigV4 requires.
@@ -55,27 +47,7 @@ pub fn decode(text: &str, plus_is_space: bool) -> Result<String, BadUri> {
     {
         return Ok(text.to_owned());
     }
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        let digit = |at: usize| bytes.get(at).and_then(|b| char::from(*b).to_digit(16));
-        match (bytes[at], digit(at + 1), digit(at + 2)) {
-            (b'%', Some(high), Some(low)) => {
-                out.push((high << 4 | low) as u8);
-                at += 3;
-            }
-            (b'+', _, _) if plus_is_space => {
-                out.push(b' ');
-                at += 1;
-            }
-            (byte, _, _) => {
-                out.push(byte);
-                at += 1;
-            }
-        }
-    }
-    String::from_utf8(out).map_err(|_| BadUri)
+    String::from_utf8(percent::decode(text.as_bytes(), plus_is_space)).map_err(|_| BadUri)
 }
 
 /// Names and values of a query, decoded, in their order.

@@ -9,83 +9,49 @@
 //! Always true: a date formatted here parses back to the same second; years outside 1970..=9999 are
 //! rejected.
 
-/// A date in UTC.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Civil {
-    year: u32,
-    month: u32,
-    day: u32,
-    hour: u32,
-    minute: u32,
-    second: u32,
-}
+use std::ops::Range;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
 
-const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
+use time::format_description::well_known::Rfc3339;
+use time::{Date, Month, OffsetDateTime, UtcDateTime};
+
 const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
-/// 9999-12-31T23:59:59Z.
+/// 9999-12-31T23:59:59Z. Later times are formatted as this one.
 const LAST: u64 = 253_402_300_799;
 
-fn civil(seconds: u64) -> Civil {
-    let seconds = seconds.min(LAST);
-    let (days, rest) = (seconds / 86_400, seconds % 86_400);
-    // Count years from March, so that the leap day comes last.
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let of_era = shifted % 146_097;
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    Civil {
-        year: year as u32,
-        month: month as u32,
-        day: day as u32,
-        hour: (rest / 3_600) as u32,
-        minute: (rest / 60 % 60) as u32,
-        second: (rest % 60) as u32,
-    }
+/// Year, month, day, hour, minute and second in UTC.
+fn fields(seconds: u64) -> [u32; 6] {
+    let at = UtcDateTime::from_unix_timestamp(seconds.min(LAST) as i64).unwrap_or(UtcDateTime::MAX);
+    let (year, month, day) = at.to_calendar_date();
+    let (hour, minute, second) = at.as_hms();
+    [
+        year as u32,
+        month as u32,
+        day.into(),
+        hour.into(),
+        minute.into(),
+        second.into(),
+    ]
 }
 
-fn unix(c: Civil) -> Option<u64> {
-    let leap =
-        c.year.is_multiple_of(4) && (!c.year.is_multiple_of(100) || c.year.is_multiple_of(400));
-    let longest = match c.month {
-        1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
-        4 | 6 | 9 | 11 => 30,
-        2 if leap => 29,
-        2 => 28,
-        _ => return None,
-    };
-    if !(1970..=9999).contains(&c.year) || !(1..=longest).contains(&c.day) {
-        return None;
-    }
-    if c.hour > 23 || c.minute > 59 || c.second > 59 {
-        return None;
-    }
-    let year = u64::from(c.year) - u64::from(c.month <= 2);
-    let month = (u64::from(c.month) + 9) % 12;
-    let of_year = (153 * month + 2) / 5 + u64::from(c.day) - 1;
-    let (era, year_of_era) = (year / 400, year % 400);
-    let of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + of_year;
-    let days = era * 146_097 + of_era - 719_468;
-    Some(days * 86_400 + u64::from(c.hour) * 3_600 + u64::from(c.minute) * 60 + u64::from(c.second))
+/// Seconds since 1970. `None`: the date or time does not exist, or is earlier.
+fn unix(year: i32, month: u8, day: u8, [hour, minute, second]: [u8; 3]) -> Option<u64> {
+    let date = Date::from_calendar_date(year, Month::try_from(month).ok()?, day).ok()?;
+    let at = date.with_hms(hour, minute, second).ok()?;
+    at.as_utc().unix_timestamp().try_into().ok()
 }
 
+/// Appends a zero-padded number. `time`'s formatter cannot append to a `String`.
 fn digits(out: &mut String, value: u32, width: u32) {
     for place in (0..width).rev() {
         out.push((b'0' + (value / 10_u32.pow(place) % 10) as u8) as char);
     }
 }
 
-fn number(text: &str, range: std::ops::Range<usize>) -> Option<u32> {
+fn number<T: FromStr>(text: &str, range: Range<usize>) -> Option<T> {
     let part = text.get(range)?;
     if part.bytes().all(|b| b.is_ascii_digit()) {
         part.parse().ok()
@@ -96,30 +62,18 @@ fn number(text: &str, range: std::ops::Range<usize>) -> Option<u32> {
 
 /// Year, month and day.
 pub fn civil_date(seconds: u64) -> (i32, u8, u8) {
-    let c = civil(seconds);
-    (c.year as i32, c.month as u8, c.day as u8)
+    let [year, month, day, ..] = fields(seconds);
+    (year as i32, month as u8, day as u8)
 }
 
 /// `Wed, 21 Oct 2015 07:28:00 GMT`.
 pub fn http_date(seconds: u64) -> String {
-    let c = civil(seconds);
-    let mut out = String::with_capacity(29);
-    out.push_str(DAYS[(seconds.min(LAST) / 86_400 % 7) as usize]);
-    out.push_str(", ");
-    digits(&mut out, c.day, 2);
-    out.push(' ');
-    out.push_str(MONTHS[c.month as usize - 1]);
-    out.push(' ');
-    digits(&mut out, c.year, 4);
-    for (before, value) in [(' ', c.hour), (':', c.minute), (':', c.second)] {
-        out.push(before);
-        digits(&mut out, value, 2);
-    }
-    out.push_str(" GMT");
-    out
+    // `httpdate` panics after the year 9999.
+    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds.min(LAST)))
 }
 
-/// Parses the three forms of RFC 9110, two of which only old clients write; the name of the day is ignored.
+/// Parses the three forms of RFC 9110, two of which only old clients write. The name of the day is
+/// ignored, which rules out `httpdate`'s parser: it rejects a date with the wrong one.
 pub fn parse_http_date(text: &str) -> Option<u64> {
     parse_fixdate(text).or_else(|| parse_fixdate(&as_fixdate(text)?))
 }
@@ -132,7 +86,8 @@ fn as_fixdate(text: &str) -> Option<String> {
             let (day, rest) = date.split_once('-')?;
             let (month, year) = rest.split_once('-')?;
             // No date in this protocol is earlier than 1970.
-            let century = if number(year, 0..2)? < 70 { "20" } else { "19" };
+            let short_year: u8 = number(year, 0..2)?;
+            let century = if short_year < 70 { "20" } else { "19" };
             Some(format!("---, {day} {month} {century}{year} {time} GMT"))
         }
         [_, month, day, time, year] => Some(format!("---, {day:0>2} {month} {year} {time} GMT")),
@@ -152,27 +107,22 @@ fn parse_fixdate(text: &str) -> Option<u64> {
         return None;
     }
     let month = MONTHS.iter().position(|name| *name == &text[8..11])?;
-    unix(Civil {
-        year: number(text, 12..16)?,
-        month: month as u32 + 1,
-        day: number(text, 5..7)?,
-        hour: number(text, 17..19)?,
-        minute: number(text, 20..22)?,
-        second: number(text, 23..25)?,
-    })
+    let (year, day) = (number(text, 12..16)?, number(text, 5..7)?);
+    let [hour, minute, second] = [17, 20, 23].map(|at| number(text, at..at + 2));
+    unix(year, month as u8 + 1, day, [hour?, minute?, second?])
 }
 
 /// `20151021T072800Z`.
 pub fn amz_date(seconds: u64) -> String {
-    let c = civil(seconds);
+    let [year, month, day, hour, minute, second] = fields(seconds);
     let mut out = String::with_capacity(16);
-    digits(&mut out, c.year, 4);
-    digits(&mut out, c.month, 2);
-    digits(&mut out, c.day, 2);
+    digits(&mut out, year, 4);
+    digits(&mut out, month, 2);
+    digits(&mut out, day, 2);
     out.push('T');
-    digits(&mut out, c.hour, 2);
-    digits(&mut out, c.minute, 2);
-    digits(&mut out, c.second, 2);
+    digits(&mut out, hour, 2);
+    digits(&mut out, minute, 2);
+    digits(&mut out, second, 2);
     out.push('Z');
     out
 }
@@ -183,22 +133,16 @@ pub fn parse_amz_date(text: &str) -> Option<u64> {
     if bytes.len() != 16 || bytes[8] != b'T' || bytes[15] != b'Z' {
         return None;
     }
-    unix(Civil {
-        year: number(text, 0..4)?,
-        month: number(text, 4..6)?,
-        day: number(text, 6..8)?,
-        hour: number(text, 9..11)?,
-        minute: number(text, 11..13)?,
-        second: number(text, 13..15)?,
-    })
+    let [month, day, hour, minute, second] = [4, 6, 9, 11, 13].map(|at| number(text, at..at + 2));
+    unix(number(text, 0..4)?, month?, day?, [hour?, minute?, second?])
 }
 
 /// `2015-10-21-07-28-00`, as used in the names of log objects.
 pub fn dashed(seconds: u64) -> String {
-    let c = civil(seconds);
+    let [year, month, day, hour, minute, second] = fields(seconds);
     let mut out = String::with_capacity(19);
-    digits(&mut out, c.year, 4);
-    for value in [c.month, c.day, c.hour, c.minute, c.second] {
+    digits(&mut out, year, 4);
+    for value in [month, day, hour, minute, second] {
         out.push('-');
         digits(&mut out, value, 2);
     }
@@ -207,13 +151,13 @@ pub fn dashed(seconds: u64) -> String {
 
 /// Writes `21/Oct/2015:07:28:00 +0000`, as used in access log lines.
 pub fn write_log_date(out: &mut String, seconds: u64) {
-    let c = civil(seconds);
-    digits(out, c.day, 2);
+    let [year, month, day, hour, minute, second] = fields(seconds);
+    digits(out, day, 2);
     out.push('/');
-    out.push_str(MONTHS[c.month as usize - 1]);
+    out.push_str(MONTHS[month as usize - 1]);
     out.push('/');
-    digits(out, c.year, 4);
-    for value in [c.hour, c.minute, c.second] {
+    digits(out, year, 4);
+    for value in [hour, minute, second] {
         out.push(':');
         digits(out, value, 2);
     }
@@ -229,14 +173,14 @@ pub fn rfc3339(ms: u64) -> String {
 
 /// Appends it to `out`.
 pub fn write_rfc3339(out: &mut String, ms: u64) {
-    let c = civil(ms / 1_000);
-    digits(out, c.year, 4);
+    let [year, month, day, hour, minute, second] = fields(ms / 1_000);
+    digits(out, year, 4);
     for (before, value) in [
-        ('-', c.month),
-        ('-', c.day),
-        ('T', c.hour),
-        (':', c.minute),
-        (':', c.second),
+        ('-', month),
+        ('-', day),
+        ('T', hour),
+        (':', minute),
+        (':', second),
     ] {
         out.push(before);
         digits(out, value, 2);
@@ -246,47 +190,16 @@ pub fn write_rfc3339(out: &mut String, ms: u64) {
     out.push('Z');
 }
 
-/// Parses `2015-10-21T07:28:00Z` to milliseconds, with or without a fraction, with `Z` or an offset like `+02:00`.
+/// Parses `2015-10-21T07:28:00Z` to milliseconds, with or without a fraction, with `Z` or an offset
+/// like `+02:00`.
 pub fn parse_rfc3339(text: &str) -> Option<u64> {
-    if !text.is_ascii() || text.len() < 20 {
+    // `time` would also accept any separator, a leap second and a lowercase `z`.
+    if text.get(10..11)? != "T" || text.get(17..19)? == "60" || text.ends_with('z') {
         return None;
     }
-    let separators = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
-    if separators
-        .iter()
-        .any(|(at, what)| text.as_bytes()[*at] != *what)
-    {
-        return None;
-    }
-    let seconds = unix(Civil {
-        year: number(text, 0..4)?,
-        month: number(text, 5..7)?,
-        day: number(text, 8..10)?,
-        hour: number(text, 11..13)?,
-        minute: number(text, 14..16)?,
-        second: number(text, 17..19)?,
-    })?;
-    let (fraction, zone) = match text[19..].strip_prefix('.') {
-        None => ("", &text[19..]),
-        Some(rest) => rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?),
-    };
-    if text[19..].starts_with('.') && fraction.is_empty() {
-        return None;
-    }
-    let digit = |at: usize| u64::from(fraction.as_bytes().get(at).map_or(0, |digit| digit - b'0'));
-    let ms = seconds * 1_000 + digit(0) * 100 + digit(1) * 10 + digit(2);
-    let offset = match zone.as_bytes() {
-        b"Z" => return Some(ms),
-        [sign @ (b'+' | b'-'), _, _, b':', _, _] => {
-            let (hours, minutes) = (number(zone, 1..3)?, number(zone, 4..6)?);
-            let offset = i64::from(hours * 60 + minutes) * 60_000;
-            let sane = hours <= 23 && minutes <= 59;
-            sane.then_some(if *sign == b'+' { -offset } else { offset })?
-        }
-        _ => return None,
-    };
-    ms.checked_add_signed(offset)
-        .filter(|ms| ms / 1_000 <= LAST)
+    let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    let seconds = u64::try_from(at.unix_timestamp()).ok()?;
+    (at.year() >= 1970 && seconds <= LAST).then(|| seconds * 1_000 + u64::from(at.millisecond()))
 }
 
 #[cfg(test)]
@@ -303,6 +216,18 @@ mod tests {
         assert_eq!(amz_date(seconds), "20151021T072800Z");
         assert_eq!(rfc3339(seconds * 1_000 + 7), "2015-10-21T07:28:00.007Z");
         assert_eq!(http_date(0), "Thu, 01 Jan 1970 00:00:00 GMT");
+    }
+
+    #[test]
+    fn times_after_the_year_9999_are_clamped() {
+        assert_eq!(http_date(u64::MAX), "Fri, 31 Dec 9999 23:59:59 GMT");
+        assert_eq!(amz_date(u64::MAX), "99991231T235959Z");
+    }
+
+    #[test]
+    fn wrong_weekday_is_ignored() {
+        let parsed = parse_http_date("Mon, 21 Oct 2015 07:28:00 GMT");
+        assert_eq!(parsed, Some(1_445_412_480));
     }
 
     #[test]
@@ -373,6 +298,13 @@ mod tests {
             "2015-10-21T07:28:00+24:00",
             "1970-01-01T00:00:00+00:01",
             "2015-10-21T07:28:00Zz",
+            "2015-10-21T07:28:00z",
+            "2015-10-21t07:28:00Z",
+            "2016-12-31T23:59:60Z",
+            "2015-10-21T07:28:00+00:60",
+            "1969-12-31T23:59:59-01:00",
+            "9999-12-31T23:59:59-00:01",
+            "2015-10-21Ä7:28:00Z",
         ] {
             assert_eq!(parse_rfc3339(bad), None, "{bad}");
         }

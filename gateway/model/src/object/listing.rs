@@ -4,6 +4,13 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::AsciiSet;
+
+use super::percent::{COMPONENT, form_encode};
+
+/// S3 encodes everything in a name except letters, digits and `-_.*/`.
+const URL_NAME: &AsciiSet = &COMPONENT.add(b'~').remove(b'*').remove(b'/');
+
 /// S3's largest page.
 pub const MAX_PAGE: u32 = 1_000;
 
@@ -39,30 +46,9 @@ impl Naming {
     pub fn write(self, name: &str) -> Cow<'_, str> {
         match self {
             Naming::Plain => Cow::Borrowed(name),
-            Naming::Url => Cow::Owned(url_encode(name)),
+            Naming::Url => Cow::Owned(form_encode(name, URL_NAME)),
         }
     }
-}
-
-/// Encodes a name as S3 does: letters, digits and `-_.*/` are kept, a space becomes `+`, and
-/// everything else becomes `%XX`.
-fn url_encode(name: &str) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    let mut out = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'*' | b'/' => {
-                out.push(char::from(byte))
-            }
-            b' ' => out.push('+'),
-            _ => {
-                out.push('%');
-                out.push(char::from(DIGITS[usize::from(byte >> 4)]));
-                out.push(char::from(DIGITS[usize::from(byte & 15)]));
-            }
-        }
-    }
-    out
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ pub mod name;
 pub mod nearest;
 pub mod notification;
 pub mod origin;
+pub(crate) mod percent;
 pub mod public_access;
 pub mod put_plan;
 pub mod record;

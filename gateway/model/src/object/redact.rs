@@ -7,6 +7,8 @@
 
 use std::borrow::Cow;
 
+use super::percent;
+
 /// Lowercase substrings of secret parameter names.
 const SECRETS: [&str; 5] = ["signature", "token", "customer-key", "secret", "password"];
 /// Matches `SECRETS`, but is not a secret.
@@ -78,7 +80,7 @@ fn secret(pair: &str) -> Option<String> {
         if !pair.contains(&b'%') {
             break;
         }
-        pair = Cow::Owned(decoded(&pair));
+        pair = Cow::Owned(percent::decode(&pair, false));
     }
     let end = pair.iter().position(|byte| *byte == b'=')?;
     let name = String::from_utf8_lossy(&pair[..end]).to_ascii_lowercase();
@@ -88,25 +90,6 @@ fn secret(pair: &str) -> Option<String> {
         _ => '_',
     };
     (is_secret && name != HARMLESS).then(|| pair[..end].iter().map(shown).collect())
-}
-
-fn decoded(text: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while at < text.len() {
-        let digit = |at: usize| text.get(at).and_then(|byte| char::from(*byte).to_digit(16));
-        match (text[at], digit(at + 1), digit(at + 2)) {
-            (b'%', Some(high), Some(low)) => {
-                out.push((high << 4 | low) as u8);
-                at += 3;
-            }
-            (byte, _, _) => {
-                out.push(byte);
-                at += 1;
-            }
-        }
-    }
-    out
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 
 use super::dates::rfc3339;
 use super::metadata;
+use super::percent::{COMPONENT, form_encode};
 use super::record::ObjectRecord;
 use super::requester::{Requester, WriteMethod};
 
@@ -137,7 +138,7 @@ impl S3Event<'_> {
         let key = String::from_utf8_lossy(&self.change.key);
         let key = match form {
             KeyForm::Plain => key,
-            KeyForm::Escaped => Cow::Owned(escaped(&key)),
+            KeyForm::Escaped => Cow::Owned(form_encode(&key, COMPONENT)),
         };
         let mut object = json!({ "key": key, "sequencer": self.change.revision.to_string() });
         let has_content = matches!(self.change.kind, ChangeKind::Put | ChangeKind::Tags);
@@ -202,21 +203,6 @@ impl S3Event<'_> {
             "Records": [self.record(KeyForm::Escaped)],
         })
     }
-}
-
-/// Form encoding, as in MinIO: a space becomes `+`, and `/` becomes `%2F`.
-fn escaped(key: &str) -> String {
-    let mut out = String::with_capacity(key.len() + 8);
-    for byte in key.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(byte));
-            }
-            b' ' => out.push('+'),
-            _ => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
 }
 
 #[cfg(test)]

@@ -11,8 +11,11 @@
 //!
 //! Tests use shorter days. Response headers always use real days.
 
+use percent_encoding::utf8_percent_encode;
+
 use super::{BucketLifecycleRule, Expiration, Filter, Lifecycle};
 use crate::object::dates;
+use crate::object::percent::COMPONENT;
 use crate::object::tags::Tags;
 
 /// A day, in milliseconds.
@@ -158,14 +161,7 @@ impl Lifecycle {
 
 pub fn in_header(id: &str) -> String {
     let mut text = String::with_capacity(id.len());
-    for byte in id.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                text.push(char::from(byte));
-            }
-            _ => text.push_str(&format!("%{byte:02X}")),
-        }
-    }
+    text.extend(utf8_percent_encode(id, COMPONENT));
     text
 }
 
