@@ -299,14 +299,11 @@ fn verified(found: &Verified) -> String {
     if found.more_problems > 0 {
         text.push_str(&format!("and {} more\n", found.more_problems));
     }
-    let Some(since) = &found.since else {
-        return "the audit trail is empty\n".to_owned();
-    };
     if found.problems.is_empty() {
-        let records = found.records;
-        text.push_str(&format!(
-            "{records} records since {since}; none is missing\n"
-        ));
+        text.push_str(&match &found.since {
+            Some(since) => format!("{} records since {since}; none is missing\n", found.records),
+            None => "the audit trail is empty\n".to_owned(),
+        });
     }
     text
 }
@@ -328,6 +325,15 @@ mod tests {
             line(&record),
             "2026-12-24T10:00:00.500Z  alice  DeleteObject  photos/a\\n\\u{1b}[2J  ok  10.0.0.7"
         );
+    }
+
+    #[test]
+    fn problems_are_listed_even_if_the_trail_has_no_start_time() {
+        let mut found = Verified::default();
+        assert_eq!(verified(&found), "the audit trail is empty\n");
+        found.problems.push("an object is missing".to_owned());
+        found.more_problems = 2;
+        assert_eq!(verified(&found), "an object is missing\nand 2 more\n");
     }
 
     #[test]
