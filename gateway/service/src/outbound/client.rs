@@ -100,8 +100,8 @@ pub enum SendError {
 pub struct Connector {
     pub tls: Tls,
     pub proxies: Proxies,
-    /// Whether addresses are checked. Only CLI commands, which connect to an address that the user
-    /// typed, disable this.
+    /// Whether addresses are checked. Only CLI commands and the polling of `initial-nodes` disable
+    /// this: their addresses come from the command line or the settings.
     pub is_guarded: bool,
 }
 
@@ -343,12 +343,12 @@ impl OutboundClient {
             Ok(stream)
         };
         let mut failed = None;
-        for address in resolve(url).await? {
-            match address::check(address) {
+        for address in socket_addresses(url).await? {
+            match address::check(address.ip()) {
                 Err(refused) if self.connector.is_guarded => {
                     failed = failed.or(Some(refused.into()))
                 }
-                _ => match connecting(SocketAddr::new(address, url.port())).await {
+                _ => match connecting(address).await {
                     Ok(stream) => return Ok(stream),
                     Err(error) => failed = Some(error),
                 },
@@ -361,14 +361,20 @@ impl OutboundClient {
 
 /// Resolves a target's current addresses, without checking them.
 pub async fn resolve(url: &TargetUrl) -> Result<Vec<IpAddr>, SendError> {
+    let found = socket_addresses(url).await?;
+    Ok(found.iter().map(SocketAddr::ip).collect())
+}
+
+/// Unlike an `IpAddr`, a socket address keeps the zone of an IPv6 address.
+async fn socket_addresses(url: &TargetUrl) -> Result<Vec<SocketAddr>, SendError> {
     if let Ok(address) = url.host().parse() {
-        return Ok(vec![address]);
+        return Ok(vec![SocketAddr::new(address, url.port())]);
     }
     let failed = |cause| SendError::Name(url.host().to_owned(), cause);
     // Longer than the 5 s after which the system resolver retries.
     let found = timeout(2 * CONNECT_TIMEOUT, lookup_host((url.host(), url.port()))).await;
     let found = found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    Ok(found.map_err(failed)?.map(|found| found.ip()).collect())
+    Ok(found.map_err(failed)?.collect())
 }
 
 /// A body that is in memory.

@@ -53,23 +53,43 @@ impl Trusted {
             by_ca: by_ca
                 .transpose()
                 .map_err(|cause| Error::General(cause.to_string()))?,
-            trusted: self,
-            provider: provider.clone(),
+            trusted: Some(self),
+            provider,
         };
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
-        Ok(TlsConnector::from(Arc::new(config)))
+        verifier.connector()
     }
+}
+
+/// Accepts any certificate. Only for a protocol that authenticates and encrypts its own responses.
+pub fn unverified_connector() -> Result<TlsConnector, Error> {
+    Verifier::any_certificate().connector()
 }
 
 #[derive(Debug)]
 struct Verifier {
-    trusted: Trusted,
+    /// `None`: any certificate is accepted.
+    trusted: Option<Trusted>,
     by_ca: Option<Arc<WebPkiServerVerifier>>,
     provider: Arc<CryptoProvider>,
+}
+
+impl Verifier {
+    fn any_certificate() -> Verifier {
+        Verifier {
+            trusted: None,
+            by_ca: None,
+            provider: Arc::new(rustls::crypto::ring::default_provider()),
+        }
+    }
+
+    fn connector(self) -> Result<TlsConnector, Error> {
+        let config = ClientConfig::builder_with_provider(self.provider.clone())
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(self))
+            .with_no_client_auth();
+        Ok(TlsConnector::from(Arc::new(config)))
+    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -81,23 +101,20 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Trusted {
-            listed,
-            pinned,
-            ahead,
-            ..
-        } = &self.trusted;
-        if ahead.is_zero() && pinned.contains(end_entity) {
+        let Some(trusted) = &self.trusted else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        if trusted.ahead.is_zero() && trusted.pinned.contains(end_entity) {
             return Ok(ServerCertVerified::assertion());
         }
-        let now = now.as_secs().saturating_add(ahead.as_secs());
+        let now = now.as_secs().saturating_add(trusted.ahead.as_secs());
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
         let by_ca = self.by_ca.as_ref().ok_or(CertificateError::UnknownIssuer)?;
         match by_ca.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
             // `Other` is webpki's objection to `CA:TRUE`. It checks the dates before that and before the issuer, and the name last.
             Err(Error::InvalidCertificate(
                 CertificateError::Other(_) | CertificateError::UnknownIssuer,
-            )) if listed.contains(end_entity) => {
+            )) if trusted.listed.contains(end_entity) => {
                 verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
                 Ok(ServerCertVerified::assertion())
             }
@@ -164,10 +181,10 @@ mod tests {
         roots.add(listed.clone()).unwrap();
         let by_ca = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
         let verifier = Verifier {
-            trusted: Trusted {
+            trusted: Some(Trusted {
                 listed: vec![listed.clone()],
                 ..Trusted::default()
-            },
+            }),
             by_ca: Some(by_ca.build().unwrap()),
             provider,
         };
@@ -185,5 +202,16 @@ mod tests {
         assert!(!accepts(&valid, &valid, "other.test"));
         assert!(!accepts(&valid, &self_signed(2100), "minio.test"));
         assert!(!accepts(&expired, &expired, "minio.test"));
+    }
+
+    #[test]
+    fn unknown_certificate_is_accepted_only_without_verification() {
+        let (shown, host) = (self_signed(2020), "other.test".try_into().unwrap());
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
+        let mut verifier = Verifier::any_certificate();
+        let verify = |by: &Verifier| by.verify_server_cert(&shown, &[], &host, &[], now);
+        assert!(verify(&verifier).is_ok());
+        verifier.trusted = Some(Trusted::default());
+        assert!(verify(&verifier).is_err());
     }
 }

@@ -4,30 +4,24 @@
 //! it does not matter who is listening.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, HOST};
-use http::{HeaderValue, Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http::{Method, StatusCode};
 use minikv_admin::http::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
 use minikv_base::env::random;
-use minikv_model::auth::signature_v4::Signer;
 use minikv_model::config::Secret;
 use minikv_model::object::etag::hex;
 use minikv_node::ClusterVersion;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use minikv_service::outbound::address::TargetUrl;
+use minikv_service::outbound::client::{Connector, OutboundClient, whole};
+use minikv_service::outbound::proxy::Proxies;
+use minikv_service::outbound::retry::RetryPolicy;
+use minikv_service::outbound::store::{RemoteStore, StoreCredentials, StoreRequest};
+use minikv_service::outbound::trust::unverified_connector;
 use sha2::{Digest, Sha256};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use super::{InitialNodeState, sealed};
-use crate::tls::provider;
 
 pub const MAX_BYTES: usize = 64 << 10;
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,22 +48,12 @@ impl PeerProbe<'_> {
         let mut question = [0; 32];
         random::fill(&mut question);
         let question = hex(&question);
-        let request = self.request(node, &question)?;
-        let stream = TcpStream::connect(node).await;
-        let stream = stream.map_err(|cause| cause.to_string())?;
-        let (status, body) = match self.is_https {
-            false => send(stream, request).await?,
-            true => {
-                let host = node.rsplit_once(':').map_or(node, |(host, _)| host);
-                let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-                let name = name.map_err(|cause| cause.to_string())?;
-                let secured = connector()?.connect(name, stream).await;
-                send(secured.map_err(|cause| cause.to_string())?, request).await?
-            }
-        };
+        // No retries, because the caller polls.
+        let response = self.client(node)?.try_once(request(&question)?).await;
+        let (status, response) = response.map_err(|cause| cause.to_string())?;
         match status {
             StatusCode::OK => {
-                let said = serde_json::from_slice(&body).ok();
+                let said = serde_json::from_slice(&response.body).ok();
                 let said = said.and_then(|reply: Introduced| {
                     let said = sealed::open(self.secret_key.expose(), &question, &reply.sealed)?;
                     Some((said, reply.reads()))
@@ -87,100 +71,38 @@ impl PeerProbe<'_> {
         }
     }
 
-    fn request(&self, node: &str, question: &str) -> Result<Request<Full<Bytes>>, String> {
-        let question = InitialQuestion {
-            question: question.to_owned(),
+    /// `node` is `HOST:PORT`.
+    fn client(&self, node: &str) -> Result<RemoteStore, String> {
+        let (host, port) = node.rsplit_once(':').unwrap_or_default();
+        let port = port.parse::<u16>().map_err(|cause| cause.to_string())?;
+        let url = TargetUrl::origin(self.is_https, host.trim_matches(['[', ']']), port);
+        let connector = Connector {
+            tls: Arc::new(|| unverified_connector().map_err(|cause| cause.to_string())),
+            proxies: Proxies::default(),
+            is_guarded: false,
         };
-        let body = serde_json::to_vec(&question).map_err(|cause| cause.to_string())?;
-        let request = Request::builder().method(Method::POST).uri(INITIAL_NODES);
-        let (mut parts, ()) = request
-            .body(())
-            .map_err(|cause| cause.to_string())?
-            .into_parts();
-        let host = HeaderValue::from_str(node).map_err(|cause| cause.to_string())?;
-        parts.headers.insert(HOST, host);
-        parts
-            .headers
-            .insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
-        let signer = Signer {
-            access_key: self.access_key,
-            secret_key: self.secret_key.expose(),
-            region: "us-east-1",
-            service: "minikv",
+        let keys = StoreCredentials {
+            access_key: self.access_key.to_owned(),
+            secret_key: self.secret_key.expose().into(),
+            session_token: None,
         };
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        let now = now.unwrap_or_default().as_secs();
-        let payload = hex(&Sha256::digest(&body));
-        signer
-            .sign(&parts.method, &parts.uri, &mut parts.headers, &payload, now)
-            .map_err(|cause| cause.to_string())?;
-        Ok(Request::from_parts(parts, Full::new(body.into())))
+        Ok(RemoteStore::with(
+            OutboundClient::with(url, connector),
+            Some(keys),
+            "us-east-1".to_owned(),
+            RetryPolicy::INTERACTIVE,
+        ))
     }
 }
 
-async fn send<S>(stream: S, request: Request<Full<Bytes>>) -> Result<(StatusCode, Bytes), String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|cause| cause.to_string())?;
-    // Connection errors surface in the request or the body.
-    tokio::spawn(connection);
-    let answer = sender.send_request(request).await;
-    let (head, body) = answer.map_err(|cause| cause.to_string())?.into_parts();
-    let body = Limited::new(body, MAX_BYTES).collect().await;
-    let body = body.map_err(|cause| cause.to_string())?;
-    Ok((head.status, body.to_bytes()))
-}
-
-fn connector() -> Result<TlsConnector, String> {
-    let config = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|cause| cause.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate))
-        .with_no_client_auth();
-    Ok(TlsConnector::from(Arc::new(config)))
-}
-
-/// Accepts any certificate; see the module documentation.
-#[derive(Debug)]
-struct AnyCertificate;
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider()
-            .signature_verification_algorithms
-            .supported_schemes()
-    }
+fn request(question: &str) -> Result<StoreRequest, String> {
+    let question = InitialQuestion {
+        question: question.to_owned(),
+    };
+    let body = Bytes::from(serde_json::to_vec(&question).map_err(|cause| cause.to_string())?);
+    let len = body.len() as u64;
+    Ok(StoreRequest::new(Method::POST, INITIAL_NODES.to_owned())
+        .signed_for("minikv", Some(hex(&Sha256::digest(&body))))
+        .replayable(move || whole(body.clone()), len)
+        .response_limit(MAX_BYTES))
 }
