@@ -23,6 +23,7 @@ use http::Method;
 use indicatif::ProgressBar;
 use minikv_model::config::Environment;
 use minikv_service::kv::parse_ttl;
+use minikv_service::outbound::copy::{MIN_PART, part_size};
 use minikv_service::outbound::xml::escaped;
 
 use super::client::body::{CallBody, ProgressCallback};
@@ -34,9 +35,6 @@ use super::output::Output;
 
 /// Largest object for a single request.
 const MAX_SINGLE_PUT: u64 = 64 << 20;
-const MIN_PART: u64 = 16 << 20;
-/// S3's limit.
-const MAX_PARTS: u64 = 10_000;
 const PARALLEL_PARTS: usize = 4;
 const CONTENT_TYPE: &str = "application/octet-stream";
 
@@ -175,7 +173,7 @@ impl Put<'_> {
             };
             return Ok((size, self.whole(content).await?));
         }
-        let part = size.div_ceil(MAX_PARTS).max(MIN_PART);
+        let part = part_size(size);
         let parts = (0..size.div_ceil(part)).map(move |at| {
             let offset = at * part;
             Ok(CallBody::Range {

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use base64::Engine as _;
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
-use http_body_util::{BodyExt, Empty, Full, StreamBody};
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 pub use minikv_service::outbound::client::Outgoing;
+use minikv_service::outbound::client::whole;
 use minikv_service::outbound::stall::ResponseBody;
 use parking_lot::Mutex;
 
@@ -96,14 +97,12 @@ impl CallBody {
 
     pub fn body(&self, progress: Option<ProgressCallback>) -> Outgoing {
         match self {
-            CallBody::Empty => Empty::new().map_err(|never| match never {}).boxed_unsync(),
+            CallBody::Empty => whole(Bytes::new()),
             CallBody::Bytes(bytes) => {
                 if let Some(progress) = progress {
                     progress(bytes.len() as u64);
                 }
-                Full::new(bytes.clone())
-                    .map_err(|never| match never {})
-                    .boxed_unsync()
+                whole(bytes.clone())
             }
             CallBody::Range { file, offset, len } => {
                 let (file, end) = (file.clone(), offset + len);

@@ -11,11 +11,11 @@
 use std::cell::Cell;
 
 use http::{HeaderMap, Method};
-use minikv_model::auth::canonical::encode;
 use minikv_model::object::{dates, replica};
+use minikv_service::outbound::copy::{LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL, put_attributes};
 use minikv_service::outbound::xml::Element;
 
-use super::headers::{self, LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL, TAG_COUNT};
+use super::headers::{self, TAG_COUNT};
 use super::report::Report;
 use super::settings::{is_denied, is_not_offered};
 use super::transfer::at_source;
@@ -89,19 +89,14 @@ pub struct Attributes {
 impl Attributes {
     /// Adds the headers that set these attributes in a write.
     pub fn add_to(&self, out: &mut HeaderMap) {
-        if let Some(tags) = self.tags.as_ref().filter(|tags| !tags.is_empty()) {
-            let pairs = tags
-                .iter()
-                .map(|(key, value)| format!("{}={}", encode(key, false), encode(value, false)));
-            headers::put(out, "x-amz-tagging", &pairs.collect::<Vec<_>>().join("&"));
-        }
-        if let Some(Some(retention)) = &self.retention {
-            headers::put(out, LOCK_MODE, &retention.mode);
-            headers::put(out, LOCK_UNTIL, &dates::rfc3339(retention.until_ms));
-        }
-        if self.hold == Some(Some(true)) {
-            headers::put(out, LEGAL_HOLD, "ON");
-        }
+        let tags = self.tags.iter().flatten();
+        let retention = self.retention.as_ref().and_then(Option::as_ref);
+        put_attributes(
+            out,
+            tags.map(|(key, value)| (key.as_str(), value.as_str())),
+            retention.map(|retention| (retention.mode.as_str(), retention.until_ms)),
+            self.hold == Some(Some(true)),
+        );
     }
 
     /// The lock that the headers of a GET or HEAD show. Attributes without a header stay unknown.
@@ -109,7 +104,7 @@ impl Attributes {
         let text = |name| headers::text(head, name).filter(|text| !text.is_empty());
         let shown = text(LOCK_MODE).zip(text(LOCK_UNTIL));
         Ok(Attributes {
-            tags: (text(TAG_COUNT) == Some("0")).then(Vec::new),
+            tags: (headers::text(head, TAG_COUNT) == Some("0")).then(Vec::new),
             retention: shown
                 .map(|(mode, until)| retention(mode, until, now_ms))
                 .transpose()?,

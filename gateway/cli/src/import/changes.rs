@@ -15,9 +15,10 @@ use std::collections::BTreeMap;
 
 use http::HeaderMap;
 use minikv_model::object::record::header_text;
+use minikv_service::outbound::copy::STORAGE_CLASS;
 
 use super::attributes::{Attributes, Retention, TagSet};
-use super::headers::{self, ENCRYPTION, MTIME, STORAGE_CLASS};
+use super::headers::{self, ENCRYPTION, MTIME};
 use super::listing::Version;
 
 /// Pairs versions of the source with their copies. Both lists and the result begin with the newest version.

@@ -13,29 +13,25 @@
 //!
 //! Elsewhere: tags, retention and legal hold (`attributes`).
 
-use http::header::CONTENT_ENCODING;
+use http::header::{AsHeaderName, CONTENT_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use minikv_model::object::dates;
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata;
 use minikv_model::object::record::{ContentHeaders, header_text};
 use minikv_model::object::replica;
+use minikv_service::outbound::copy::{REDIRECT, STORAGE_CLASS, put};
 
 use super::plan::Dated;
 
 pub const MTIME: &str = "x-amz-meta-mtime";
-const REDIRECT: &str = "x-amz-website-redirect-location";
-pub const STORAGE_CLASS: &str = "x-amz-storage-class";
 pub const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const CUSTOMER_KEY: &str = "x-amz-server-side-encryption-customer-algorithm";
-pub const LOCK_MODE: &str = "x-amz-object-lock-mode";
-pub const LOCK_UNTIL: &str = "x-amz-object-lock-retain-until-date";
-pub const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 pub const TAG_COUNT: &str = "x-amz-tagging-count";
 const CHECKSUM: &str = "x-amz-checksum-";
 const CHECKSUM_TYPE: &str = "x-amz-checksum-type";
 
-pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
@@ -145,13 +141,6 @@ pub fn dated(headers: &HeaderMap) -> Dated {
 pub fn has_opaque_etag(headers: &HeaderMap) -> bool {
     text(headers, ENCRYPTION).is_some_and(|how| how != "AES256")
         || headers.contains_key(CUSTOMER_KEY)
-}
-
-pub fn put(out: &mut HeaderMap, name: &'static str, value: &str) {
-    // A value that came from a header is always valid in one.
-    if let Ok(value) = HeaderValue::try_from(value) {
-        out.insert(name, value);
-    }
 }
 
 /// `1700000000.123`.

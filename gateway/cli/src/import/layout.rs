@@ -3,7 +3,6 @@
 //! Part numbers may have gaps, the last part may be empty, and stores then interpret `?partNumber=`
 //! differently: minikv as the part number, MinIO as the position. Parts are therefore read by
 //! range, and a layout is accepted only if its sizes add up to the object's size.
-//! number, MinIO as the position. So parts are read by range, and a layout counts only if its sizes add up to the object's size.
 
 use std::ops::RangeInclusive;
 

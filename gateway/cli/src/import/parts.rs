@@ -17,7 +17,9 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use http::Method;
 use minikv_model::object::checksum::Algorithm;
+use minikv_model::object::complete_plan;
 use minikv_model::object::etag::{multipart_etag, unquoted};
+use minikv_service::outbound::copy::part_size;
 use minikv_service::outbound::xml::{Element, escaped};
 
 use super::headers;
@@ -29,12 +31,9 @@ use crate::client::body::CallBody;
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
-/// S3's limit.
-pub const MAX_PARTS: u64 = 10_000;
+pub const MAX_PARTS: u64 = complete_plan::MAX_PARTS as u64;
 /// Parts of one object that are copied at the same time.
 const PARALLEL_PARTS: usize = 8;
-/// The part size to use if the source's parts cannot be used.
-const OWN_PART: u64 = 16 << 20;
 /// The default part sizes of aws and boto3, the Go SDK and rclone, mc, and s3cmd, followed by
 /// common custom sizes.
 const USUAL_PARTS_MIB: [u64; 10] = [8, 5, 16, 15, 10, 32, 50, 64, 100, 128];
@@ -90,7 +89,7 @@ impl ImportPartSplit {
                 }
             }
             None => ImportPartSplit::Every {
-                bytes: seen.bytes.div_ceil(MAX_PARTS).max(OWN_PART),
+                bytes: part_size(seen.bytes),
             },
         }
     }

@@ -8,9 +8,7 @@
 use futures::stream::{self, StreamExt, TryStreamExt};
 use http::{HeaderMap, Method};
 use minikv_base::env::clock;
-use minikv_model::object::dates::rfc3339;
-use minikv_model::object::lock::hold_name;
-use minikv_service::outbound::xml::escaped;
+use minikv_service::outbound::copy::{legal_hold_xml, retention_xml, tagging_xml};
 
 use super::attributes::{Attribute, Attributes, tag_set};
 use super::changes::{Compared, Update, pairs};
@@ -217,38 +215,16 @@ async fn head(client: &CliClient, call: ClientCall) -> Result<Option<HeaderMap>,
 fn request(mut put: ClientCall, update: &Update) -> ClientCall {
     let (attribute, document) = match update {
         Update::Tags(tags) => {
-            let tag = |(key, value): &(String, String)| {
-                format!(
-                    "<Tag><Key>{}</Key><Value>{}</Value></Tag>",
-                    escaped(key),
-                    escaped(value)
-                )
-            };
-            let tags: String = tags.iter().map(tag).collect();
-            (
-                Attribute::Tags,
-                format!("<Tagging><TagSet>{tags}</TagSet></Tagging>"),
-            )
+            let tags = tags.iter().map(|(key, value)| (&**key, &**value));
+            (Attribute::Tags, tagging_xml(tags))
         }
-        Update::Hold(on) => (
-            Attribute::LegalHold,
-            format!("<LegalHold><Status>{}</Status></LegalHold>", hold_name(*on)),
-        ),
+        Update::Hold(on) => (Attribute::LegalHold, legal_hold_xml(*on)),
         Update::Retention { to, weakens } => {
             if *weakens {
                 put = put.header("x-amz-bypass-governance-retention", "true");
             }
-            let fields = to.as_ref().map(|to| {
-                format!(
-                    "<Mode>{}</Mode><RetainUntilDate>{}</RetainUntilDate>",
-                    escaped(&to.mode),
-                    rfc3339(to.until_ms)
-                )
-            });
-            (
-                Attribute::Retention,
-                format!("<Retention>{}</Retention>", fields.unwrap_or_default()),
-            )
+            let to = to.as_ref().map(|to| (to.mode.as_str(), to.until_ms));
+            (Attribute::Retention, retention_xml(to))
         }
     };
     with_document(put.query(attribute.resource(), ""), document.into())

@@ -20,6 +20,7 @@
 pub mod address;
 mod attempt;
 pub mod client;
+pub mod copy;
 mod definition;
 pub mod delivery_queue;
 pub mod progress;

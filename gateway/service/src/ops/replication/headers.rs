@@ -1,23 +1,16 @@
 //! Builds the headers with which a version is stored at the destination. Pure.
 
-use http::{HeaderMap, HeaderName, HeaderValue};
-use minikv_model::auth::canonical::encode;
-use minikv_model::object::dates::rfc3339;
-use minikv_model::object::lock::{hold_name, mode_name};
+use http::{HeaderMap, HeaderName};
+use minikv_model::object::lock::mode_name;
 use minikv_model::object::metadata;
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::replica;
 use minikv_model::object::tags::Tags;
 
+use crate::outbound::copy::{REDIRECT, STORAGE_CLASS, put, put_attributes};
 use crate::store::Lock;
 
-const STORAGE_CLASS: HeaderName = HeaderName::from_static("x-amz-storage-class");
-const REDIRECT: HeaderName = HeaderName::from_static("x-amz-website-redirect-location");
-const TAGGING: HeaderName = HeaderName::from_static("x-amz-tagging");
 const MARK: HeaderName = HeaderName::from_static(replica::HEADER);
-const LOCK_MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
-const LOCK_UNTIL: HeaderName = HeaderName::from_static("x-amz-object-lock-retain-until-date");
-const LEGAL_HOLD: HeaderName = HeaderName::from_static("x-amz-object-lock-legal-hold");
 
 /// The attributes that are sent with the data.
 pub struct ReplicaHeaders<'a> {
@@ -36,37 +29,32 @@ impl ReplicaHeaders<'_> {
     pub fn headers(&self, now_ms: u64) -> HeaderMap {
         let mut out = HeaderMap::with_capacity(16);
         self.record.headers.write_to(&mut out);
-        let mut put = |name: HeaderName, value: Option<&str>| {
-            if let Some(value) =
-                value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok())
-            {
-                out.insert(name, value);
-            }
-        };
-        let labels = &self.record.labels;
         for (name, value) in self.record.metadata.iter() {
             if let Ok(name) = HeaderName::try_from(format!("x-amz-meta-{name}")) {
-                put(name, Some(&metadata::encode(value)));
+                put(&mut out, name, &metadata::encode(value));
             }
         }
-        put(MARK, (!self.is_mark_a_tag).then_some(self.mark));
-        put(STORAGE_CLASS, self.storage_class);
-        put(REDIRECT, labels.redirect.as_deref());
+        if !self.is_mark_a_tag {
+            put(&mut out, MARK, self.mark);
+        }
+        if let Some(class) = self.storage_class {
+            put(&mut out, STORAGE_CLASS, class);
+        }
+        if let Some(location) = &self.record.labels.redirect {
+            put(&mut out, REDIRECT, location);
+        }
         let tags = self
             .tags
             .iter()
             .filter(|(key, _)| *key != replica::NAME)
-            .chain(self.is_mark_a_tag.then_some((replica::NAME, self.mark)))
-            .map(|(key, value)| format!("{}={}", encode(key, false), encode(value, false)));
-        let tags = tags.collect::<Vec<_>>().join("&");
-        put(TAGGING, (!tags.is_empty()).then_some(&*tags));
+            .chain(self.is_mark_a_tag.then_some((replica::NAME, self.mark)));
         let lock = self.lock.copied().unwrap_or_default();
         // An expired retention protects nothing and would be rejected.
-        if let Some(retention) = lock.retention.filter(|lasts| lasts.until_ms > now_ms) {
-            put(LOCK_MODE, Some(mode_name(retention.mode)));
-            put(LOCK_UNTIL, Some(&rfc3339(retention.until_ms)));
-        }
-        put(LEGAL_HOLD, lock.hold.filter(|on| *on).map(hold_name));
+        let retention = lock
+            .retention
+            .filter(|retention| retention.until_ms > now_ms)
+            .map(|retention| (mode_name(retention.mode), retention.until_ms));
+        put_attributes(&mut out, tags, retention, lock.hold == Some(true));
         out
     }
 }
@@ -79,6 +67,7 @@ mod tests {
     use minikv_model::object::tags::Tagged;
 
     use super::*;
+    use crate::outbound::copy::{LEGAL_HOLD, LOCK_MODE};
     use crate::store::{LockMode, Retention};
 
     /// After a failover, objects must look the same as at the source.

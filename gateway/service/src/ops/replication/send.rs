@@ -21,7 +21,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method};
-use http_body_util::{BodyExt, Full, StreamBody};
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use minikv_cluster::kv::{KeyChange, KvError, Revision};
 use minikv_model::object::checksum::{Algorithm, Checksum, ChecksumKind, RunningChecksum};
@@ -37,7 +37,8 @@ use super::link::ReplicationLink;
 use crate::ops::head_object::{FoundObject, find, permit};
 use crate::ops::version::{parts_of, tags_of};
 use crate::ops::{GetObject, ObjectHead, OpError, get_object};
-use crate::outbound::client::Outgoing;
+use crate::outbound::client::{Outgoing, whole};
+use crate::outbound::copy::part_size;
 use crate::outbound::store::{StoreRequest, StoreResponse};
 use crate::outbound::xml::escaped;
 use crate::store::ContentBytes;
@@ -45,7 +46,6 @@ use crate::store::ContentBytes;
 /// Larger objects are sent in parts, so that a broken connection does not restart the whole
 /// transfer.
 const LARGEST_PUT: u64 = 64 << 20;
-const OWN_PART: u64 = 16 << 20;
 /// The number of parts of one version that are sent concurrently.
 const AT_ONCE: usize = 4;
 /// S3's limit for one object.
@@ -84,7 +84,7 @@ impl Cause<'_> {
 struct ReplicaPartPlan {
     /// The part numbers.
     numbers: Vec<u32>,
-    /// If set, the parts are ranges of `OWN_PART` bytes. Otherwise they are the parts that the
+    /// If set, the parts are ranges of `part_size` bytes. Otherwise they are the parts that the
     /// client uploaded.
     is_own: bool,
 }
@@ -103,7 +103,7 @@ impl ReplicaPartPlan {
         let is_joined =
             checksum.is_some_and(|sum| sum.algorithm.default_kind() == ChecksumKind::FullObject);
         (size > LARGEST_PUT && is_joined).then(|| ReplicaPartPlan {
-            numbers: (1..=size.div_ceil(OWN_PART) as u32).collect(),
+            numbers: (1..=size.div_ceil(part_size(size)) as u32).collect(),
             is_own: true,
         })
     }
@@ -123,8 +123,9 @@ struct Upload<'a> {
 
 /// The byte range of a part. Parts are numbered from 1.
 fn stretch(number: u32, size: u64) -> Range<u64> {
-    let start = u64::from(number - 1) * OWN_PART;
-    start..(start + OWN_PART).min(size)
+    let part = part_size(size);
+    let start = u64::from(number - 1) * part;
+    start..(start + part).min(size)
 }
 
 /// The error that interrupted the local read while its data was being streamed to the destination.
@@ -132,9 +133,7 @@ type Fault = Arc<Mutex<Option<KvError>>>;
 
 fn outgoing(content: ContentBytes, fault: Fault) -> Outgoing {
     match content {
-        ContentBytes::Bytes(bytes) => Full::new(bytes)
-            .map_err(|never| match never {})
-            .boxed_unsync(),
+        ContentBytes::Bytes(bytes) => whole(bytes),
         ContentBytes::Stream { first, rest, .. } => {
             let all = stream::once(async { Ok(first) }).chain(rest);
             let frames = all.map_ok(Frame::data).map_err(move |error: KvError| {

@@ -11,7 +11,7 @@ use http::Method;
 use minikv_base::ids::GroupId;
 use minikv_cluster::kv::{ChangeFilter, ChangeKind, FeedPosition, KeyChange, KvError};
 use minikv_model::object::dates::rfc3339;
-use minikv_model::object::lock::{hold_name, mode_name};
+use minikv_model::object::lock::mode_name;
 use minikv_model::object::replica;
 use minikv_model::object::replication::{BucketReplicationRule, Replication, rule_for};
 use minikv_model::object::tags::Tags;
@@ -22,9 +22,9 @@ use super::report::{FailedVersion, Report};
 use super::send::{Cause, VersionToReplicate};
 use crate::ops::{GetObject, VersionName, VersionRef, get_object_tagging, head_object};
 use crate::outbound::client::SendError;
+use crate::outbound::copy::{legal_hold_xml, retention_xml, tagging_xml};
 use crate::outbound::delivery_queue::Receiver;
 use crate::outbound::store::StoreRequest;
-use crate::outbound::xml::escaped;
 use crate::tenancy::identity::change::ChangeError;
 
 /// The number of attempts for each change that the destination rejected.
@@ -231,16 +231,13 @@ impl ReplicationLink {
             let ask = StoreRequest::key(method, &self.to.bucket, source.key).query("tagging", "");
             ask.query("versionId", &found.id)
         };
-        let tag = |(key, value): (&str, &str)| {
-            let (key, value) = (escaped(key), escaped(value));
-            format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>")
-        };
         let mark = found.mark_tag.as_deref().map(|mark| (replica::NAME, mark));
         let own = tags.iter().filter(|(name, _)| *name != replica::NAME);
-        let set: String = own.chain(mark).map(tag).collect();
-        self.ask(match set.is_empty() {
-            true => ask(Method::DELETE),
-            false => ask(Method::PUT).xml(format!("<Tagging><TagSet>{set}</TagSet></Tagging>")),
+        let set: Vec<_> = own.chain(mark).collect();
+        self.ask(if set.is_empty() {
+            ask(Method::DELETE)
+        } else {
+            ask(Method::PUT).xml(tagging_xml(set.into_iter()))
         })
         .await?;
         Ok(true)
@@ -266,15 +263,11 @@ impl ReplicationLink {
         };
         let lasts = |until_ms: u64| until_ms > self.ctx.now_ms();
         if let Some(retention) = lock.retention.filter(|retention| lasts(retention.until_ms)) {
-            let (mode, until) = (mode_name(retention.mode), rfc3339(retention.until_ms));
-            let text = format!(
-                "<Retention><Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>"
-            );
+            let text = retention_xml(Some((mode_name(retention.mode), retention.until_ms)));
             self.ask(ask("retention").xml(text)).await?;
         }
         if let Some(on) = lock.hold {
-            let text = format!("<LegalHold><Status>{}</Status></LegalHold>", hold_name(on));
-            self.ask(ask("legal-hold").xml(text)).await?;
+            self.ask(ask("legal-hold").xml(legal_hold_xml(on))).await?;
         }
         Ok(true)
     }

@@ -1,0 +1,93 @@
+//! The part size, headers and documents with which import and replication write an object to
+//! another store. No I/O.
+//!
+//! Elsewhere: reading the source and choosing what to copy (`ops::replication`, `minikv import`).
+
+use http::header::IntoHeaderName;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use minikv_model::auth::canonical::encode;
+use minikv_model::object::complete_plan::MAX_PARTS;
+use minikv_model::object::dates::rfc3339;
+use minikv_model::object::lock::hold_name;
+
+use super::xml::escaped;
+
+pub const STORAGE_CLASS: HeaderName = HeaderName::from_static("x-amz-storage-class");
+pub const REDIRECT: HeaderName = HeaderName::from_static("x-amz-website-redirect-location");
+pub const LOCK_MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
+pub const LOCK_UNTIL: HeaderName = HeaderName::from_static("x-amz-object-lock-retain-until-date");
+pub const LEGAL_HOLD: HeaderName = HeaderName::from_static("x-amz-object-lock-legal-hold");
+const TAGGING: HeaderName = HeaderName::from_static("x-amz-tagging");
+
+pub const MIN_PART: u64 = 16 << 20;
+
+/// The part size for an object of `total` bytes that has no usable parts of its own.
+pub fn part_size(total: u64) -> u64 {
+    total.div_ceil(u64::from(MAX_PARTS)).max(MIN_PART)
+}
+
+/// Sets a header. An invalid value is omitted.
+pub fn put(out: &mut HeaderMap, name: impl IntoHeaderName, value: &str) {
+    if let Ok(value) = HeaderValue::from_str(value) {
+        out.insert(name, value);
+    }
+}
+
+/// Sets the headers for the tags and lock of a new version. `retention` is a mode and its end.
+pub fn put_attributes<'a>(
+    out: &mut HeaderMap,
+    tags: impl Iterator<Item = (&'a str, &'a str)>,
+    retention: Option<(&str, u64)>,
+    is_held: bool,
+) {
+    let pair = |(key, value)| format!("{}={}", encode(key, false), encode(value, false));
+    let tags: Vec<String> = tags.map(pair).collect();
+    if !tags.is_empty() {
+        put(out, TAGGING, &tags.join("&"));
+    }
+    if let Some((mode, until_ms)) = retention {
+        put(out, LOCK_MODE, mode);
+        put(out, LOCK_UNTIL, &rfc3339(until_ms));
+    }
+    if is_held {
+        put(out, LEGAL_HOLD, hold_name(true));
+    }
+}
+
+/// The body of PutObjectTagging.
+pub fn tagging_xml<'a>(tags: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let tag = |(key, value)| {
+        let (key, value) = (escaped(key), escaped(value));
+        format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>")
+    };
+    let tags: String = tags.map(tag).collect();
+    format!("<Tagging><TagSet>{tags}</TagSet></Tagging>")
+}
+
+/// The body of PutObjectRetention. `None` removes the retention.
+pub fn retention_xml(retention: Option<(&str, u64)>) -> String {
+    let fields = retention.map(|(mode, until_ms)| {
+        let (mode, until) = (escaped(mode), rfc3339(until_ms));
+        format!("<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>")
+    });
+    format!("<Retention>{}</Retention>", fields.unwrap_or_default())
+}
+
+/// The body of PutObjectLegalHold.
+pub fn legal_hold_xml(on: bool) -> String {
+    format!("<LegalHold><Status>{}</Status></LegalHold>", hold_name(on))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_escape_tags_and_can_remove_a_retention() {
+        assert_eq!(
+            tagging_xml([("a&b", "<")].into_iter()),
+            "<Tagging><TagSet><Tag><Key>a&amp;b</Key><Value>&lt;</Value></Tag></TagSet></Tagging>"
+        );
+        assert_eq!(retention_xml(None), "<Retention></Retention>");
+    }
+}
