@@ -49,6 +49,32 @@ const TARGETS: &[(&str, &str)] = &[
     ("minikv::http", "minikv_admin::http"),
     ("minikv::serve", "minikv_server"),
     ("minikv::cli", "minikv_cli"),
+    // Renamed modules that log.
+    (
+        "minikv_core::directory::deals",
+        "minikv_cluster::directory::quota_allocate",
+    ),
+    (
+        "minikv_core::node::backup::moment",
+        "minikv_node::backup::point_in_time",
+    ),
+    ("minikv_core::node::footprint", "minikv_node::start_cleanup"),
+    (
+        "minikv::ops::replication::carrier",
+        "minikv_service::ops::replication::worker",
+    ),
+    (
+        "minikv::outbound::lane",
+        "minikv_service::outbound::delivery_queue",
+    ),
+    (
+        "minikv::serve::cluster::desk",
+        "minikv_server::cluster::join_handler",
+    ),
+    (
+        "minikv::serve::cluster::ring",
+        "minikv_server::cluster::keyring_sync",
+    ),
 ];
 
 /// Adds a directive for each target that a public path in `filter` stands for.
@@ -115,6 +141,8 @@ mod tests {
         );
         let core = with_crate_targets("minikv_core=debug");
         assert!(core.contains(",minikv_node=debug") && !core.contains("minikv_s3"));
+        let renamed = with_crate_targets("minikv::outbound::lane=debug");
+        assert!(renamed.contains(",minikv_service::outbound::delivery_queue=debug"));
         assert_eq!(with_crate_targets("warn,minikv=trace"), "warn,minikv=trace");
     }
 }

@@ -1,12 +1,12 @@
 //! Operations on buckets, objects, keys and tenants, and the gateway's outbound traffic.
 //!
-//! This crate does not know which protocol a request arrived on.
+//! Operations do not know which protocol a request arrived on.
 
+pub mod admin_error;
 pub mod kv;
 pub mod ops;
 pub mod outbound;
 mod renamed;
-
 pub mod store;
 pub mod tenancy;
 pub mod trace;

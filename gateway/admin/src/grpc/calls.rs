@@ -67,7 +67,7 @@ pub async fn get_many(call: Call, asked: GetManyRequest) -> Done<GetManyResponse
         ..Item::default()
     };
     let items = read.into_iter().zip(asked.keys);
-    let items = items.map(|(item, key)| item.map_or_else(|| absent(key), super::message::item));
+    let items = items.map(|(item, key)| item.map_or_else(|| absent(key), Item::from));
     Ok(GetManyResponse {
         items: items.collect(),
     })
@@ -87,7 +87,7 @@ pub async fn range(call: Call, asked: RangeRequest) -> Done<RangeResponse> {
     };
     let page = kv::range(call.ops(), &call.caller, range).await?;
     Ok(RangeResponse {
-        items: page.items.into_iter().map(super::message::item).collect(),
+        items: page.items.into_iter().map(Item::from).collect(),
         next: page.next.unwrap_or_default(),
         watch: page.watch.unwrap_or_default(),
     })

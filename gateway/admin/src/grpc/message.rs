@@ -104,15 +104,6 @@ fn each<T, U>(
         .collect()
 }
 
-pub fn item(item: kv::KvItem) -> wire::Item {
-    wire::Item {
-        key: item.name.to_string(),
-        revision: item.revision.to_string(),
-        size: item.size,
-        value: item.value,
-    }
-}
-
 /// `is_known`: whether the caller is authenticated.
 pub fn outcome(outcome: kv::KvWriteResult, is_known: bool) -> wire::Outcome {
     match outcome {

@@ -5,12 +5,10 @@
 use axum::body::Body;
 use axum::http::Response;
 use futures::stream;
-use minikv_proto::kv::event::Kind;
-use minikv_proto::kv::{self as wire, WatchRequest, WatchResponse};
-use minikv_service::kv::{Event, EventKind, Events, Watch};
+use minikv_proto::kv::{WatchRequest, WatchResponse};
+use minikv_service::kv::Watch;
 use minikv_service::ops::UnboundedResponse;
 
-use super::message::revision;
 use super::status::status_of;
 use super::{Call, streamed};
 use crate::http::kv::KvErrorResponse;
@@ -31,7 +29,7 @@ pub async fn watch(call: Call, asked: WatchRequest) -> Result<Response<Body>, Kv
         async move {
             let mut watch = watch?;
             match watch.next(&ops).await {
-                Ok(next) => Some((Ok(response_of(next?)), Some(watch))),
+                Ok(next) => Some((Ok(WatchResponse::from(next?)), Some(watch))),
                 Err(refused) => Some((Err(status_of(refused.into(), is_known)), None)),
             }
         }
@@ -39,26 +37,4 @@ pub async fn watch(call: Call, asked: WatchRequest) -> Result<Response<Body>, Kv
     let mut response = streamed(pages);
     response.extensions_mut().insert(UnboundedResponse);
     Ok(response)
-}
-
-fn response_of(next: Events) -> WatchResponse {
-    WatchResponse {
-        events: next.events.into_iter().map(event_of).collect(),
-        token: next.token,
-    }
-}
-
-fn event_of(event: Event) -> wire::Event {
-    let kind = match event.kind {
-        EventKind::Put => Kind::Put,
-        EventKind::Delete => Kind::Delete,
-        EventKind::Expire => Kind::Expire,
-    };
-    wire::Event {
-        kind: kind.into(),
-        key: event.name.to_string(),
-        revision: event.revision.to_string(),
-        previous: revision(event.previous),
-        token: event.token,
-    }
 }

@@ -22,7 +22,6 @@ use minikv_service::tenancy::identity::subject::ExplainSubject;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::change_error::ChangeErrorResponse;
 use super::identity::AdminContext;
 use super::quotas;
 use super::wire::{Json, Query};
@@ -57,13 +56,13 @@ pub async fn explain(by: AdminContext, Query(question): Query<Question>) -> Resp
     let asked = match ExplainTarget::read(&question) {
         Ok(asked) => asked,
         Err(words) => {
-            return ChangeErrorResponse::from(ChangeError::Invalid(words)).into_response();
+            return ChangeError::Invalid(words).into_response();
         }
     };
     let subject = match find(&by, &question).await {
         Ok(Ok(subject)) => subject,
         Ok(Err(because)) => return Json(Explained::not_let_in(because)).into_response(),
-        Err(error) => return ChangeErrorResponse::from(error).into_response(),
+        Err(error) => return error.into_response(),
     };
     let ctx = &by.state.operations;
     let facts = |is_signed: bool| {

@@ -35,7 +35,6 @@ use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
 
 use super::access::{Administrator, client_address};
-use super::change_error::ChangeErrorResponse;
 use super::wire::{Json, Path, Query};
 use super::{HttpState, refusal};
 
@@ -251,7 +250,7 @@ impl Done {
     }
 }
 
-type Answer<T> = Result<Json<T>, ChangeErrorResponse>;
+type Answer<T> = Result<Json<T>, ChangeError>;
 
 /// The authenticated caller, with access to the directory.
 pub struct AdminContext {

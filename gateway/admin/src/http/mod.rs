@@ -22,7 +22,6 @@ pub mod backups;
 pub mod bearer;
 pub mod body;
 pub mod buckets;
-pub mod change_error;
 pub mod classic_metrics;
 pub mod cluster;
 pub mod cluster_status;
@@ -64,6 +63,7 @@ use axum::response::{IntoResponse, Response};
 use demo::Demo;
 use health::Probes;
 use metrics::Metrics;
+pub use minikv_service::admin_error::refusal;
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::audit::Audit;
 use minikv_service::tenancy::history::History;
@@ -164,10 +164,4 @@ pub fn answer<T: Serialize>(value: &T) -> Response {
             &cause.to_string(),
         ),
     }
-}
-
-/// An error response in this port's standard format.
-pub fn refusal(status: StatusCode, code: &str, message: &str) -> Response {
-    let body = serde_json::json!({ "error": { "code": code, "message": message } });
-    json(status, body.to_string())
 }

@@ -7,10 +7,10 @@
 
 use minikv_service::ops::OpContext;
 use minikv_service::ops::replication::{LinkLine, links, start_resync};
+use minikv_service::tenancy::identity::change::ChangeError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::change_error::ChangeErrorResponse;
 use super::identity::AdminContext;
 use super::wire::{Json, Path};
 
@@ -33,7 +33,7 @@ impl AdminContext {
     }
 }
 
-pub async fn status(by: AdminContext) -> Result<Json<Links>, ChangeErrorResponse> {
+pub async fn status(by: AdminContext) -> Result<Json<Links>, ChangeError> {
     let replication = links(by.operations()).await?;
     Ok(Json(Links { replication }))
 }
@@ -41,7 +41,7 @@ pub async fn status(by: AdminContext) -> Result<Json<Links>, ChangeErrorResponse
 pub async fn resync(
     by: AdminContext,
     Path(bucket): Path<String>,
-) -> Result<Json<Begun>, ChangeErrorResponse> {
+) -> Result<Json<Begun>, ChangeError> {
     let destinations = start_resync(by.operations(), &bucket).await?;
     Ok(Json(Begun {
         bucket,

@@ -7,12 +7,12 @@
 //! ```
 //! Always true: these routes require the root key, and never return a secret key.
 
-use minikv_service::outbound::site::{NewSite, SiteLine};
+use minikv_service::outbound::site::{NewSite, SiteError, SiteLine};
+use minikv_service::tenancy::identity::change::ChangeError;
 use schemars::JsonSchema;
 use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
-use super::change_error::ChangeErrorResponse;
 use super::identity::AdminContext;
 use super::wire::{Json, Path, Query};
 
@@ -56,7 +56,7 @@ pub struct SiteDone {
     site: String,
 }
 
-pub async fn all(by: AdminContext) -> Result<Json<Sites>, ChangeErrorResponse> {
+pub async fn all(by: AdminContext) -> Result<Json<Sites>, ChangeError> {
     let sites = by.outbound().sites().await?;
     Ok(Json(Sites { sites }))
 }
@@ -65,7 +65,7 @@ pub async fn define(
     by: AdminContext,
     Path(site): Path<String>,
     Json(new): Json<SiteRequest>,
-) -> Result<Json<SiteDone>, ChangeErrorResponse> {
+) -> Result<Json<SiteDone>, ChangeError> {
     let new = NewSite {
         endpoint: new.endpoint,
         region: new.region,
@@ -86,17 +86,14 @@ pub async fn delete(
     by: AdminContext,
     Path(site): Path<String>,
     Query(how): Query<DeleteSiteQuery>,
-) -> Result<Json<SiteDone>, ChangeErrorResponse> {
+) -> Result<Json<SiteDone>, ChangeError> {
     by.outbound().delete_site(&site, how.force).await?;
     by.operations().replications().look();
     let done = "deleted";
     Ok(Json(SiteDone { done, site }))
 }
 
-pub async fn test(
-    by: AdminContext,
-    Path(site): Path<String>,
-) -> Result<Json<SiteDone>, ChangeErrorResponse> {
+pub async fn test(by: AdminContext, Path(site): Path<String>) -> Result<Json<SiteDone>, SiteError> {
     by.outbound().test_site(&site).await?;
     let done = "tested";
     Ok(Json(SiteDone { done, site }))

@@ -7,12 +7,12 @@
 //! ```
 //! Always true: these routes require the root key, and never return a token.
 
-use minikv_service::outbound::{Outbound, TargetLine};
+use minikv_service::outbound::{Outbound, TargetLine, TestError};
+use minikv_service::tenancy::identity::change::ChangeError;
 use schemars::JsonSchema;
 use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 
-use super::change_error::ChangeErrorResponse;
 use super::identity::AdminContext;
 use super::wire::{Json, Path, Query};
 
@@ -58,7 +58,7 @@ impl AdminContext {
     }
 }
 
-pub async fn all(by: AdminContext) -> Result<Json<Targets>, ChangeErrorResponse> {
+pub async fn all(by: AdminContext) -> Result<Json<Targets>, ChangeError> {
     let targets = by.outbound().targets().await?;
     Ok(Json(Targets { targets }))
 }
@@ -67,7 +67,7 @@ pub async fn define(
     by: AdminContext,
     Path(target): Path<String>,
     Json(new): Json<TargetRequest>,
-) -> Result<Json<TargetDone>, ChangeErrorResponse> {
+) -> Result<Json<TargetDone>, ChangeError> {
     let token = new.token.map(SecretString::from);
     let defined = by
         .outbound()
@@ -83,7 +83,7 @@ pub async fn delete(
     by: AdminContext,
     Path(target): Path<String>,
     Query(how): Query<DeleteTargetQuery>,
-) -> Result<Json<TargetDone>, ChangeErrorResponse> {
+) -> Result<Json<TargetDone>, ChangeError> {
     by.outbound().delete(&target, how.force).await?;
     let done = "deleted";
     Ok(Json(TargetDone { done, target }))
@@ -92,7 +92,7 @@ pub async fn delete(
 pub async fn test(
     by: AdminContext,
     Path(target): Path<String>,
-) -> Result<Json<TargetDone>, ChangeErrorResponse> {
+) -> Result<Json<TargetDone>, TestError> {
     by.outbound().test(&target).await?;
     let done = "tested";
     Ok(Json(TargetDone { done, target }))

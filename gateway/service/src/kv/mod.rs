@@ -17,6 +17,7 @@ mod default_bucket;
 mod error;
 mod get_many;
 mod name;
+mod proto;
 mod range;
 mod read;
 mod transact;
