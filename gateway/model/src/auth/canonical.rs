@@ -151,8 +151,12 @@ impl CanonicalRequest<'_> {
 
 /// Trims whitespace around a value, and collapses inner whitespace to one space.
 fn push_trimmed(out: &mut Vec<u8>, value: &[u8], keeps_tabs: bool) {
+    let value = value.trim_ascii();
+    if !value.contains(&b' ') && !value.contains(&b'\t') {
+        return out.extend_from_slice(value);
+    }
     let mut pending = false;
-    for byte in value.trim_ascii() {
+    for byte in value {
         if *byte == b' ' || (*byte == b'\t' && !keeps_tabs) {
             pending = true;
         } else {

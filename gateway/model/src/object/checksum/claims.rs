@@ -1,5 +1,7 @@
 //! Checksums that a client sends with its bytes, and their verification.
 
+use std::sync::LazyLock;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use md5::{Digest, Md5};
@@ -95,13 +97,19 @@ impl Claims {
     }
 }
 
+/// Most signed requests have no body, so the hash of an empty one is computed only once.
+fn sha256(bytes: &[u8]) -> [u8; 32] {
+    static OF_EMPTY: LazyLock<[u8; 32]> = LazyLock::new(|| Sha256::digest([]).into());
+    if bytes.is_empty() {
+        return *OF_EMPTY;
+    }
+    Sha256::digest(bytes).into()
+}
+
 impl Claims {
     /// Verifies them against a complete body.
     pub fn verify(&self, bytes: &[u8], trailer: &[(String, String)]) -> Result<(), ChecksumError> {
-        if self
-            .payload
-            .is_some_and(|claimed| <[u8; 32]>::from(Sha256::digest(bytes)) != claimed)
-        {
+        if self.payload.is_some_and(|claimed| sha256(bytes) != claimed) {
             return Err(ChecksumError::PayloadDiffers);
         }
         if self
