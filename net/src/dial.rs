@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::future::{join_all, select};
 use hyper::client::conn::http2;
 use hyper::client::conn::http2::SendRequest;
@@ -208,30 +209,35 @@ pub(crate) struct Connected {
     pub socket: CancellationToken,
 }
 
-pub(crate) async fn connect_tls(address: &str, tls: &TlsConnector) -> Result<Connected, DialError> {
-    let stream = connect_tcp(address).await.map_err(DialError::Unreachable)?;
-    socket::configure(&stream).map_err(DialError::Unreachable)?;
-    let name = tls::server_name().map_err(DialError::Unreachable)?;
-    let stream = tls.connect(name, stream).await.map_err(DialError::NotTls)?;
-    let chain = tls::shown(stream.get_ref().1.peer_certificates());
-    let socket = CancellationToken::new();
-    let tasks = grpc::Tasks(socket.clone());
-    let handshake = http2::Builder::new(tasks.clone())
-        .initial_stream_window_size(grpc::WINDOW)
-        .initial_connection_window_size(grpc::WINDOW)
-        .max_frame_size(grpc::MAX_HTTP_FRAME)
-        .handshake(TokioIo::new(stream));
-    let (http, connection) = handshake
-        .await
-        .map_err(|error| DialError::Broken(grpc::text(&error)))?;
-    tasks.execute(async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(error = grpc::text(&error), "connection to a node was lost");
-        }
-    });
-    Ok(Connected {
-        http,
-        chain,
-        socket,
+pub(crate) fn connect_tls<'a>(
+    address: &'a str,
+    tls: &'a TlsConnector,
+) -> BoxFuture<'a, Result<Connected, DialError>> {
+    Box::pin(async move {
+        let stream = connect_tcp(address).await.map_err(DialError::Unreachable)?;
+        socket::configure(&stream).map_err(DialError::Unreachable)?;
+        let name = tls::server_name().map_err(DialError::Unreachable)?;
+        let stream = tls.connect(name, stream).await.map_err(DialError::NotTls)?;
+        let chain = tls::shown(stream.get_ref().1.peer_certificates());
+        let socket = CancellationToken::new();
+        let tasks = grpc::Tasks(socket.clone());
+        let handshake = http2::Builder::new(tasks.clone())
+            .initial_stream_window_size(grpc::WINDOW)
+            .initial_connection_window_size(grpc::WINDOW)
+            .max_frame_size(grpc::MAX_HTTP_FRAME)
+            .handshake(TokioIo::new(stream));
+        let (http, connection) = handshake
+            .await
+            .map_err(|error| DialError::Broken(grpc::text(&error)))?;
+        tasks.execute(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(error = grpc::text(&error), "connection to a node was lost");
+            }
+        });
+        Ok(Connected {
+            http,
+            chain,
+            socket,
+        })
     })
 }

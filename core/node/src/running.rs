@@ -289,46 +289,50 @@ impl Node {
     /// Writes checkpoints, as far as the deadline and free space allow, and closes the node. The
     /// next start then replays nothing. Requests must have finished: further proposals are
     /// rejected.
-    pub async fn shutdown(&self, deadline: Duration) {
-        if self.stopping.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        self.transfer_leaderships(deadline.min(LEADERSHIP_TRANSFER_TIMEOUT))
-            .await;
-        for task in self.tasks.lock().drain(..) {
-            task.abort();
-        }
-        self.router.jobs.stop();
-        self.host.close();
-        let written = clock::timeout(deadline, async {
-            self.router.background.wait_until_done().await;
-            // Checkpoints would use up reserved space only to shorten the next start.
-            let room = self
-                .log
-                .measure_room()
-                .map_err(minikv_cluster::store::log_failed)?;
-            if room.free < 2 * self.log.overlay_budget() {
-                return Err(KvError::NoRoom("the disk is full".to_owned()));
+    pub fn shutdown(&self, deadline: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.stopping.swap(true, Ordering::AcqRel) {
+                return;
             }
-            self.checkpoint_now().await
-        });
-        let written = written.await;
-        match written {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "could not write all checkpoints; the next start will replay the log")
+            self.transfer_leaderships(deadline.min(LEADERSHIP_TRANSFER_TIMEOUT))
+                .await;
+            for task in self.tasks.lock().drain(..) {
+                task.abort();
             }
-            Err(_) => tracing::warn!("checkpoints timed out; the next start will replay the log"),
-        }
-        self.merger.close();
-        stop_groups(&self.router.groups).await;
-        self.close_transport();
-        if let Err(error) = self.log.close().await {
-            tracing::warn!(%error, "the log was not closed cleanly");
-        } else if let Err(error) = self.save_complete_copies().await {
-            tracing::info!(%error, "cannot record which copies are complete; the next start checks them");
-        }
-        *self.lock.lock() = None;
+            self.router.jobs.stop();
+            self.host.close();
+            let written = clock::timeout(deadline, async {
+                self.router.background.wait_until_done().await;
+                // Checkpoints would use up reserved space only to shorten the next start.
+                let room = self
+                    .log
+                    .measure_room()
+                    .map_err(minikv_cluster::store::log_failed)?;
+                if room.free < 2 * self.log.overlay_budget() {
+                    return Err(KvError::NoRoom("the disk is full".to_owned()));
+                }
+                self.checkpoint_now().await
+            });
+            let written = written.await;
+            match written {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "could not write all checkpoints; the next start will replay the log")
+                }
+                Err(_) => {
+                    tracing::warn!("checkpoints timed out; the next start will replay the log")
+                }
+            }
+            self.merger.close();
+            stop_groups(&self.router.groups).await;
+            self.close_transport();
+            if let Err(error) = self.log.close().await {
+                tracing::warn!(%error, "the log was not closed cleanly");
+            } else if let Err(error) = self.save_complete_copies().await {
+                tracing::info!(%error, "cannot record which copies are complete; the next start checks them");
+            }
+            *self.lock.lock() = None;
+        })
     }
 
     async fn transfer_leaderships(&self, timeout: Duration) {

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use minikv_base::env::Env;
 use minikv_base::env::disk::Disk;
 use minikv_base::ids::GroupId;
@@ -121,108 +122,110 @@ impl Storage {
         Storage::open_with(env, options, if_records_lost).await
     }
 
-    pub(super) async fn open_with(
-        env: &Env,
-        options: &NodeOptions,
+    pub(super) fn open_with<'a>(
+        env: &'a Env,
+        options: &'a NodeOptions,
         if_records_lost: IfRecordsLost,
-    ) -> Result<Storage, StartError> {
-        let dir = &options.data_dir;
-        let limits = &options.limits;
-        let space = env
-            .disk
-            .space(dir)
-            .map_err(StartError::io("check the free space", dir))?;
-        let overlay = overlay_bytes(options, space.capacity);
-        let cache = Arc::new(BlockCache::new(limits.block_cache_bytes));
-        let budget = OverlayBudget::new(overlay as usize);
-        let merger = Merger::new(MERGE_BYTES_PER_SECOND);
-        let log_dir = dir.join("log");
-        let places = StoreOptions {
-            disk: env.disk.clone(),
-            dir: dir.join("places"),
-            twins: true,
-            // The index is created before the log, so a log without an index has lost it.
-            if_missing: match has_log(&*env.disk, &log_dir) {
-                true => IfMissing::Fail,
-                false => IfMissing::Create,
-            },
-            cache: cache.clone(),
-        };
-        let places = LocationIndex::open(places, budget.clone(), merger.clone());
-        let places = places.await.map_err(StartError::state("places"))?;
-        // The log may still hold items of a group that has left this node.
-        let hosted = HostedGroups::read(&*env.disk, dir).await?;
-        let is_hosted = |group| hosted.as_ref().is_none_or(|hosted| hosted.is_hosted(group));
-        let mut fault = None;
-        let mut unchecked = UncheckedItems::default();
-        let mut seen = |seen: minikv_storage::log::FoundItem| {
-            if !is_hosted(seen.item.group()) {
-                return;
-            }
-            match (places.insert_recovered(&seen.item, seen.place), seen.item) {
-                (Ok(_), LogItem::Frame { chunk, .. }) => {
-                    unchecked.stages.insert((chunk.vshard, chunk.stage));
+    ) -> BoxFuture<'a, Result<Storage, StartError>> {
+        Box::pin(async move {
+            let dir = &options.data_dir;
+            let limits = &options.limits;
+            let space = env
+                .disk
+                .space(dir)
+                .map_err(StartError::io("check the free space", dir))?;
+            let overlay = overlay_bytes(options, space.capacity);
+            let cache = Arc::new(BlockCache::new(limits.block_cache_bytes));
+            let budget = OverlayBudget::new(overlay as usize);
+            let merger = Merger::new(MERGE_BYTES_PER_SECOND);
+            let log_dir = dir.join("log");
+            let places = StoreOptions {
+                disk: env.disk.clone(),
+                dir: dir.join("places"),
+                twins: true,
+                // The index is created before the log, so a log without an index has lost it.
+                if_missing: match has_log(&*env.disk, &log_dir) {
+                    true => IfMissing::Fail,
+                    false => IfMissing::Create,
+                },
+                cache: cache.clone(),
+            };
+            let places = LocationIndex::open(places, budget.clone(), merger.clone());
+            let places = places.await.map_err(StartError::state("places"))?;
+            // The log may still hold items of a group that has left this node.
+            let hosted = HostedGroups::read(&*env.disk, dir).await?;
+            let is_hosted = |group| hosted.as_ref().is_none_or(|hosted| hosted.is_hosted(group));
+            let mut fault = None;
+            let mut unchecked = UncheckedItems::default();
+            let mut seen = |seen: minikv_storage::log::FoundItem| {
+                if !is_hosted(seen.item.group()) {
+                    return;
                 }
-                (Ok(true), LogItem::Payload(payload)) if seen.place.stream == Stream::Blob => {
-                    unchecked.payloads.insert(payload);
+                match (places.insert_recovered(&seen.item, seen.place), seen.item) {
+                    (Ok(_), LogItem::Frame { chunk, .. }) => {
+                        unchecked.stages.insert((chunk.vshard, chunk.stage));
+                    }
+                    (Ok(true), LogItem::Payload(payload)) if seen.place.stream == Stream::Blob => {
+                        unchecked.payloads.insert(payload);
+                    }
+                    (Ok(_), LogItem::Payload(_)) => {}
+                    (Err(error), _) => _ = fault.get_or_insert(error),
                 }
-                (Ok(_), LogItem::Payload(_)) => {}
-                (Err(error), _) => _ = fault.get_or_insert(error),
-            }
-        };
-        let log_options = LogOptions {
-            groups: groups_in_log(&*env.disk, dir, hosted.as_ref())?,
-            if_records_lost,
-            ..log_options(options, overlay)
-        };
-        let opened = Log::open(env, &log_dir, log_options, places.complete(), &mut seen).await;
-        let (log, recovered) = opened.map_err(|error| match error {
-            LogError::SegmentsLost { .. } => StartError::LogIncomplete {
-                dir: dir.display().to_string(),
-                what: error.to_string(),
-            },
-            error => error.into(),
-        })?;
-        let followed = match fault {
-            Some(error) => Err(error),
-            None => follow_log(&places, &recovered).await,
-        };
-        if let Err(error) = followed {
-            // The caller may remove the directory, so no log task may still write to it.
-            if let Err(error) = log.close().await {
-                tracing::debug!(%error, "the log was not closed cleanly");
-            }
-            return Err(StartError::state("places")(error));
-        }
-        let store = Arc::new(LocalStore::new(log.clone(), places));
-        store.note_recovered(unchecked);
-        for lost in &recovered.lost {
-            store.damage.note_segment(lost, true);
-        }
-        for lost in store.lost_segments() {
-            store.damage.note_segment(&lost, false);
-        }
-        for line in &recovered.repaired {
-            store.damage.note_repaired(line.clone());
-        }
-        for damage in &recovered.damage {
-            match damage.scope {
-                // If the item has since been moved or deleted, only these bytes are damaged.
-                DamageScope::Item(item) if is_place_of(&store, &item, damage) => {
-                    store.damage.note_item(item, damage.to_string());
+            };
+            let log_options = LogOptions {
+                groups: groups_in_log(&*env.disk, dir, hosted.as_ref())?,
+                if_records_lost,
+                ..log_options(options, overlay)
+            };
+            let opened = Log::open(env, &log_dir, log_options, places.complete(), &mut seen).await;
+            let (log, recovered) = opened.map_err(|error| match error {
+                LogError::SegmentsLost { .. } => StartError::LogIncomplete {
+                    dir: dir.display().to_string(),
+                    what: error.to_string(),
+                },
+                error => error.into(),
+            })?;
+            let followed = match fault {
+                Some(error) => Err(error),
+                None => follow_log(&places, &recovered).await,
+            };
+            if let Err(error) = followed {
+                // The caller may remove the directory, so no log task may still write to it.
+                if let Err(error) = log.close().await {
+                    tracing::debug!(%error, "the log was not closed cleanly");
                 }
-                _ => store.damage.note_spot(damage.to_string()),
+                return Err(StartError::state("places")(error));
             }
-        }
-        Ok(Storage {
-            log,
-            store,
-            cache,
-            budget,
-            merger,
-            recovered,
-            disk: env.disk.clone(),
-            leader_memories: Mutex::default(),
+            let store = Arc::new(LocalStore::new(log.clone(), places));
+            store.note_recovered(unchecked);
+            for lost in &recovered.lost {
+                store.damage.note_segment(lost, true);
+            }
+            for lost in store.lost_segments() {
+                store.damage.note_segment(&lost, false);
+            }
+            for line in &recovered.repaired {
+                store.damage.note_repaired(line.clone());
+            }
+            for damage in &recovered.damage {
+                match damage.scope {
+                    // If the item has since been moved or deleted, only these bytes are damaged.
+                    DamageScope::Item(item) if is_place_of(&store, &item, damage) => {
+                        store.damage.note_item(item, damage.to_string());
+                    }
+                    _ => store.damage.note_spot(damage.to_string()),
+                }
+            }
+            Ok(Storage {
+                log,
+                store,
+                cache,
+                budget,
+                merger,
+                recovered,
+                disk: env.disk.clone(),
+                leader_memories: Mutex::default(),
+            })
         })
     }
 
@@ -253,76 +256,79 @@ impl Storage {
     }
 
     /// Opens a group's engine. Its Raft is started later.
-    pub(super) async fn open_group(
-        &self,
+    pub(super) fn open_group<'a>(
+        &'a self,
         id: GroupId,
-        identity: &Identity,
-        options: &NodeOptions,
-        grown: &Arc<Notify>,
-        pressure: &Arc<Backpressure>,
+        identity: &'a Identity,
+        options: &'a NodeOptions,
+        grown: &'a Arc<Notify>,
+        pressure: &'a Arc<Backpressure>,
         peers: Option<Arc<dyn Peers>>,
-    ) -> Result<Arc<Group>, StartError> {
-        let purged = self.log.log_state(id).purged;
-        let name = id.to_string();
-        let store = StoreOptions {
-            disk: self.disk.clone(),
-            dir: options.data_dir.join("groups").join(&name),
-            twins: true,
-            if_missing: match purged {
-                Some(_) => IfMissing::Fail,
-                None => IfMissing::Create,
-            },
-            cache: self.cache.clone(),
-        };
-        let engine: Arc<dyn Engine> = match options.engine {
-            EngineKind::Native => {
-                let native = Native::open(store, self.budget.clone(), self.merger.clone());
-                Arc::new(native.await.map_err(StartError::state(id))?)
-            }
-            EngineKind::Memory => {
-                let memory = Memory::open(store);
-                Arc::new(memory.await.map_err(StartError::state(id))?)
-            }
-            EngineKind::Sled => {
-                self.open_database::<Sled>(store, id, options, identity)
-                    .await?
-            }
-            #[cfg(feature = "rocksdb")]
-            EngineKind::Rocksdb => {
-                self.open_database::<RocksDb>(store, id, options, identity)
-                    .await?
-            }
-            #[cfg(not(feature = "rocksdb"))]
-            EngineKind::Rocksdb => return Err(StartError::NotBuilt),
-        };
-        let mark = AppliedMark::decode(engine.applied().as_ref()).map_err(StartError::state(id))?;
-        let applied = mark.at.map(|at| at.index);
-        if purged.map(|at| at.index) > applied {
-            return Err(StartError::CheckpointMissing(id));
-        }
-        if self.log.group_damage(id).tail_lost {
-            let forgotten = self.store.forget_lost_entries(id, applied.unwrap_or(0));
-            forgotten.map_err(StartError::state("places"))?;
-        }
-        let replica = Replica::new(
-            id,
-            identity.node,
-            engine,
-            self.store.clone(),
-            SnapshotDir {
+    ) -> BoxFuture<'a, Result<Arc<Group>, StartError>> {
+        Box::pin(async move {
+            let purged = self.log.log_state(id).purged;
+            let name = id.to_string();
+            let store = StoreOptions {
                 disk: self.disk.clone(),
-                dir: options.data_dir.join("incoming").join(&name),
-            },
-            checkpoint_limits(options),
-            grown.clone(),
-        );
-        let replica = Arc::new(replica.map_err(StartError::state(id))?);
-        self.store.add_group(&replica);
-        let memory = self.leader_memory(id);
-        let group = Group::new(replica, self.log.clone(), pressure.clone(), peers, memory);
-        // A crash may have come between the switch to a received snapshot and the deletion of what it replaced.
-        group.clean_up_after_install().await;
-        Ok(Arc::new(group))
+                dir: options.data_dir.join("groups").join(&name),
+                twins: true,
+                if_missing: match purged {
+                    Some(_) => IfMissing::Fail,
+                    None => IfMissing::Create,
+                },
+                cache: self.cache.clone(),
+            };
+            let engine: Arc<dyn Engine> = match options.engine {
+                EngineKind::Native => {
+                    let native = Native::open(store, self.budget.clone(), self.merger.clone());
+                    Arc::new(native.await.map_err(StartError::state(id))?)
+                }
+                EngineKind::Memory => {
+                    let memory = Memory::open(store);
+                    Arc::new(memory.await.map_err(StartError::state(id))?)
+                }
+                EngineKind::Sled => {
+                    self.open_database::<Sled>(store, id, options, identity)
+                        .await?
+                }
+                #[cfg(feature = "rocksdb")]
+                EngineKind::Rocksdb => {
+                    self.open_database::<RocksDb>(store, id, options, identity)
+                        .await?
+                }
+                #[cfg(not(feature = "rocksdb"))]
+                EngineKind::Rocksdb => return Err(StartError::NotBuilt),
+            };
+            let mark =
+                AppliedMark::decode(engine.applied().as_ref()).map_err(StartError::state(id))?;
+            let applied = mark.at.map(|at| at.index);
+            if purged.map(|at| at.index) > applied {
+                return Err(StartError::CheckpointMissing(id));
+            }
+            if self.log.group_damage(id).tail_lost {
+                let forgotten = self.store.forget_lost_entries(id, applied.unwrap_or(0));
+                forgotten.map_err(StartError::state("places"))?;
+            }
+            let replica = Replica::new(
+                id,
+                identity.node,
+                engine,
+                self.store.clone(),
+                SnapshotDir {
+                    disk: self.disk.clone(),
+                    dir: options.data_dir.join("incoming").join(&name),
+                },
+                checkpoint_limits(options),
+                grown.clone(),
+            );
+            let replica = Arc::new(replica.map_err(StartError::state(id))?);
+            self.store.add_group(&replica);
+            let memory = self.leader_memory(id);
+            let group = Group::new(replica, self.log.clone(), pressure.clone(), peers, memory);
+            // A crash may have come between the switch to a received snapshot and the deletion of what it replaced.
+            group.clean_up_after_install().await;
+            Ok(Arc::new(group))
+        })
     }
 }
 

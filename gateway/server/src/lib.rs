@@ -112,117 +112,122 @@ const TRACES_TIMEOUT: Duration = Duration::from_secs(1);
 const LAST_USED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until SIGTERM, Ctrl-C or a failure. `read_again` is for SIGHUP.
-pub async fn run(
+pub fn run(
     loaded: LoadedConfig,
     ready: Ready,
     read_again: ReadAgain,
-) -> Result<(), ServeError> {
-    let started = Instant::now();
-    let config = &loaded.config;
-    logging::start(&config.log, config.log_format, &loaded.origin("log"))?;
-    for warning in &loaded.warnings {
-        tracing::warn!("{warning}");
-    }
-    let no_signals = |cause| ServeError::Io {
-        what: "cannot catch signals".into(),
-        cause,
-    };
-    let mut process = Process {
-        signal: Signals::catch().map_err(no_signals)?.first().boxed(),
-        hangups: Hangups::catch().map_err(no_signals)?,
-        read_again,
-        started,
-        ready,
-        telemetry: loaded.telemetry.clone(),
-    };
-    keyring::check(config.keyring.as_deref())?;
-    // Read before anything is started, so that a wrong path is reported immediately.
-    let files = match (&config.tls_cert, &config.tls_key) {
-        (Some(cert), Some(key)) => {
-            Some(WatchedCertificate::begin(CertificateSource::Files(Pair {
-                cert: cert.clone(),
-                key: key.clone(),
-            }))?)
+) -> BoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(async move {
+        let started = Instant::now();
+        let config = &loaded.config;
+        logging::start(&config.log, config.log_format, &loaded.origin("log"))?;
+        for warning in &loaded.warnings {
+            tracing::warn!("{warning}");
         }
-        _ => None,
-    };
-    let descriptors = descriptors::raise_limit();
-    // Bind first and accept last: a port in use is reported before the recovery, and clients that connect during the
-    // recovery wait instead of failing.
-    let s3 = listen("s3-addr", config.s3_addr, config).await?;
-    let http = listen("http-addr", config.http_addr, config).await?;
-    let keys = match config.kv_addr {
-        Some(addr) => Some(listen("kv-addr", addr, config).await?),
-        None => None,
-    };
-
-    // Join only after the ports are bound, so that a server that cannot start does not become a
-    // cluster member.
-    let member = {
-        // Joining may take a minute, for example if the address is wrong.
-        let tls = match &files {
-            Some(files) => Some(start_tls(files, config)?),
+        let no_signals = |cause| ServeError::Io {
+            what: "cannot catch signals".into(),
+            cause,
+        };
+        let mut process = Process {
+            signal: Signals::catch().map_err(no_signals)?.first().boxed(),
+            hangups: Hangups::catch().map_err(no_signals)?,
+            read_again,
+            started,
+            ready,
+            telemetry: loaded.telemetry.clone(),
+        };
+        keyring::check(config.keyring.as_deref())?;
+        // Read before anything is started, so that a wrong path is reported immediately.
+        let files = match (&config.tls_cert, &config.tls_key) {
+            (Some(cert), Some(key)) => {
+                Some(WatchedCertificate::begin(CertificateSource::Files(Pair {
+                    cert: cert.clone(),
+                    key: key.clone(),
+                }))?)
+            }
+            _ => None,
+        };
+        let descriptors = descriptors::raise_limit();
+        // Bind first and accept last: a port in use is reported before the recovery, and clients that connect during the
+        // recovery wait instead of failing.
+        let s3 = listen("s3-addr", config.s3_addr, config).await?;
+        let http = listen("http-addr", config.http_addr, config).await?;
+        let keys = match config.kv_addr {
+            Some(addr) => Some(listen("kv-addr", addr, config).await?),
             None => None,
         };
-        let port = Port {
-            listener: &http,
-            tls,
-        };
-        let member = pin!(membership::of(&loaded, &port));
-        match select(&mut process.signal, member).await {
-            Either::Left((signal, _)) => {
-                tracing::info!(signal, "stopped before this server joined a cluster");
-                return Ok(());
-            }
-            Either::Right((member, _)) => member,
-        }
-    };
-    let cluster = match member.map_err(|error| ServeError::of_member(error, &config.data_dir))? {
-        Some(member) => {
-            let peers = match config.role {
-                ServerRole::Node => Some(listen("rpc-addr", member.listen, config).await?),
-                ServerRole::Gateway => None,
+
+        // Join only after the ports are bound, so that a server that cannot start does not become a
+        // cluster member.
+        let member = {
+            // Joining may take a minute, for example if the address is wrong.
+            let tls = match &files {
+                Some(files) => Some(start_tls(files, config)?),
+                None => None,
             };
-            Some(ClusterNode::start(member, peers)?)
+            let port = Port {
+                listener: &http,
+                tls,
+            };
+            let member = pin!(membership::of(&loaded, &port));
+            match select(&mut process.signal, member).await {
+                Either::Left((signal, _)) => {
+                    tracing::info!(signal, "stopped before this server joined a cluster");
+                    return Ok(());
+                }
+                Either::Right((member, _)) => member,
+            }
+        };
+        let cluster =
+            match member.map_err(|error| ServeError::of_member(error, &config.data_dir))? {
+                Some(member) => {
+                    let peers = match config.role {
+                        ServerRole::Node => Some(listen("rpc-addr", member.listen, config).await?),
+                        ServerRole::Gateway => None,
+                    };
+                    Some(ClusterNode::start(member, peers)?)
+                }
+                None => None,
+            };
+        let node = start_node(&loaded, cluster.as_ref()).await?;
+        if let Some(cluster) = &cluster {
+            cluster.open(&node, config);
         }
-        None => None,
-    };
-    let node = start_node(&loaded, cluster.as_ref()).await?;
-    if let Some(cluster) = &cluster {
-        cluster.open(&node, config);
-    }
-    match config.role {
-        ServerRole::Node => {
-            tracing::info!(data_dir = %config.data_dir.display(), descriptors, "the store is recovered");
+        match config.role {
+            ServerRole::Node => {
+                tracing::info!(data_dir = %config.data_dir.display(), descriptors, "the store is recovered");
+            }
+            ServerRole::Gateway => {
+                tracing::info!(descriptors, "this gateway has joined its cluster")
+            }
         }
-        ServerRole::Gateway => tracing::info!(descriptors, "this gateway has joined its cluster"),
-    }
-    let served = match certificate(config, files) {
-        Ok(secure) => {
-            serve(
-                config,
-                &node,
-                cluster.as_ref(),
-                [s3, http],
-                keys,
-                secure,
-                process,
-            )
-            .await
+        let served = match certificate(config, files) {
+            Ok(secure) => {
+                serve(
+                    config,
+                    &node,
+                    cluster.as_ref(),
+                    [s3, http],
+                    keys,
+                    secure,
+                    process,
+                )
+                .await
+            }
+            Err(error) => Err(error.into()),
+        };
+        if !matches!(served, Err(ServeError::LogFailed(_))) {
+            node.shutdown(CLOSE_TIMEOUT).await;
         }
-        Err(error) => Err(error.into()),
-    };
-    if !matches!(served, Err(ServeError::LogFailed(_))) {
-        node.shutdown(CLOSE_TIMEOUT).await;
-    }
-    if let Some(cluster) = &cluster {
-        cluster.network.stop().await;
-    }
-    match &served {
-        Ok(()) => tracing::info!("stopped"),
-        Err(error) => tracing::error!(%error, "stopped"),
-    }
-    served
+        if let Some(cluster) = &cluster {
+            cluster.network.stop().await;
+        }
+        match &served {
+            Ok(()) => tracing::info!("stopped"),
+            Err(error) => tracing::error!(%error, "stopped"),
+        }
+        served
+    })
 }
 
 /// The server's interface to the process that started it.

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use minikv_admin::http::health::Probes;
 use minikv_base::env::Env;
 use minikv_base::env::disk::{DirLock, MemoryDisk, RealDisk};
@@ -72,56 +73,59 @@ pub struct OfflineServer {
 }
 
 /// Only the data directory and key ring settings are used.
-pub async fn serve(loaded: &LoadedConfig) -> Result<OfflineServer, OfflineServerError> {
-    let dir = &loaded.config.data_dir;
-    let stored = stored_node(&RealDisk, dir).map_err(ServeError::Start)?;
-    let stored = stored.ok_or_else(|| OfflineServerError::NoStore(dir.display().to_string()))?;
-    let lock = keep_servers_out(dir)?;
-    descriptors::raise_limit();
-    let disk = MemoryDisk::over(Arc::new(RealDisk), dir).map_err(|cause| ServeError::Io {
-        what: format!("cannot read {}", dir.display()),
-        cause,
-    })?;
-    let env = Env::alone(Arc::new(disk));
-    let mut options = NodeOptions::new(dir);
-    options.limits.compact_every = NEVER;
-    options.limits.sweep_every = NEVER;
-    if let Some(member) = membership::stored(loaded, &stored).map_err(ServeError::Member)? {
-        options.cluster = Some(member.how);
-        options.presence = member.presence;
-    }
-
-    let start = || Node::start(env.clone(), options.clone());
-    let mut losses = Vec::new();
-    let mut started = start().await;
-    if let Err(StartError::LogIncomplete { .. }) = started {
-        losses = recover_all(env.clone(), options.clone(), true).await?;
-        losses.retain(|group| group.trouble.is_some());
-        started = start().await;
-    }
-    let mut node = started.map_err(ServeError::Start)?;
-    let has_peers = !node.other_nodes().is_empty();
-    if has_peers {
-        give_up_others(&node).await?;
-    } else if options.cluster.is_none() {
-        let groups = node.status().await.groups.into_iter();
-        let damaged: Vec<_> = groups.filter(|group| !group.ready).collect();
-        if !damaged.is_empty() {
-            node.shutdown(super::CLOSE_TIMEOUT).await;
-            for group in damaged {
-                losses.push(recover(env.clone(), options.clone(), group.id, true).await?);
-            }
-            node = start().await.map_err(ServeError::Start)?;
+pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, OfflineServerError>> {
+    Box::pin(async move {
+        let dir = &loaded.config.data_dir;
+        let stored = stored_node(&RealDisk, dir).map_err(ServeError::Start)?;
+        let stored =
+            stored.ok_or_else(|| OfflineServerError::NoStore(dir.display().to_string()))?;
+        let lock = keep_servers_out(dir)?;
+        descriptors::raise_limit();
+        let disk = MemoryDisk::over(Arc::new(RealDisk), dir).map_err(|cause| ServeError::Io {
+            what: format!("cannot read {}", dir.display()),
+            cause,
+        })?;
+        let env = Env::alone(Arc::new(disk));
+        let mut options = NodeOptions::new(dir);
+        options.limits.compact_every = NEVER;
+        options.limits.sweep_every = NEVER;
+        if let Some(member) = membership::stored(loaded, &stored).map_err(ServeError::Member)? {
+            options.cluster = Some(member.how);
+            options.presence = member.presence;
         }
-    }
-    let (address, root, stopper) = listen(node, &loaded.config).await?;
-    Ok(OfflineServer {
-        address,
-        root,
-        has_peers,
-        losses,
-        _stopper: stopper,
-        _lock: lock,
+
+        let start = || Node::start(env.clone(), options.clone());
+        let mut losses = Vec::new();
+        let mut started = start().await;
+        if let Err(StartError::LogIncomplete { .. }) = started {
+            losses = recover_all(env.clone(), options.clone(), true).await?;
+            losses.retain(|group| group.trouble.is_some());
+            started = start().await;
+        }
+        let mut node = started.map_err(ServeError::Start)?;
+        let has_peers = !node.other_nodes().is_empty();
+        if has_peers {
+            give_up_others(&node).await?;
+        } else if options.cluster.is_none() {
+            let groups = node.status().await.groups.into_iter();
+            let damaged: Vec<_> = groups.filter(|group| !group.ready).collect();
+            if !damaged.is_empty() {
+                node.shutdown(super::CLOSE_TIMEOUT).await;
+                for group in damaged {
+                    losses.push(recover(env.clone(), options.clone(), group.id, true).await?);
+                }
+                node = start().await.map_err(ServeError::Start)?;
+            }
+        }
+        let (address, root, stopper) = listen(node, &loaded.config).await?;
+        Ok(OfflineServer {
+            address,
+            root,
+            has_peers,
+            losses,
+            _stopper: stopper,
+            _lock: lock,
+        })
     })
 }
 

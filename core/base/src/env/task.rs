@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::FutureExt;
-use futures::future::{AbortHandle, Abortable};
+use futures::future::{AbortHandle, Abortable, BoxFuture};
 use tokio::sync::oneshot;
 
 use super::sim;
@@ -90,6 +90,12 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    spawn_boxed(Box::pin(future))
+}
+
+/// Compiled once for each output type, instead of once for each future.
+#[track_caller]
+fn spawn_boxed<T: Send + 'static>(future: BoxFuture<'static, T>) -> JoinHandle<T> {
     if sim::active() {
         return spawn_simulated(future);
     }
@@ -109,6 +115,7 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    let future = future.boxed();
     if sim::active() {
         return spawn_simulated(future);
     }
@@ -138,11 +145,7 @@ fn run_on_thread<F: Future<Output = ()>>(
     let _ = futures::executor::block_on(future);
 }
 
-fn spawn_simulated<F>(future: F) -> JoinHandle<F::Output>
-where
-    F: Future + Send + 'static,
-    F::Output: Send + 'static,
-{
+fn spawn_simulated<T: Send + 'static>(future: BoxFuture<'static, T>) -> JoinHandle<T> {
     let (sender, receiver) = oneshot::channel();
     let task = sim::spawn(report(future, sender).boxed());
     JoinHandle(Kind::Sim(receiver, task))
@@ -175,6 +178,8 @@ where
     let Ok(runtime) = tokio::runtime::Handle::try_current() else {
         return work();
     };
+    // Boxed, so that tokio's task code is compiled once for each output type.
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     #[allow(
         clippy::disallowed_methods,
         reason = "the one place that hands out blocking work"

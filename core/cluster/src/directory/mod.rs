@@ -77,43 +77,45 @@ impl Router {
         }
     }
 
-    pub async fn create_bucket(
+    pub fn create_bucket(
         self: &Arc<Self>,
         create: CreateBucket,
-    ) -> Result<Bucket, CreateBucketError> {
-        let body = Body::CreateBucket(wire::CreateBucket {
-            name: create.name.clone(),
-            tenant: create.tenant.0,
-            owner: create.owner,
-            versioning: versioning_to_row(create.versioning) as i32,
-            settings: create.settings,
-            lock: create.lock,
-        });
-        for _ in 0..MAX_REPLANS {
-            match self
-                .directory_command(body.clone(), WriteKind::Ordinary)
-                .await
-            {
-                Ok(Outcome::Done(Done::Bucket(bucket))) => {
-                    self.push_facts_to_all(bucket.id)
-                        .await
-                        .map_err(committed_but)?;
-                    return Ok(bucket);
-                }
-                Ok(other) => return Err(unexpected(&other).into()),
-                Err(KvError::Refused(Refusal::BucketExists)) => {
-                    // `None` means that it was deleted in the meantime, so try again.
-                    if let Some(bucket) = self.bucket(&create.name).await? {
-                        return Err(CreateBucketError::Exists(Box::new(bucket)));
+    ) -> BoxFuture<'_, Result<Bucket, CreateBucketError>> {
+        Box::pin(async move {
+            let body = Body::CreateBucket(wire::CreateBucket {
+                name: create.name.clone(),
+                tenant: create.tenant.0,
+                owner: create.owner,
+                versioning: versioning_to_row(create.versioning) as i32,
+                settings: create.settings,
+                lock: create.lock,
+            });
+            for _ in 0..MAX_REPLANS {
+                match self
+                    .directory_command(body.clone(), WriteKind::Ordinary)
+                    .await
+                {
+                    Ok(Outcome::Done(Done::Bucket(bucket))) => {
+                        self.push_facts_to_all(bucket.id)
+                            .await
+                            .map_err(committed_but)?;
+                        return Ok(bucket);
                     }
+                    Ok(other) => return Err(unexpected(&other).into()),
+                    Err(KvError::Refused(Refusal::BucketExists)) => {
+                        // `None` means that it was deleted in the meantime, so try again.
+                        if let Some(bucket) = self.bucket(&create.name).await? {
+                            return Err(CreateBucketError::Exists(Box::new(bucket)));
+                        }
+                    }
+                    Err(error) => return Err(error.into()),
                 }
-                Err(error) => return Err(error.into()),
             }
-        }
-        Err(
-            KvError::Unavailable("the bucket is being created and deleted concurrently".to_owned())
-                .into(),
-        )
+            Err(KvError::Unavailable(
+                "the bucket is being created and deleted concurrently".to_owned(),
+            )
+            .into())
+        })
     }
 
     pub async fn change_bucket(

@@ -55,19 +55,21 @@ impl Router {
         self.waiting.alone(account, change).await
     }
 
-    async fn change_limit(&self, account: AccountId, limit: Limit) -> Result<(), KvError> {
-        for _ in 0..MAX_LOST_RACES_OF_A_CHANGE {
-            let look = self.look(account).await?;
-            let is_dealt = look.deal.epoch > 0 || limit == Limit::NONE;
-            if is_dealt && look.limit() == limit && !look.is_under_way() {
-                return Ok(());
+    fn change_limit(&self, account: AccountId, limit: Limit) -> BoxFuture<'_, Result<(), KvError>> {
+        Box::pin(async move {
+            for _ in 0..MAX_LOST_RACES_OF_A_CHANGE {
+                let look = self.look(account).await?;
+                let is_dealt = look.deal.epoch > 0 || limit == Limit::NONE;
+                if is_dealt && look.limit() == limit && !look.is_under_way() {
+                    return Ok(());
+                }
+                if self.deal(account, &look, limit, &[]).await?.is_some() {
+                    return Ok(());
+                }
+                pause().await;
             }
-            if self.deal(account, &look, limit, &[]).await?.is_some() {
-                return Ok(());
-            }
-            pause().await;
-        }
-        Err(changes_too_fast())
+            Err(changes_too_fast())
+        })
     }
 
     /// Obtains quota for a write whose group's share is too small. On return the group has it, but

@@ -51,6 +51,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use futures::future::BoxFuture;
 use minikv_base::env::clock::Instant;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
@@ -264,11 +265,13 @@ impl Group {
     }
 
     /// Starts openraft on this replica's log and rows.
-    pub async fn start_raft(&self) -> Result<RaftHandle, RaftError> {
-        let log = RaftLog::new(&self.replica);
-        let state = StateMachine::new(self.replica.clone());
-        let (node, peers) = (self.replica.node, self.peers.clone());
-        RaftHandle::start(node, self.id, log, state, peers, self.may_vote()).await
+    pub fn start_raft(&self) -> BoxFuture<'_, Result<RaftHandle, RaftError>> {
+        Box::pin(async move {
+            let log = RaftLog::new(&self.replica);
+            let state = StateMachine::new(self.replica.clone());
+            let (node, peers) = (self.replica.node, self.peers.clone());
+            RaftHandle::start(node, self.id, log, state, peers, self.may_vote()).await
+        })
     }
 
     pub fn raft(&self) -> Option<RaftHandle> {

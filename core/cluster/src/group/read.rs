@@ -144,51 +144,53 @@ impl Group {
             let why = "the disk is stalled: fsync is not completing";
             return Err(KvError::Unavailable(format!("{}: {why}", self.id)));
         }
-        // Boxed, so that the future of a read that needs no round stays small.
         let confirmed = self.confirm_through_leader(raft, peers.clone());
-        Box::pin(steps::waits(WaitStep::ReadIndex, Some(self.id), confirmed)).await
+        steps::waits(WaitStep::ReadIndex, Some(self.id), confirmed).await
     }
 
-    async fn confirm_through_leader(
+    /// Boxed, so that the future of a read that needs no round stays small.
+    fn confirm_through_leader(
         &self,
         raft: RaftHandle,
         peers: Arc<dyn Peers>,
-    ) -> Result<(), KvError> {
-        let deadline = clock::now() + READ_TIMEOUT;
-        let index = loop {
-            let asker = ReadIndexClient {
-                group: self.id,
-                node: self.replica.node,
-                raft: raft.clone(),
-                peers: peers.clone(),
-            };
-            let round = self.rounds.join(move || Box::pin(asker.index(deadline)));
-            match round.await {
-                Ok(index) => break index,
-                Err(error) => {
-                    minikv_base::planted!("read-gives-up-with-another" => return Err(self.unavailable(&error)));
-                    if clock::now() >= deadline {
-                        return Err(self.unavailable(&error));
+    ) -> BoxFuture<'_, Result<(), KvError>> {
+        Box::pin(async move {
+            let deadline = clock::now() + READ_TIMEOUT;
+            let index = loop {
+                let asker = ReadIndexClient {
+                    group: self.id,
+                    node: self.replica.node,
+                    raft: raft.clone(),
+                    peers: peers.clone(),
+                };
+                let round = self.rounds.join(move || Box::pin(asker.index(deadline)));
+                match round.await {
+                    Ok(index) => break index,
+                    Err(error) => {
+                        minikv_base::planted!("read-gives-up-with-another" => return Err(self.unavailable(&error)));
+                        if clock::now() >= deadline {
+                            return Err(self.unavailable(&error));
+                        }
+                        // Retry, because another read may have started this round, and a round for a
+                        // peer ends at the first failure.
+                        clock::sleep(RETRY_DELAY).await;
                     }
-                    // Retry, because another read may have started this round, and a round for a
-                    // peer ends at the first failure.
-                    clock::sleep(RETRY_DELAY).await;
                 }
+            };
+            minikv_base::planted!("read-before-applied" => return Ok(()));
+            if self.replica.applied() >= index {
+                return Ok(());
             }
-        };
-        minikv_base::planted!("read-before-applied" => return Ok(()));
-        if self.replica.applied() >= index {
-            return Ok(());
-        }
-        // A removed replica no longer receives the log. Other nodes are used until it learns of its
-        // removal.
-        let soon = raft.wait_until_applied(index, BEHIND_TIMEOUT).await;
-        if soon.is_ok() {
-            return Ok(());
-        }
-        self.note_behind(index);
-        let applied = raft.wait_until_applied(index, deadline - clock::now());
-        applied.await.map_err(|error| self.unavailable(&error))
+            // A removed replica no longer receives the log. Other nodes are used until it learns of its
+            // removal.
+            let soon = raft.wait_until_applied(index, BEHIND_TIMEOUT).await;
+            if soon.is_ok() {
+                return Ok(());
+            }
+            self.note_behind(index);
+            let applied = raft.wait_until_applied(index, deadline - clock::now());
+            applied.await.map_err(|error| self.unavailable(&error))
+        })
     }
 
     /// Waits until this replica has applied a committed entry.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::ids::VShard;
 use minikv_base::types::{
     Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
@@ -41,51 +42,53 @@ impl Kv {
         ))
     }
 
-    async fn list_once(
-        &self,
-        bucket: &Bucket,
-        request: &ListRequest,
-    ) -> Result<Option<ListPage>, KvError> {
-        let groups = self.router().data_groups()?;
-        let owned = self.owned_vshards(&groups).await?;
-        if !covers_all(&owned) {
-            return Ok(None);
-        }
-        let max = request.max.clamp(1, 1000) as usize;
-        let from = ListPoint {
-            after: request.after.clone(),
-            after_version: request.after_version,
-            after_hidden: request.after_hidden,
-        };
-        let mut merge = Merge::new(groups.len(), from, max, request.versions);
-        let mut share = share_of(max, groups.len());
-        loop {
-            match merge.step() {
-                MergeStep::Page(page) => return Ok(Some(page)),
-                MergeStep::Ask(asks) => {
-                    for (at, from) in asks {
-                        let is_remote = groups[at].is_remote();
-                        let most = match is_remote && !request.delimiter.is_empty() {
-                            true => MAX_ROLLED_UP_REMOTE,
-                            false => max + 1,
-                        };
-                        let ask = ListRequest {
-                            after: from.after,
-                            after_version: from.after_version,
-                            after_hidden: from.after_hidden,
-                            max: share.min(most) as u32,
-                            ..request.clone()
-                        };
-                        merge.feed(
-                            at,
-                            self.list_group(&groups[at], &owned[at], bucket, &ask)
-                                .await?,
-                        );
+    fn list_once<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        request: &'a ListRequest,
+    ) -> BoxFuture<'a, Result<Option<ListPage>, KvError>> {
+        Box::pin(async move {
+            let groups = self.router().data_groups()?;
+            let owned = self.owned_vshards(&groups).await?;
+            if !covers_all(&owned) {
+                return Ok(None);
+            }
+            let max = request.max.clamp(1, 1000) as usize;
+            let from = ListPoint {
+                after: request.after.clone(),
+                after_version: request.after_version,
+                after_hidden: request.after_hidden,
+            };
+            let mut merge = Merge::new(groups.len(), from, max, request.versions);
+            let mut share = share_of(max, groups.len());
+            loop {
+                match merge.step() {
+                    MergeStep::Page(page) => return Ok(Some(page)),
+                    MergeStep::Ask(asks) => {
+                        for (at, from) in asks {
+                            let is_remote = groups[at].is_remote();
+                            let most = match is_remote && !request.delimiter.is_empty() {
+                                true => MAX_ROLLED_UP_REMOTE,
+                                false => max + 1,
+                            };
+                            let ask = ListRequest {
+                                after: from.after,
+                                after_version: from.after_version,
+                                after_hidden: from.after_hidden,
+                                max: share.min(most) as u32,
+                                ..request.clone()
+                            };
+                            merge.feed(
+                                at,
+                                self.list_group(&groups[at], &owned[at], bucket, &ask)
+                                    .await?,
+                            );
+                        }
+                        share = share_of(max - merge.item_count(), groups.len());
                     }
-                    share = share_of(max - merge.item_count(), groups.len());
                 }
             }
-        }
+        })
     }
 
     async fn owned_vshards(&self, groups: &[Arc<Group>]) -> Result<Vec<Vec<VShard>>, KvError> {

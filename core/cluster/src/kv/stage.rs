@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::types::{Bucket, Conditions, KvError, NewContent, Refusal, Staged, UploadId};
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
@@ -69,53 +70,55 @@ impl Kv {
         self.inner.inline_bytes
     }
 
-    async fn stage(
-        &self,
-        bucket: &Bucket,
+    fn stage<'a>(
+        &'a self,
+        bucket: &'a Bucket,
         key: Bytes,
         declared: Option<u64>,
         conditions: Option<wire::Conditions>,
         upload: Bytes,
-    ) -> Result<StageWriter, KvError> {
-        let reserve = declared.unwrap_or(FIRST_RESERVE);
-        let mut plan = CommandPlan::new(self, bucket, &key)?;
-        let opened = plan.run(WriteKind::Ordinary, &[], |target| {
-            Body::OpenStage(wire::OpenStage {
-                target: Some(target),
-                conditions: conditions.clone(),
-                principal: Bytes::new(),
-                reserve,
-                upload: upload.clone(),
-            })
-        });
-        let stage = match opened.await?.done()? {
-            Done::Stage(stage) => stage,
-            other => return Err(unexpected(&other)),
-        };
-        let opened = WritableStage {
-            group: plan.route.group.clone(),
-            vshard: plan.route.vshard,
-            stage,
-            chunk_size: chunk_size(self.inner.chunk_bytes, self.inner.store.arriving()),
-            reserved: reserve,
-        };
-        let (kv, bucket) = (self.clone(), Arc::new(plan.bucket));
-        let extend: Extend = Box::new(move |total| {
-            let (kv, bucket, key) = (kv.clone(), bucket.clone(), key.clone());
-            Box::pin(async move {
-                let mut plan = CommandPlan::new(&kv, &bucket, &key)?;
-                let extended = plan.run(WriteKind::Ordinary, &[], |target| {
-                    Body::ExtendStage(wire::ExtendStage {
-                        target: Some(target),
-                        stage: Some(stage.to_row()),
-                        reserve: total,
-                    })
-                });
-                extended.await?.done().map(drop)
-            })
-        });
-        let stager = Stager::new(self.inner.store.clone(), opened, extend).await?;
-        Ok(StageWriter { stager })
+    ) -> BoxFuture<'a, Result<StageWriter, KvError>> {
+        Box::pin(async move {
+            let reserve = declared.unwrap_or(FIRST_RESERVE);
+            let mut plan = CommandPlan::new(self, bucket, &key)?;
+            let opened = plan.run(WriteKind::Ordinary, &[], |target| {
+                Body::OpenStage(wire::OpenStage {
+                    target: Some(target),
+                    conditions: conditions.clone(),
+                    principal: Bytes::new(),
+                    reserve,
+                    upload: upload.clone(),
+                })
+            });
+            let stage = match opened.await?.done()? {
+                Done::Stage(stage) => stage,
+                other => return Err(unexpected(&other)),
+            };
+            let opened = WritableStage {
+                group: plan.route.group.clone(),
+                vshard: plan.route.vshard,
+                stage,
+                chunk_size: chunk_size(self.inner.chunk_bytes, self.inner.store.arriving()),
+                reserved: reserve,
+            };
+            let (kv, bucket) = (self.clone(), Arc::new(plan.bucket));
+            let extend: Extend = Box::new(move |total| {
+                let (kv, bucket, key) = (kv.clone(), bucket.clone(), key.clone());
+                Box::pin(async move {
+                    let mut plan = CommandPlan::new(&kv, &bucket, &key)?;
+                    let extended = plan.run(WriteKind::Ordinary, &[], |target| {
+                        Body::ExtendStage(wire::ExtendStage {
+                            target: Some(target),
+                            stage: Some(stage.to_row()),
+                            reserve: total,
+                        })
+                    });
+                    extended.await?.done().map(drop)
+                })
+            });
+            let stager = Stager::new(self.inner.store.clone(), opened, extend).await?;
+            Ok(StageWriter { stager })
+        })
     }
 }
 

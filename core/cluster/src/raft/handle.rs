@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use minikv_base::env::clock::Instant;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
@@ -224,26 +225,28 @@ impl RaftHandle {
     }
 
     /// Waits until everything up to `index` has been applied here.
-    pub(crate) async fn wait_until_applied(
+    pub(crate) fn wait_until_applied(
         &self,
         index: u64,
         timeout: Duration,
-    ) -> Result<(), RaftError> {
-        let wait = self.raft.wait(Some(timeout));
-        let applied = wait.metrics(
-            |metrics| {
-                metrics.running_state.is_err()
-                    || metrics
-                        .last_applied
-                        .as_ref()
-                        .is_some_and(|at| at.index >= index)
-            },
-            "has applied what was committed",
-        );
-        let metrics = applied.await.map_err(|error| {
-            not_reached(error, "committed entries are not applied on this node yet")
-        })?;
-        Ok(metrics.running_state?)
+    ) -> BoxFuture<'_, Result<(), RaftError>> {
+        Box::pin(async move {
+            let wait = self.raft.wait(Some(timeout));
+            let applied = wait.metrics(
+                |metrics| {
+                    metrics.running_state.is_err()
+                        || metrics
+                            .last_applied
+                            .as_ref()
+                            .is_some_and(|at| at.index >= index)
+                },
+                "has applied what was committed",
+            );
+            let metrics = applied.await.map_err(|error| {
+                not_reached(error, "committed entries are not applied on this node yet")
+            })?;
+            Ok(metrics.running_state?)
+        })
     }
 
     /// Waits until this node leads in a term other than `known`, and returns that term. Fails if

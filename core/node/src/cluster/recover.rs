@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::future::{join_all, try_join_all};
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
@@ -61,8 +62,11 @@ const LAST_ENTRIES: [u64; 3] = [1, 16, 256];
 
 impl Node {
     /// Previews the effect of declaring these nodes lost. Changes nothing.
-    pub async fn plan_recovery(&self, lost: &[u64]) -> Result<RecoveryPlan, RecoveryRefused> {
-        plan_for(&self.host, lost).await
+    pub fn plan_recovery<'a>(
+        &'a self,
+        lost: &'a [u64],
+    ) -> BoxFuture<'a, Result<RecoveryPlan, RecoveryRefused>> {
+        Box::pin(async move { plan_for(&self.host, lost).await })
     }
 
     /// All other known nodes, except those that were removed or declared lost.
@@ -73,25 +77,27 @@ impl Node {
 
     /// Permanently declares these nodes lost, provided that this still produces the given
     /// incarnation (`plan_recovery`). Returns when the cluster is serving again.
-    pub async fn give_up_nodes(
-        &self,
-        lost: &[u64],
+    pub fn give_up_nodes<'a>(
+        &'a self,
+        lost: &'a [u64],
         incarnation: u64,
-    ) -> Result<RecoveryPlan, RecoveryRefused> {
-        let (host, lost) = (self.host.clone(), lost.to_vec());
-        // Run in a separate task, so that it continues if the caller stops waiting.
-        let done = task::spawn(async move {
-            let _alone = host.recovering.lock().await;
-            let plan = plan_for(&host, &lost).await?;
-            if plan.incarnation != incarnation {
-                return Err(RecoveryRefused::Changed);
-            }
-            let carried_out = carry_out(&host, &plan).await;
-            carried_out.map_err(|error| RecoveryRefused::Failed(error.to_string()))?;
-            Ok(plan)
-        });
-        let done = done.await;
-        done.unwrap_or_else(|error| Err(RecoveryRefused::Failed(error.to_string())))
+    ) -> BoxFuture<'a, Result<RecoveryPlan, RecoveryRefused>> {
+        Box::pin(async move {
+            let (host, lost) = (self.host.clone(), lost.to_vec());
+            // Run in a separate task, so that it continues if the caller stops waiting.
+            let done = task::spawn(async move {
+                let _alone = host.recovering.lock().await;
+                let plan = plan_for(&host, &lost).await?;
+                if plan.incarnation != incarnation {
+                    return Err(RecoveryRefused::Changed);
+                }
+                let carried_out = carry_out(&host, &plan).await;
+                carried_out.map_err(|error| RecoveryRefused::Failed(error.to_string()))?;
+                Ok(plan)
+            });
+            let done = done.await;
+            done.unwrap_or_else(|error| Err(RecoveryRefused::Failed(error.to_string())))
+        })
     }
 }
 

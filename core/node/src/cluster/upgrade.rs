@@ -21,6 +21,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::future::join_all;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
@@ -239,57 +240,61 @@ async fn look(host: &Arc<GroupHost>) -> Result<(), ClusterError> {
 }
 
 /// Raises the version as far as all nodes can read, but not above `limit`. Returns it.
-pub(crate) async fn raise(
+pub(crate) fn raise(
     host: &Arc<GroupHost>,
     limit: Option<ClusterVersion>,
-) -> Result<ClusterVersion, ClusterError> {
-    for _ in 0..MAX_TRIES {
-        let (known, nodes) = read(host).await?;
-        if limit.is_some_and(|limit| limit <= known.version()) {
-            host.router.cluster_cache.learn_version(known.version());
-            return Ok(known.version());
-        }
-        let all = versions_of(host, &nodes, ClusterVersion(0)).await?;
-        let newest = all.iter().map(|(_, version)| *version).max();
-        let Some((oldest, to)) = all.into_iter().min_by_key(|(_, version)| *version) else {
-            return Err(KvError::Unavailable("the cluster is not founded yet".to_owned()).into());
-        };
-        if to <= known.version() {
-            host.router.cluster_cache.learn_version(known.version());
-            return match newest > Some(to) {
-                true => Err(too_old(host, oldest, to, newest.unwrap_or(to))),
-                false => Ok(known.version()),
+) -> BoxFuture<'_, Result<ClusterVersion, ClusterError>> {
+    Box::pin(async move {
+        for _ in 0..MAX_TRIES {
+            let (known, nodes) = read(host).await?;
+            if limit.is_some_and(|limit| limit <= known.version()) {
+                host.router.cluster_cache.learn_version(known.version());
+                return Ok(known.version());
+            }
+            let all = versions_of(host, &nodes, ClusterVersion(0)).await?;
+            let newest = all.iter().map(|(_, version)| *version).max();
+            let Some((oldest, to)) = all.into_iter().min_by_key(|(_, version)| *version) else {
+                return Err(
+                    KvError::Unavailable("the cluster is not founded yet".to_owned()).into(),
+                );
             };
+            if to <= known.version() {
+                host.router.cluster_cache.learn_version(known.version());
+                return match newest > Some(to) {
+                    true => Err(too_old(host, oldest, to, newest.unwrap_or(to))),
+                    false => Ok(known.version()),
+                };
+            }
+            let to = limit.map_or(to, |limit| to.min(limit));
+            let next = row::ClusterVersion {
+                next: to.0,
+                ..known.row
+            };
+            if next != known.row {
+                // Read again: `nodes` must include every node that joined without being checked for
+                // this version.
+                write(host, next, known.revision).await?;
+                continue;
+            }
+            if newest_of_all(host, &nodes, to).await? < to {
+                continue;
+            }
+            let raised = row::ClusterVersion {
+                version: to.0,
+                initial: known.row.initial,
+                ..row::ClusterVersion::default()
+            };
+            if write(host, raised, known.revision).await? {
+                tracing::info!(
+                    version = to.0,
+                    "raised the cluster version; older builds can no longer run in this cluster"
+                );
+                host.router.cluster_cache.learn_version(to);
+                return Ok(to);
+            }
         }
-        let to = limit.map_or(to, |limit| to.min(limit));
-        let next = row::ClusterVersion {
-            next: to.0,
-            ..known.row
-        };
-        if next != known.row {
-            // Read again: `nodes` must include every node that joined without being checked for
-            // this version.
-            write(host, next, known.revision).await?;
-            continue;
-        }
-        if newest_of_all(host, &nodes, to).await? < to {
-            continue;
-        }
-        let raised = row::ClusterVersion {
-            version: to.0,
-            initial: known.row.initial,
-            ..row::ClusterVersion::default()
-        };
-        if write(host, raised, known.revision).await? {
-            tracing::info!(
-                version = to.0,
-                "raised the cluster version; older builds can no longer run in this cluster"
-            );
-            host.router.cluster_cache.learn_version(to);
-            return Ok(to);
-        }
-    }
-    Err(KvError::Unavailable("the cluster is changing too quickly".to_owned()).into())
+        Err(KvError::Unavailable("the cluster is changing too quickly".to_owned()).into())
+    })
 }
 
 /// Admits a node if it supports the cluster's version.

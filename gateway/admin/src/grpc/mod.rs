@@ -29,6 +29,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Request, Response, StatusCode};
 use field_limit::FieldLimitDecoder;
+use futures::future::BoxFuture;
 use futures::{Stream, stream};
 use health::Readiness;
 use minikv_model::auth::caller::Caller;
@@ -96,31 +97,35 @@ impl Services {
 
     /// Serves a key-value RPC. The response carries its equivalent HTTP status, for metrics and the
     /// audit trail.
-    pub async fn keys(&self, request: Request<Body>) -> Response<Body> {
-        let state = self.state.clone();
-        let path = request.uri().path();
-        match path.strip_prefix(KEYS).unwrap_or_default() {
-            "Get" => with_one(state, request, "GetObject", calls::get).await,
-            "GetMany" => with_one(state, request, "GetObjects", calls::get_many).await,
-            "Range" => with_one(state, request, "ListObjectsV2", calls::range).await,
-            "Put" => with_one(state, request, "PutObject", calls::put).await,
-            "Renew" => with_one(state, request, "RenewObject", calls::renew).await,
-            "Delete" => with_one(state, request, "DeleteObject", calls::delete).await,
-            "Batch" => with_one(state, request, "PutObjects", calls::batch).await,
-            "Transact" => with_one(state, request, "PutObjects", calls::transact).await,
-            "Watch" => answered(state, request, "ListenBucketNotification", watch::watch).await,
-            _ => {
-                let mut response = no_such_call(path);
-                *response.status_mut() = StatusCode::NOT_IMPLEMENTED;
-                response
+    pub fn keys(&self, request: Request<Body>) -> BoxFuture<'_, Response<Body>> {
+        Box::pin(async move {
+            let state = self.state.clone();
+            let path = request.uri().path();
+            match path.strip_prefix(KEYS).unwrap_or_default() {
+                "Get" => with_one(state, request, "GetObject", calls::get).await,
+                "GetMany" => with_one(state, request, "GetObjects", calls::get_many).await,
+                "Range" => with_one(state, request, "ListObjectsV2", calls::range).await,
+                "Put" => with_one(state, request, "PutObject", calls::put).await,
+                "Renew" => with_one(state, request, "RenewObject", calls::renew).await,
+                "Delete" => with_one(state, request, "DeleteObject", calls::delete).await,
+                "Batch" => with_one(state, request, "PutObjects", calls::batch).await,
+                "Transact" => with_one(state, request, "PutObjects", calls::transact).await,
+                "Watch" => answered(state, request, "ListenBucketNotification", watch::watch).await,
+                _ => {
+                    let mut response = no_such_call(path);
+                    *response.status_mut() = StatusCode::NOT_IMPLEMENTED;
+                    response
+                }
             }
-        }
+        })
     }
 
     /// Serves all other RPCs.
-    pub async fn open(&self, request: Request<Body>) -> Response<Body> {
-        let answered = self.open.clone().oneshot(request).await;
-        answered.unwrap_or_else(|never| match never {})
+    pub fn open(&self, request: Request<Body>) -> BoxFuture<'_, Response<Body>> {
+        Box::pin(async move {
+            let answered = self.open.clone().oneshot(request).await;
+            answered.unwrap_or_else(|never| match never {})
+        })
     }
 }
 

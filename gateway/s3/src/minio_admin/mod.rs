@@ -22,6 +22,7 @@ mod unsupported;
 mod users;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
@@ -173,39 +174,41 @@ pub fn call<'a>(parts: &'a Parts, hosts: &Hosts) -> Option<&'a str> {
     Some(call)
 }
 
-pub async fn answer(
-    parts: &Parts,
-    name: &str,
-    leftover: &Leftover,
-    ctx: &OpContext,
+pub fn answer<'a>(
+    parts: &'a Parts,
+    name: &'a str,
+    leftover: &'a Leftover,
+    ctx: &'a OpContext,
     id: RequestId,
-) -> Response<ReplyBody> {
-    let done = match find(&parts.method, name) {
-        None => Err(unsupported::refusal(name)),
-        Some(call) => done(call, name, parts, leftover, ctx).await,
-    };
-    let mut response = Response::new(ReplyBody::empty());
-    let (status, kind, body) = match done {
-        Ok((status, kind, body)) => (status, kind, body),
-        Err(refusal) => {
-            if refusal.is_recorded {
-                response.extensions_mut().insert(Recorded);
+) -> BoxFuture<'a, Response<ReplyBody>> {
+    Box::pin(async move {
+        let done = match find(&parts.method, name) {
+            None => Err(unsupported::refusal(name)),
+            Some(call) => done(call, name, parts, leftover, ctx).await,
+        };
+        let mut response = Response::new(ReplyBody::empty());
+        let (status, kind, body) = match done {
+            Ok((status, kind, body)) => (status, kind, body),
+            Err(refusal) => {
+                if refusal.is_recorded {
+                    response.extensions_mut().insert(Recorded);
+                }
+                let status = refusal.status;
+                (status, "application/json", refused(refusal, parts, id))
             }
-            let status = refusal.status;
-            (status, "application/json", refused(refusal, parts, id))
+        };
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        stamp(headers, id);
+        if !body.is_empty() {
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
         }
-    };
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    stamp(headers, id);
-    if !body.is_empty() {
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    }
-    headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
-    if parts.method != Method::HEAD {
-        *response.body_mut() = ReplyBody::from(Bytes::from(body));
-    }
-    response
+        headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
+        if parts.method != Method::HEAD {
+            *response.body_mut() = ReplyBody::from(Bytes::from(body));
+        }
+        response
+    })
 }
 
 /// Formats an error as JSON, which all versions of MinIO's tools can read.

@@ -24,6 +24,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, HOST, PROXY_AUTHORIZATION, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -208,31 +209,33 @@ impl OutboundClient {
     }
 
     /// Sends a request once, and returns when the head of the response has arrived.
-    pub async fn send(
+    pub fn send(
         &self,
         mut request: Request<Outgoing>,
-    ) -> Result<Response<Incoming>, SendError> {
-        if let Some(proxy) = self.proxy()?.filter(|_| !self.url.is_https()) {
-            let absolute = format!("http://{}{}", self.url.authority(), request.uri());
-            *request.uri_mut() = absolute
-                .parse()
-                .map_err(invalid_request::<http::uri::InvalidUri>)?;
-            authorize(request.headers_mut(), proxy);
-        }
-        while let Some(mut kept) = self.take_ready().await {
-            match kept.try_send_request(request).await {
-                Ok(response) => {
-                    self.pool.lock().push(kept);
-                    return Ok(response);
-                }
-                // If the server has closed an idle connection, nothing was sent.
-                Err(mut error) => match error.take_message() {
-                    Some(not_sent) => request = not_sent,
-                    None => return Err(broken(error.into_error())),
-                },
+    ) -> BoxFuture<'_, Result<Response<Incoming>, SendError>> {
+        Box::pin(async move {
+            if let Some(proxy) = self.proxy()?.filter(|_| !self.url.is_https()) {
+                let absolute = format!("http://{}{}", self.url.authority(), request.uri());
+                *request.uri_mut() = absolute
+                    .parse()
+                    .map_err(invalid_request::<http::uri::InvalidUri>)?;
+                authorize(request.headers_mut(), proxy);
             }
-        }
-        self.send_on_new(request).await
+            while let Some(mut kept) = self.take_ready().await {
+                match kept.try_send_request(request).await {
+                    Ok(response) => {
+                        self.pool.lock().push(kept);
+                        return Ok(response);
+                    }
+                    // If the server has closed an idle connection, nothing was sent.
+                    Err(mut error) => match error.take_message() {
+                        Some(not_sent) => request = not_sent,
+                        None => return Err(broken(error.into_error())),
+                    },
+                }
+            }
+            self.send_on_new(request).await
+        })
     }
 
     async fn send_on_new(
@@ -271,23 +274,25 @@ impl OutboundClient {
     }
 
     /// Opens a new connection.
-    pub async fn connect(&self) -> Result<SendRequest<Outgoing>, SendError> {
-        let Some(proxy) = self.proxy()? else {
-            let stream = self.connect_tcp(&self.url).await?;
-            return self.secure(stream).await;
-        };
-        if self.connector.is_guarded {
-            // The proxy picks the address, so all must be allowed. Behind a proxy, names often do not resolve here at all.
-            let found = resolve(&self.url).await.unwrap_or_default();
-            found.into_iter().try_for_each(address::check)?;
-        }
-        let to_proxy = handshake(self.connect_tcp(&proxy.url).await?).await?;
-        if !self.url.is_https() {
-            return Ok(to_proxy);
-        }
-        let tunnel = timeout(RESPONSE_TIMEOUT, self.tunnel(to_proxy, proxy)).await;
-        let tunnel = tunnel.map_err(|_| SendError::Stalled(RESPONSE_TIMEOUT))??;
-        self.secure(TokioIo::new(tunnel)).await
+    pub fn connect(&self) -> BoxFuture<'_, Result<SendRequest<Outgoing>, SendError>> {
+        Box::pin(async move {
+            let Some(proxy) = self.proxy()? else {
+                let stream = self.connect_tcp(&self.url).await?;
+                return self.secure(stream).await;
+            };
+            if self.connector.is_guarded {
+                // The proxy picks the address, so all must be allowed. Behind a proxy, names often do not resolve here at all.
+                let found = resolve(&self.url).await.unwrap_or_default();
+                found.into_iter().try_for_each(address::check)?;
+            }
+            let to_proxy = handshake(self.connect_tcp(&proxy.url).await?).await?;
+            if !self.url.is_https() {
+                return Ok(to_proxy);
+            }
+            let tunnel = timeout(RESPONSE_TIMEOUT, self.tunnel(to_proxy, proxy)).await;
+            let tunnel = tunnel.map_err(|_| SendError::Stalled(RESPONSE_TIMEOUT))??;
+            self.secure(TokioIo::new(tunnel)).await
+        })
     }
 
     async fn tunnel(
