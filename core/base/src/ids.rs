@@ -88,6 +88,16 @@ pub struct StageId {
     pub index: u64,
 }
 
+impl fmt::Display for StageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "stage {}/{}/{}",
+            self.group, self.incarnation, self.index
+        )
+    }
+}
+
 /// An immutable piece, up to 4 MiB, of one object version or part.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ChunkId {

@@ -218,7 +218,7 @@ impl Node {
             let (names, _) = names(&group, &[]).map_err(unreadable)?;
             for payload in &names.payloads {
                 if let Err(fault) = self.store.read_item(LogItem::Payload(*payload)).await {
-                    damaged.push(format!("{}: {fault:?}", group.id));
+                    damaged.push(format!("{}: {fault}", group.id));
                 }
             }
             for run in names.runs.values() {
@@ -229,7 +229,7 @@ impl Node {
                 for piece in cut.pieces_of_chunks(run.len, 0..run.count) {
                     let read = self.store.read_frame(run, piece.at, piece.frame_len);
                     if let Err(fault) = read.await {
-                        damaged.push(format!("{}: {fault:?}", group.id));
+                        damaged.push(format!("{}: {fault}", group.id));
                     }
                 }
             }

@@ -411,7 +411,7 @@ async fn raise_incarnation(group: &Group, raft: &RaftHandle) -> Result<u32, Reco
     let body = Body::RaiseIncarnation(minikv_proto::entry::RaiseIncarnation { incarnation });
     match group.propose_idempotent(body).await {
         Ok(ApplyResult::Done(_)) => Ok(incarnation),
-        Ok(other) => Err(failed(id)(format!("{other:?}"))),
+        Ok(other) => Err(failed(id)(other.to_string())),
         Err(error) => Err(failed(id)(error)),
     }
 }

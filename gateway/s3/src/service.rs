@@ -253,7 +253,8 @@ impl S3Service {
             (Some(error), _) => refused(error),
             (None, Err(error)) => {
                 let message = "We encountered an internal error. Please try again.";
-                tracing::error!(%id, ?error, "cannot serialize the response");
+                let error: Box<dyn std::error::Error + Send + Sync> = error.into();
+                tracing::error!(%id, %error, "cannot serialize the response");
                 refused(WireError::new(
                     "InternalError",
                     StatusCode::INTERNAL_SERVER_ERROR,

@@ -43,7 +43,8 @@ pub enum OfflineServerError {
     #[error("{dir} is served by a running minikv{}", holder.map_or_else(String::new, |pid| format!(" (process {pid})")))]
     Running { dir: String, holder: Option<u32> },
     #[error(
-        "this node has no copy of groups {0:?}, which store part of every bucket on other nodes"
+        "this node has no copy of groups {}, which store part of every bucket on other nodes",
+        list_groups(.0)
     )]
     Partial(Vec<u16>),
     #[error("this node cannot be read without the others: {0}")]
@@ -52,6 +53,11 @@ pub enum OfflineServerError {
     Recover(#[from] RecoverError),
     #[error(transparent)]
     Serve(Box<ServeError>),
+}
+
+fn list_groups(groups: &[u16]) -> String {
+    let groups: Vec<String> = groups.iter().map(u16::to_string).collect();
+    groups.join(", ")
 }
 
 impl From<ServeError> for OfflineServerError {

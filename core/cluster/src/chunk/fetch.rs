@@ -39,11 +39,13 @@ fn others(group: &Group) -> Result<Vec<NodeId>, NotFetched> {
 }
 
 /// Why data could not be fetched from another replica.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotFetched {
     /// Every other replica reported that it does not have the data.
+    #[error("no other replica has the data")]
     NobodyHasThem,
     /// A replica that may have the data did not respond.
+    #[error("a replica that may have the data did not respond")]
     NotAnswered,
 }
 
@@ -208,7 +210,7 @@ fn answer(
         }),
         Err(fault @ (ReadItemError::Absent(_) | ReadItemError::Other(KvError::Damaged(_)))) => {
             tracing::debug!(
-                ?fault,
+                %fault,
                 "a peer requested data that is missing or corrupt on this node"
             );
             if matches!(fault, ReadItemError::Other(_)) {

@@ -371,7 +371,11 @@ async fn send_chunks(
         match stored {
             Ok(life) if *in_life.get_or_insert(life) == life => {}
             other => {
-                tracing::debug!(group = %group.id, node = to.0, ?other, "could not store an additional copy");
+                let error = match other {
+                    Ok(_) => "the node rejoined the group during the copy".to_owned(),
+                    Err(error) => error.to_string(),
+                };
+                tracing::debug!(group = %group.id, node = to.0, %error, "could not store an additional copy");
                 return None;
             }
         }

@@ -398,5 +398,9 @@ fn committed_but(error: KvError) -> KvError {
 }
 
 fn unexpected(outcome: &Outcome) -> KvError {
-    KvError::Unknown(format!("unexpected response from group 0: {outcome:?}"))
+    let what = match outcome {
+        Outcome::Done(_) => "the result has the wrong type",
+        Outcome::Stale => "a concurrent change came first",
+    };
+    KvError::Unknown(format!("unexpected response from group 0: {what}"))
 }

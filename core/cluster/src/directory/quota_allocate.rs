@@ -247,7 +247,7 @@ impl Router {
             Ok(ApplyResult::Done(_)) => {}
             Ok(ApplyResult::TryAgain(TryAgain::StaleEpoch(_))) => return Ok(None),
             Ok(ApplyResult::Refused(refusal)) => return Err(refusal.into()),
-            Ok(other) => return Err(KvError::Unavailable(format!("group 0: {other:?}"))),
+            Ok(other) => return Err(KvError::Unavailable(format!("group 0: {other}"))),
             // The next check shows whether it was committed.
             Err(KvError::Unknown(_)) => return Ok(None),
             Err(error) => return Err(error),
@@ -288,7 +288,7 @@ async fn close(
         let used = match group.propose_idempotent(body).await? {
             ApplyResult::Done(Done::Usage(used)) => Usage::of_row(&used).counted(),
             ApplyResult::TryAgain(TryAgain::StaleEpoch(_)) => return Ok(None),
-            other => return Err(KvError::Unavailable(format!("{}: {other:?}", group.id))),
+            other => return Err(KvError::Unavailable(format!("{}: {other}", group.id))),
         };
         Ok(Some(ClosedGroupUsage::new(
             group.id,

@@ -263,7 +263,8 @@ async fn wait_for_members(group: &Group, raft: &RaftHandle, index: u64) {
 pub async fn purge_damaged(group: &Group, index: u64) -> Result<(), KvError> {
     let applied = group.replica.mark().at.map(|at| at.index);
     if applied < Some(index) {
-        let why = format!("entry {index} is not applied yet (last applied: {applied:?})");
+        let applied = applied.map_or_else(|| "none".to_owned(), |last| last.to_string());
+        let why = format!("entry {index} is not applied yet (last applied: {applied})");
         return Err(KvError::Unavailable(why));
     }
     make(group).await?;

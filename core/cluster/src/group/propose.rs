@@ -345,7 +345,7 @@ impl Group {
                     Ok(session)
                 }
                 other => Err(KvError::Unavailable(format!(
-                    "{}: could not open a session: {other:?}",
+                    "{}: could not open a session: {other}",
                     self.id
                 ))),
             }

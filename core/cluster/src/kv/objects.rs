@@ -421,7 +421,24 @@ impl ContentClaim {
 }
 
 pub(super) fn unexpected(done: &Done) -> KvError {
-    KvError::Unknown(format!("unexpected result type: {done:?}"))
+    // Only the type: the result may hold a bucket's settings, and this text can reach a client.
+    let kind = match done {
+        Done::Nothing => "empty",
+        Done::Written(_) => "write",
+        Done::Deleted(_) => "delete",
+        Done::Stage(_) => "stage",
+        Done::Upload(_) => "upload",
+        Done::PartCounter(_) => "part counter",
+        Done::Completed(_) => "completed upload",
+        Done::Session(_) => "session",
+        Done::Bucket(_) => "bucket",
+        Done::More(_) => "progress",
+        Done::Txn(_) => "transaction state",
+        Done::Transacted(_) => "transaction writes",
+        Done::Usage(_) => "usage",
+        Done::Number(_) => "number",
+    };
+    KvError::Unknown(format!("unexpected result type: {kind}"))
 }
 
 #[cfg(feature = "planted")]

@@ -160,7 +160,7 @@ impl<'a> CommandPlan<'a> {
             }
             TryAgain::SessionGone => {
                 return Err(KvError::Unavailable(format!(
-                    "{}: {again:?}",
+                    "{}: {again}",
                     self.route.group.id
                 )));
             }
@@ -176,7 +176,7 @@ pub(super) fn still_in_the_way(again: TryAgain) -> KvError {
             KvError::SlowDown("concurrent writes used up the remaining quota".to_owned())
         }
         again => KvError::Unavailable(format!(
-            "the request is still blocked after retrying: {again:?}"
+            "the request is still blocked after retrying: {again}"
         )),
     }
 }

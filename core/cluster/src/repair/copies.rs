@@ -230,7 +230,7 @@ async fn fetch_item(
         }
         LogItem::Payload(payload) => fetch::payload(group, payload, len).await,
     };
-    let bytes = bytes.map_err(|why| KvError::Unavailable(format!("{item}: {why:?}")))?;
+    let bytes = bytes.map_err(|why| KvError::Unavailable(format!("{item}: {why}")))?;
     let Some(place) = place else { return Ok(bytes) };
     let matches = store.log.matches_checksum(place, &item, &bytes).await;
     match minikv_base::planted!("repaired-bytes-not-verified", None, matches) {
@@ -285,7 +285,7 @@ async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
             None
         }
         Err(error) => {
-            tracing::debug!(group = %group.id, what = %missing.what, ?error, "still missing");
+            tracing::debug!(group = %group.id, what = %missing.what, %error, "still missing");
             Some(missing)
         }
     }
@@ -360,11 +360,11 @@ async fn fetch_frame(
     check_room(group)?;
     let fetched = fetch::frame(group, &chunk, piece.at.frame, piece.frame_len as usize).await;
     let bytes = fetched.map_err(|why| {
-        let what = format!(
-            "frame {} of {chunk:?} was not fetched: {why:?}",
-            piece.at.frame
-        );
-        KvError::Unavailable(what)
+        let item = LogItem::Frame {
+            chunk,
+            frame: piece.at.frame,
+        };
+        KvError::Unavailable(format!("{item} was not fetched: {why}"))
     })?;
     let permit = store.log.admit(Stream::Blob, bytes.len()).await;
     let _permit = permit.map_err(log_failed)?;
@@ -447,7 +447,7 @@ async fn repair_listed(
     let run = short.run.as_ref().map(ChunkRun::of_row);
     let Some(Ok(run)) = run else {
         let what = format!(
-            "the entry for {stage:?} on the list of missing copies does not specify its chunks"
+            "the entry for {stage} on the list of missing copies does not specify its chunks"
         );
         return Err(KvError::Damaged(what));
     };

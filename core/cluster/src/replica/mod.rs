@@ -321,7 +321,12 @@ impl Replica {
                 // The location is unreadable, so its space cannot be reclaimed. Checkpoints must
                 // continue anyway, or the log would grow forever.
                 Err(error) if error.is_damage() => {
-                    tracing::warn!(group = %self.id, ?dropped, %error, "cannot reclaim the space of deleted data");
+                    let dropped = match dropped {
+                        Dropped::Payload(payload) => LogItem::Payload(*payload).to_string(),
+                        Dropped::Chunks(run) => format!("chunks of {}", run.stage),
+                        Dropped::Stage(_, stage) => stage.to_string(),
+                    };
+                    tracing::warn!(group = %self.id, %dropped, %error, "cannot reclaim the space of deleted data");
                 }
                 Err(error) => return Err(error),
             }

@@ -58,7 +58,7 @@ impl ReferencedData {
 impl fmt::Display for ReferencedData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ReferencedData::Run(run) => write!(f, "chunks of {:?}", run.stage),
+            ReferencedData::Run(run) => write!(f, "chunks of {}", run.stage),
             ReferencedData::Payload(payload) => write!(f, "{}", LogItem::Payload(*payload)),
         }
     }

@@ -316,7 +316,9 @@ impl TxnAttempt {
             Ok(ApplyResult::Done(Done::Txn(state))) => Some(state),
             Ok(ApplyResult::Refused(Refusal::Aborted)) => Some(TxnState::Aborted),
             other => {
-                tracing::warn!(txn = %self.txn.id, ?other, "the outcome of a commit is unknown");
+                let error =
+                    other.map_or_else(|error| error.to_string(), |result| result.to_string());
+                tracing::warn!(txn = %self.txn.id, %error, "the outcome of a commit is unknown");
                 None
             }
         }

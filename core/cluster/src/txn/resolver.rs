@@ -92,7 +92,7 @@ fn resolve<'a>(
                 RecoveryStep::Finish { committed } => {
                     return match group.propose_idempotent(finish(txn, committed)).await? {
                         ApplyResult::Done(_) => Ok(()),
-                        other => Err(KvError::Unavailable(format!("{}: {other:?}", group.id))),
+                        other => Err(KvError::Unavailable(format!("{}: {other}", group.id))),
                     };
                 }
             }
@@ -159,7 +159,7 @@ pub(crate) fn handle_try_again<'a>(
                 clock::sleep(RECORD_POLL_INTERVAL).await;
                 Ok(())
             }
-            again => Err(KvError::Unavailable(format!("{}: {again:?}", group.id))),
+            again => Err(KvError::Unavailable(format!("{}: {again}", group.id))),
         }
     })
 }
@@ -174,7 +174,7 @@ pub async fn abort(router: &Router, txn: &TxnRef) -> Result<TxnState, KvError> {
     });
     match coordinator.propose_idempotent(body).await? {
         ApplyResult::Done(Done::Txn(state)) => Ok(state),
-        other => Err(KvError::Unavailable(format!("{}: {other:?}", txn.id))),
+        other => Err(KvError::Unavailable(format!("{}: {other}", txn.id))),
     }
 }
 
@@ -207,7 +207,7 @@ pub(super) async fn send_decision(
         .await?
     {
         ApplyResult::Done(_) => Ok(()),
-        other => Err(KvError::Unavailable(format!("{group}: {other:?}"))),
+        other => Err(KvError::Unavailable(format!("{group}: {other}"))),
     }
 }
 

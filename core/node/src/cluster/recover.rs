@@ -41,7 +41,7 @@ use minikv_state::read;
 use minikv_storage::log::EntryPart;
 
 use super::hosting::GroupHost;
-use super::lost_majority::{RecoveryPlan, RecoveryRefused, is_majority, plan};
+use super::lost_majority::{RecoveryPlan, RecoveryRefused, is_majority, list, plan};
 use super::operator::change_state;
 use super::{HostError, RecoveredGroup, upgrade};
 use crate::Node;
@@ -338,7 +338,7 @@ async fn carry_out(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), Hos
     });
     try_join_all(taken).await?;
     tracing::warn!(
-        lost = ?plan.lost,
+        lost = %list(&plan.lost),
         incarnation = plan.incarnation,
         "the cluster was recovered and continues without the lost nodes"
     );

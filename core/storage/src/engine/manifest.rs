@@ -42,6 +42,15 @@ pub enum StoreKind {
     Places = 2,
 }
 
+impl std::fmt::Display for StoreKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            StoreKind::Rows => "a row store",
+            StoreKind::Places => "a location index",
+        })
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EngineManifest {
     pub kind: StoreKind,

@@ -94,10 +94,7 @@ impl RunStore {
                 if manifest.kind != kind {
                     return Err(damaged(
                         CURRENT,
-                        format!(
-                            "wrong store kind: expected {kind:?}, found {:?}",
-                            manifest.kind
-                        ),
+                        format!("wrong store kind: expected {kind}, found {}", manifest.kind),
                     ));
                 }
                 // After a process kill, the rename to this CURRENT may exist only in the page

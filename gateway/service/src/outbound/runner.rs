@@ -135,10 +135,10 @@ impl Outbound {
         let post = match definition.post(name, &ring) {
             Ok(post) => post,
             Err(error) => {
-                let error = Some(error.to_string());
-                if progress.told.error != error {
-                    tracing::error!(to = name, ?error, "the target cannot be used");
-                    progress.told.error = error;
+                let error = error.to_string();
+                if progress.told.error.as_ref() != Some(&error) {
+                    tracing::error!(to = name, %error, "the target cannot be used");
+                    progress.told.error = Some(error);
                     progress::write(kv, name, revision, Some(&progress)).await?;
                 }
                 return Ok(None);

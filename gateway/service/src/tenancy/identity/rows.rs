@@ -96,8 +96,12 @@ fn decode<T: DeserializeOwned>(what: &str, row: &[u8]) -> Result<T, EngineError>
     serde_json::from_slice(row).map_err(|error| EngineError::Damaged {
         file: format!("the record of {what}"),
         what: format!(
-            "a newer minikv wrote it, or it is damaged ({:?} at {})",
-            error.classify(),
+            "a newer minikv wrote it, or it is damaged ({} at column {})",
+            if error.is_data() {
+                "unexpected content"
+            } else {
+                "invalid JSON"
+            },
             error.column()
         ),
     })
