@@ -15,8 +15,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::version::TLS13;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, PeerIncompatible, ServerConfig,
-    SignatureScheme,
+    ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -89,7 +88,7 @@ impl AnyKey {
 }
 
 fn only_tls13() -> rustls::Error {
-    PeerIncompatible::Tls13RequiredForQuic.into()
+    rustls::Error::General("TLS 1.2 is not supported: nodes require TLS 1.3".to_owned())
 }
 
 impl ServerCertVerifier for AnyKey {
