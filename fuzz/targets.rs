@@ -279,10 +279,10 @@ pub fn sigv4_query(data: &[u8]) {
         return;
     };
     // `canonical::query` omits pairs with this name, which no pair has.
-    let nobody = "\0\0".repeat(1 + query.len());
-    let once = canonical::query(&pairs, &nobody);
+    let unused_name = "\0\0".repeat(1 + query.len());
+    let once = canonical::query(&pairs, &unused_name);
     let mut again = canonical::query_pairs(&once).unwrap();
-    assert_eq!(canonical::query(&again, &nobody), once);
+    assert_eq!(canonical::query(&again, &unused_name), once);
     let mut sorted = pairs.clone();
     sorted.sort();
     again.sort();

@@ -55,8 +55,8 @@ def code_of(call, **arguments) -> str:
     return "no error"
 
 
-def id_of(somebody) -> str:
-    return somebody.list_buckets()["Owner"]["ID"]
+def id_of(user) -> str:
+    return user.list_buckets()["Owner"]["ID"]
 
 
 def ownership_controls_enable_acls():
@@ -69,16 +69,16 @@ def ownership_controls_enable_acls():
         told = owner.get_bucket_ownership_controls(Bucket=BUCKET)["OwnershipControls"]["Rules"]
         assert told == [{"ObjectOwnership": ownership}], told
     owner.create_bucket(Bucket="made-with-acls", ObjectOwnership="ObjectWriter", ACL="public-read")
-    assert nobody.list_objects_v2(Bucket="made-with-acls")["KeyCount"] == 0
+    assert anonymous.list_objects_v2(Bucket="made-with-acls")["KeyCount"] == 0
 
 
 def an_object_is_public_when_its_writer_says_so():
     owner.put_object(Bucket=BUCKET, Key="open", Body=b"hello", ACL="public-read")
-    assert nobody.get_object(Bucket=BUCKET, Key="open")["Body"].read() == b"hello"
-    assert code_of(nobody.get_object, Bucket=BUCKET, Key="old") == "AccessDenied"
-    assert code_of(nobody.list_objects_v2, Bucket=BUCKET) == "AccessDenied"
+    assert anonymous.get_object(Bucket=BUCKET, Key="open")["Body"].read() == b"hello"
+    assert code_of(anonymous.get_object, Bucket=BUCKET, Key="old") == "AccessDenied"
+    assert code_of(anonymous.list_objects_v2, Bucket=BUCKET) == "AccessDenied"
     owner.put_object_acl(Bucket=BUCKET, Key="open", ACL="private")
-    assert code_of(nobody.get_object, Bucket=BUCKET, Key="open") == "AccessDenied"
+    assert code_of(anonymous.get_object, Bucket=BUCKET, Key="open") == "AccessDenied"
 
 
 def a_grant_lets_in_another_tenant():
@@ -86,7 +86,7 @@ def a_grant_lets_in_another_tenant():
     assert code_of(stranger.get_object, Bucket=BUCKET, Key="old") == "AccessDenied"
     owner.put_object_acl(Bucket=BUCKET, Key="old", GrantRead=f'id="{other}"')
     assert stranger.get_object(Bucket=BUCKET, Key="old")["Body"].read() == b"hello"
-    assert code_of(nobody.get_object, Bucket=BUCKET, Key="old") == "AccessDenied"
+    assert code_of(anonymous.get_object, Bucket=BUCKET, Key="old") == "AccessDenied"
     assert code_of(stranger.put_object, Bucket=BUCKET, Key="old", Body=b"x") == "AccessDenied"
     owner.put_bucket_acl(Bucket=BUCKET, GrantWrite=f'id="{other}"')
     stranger.put_object(Bucket=BUCKET, Key="theirs", Body=b"x")
@@ -106,7 +106,7 @@ def an_acl_comes_back_as_it_was_put():
         put(**what, AccessControlPolicy=policy)
         again = get(**what)
         assert {"Owner": again["Owner"], "Grants": again["Grants"]} == policy, again
-    assert nobody.list_objects_v2(Bucket=BUCKET)["KeyCount"] == 3
+    assert anonymous.list_objects_v2(Bucket=BUCKET)["KeyCount"] == 3
 
 
 def what_cannot_be_granted_is_refused():
@@ -117,7 +117,7 @@ def what_cannot_be_granted_is_refused():
     assert code_of(owner.put_bucket_ownership_controls, Bucket=BUCKET, OwnershipControls=enforced) == in_the_way
     owner.put_public_access_block(Bucket=BUCKET, PublicAccessBlockConfiguration={"BlockPublicAcls": True, "IgnorePublicAcls": True})
     assert code_of(owner.put_object, Bucket=BUCKET, Key="new", Body=b"x", ACL="public-read") == "AccessDenied"
-    assert code_of(nobody.get_object, Bucket=BUCKET, Key="old") == "AccessDenied"
+    assert code_of(anonymous.get_object, Bucket=BUCKET, Key="old") == "AccessDenied"
 
 
 PROMISES = [
@@ -136,7 +136,7 @@ with subprocess.Popen([MINIKV, "server", "--data-dir", STORE, *ports], env=ENVIR
             except urllib.error.URLError:
                 time.sleep(0.1)
         owner, stranger = user_of("studio"), user_of("press")
-        nobody = client(config=botocore.config.Config(signature_version=botocore.UNSIGNED))
+        anonymous = client(config=botocore.config.Config(signature_version=botocore.UNSIGNED))
         recording.run("boto3", boto3.__version__, PROMISES)
     finally:
         server.terminate()

@@ -425,7 +425,7 @@ def retentions_are_set_lengthened_and_bypassed():
     s3.delete_object(**kept)
 
 
-def compliance_ends_at_its_date_and_for_nobody_before():
+def compliance_ends_at_its_date_and_not_before():
     kept = put_locked("complied", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=ahead(4))
     for shortened in [{}, {"Mode": "GOVERNANCE", "RetainUntilDate": ahead(900)}]:
         assert code_of(s3.put_object_retention, **kept, Retention=shortened, BypassGovernanceRetention=True) == "AccessDenied"
@@ -485,22 +485,22 @@ def the_acl_that_is_there_may_be_set_and_no_other():
 
 
 def everybody_reads_what_a_bucket_policy_opens():
-    nobody = boto3.client("s3", endpoint_url=os.environ["ENDPOINT"], config=botocore.config.Config(signature_version=botocore.UNSIGNED))
+    anonymous = boto3.client("s3", endpoint_url=os.environ["ENDPOINT"], config=botocore.config.Config(signature_version=botocore.UNSIGNED))
     for key in ["site/index.html", "private"]:
         s3.put_object(Bucket=BUCKET, Key=key, Body=b"hello")
-    assert code_of(nobody.get_object, Bucket=BUCKET, Key="site/index.html") == "AccessDenied"
+    assert code_of(anonymous.get_object, Bucket=BUCKET, Key="site/index.html") == "AccessDenied"
     assert code_of(s3.put_bucket_policy, Bucket=BUCKET, Policy="{}") == "MalformedPolicy"
     read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{BUCKET}/site/*"}
     policy = json.dumps({"Version": "2012-10-17", "Statement": [read]})
     s3.put_bucket_policy(Bucket=BUCKET, Policy=policy)
     assert s3.get_bucket_policy(Bucket=BUCKET)["Policy"] == policy
     assert s3.get_bucket_policy_status(Bucket=BUCKET)["PolicyStatus"]["IsPublic"] is True
-    assert nobody.get_object(Bucket=BUCKET, Key="site/index.html")["Body"].read() == b"hello"
-    assert code_of(nobody.get_object, Bucket=BUCKET, Key="private") == "AccessDenied"
-    assert code_of(nobody.put_object, Bucket=BUCKET, Key="site/mine", Body=b"x") == "AccessDenied"
+    assert anonymous.get_object(Bucket=BUCKET, Key="site/index.html")["Body"].read() == b"hello"
+    assert code_of(anonymous.get_object, Bucket=BUCKET, Key="private") == "AccessDenied"
+    assert code_of(anonymous.put_object, Bucket=BUCKET, Key="site/mine", Body=b"x") == "AccessDenied"
     s3.put_object(Bucket=BUCKET, Key="site/more", Body=b"hello", ACL="public-read")
     s3.delete_bucket_policy(Bucket=BUCKET)
-    assert code_of(nobody.get_object, Bucket=BUCKET, Key="site/index.html") == "AccessDenied"
+    assert code_of(anonymous.get_object, Bucket=BUCKET, Key="site/index.html") == "AccessDenied"
 
 
 def lifecycle_rules_come_back_and_are_told():
@@ -592,7 +592,7 @@ PROMISES = [
     encrypted_objects_come_back_and_say_how, a_bucket_encrypts_by_default,
     a_key_of_the_client_opens_what_it_sealed_over_https_only, a_bucket_with_object_lock_keeps_its_versions,
     object_lock_is_turned_on_later_where_versions_are_kept, retentions_are_set_lengthened_and_bypassed,
-    compliance_ends_at_its_date_and_for_nobody_before, a_legal_hold_holds_until_it_is_turned_off,
+    compliance_ends_at_its_date_and_not_before, a_legal_hold_holds_until_it_is_turned_off,
     uploads_and_copies_are_locked_as_they_ask, a_locked_bucket_is_emptied_once_nothing_keeps_it,
     the_acl_that_is_there_may_be_set_and_no_other, everybody_reads_what_a_bucket_policy_opens,
     lifecycle_rules_come_back_and_are_told, the_bucket_can_be_emptied_and_removed, unconfigured_gets_answer_like_aws,

@@ -276,12 +276,12 @@ async fn simultaneous_dials_keep_one_connection_and_lose_nothing() {
 async fn error_names_the_node_and_the_cause() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
-    let nobody = KnownPeer {
+    let absent_peer = KnownPeer {
         node: 3,
         address: two.address.clone(),
         key: Bytes::new(),
     };
-    one.network.know(vec![cluster.known(2, &two), nobody]);
+    one.network.know(vec![cluster.known(2, &two), absent_peer]);
     let error = refused(&one, 3).await;
     let expected = format!("node 3 at {} identifies as node 2", two.address);
     assert!(error.starts_with(&expected), "{error}");

@@ -203,7 +203,7 @@ fn grant(grant: s3s::dto::Grant) -> Result<Grant, WireError> {
 fn answer(ctx: &OpContext, call: &S3Call, (owner, acl): (String, Acl)) {
     const TYPE: &str = "xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=";
     let mut document = Document::new("AccessControlPolicy");
-    document.somebody(ctx, "Owner", &owner);
+    document.identity_element(ctx, "Owner", &owner);
     document.inside("AccessControlList", |list| {
         for Grant {
             grantee,

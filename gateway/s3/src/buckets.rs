@@ -29,7 +29,7 @@ pub async fn list_buckets(
     let page = ops::list_buckets(ctx, &call.caller, request).await?;
     let mut document =
         Document::with_capacity("ListAllMyBucketsResult", 512 + page.buckets.len() * 192);
-    document.somebody(ctx, "Owner", &call.caller.owner_id());
+    document.identity_element(ctx, "Owner", &call.caller.owner_id());
     document.inside("Buckets", |list| {
         for bucket in &page.buckets {
             list.inside("Bucket", |line| {

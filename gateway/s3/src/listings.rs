@@ -80,7 +80,7 @@ impl<'a> Owners<'a> {
     fn write(&mut self, document: &mut Document, owner: Option<&Bytes>) {
         if self.last.as_ref().map(|(last, _)| last.as_ref()) != Some(owner) {
             let id = owner.map_or(Cow::Borrowed(self.bucket), name);
-            let written = Document::part(|part| part.somebody(self.ctx, "Owner", &id));
+            let written = Document::part(|part| part.identity_element(self.ctx, "Owner", &id));
             self.last = Some((owner.cloned(), written));
         }
         if let Some((_, written)) = &self.last {

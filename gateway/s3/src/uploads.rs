@@ -230,8 +230,8 @@ pub async fn list_parts(
     document.element("Bucket", input.bucket);
     document.element("Key", input.key);
     document.element("UploadId", input.upload_id);
-    document.somebody(ctx, "Initiator", &reply.owner);
-    document.somebody(ctx, "Owner", &reply.owner);
+    document.identity_element(ctx, "Initiator", &reply.owner);
+    document.identity_element(ctx, "Owner", &reply.owner);
     document.element("StorageClass", reply.labels.class());
     document.number("PartNumberMarker", reply.after.into());
     document.number("NextPartNumberMarker", last.into());
@@ -302,8 +302,8 @@ pub async fn list_multipart_uploads(
 fn upload(ctx: &OpContext, document: &mut Document, line: &UploadLine, naming: Naming) {
     document.element("Key", naming.write(&line.key));
     document.element("UploadId", &line.upload);
-    document.somebody(ctx, "Initiator", &line.owner);
-    document.somebody(ctx, "Owner", &line.owner);
+    document.identity_element(ctx, "Initiator", &line.owner);
+    document.identity_element(ctx, "Owner", &line.owner);
     document.element("StorageClass", line.labels.class());
     document.moment("Initiated", line.created_ms);
     checksum(document, line.checksum);

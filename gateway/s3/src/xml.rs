@@ -76,7 +76,7 @@ impl Document {
     }
 
     /// An `Owner` or `Initiator`, with id and display name.
-    pub fn somebody(&mut self, ctx: &OpContext, name: &str, id: &str) {
+    pub fn identity_element(&mut self, ctx: &OpContext, name: &str, id: &str) {
         self.inside(name, |inner| inner.identity(ctx, id));
     }
 

@@ -246,6 +246,6 @@ fn every_response_matches_the_document() {
         (status, &said["error"]["code"]),
         (405, &"MethodNotAllowed".into())
     );
-    let nobody = super::http(&server.http, "PATCH", "/admin/v1/users", &[], b"");
-    assert_eq!(nobody.0, 403);
+    let anonymous = super::http(&server.http, "PATCH", "/admin/v1/users", &[], b"");
+    assert_eq!(anonymous.0, 403);
 }

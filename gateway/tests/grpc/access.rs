@@ -97,14 +97,14 @@ async fn policies_apply_and_calls_are_audited() {
     let refused = ann.call::<PutResponse>("Put", put("kv/a", "2")).await;
     assert_eq!(refused.unwrap_err().code(), Code::PermissionDenied);
 
-    let nobody = world.client.with_metadata(&[]);
-    let refused = read(&nobody, "kv/a").await.unwrap_err();
+    let anonymous = world.client.with_metadata(&[]);
+    let refused = read(&anonymous, "kv/a").await.unwrap_err();
     assert_eq!(refused.code(), Code::Unauthenticated);
     let public = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::kv/a"}}"#;
     let (s3, path) = (&world.server.s3, "/kv?policy=");
     let set = world.root.send(s3, "s3", "PUT", path, public.as_bytes());
     assert_eq!(set.0, 204);
-    assert_eq!(&read(&nobody, "kv/a").await.unwrap().value[..], b"1");
+    assert_eq!(&read(&anonymous, "kv/a").await.unwrap().value[..], b"1");
 
     let began = std::time::Instant::now();
     loop {
@@ -150,13 +150,15 @@ async fn query_and_headers_cannot_bypass_policy_conditions() {
     let (s3, path) = (&world.server.s3, "/kv?policy=");
     let set = world.root.send(s3, "s3", "PUT", path, policy.as_bytes());
     assert_eq!(set.0, 204, "{}", set.1);
-    let nobody = world.client.with_metadata(&[("if-none-match", "*")]);
+    let anonymous = world.client.with_metadata(&[("if-none-match", "*")]);
     let range = |prefix: &str| RangeRequest {
         bucket: "kv".to_owned(),
         prefix: prefix.to_owned(),
         ..RangeRequest::default()
     };
-    let listed = nobody.call::<RangeResponse>("Range", range("pub/")).await;
+    let listed = anonymous
+        .call::<RangeResponse>("Range", range("pub/"))
+        .await;
     assert_eq!(listed.unwrap().items.len(), 0);
     let message = range("").encode_to_vec();
     let framed = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
@@ -168,10 +170,10 @@ async fn query_and_headers_cannot_bypass_policy_conditions() {
         .method(Method::POST)
         .uri(format!("http://{http}{call}"))
         .header(CONTENT_TYPE, "application/grpc");
-    let answer = nobody.send(request.body(body(framed)).unwrap()).await;
+    let answer = anonymous.send(request.body(body(framed)).unwrap()).await;
     assert_eq!(status(&answer.unwrap()).code(), Code::Unauthenticated);
 
-    let refused = nobody.call::<PutResponse>("Put", put("kv/a", "2")).await;
+    let refused = anonymous.call::<PutResponse>("Put", put("kv/a", "2")).await;
     assert_eq!(refused.unwrap_err().code(), Code::Unauthenticated);
     let new = PutRequest {
         condition: Some(Condition {
@@ -179,7 +181,7 @@ async fn query_and_headers_cannot_bypass_policy_conditions() {
         }),
         ..put("kv/b", "2")
     };
-    nobody.call::<PutResponse>("Put", new).await.unwrap();
+    anonymous.call::<PutResponse>("Put", new).await.unwrap();
     assert_eq!(&read(&world.client, "kv/a").await.unwrap().value[..], b"1");
 }
 
@@ -233,8 +235,11 @@ async fn malformed_calls_are_rejected_without_side_effects() {
     client.call::<PutResponse>("Put", fits).await.unwrap();
     assert!(read(client, "kv/a").await.unwrap().value == value);
     // Anonymous callers have a small size limit, which applies before authorization.
-    let nobody = client.with_metadata(&[]);
+    let anonymous = client.with_metadata(&[]);
     let long = put("kv/a", vec![1; 100 << 10]);
-    let refused = nobody.call::<PutResponse>("Put", long).await.unwrap_err();
+    let refused = anonymous
+        .call::<PutResponse>("Put", long)
+        .await
+        .unwrap_err();
     assert_eq!(refused.metadata().get("minikv-code").unwrap(), "TooLarge");
 }

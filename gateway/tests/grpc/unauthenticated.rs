@@ -19,8 +19,8 @@ use super::keys::put;
 #[tokio::test]
 async fn health_and_the_proto_file_are_public() {
     let world = World::start(&[]).await;
-    let nobody = world.client.with_metadata(&[]);
-    let mut health = HealthClient::with_origin(nobody.channel(), nobody.origin());
+    let anonymous = world.client.with_metadata(&[]);
+    let mut health = HealthClient::with_origin(anonymous.channel(), anonymous.origin());
     let of = |service: &str| HealthCheckRequest {
         service: service.to_owned(),
     };
@@ -39,7 +39,8 @@ async fn health_and_the_proto_file_are_public() {
         message_request: Some(message_request),
         ..ServerReflectionRequest::default()
     });
-    let mut reflection = ServerReflectionClient::with_origin(nobody.channel(), nobody.origin());
+    let mut reflection =
+        ServerReflectionClient::with_origin(anonymous.channel(), anonymous.origin());
     let answers = reflection.server_reflection_info(stream::iter(asked)).await;
     let answers: Vec<_> = answers.unwrap().into_inner().collect().await;
     let mut answers = answers

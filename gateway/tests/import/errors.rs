@@ -30,8 +30,8 @@ async fn unreadable_source_is_explained() {
     // A port that we have bound but do not listen on.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let nobody = format!("http://{}", closed.local_addr().unwrap());
-    let (code, words) = import(&nobody, &keys, &[]);
+    let closed_url = format!("http://{}", closed.local_addr().unwrap());
+    let (code, words) = import(&closed_url, &keys, &[]);
     assert!(code == 6 && words.contains("--from URL"), "{words}");
     let (code, words) = import(
         &url,

@@ -127,13 +127,13 @@ fn policies_decide_as_they_do_for_s3() {
         assert_eq!((refused.status, &*refused.code()), (403, "AccessDenied"));
     }
 
-    let nobody = |path| ask(address, "GET", path, &[], b"");
-    assert_eq!(nobody("/kv/v1/kv/a").status, 403);
+    let anonymous = |path| ask(address, "GET", path, &[], b"");
+    assert_eq!(anonymous("/kv/v1/kv/a").status, 403);
     let public = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::kv/a"}}"#;
     assert_eq!(world.s3("PUT", "/kv?policy=", public.as_bytes()).0, 204);
-    assert_eq!(nobody("/kv/v1/kv/a").body, "1");
-    assert_eq!(nobody("/kv/v1/kv/b").status, 403);
-    assert_eq!(nobody("/kv/v1/kv").status, 403);
+    assert_eq!(anonymous("/kv/v1/kv/a").body, "1");
+    assert_eq!(anonymous("/kv/v1/kv/b").status, 403);
+    assert_eq!(anonymous("/kv/v1/kv").status, 403);
 }
 
 /// A policy that allows only creating new keys must not be bypassed with a header that has no

@@ -123,8 +123,8 @@ async fn empty_authorization_header_defers_to_the_url() {
     let url = world.get("/bucket/key").payload(Payload::Presigned(60));
     let reply = url.unsigned("authorization", "").send().await;
     assert_eq!(reply.text(), "x");
-    let nobody = world.get("/bucket/key").payload(Payload::Anonymous);
-    let reply = nobody.unsigned("authorization", "").send().await;
+    let anonymous = world.get("/bucket/key").payload(Payload::Anonymous);
+    let reply = anonymous.unsigned("authorization", "").send().await;
     reply.refused(403, "AccessDenied");
     world.stop().await;
 }

@@ -58,9 +58,9 @@ async fn objects_stay_readable_after_key_rotation() {
     expect(&world, "/bucket/s3", &body, Kind::S3).await;
     expect(&world, "/bucket/new", &body, Kind::S3).await;
 
-    let mut nobody = KeyRing::new("other", new_key()).unwrap();
-    nobody.add("main", new_key()).unwrap();
-    world.ops.replace_ring(nobody);
+    let mut unrelated_ring = KeyRing::new("other", new_key()).unwrap();
+    unrelated_ring.add("main", new_key()).unwrap();
+    world.ops.replace_ring(unrelated_ring);
     let id = now.current().unwrap().newest().id().to_string();
     let lost = world.get("/bucket/new").send().await;
     lost.refused(500, "InternalError");

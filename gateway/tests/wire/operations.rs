@@ -204,11 +204,11 @@ async fn every_operation_denies_other_tenants_and_anonymous_users() {
                 _ => call,
             }
         };
-        let nobody = call().payload(Payload::Anonymous).send().await;
+        let anonymous = call().payload(Payload::Anonymous).send().await;
         let stranger = call().by(("STRANGER", "a-strangers-secret")).send().await;
         // These calls concern the caller's own buckets.
         let is_own = ["ListBuckets", "CreateBucket", "DeleteBucket"].contains(&name);
-        for (who, reply) in [("an anonymous user", nobody), ("a stranger", stranger)] {
+        for (who, reply) in [("an anonymous user", anonymous), ("a stranger", stranger)] {
             if who == "a stranger" && is_own {
                 continue;
             }

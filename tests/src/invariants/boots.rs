@@ -97,11 +97,11 @@ impl BootObservations {
     /// Half of the other voters must have confirmed, in both sets of a joint configuration. Any
     /// past membership counts, because the node may not know the latest.
     fn counts(&mut self, this: (u64, u64), what: &str, memberships: &Memberships) {
-        let nobody = BTreeSet::new();
+        let no_confirmations = BTreeSet::new();
         let confirmed = self
             .runs
             .get(&this)
-            .map_or(&nobody, |run| &run.confirmed_by);
+            .map_or(&no_confirmations, |run| &run.confirmed_by);
         let is_enough = memberships.any(|voters| {
             voters.iter().all(|set| {
                 let others = set.intersection(confirmed).filter(|node| **node != this.0);

@@ -244,7 +244,7 @@ fn first_allocation_of_an_epoch_wins() {
         too_much,
         ApplyResult::Refused(Refusal::Unsupported(_))
     ));
-    let nobody = AccountId::Tenant(TenantId(77));
-    let refused = w.answer(deal(nobody, 0, 1, 1, &[]));
+    let unknown_tenant = AccountId::Tenant(TenantId(77));
+    let refused = w.answer(deal(unknown_tenant, 0, 1, 1, &[]));
     assert_eq!(refused, ApplyResult::Refused(Refusal::NoSuchTenant));
 }

@@ -70,9 +70,9 @@ fn retryable_result_is_not_stored() {
         w.command(s, 1, 1, early, b"x"),
         ApplyResult::TryAgain(TryAgain::StaleEpoch(2))
     );
-    let anew = w.put_body(b, "k", "x", &Conditions::default());
+    let replanned = w.put_body(b, "k", "x", &Conditions::default());
     assert!(matches!(
-        w.command(s, 1, 1, anew, b"x"),
+        w.command(s, 1, 1, replanned, b"x"),
         ApplyResult::Done(_)
     ));
     w.check();

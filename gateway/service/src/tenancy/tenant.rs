@@ -78,11 +78,11 @@ mod tests {
     #[test]
     fn own_names_resolve_only_within_their_tenant() {
         let (acme, zoo, other) = (user(7, Some("acme")), user(8, Some("zoo")), user(9, None));
-        let nobody = &**Principal::nobody();
+        let anonymous = &**Principal::nobody();
         assert_eq!(directory_name(&acme, "backups").unwrap(), "acme/backups");
         assert_eq!(directory_name(&zoo, "backups").unwrap(), "zoo/backups");
         assert_eq!(directory_name(&other, "backups").unwrap(), "backups");
-        for who in [&acme, &zoo, &other, nobody] {
+        for who in [&acme, &zoo, &other, anonymous] {
             assert_eq!(directory_name(who, "acme/backups"), None);
         }
         let root = Principal::root("AK");

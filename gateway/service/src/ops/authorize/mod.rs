@@ -429,13 +429,13 @@ impl<'a> ResolvedBucket<'a> {
         if !actions.iter().any(|action| WRITES.contains(&action)) {
             return Ok(());
         }
-        let nobody = Caller::alone((**Principal::nobody()).clone());
+        let anonymous = Caller::alone((**Principal::nobody()).clone());
         let needed = match key {
             Some(_) => Action::GetObject,
             None => Action::ListBucket,
         };
         let bucket = (&self.facts, &*self.rules);
-        judge(&nobody, needed.into(), bucket, key, tags).map_err(|_| OpError::NotPublic {
+        judge(&anonymous, needed.into(), bucket, key, tags).map_err(|_| OpError::NotPublic {
             action: needed.name(),
             resource: [
                 self.name.as_str(),
