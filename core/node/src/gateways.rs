@@ -31,7 +31,7 @@ use minikv_state::entry::{self, Body};
 use parking_lot::{Mutex, RwLock};
 
 use super::Node;
-use super::boot::exchange::BootExchange;
+use super::boot::exchange::{BootExchange, report_exchange};
 
 const GREET_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -276,6 +276,7 @@ pub(super) async fn keep_greeting(
     to: NodeId,
     peers: Arc<dyn Peers>,
 ) {
+    let job = boots.register_job(to);
     while boots.exclusion().is_none() {
         let question = ask::What::Greet(own.clone());
         let answer = peers
@@ -288,7 +289,9 @@ pub(super) async fn keep_greeting(
             }
             Ok(reply::What::Greeted(mut told)) => {
                 gateways.take(std::mem::take(&mut told.gateways));
-                match boots.take_greeted(to, &told).await {
+                let taken = boots.take_greeted(to, &told).await;
+                report_exchange(&job, taken.as_ref().err());
+                match taken {
                     Ok(()) => pause = GREET_INTERVAL,
                     Err(error) => {
                         tracing::debug!(to = to.0, %error, "cannot use the node's response to the greeting")
@@ -297,6 +300,8 @@ pub(super) async fn keep_greeting(
             }
             Ok(_) => tracing::debug!(to = to.0, "unexpected response type for a greeting"),
             Err(error) => {
+                // An offline node is not a failure of the job.
+                job.succeeded();
                 tracing::debug!(to = to.0, %error, "the node has not accepted this gateway yet")
             }
         }

@@ -50,6 +50,25 @@ fn job_is_reported_during_a_long_outage_but_not_during_leader_changes() {
 }
 
 #[test]
+fn cluster_loops_are_registered_as_jobs() {
+    run(1, async {
+        let nodes = Nodes::start(1, 3, |_| {}, super::lifecycle_tests::with_short_days).await;
+        let jobs = nodes.node(1).status().await.jobs;
+        for name in [
+            "boot-exchange",
+            "keepalive",
+            "leadership-transfer",
+            "majority-check",
+            "membership",
+            "replica-removal",
+            "replica-repair",
+        ] {
+            assert!(jobs.iter().any(|job| job.name == name), "{name}");
+        }
+    });
+}
+
+#[test]
 fn checkpoints_that_keep_failing_are_reported() {
     run(1, async {
         let mut options = sim_tests::options();

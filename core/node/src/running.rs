@@ -154,6 +154,7 @@ impl Node {
             self.router.groups.clone(),
             self.router.cluster_cache.clone(),
             self.identity.node,
+            self.router.jobs.clone(),
         )));
         let majority = self.majority.clone().watch(self.router.clone());
         self.keep(task::spawn(majority));
@@ -162,6 +163,7 @@ impl Node {
         self.keep(task::spawn(keepalive::run(
             self.router.groups.clone(),
             interval,
+            self.router.jobs.clone(),
         )));
         let (host, exclusion) = (self.host.clone(), self.exclusion.clone());
         let first = self.options.first_peers();

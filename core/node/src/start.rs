@@ -26,6 +26,7 @@ use futures::future::join_all;
 use minikv_base::env::disk::{DirLock, Disk};
 use minikv_base::env::{Env, task};
 use minikv_base::ids::NodeId;
+use minikv_base::jobs::Jobs;
 use minikv_cluster::group::checkpoint::{Backpressure, Checkpoints};
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
@@ -187,12 +188,14 @@ async fn open_directory(
         newest: options.newest_version.0,
     });
     let gateways = Arc::new(Gateways::new(own));
+    let jobs = Jobs::default();
     let transport = match options.cluster.is_some() {
         true => {
             footprint.keep();
             let first = options.first_peers();
             let founders = first.iter().copied().collect();
             let boots = BootExchange::open(env.disk.clone(), dir, identity.node, boots, founders)?;
+            let boots = boots.with_jobs(jobs.clone());
             let presence = &options.presence;
             let addresses = boots
                 .set_addresses(&presence.address, &presence.peers)
@@ -247,11 +250,10 @@ async fn open_directory(
         false => Vec::new(),
     };
     let replayed = start_groups(&registry, &storage, &voters).await?;
-    let router = Arc::new(Router::new(
-        registry.clone(),
-        cluster_cache,
-        identity.data_groups,
-    ));
+    let mut router = Router::new(registry.clone(), cluster_cache, identity.data_groups);
+    // The boot exchange started before the router existed, and has already registered its jobs.
+    router.jobs = jobs;
+    let router = Arc::new(router);
     let host = Arc::new(GroupHost {
         storage: storage.clone(),
         identity: identity.clone(),

@@ -19,8 +19,8 @@
 //! (`replica::snapshot_sender`), the new rows (`engine::incoming`). The chunks they reference are
 //! fetched later, like those of a claim (`repair::copies`).
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ use minikv_base::env::clock::Instant;
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::jobs::{JobError, Jobs};
 use minikv_base::types::KvError;
 use minikv_proto::peer::{self, ask, reply};
 use parking_lot::Mutex;
@@ -96,9 +97,16 @@ pub(crate) struct Installer {
     to_clean_up: Mutex<Option<Instant>>,
     /// The replica is leaving and installs no more snapshots.
     is_closed: AtomicBool,
+    /// Unset while the node starts.
+    jobs: OnceLock<Jobs>,
 }
 
 impl Group {
+    /// From now on, cleanups after an installation report their results to `jobs`.
+    pub fn report_clean_ups_to(&self, jobs: &Jobs) {
+        self.installer.jobs.get_or_init(|| jobs.clone());
+    }
+
     /// Aborts any installation in progress and prevents further ones, because the replica is
     /// leaving. The snapshot directory stays locked until the guard is dropped.
     pub async fn stop_installing(&self) -> tokio::sync::MutexGuard<'_, ()> {
@@ -287,6 +295,7 @@ pub(crate) fn clean_up_later(replica: &Arc<Replica>, installer: Arc<Installer>) 
     *installer.to_clean_up.lock() = Some(installed);
     drop(task::spawn_thread("sweep", async move {
         let mut delay = CLEAN_UP_DELAY;
+        let mut job = None;
         loop {
             clock::sleep(delay).await;
             let _alone = installer.receiving.lock().await;
@@ -296,7 +305,12 @@ pub(crate) fn clean_up_later(replica: &Arc<Replica>, installer: Arc<Installer>) 
             let Some(replica) = replica.upgrade() else {
                 return;
             };
-            match clean_up(&replica).await {
+            let cleaned = clean_up(&replica).await;
+            if let Some(jobs) = installer.jobs.get() {
+                job.get_or_insert_with(|| jobs.register_for("snapshot-cleanup", replica.id))
+                    .report(cleaned.as_ref().map_err(JobError::transient));
+            }
+            match cleaned {
                 Ok(()) => {
                     *installer.to_clean_up.lock() = None;
                     return;

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId, StageId};
+use minikv_base::jobs::{JobError, Jobs};
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row;
 
@@ -38,24 +39,32 @@ pub fn heard_within(interval: Duration) -> Duration {
 }
 
 /// Reports to all leaders on other nodes once per interval. Runs until dropped.
-pub async fn run(groups: std::sync::Arc<Registry>, interval: Duration) {
+pub async fn run(groups: std::sync::Arc<Registry>, interval: Duration, jobs: Jobs) {
+    let job = jobs.register("keepalive");
     loop {
         let since = clock::now();
         clock::sleep(interval).await;
         let told = groups.asked().into_iter().map(|group| async move {
             let (stages, pins) = group.memory.in_use(since);
-            if !stages.is_empty() || !pins.is_empty() {
-                tell(&group, stages, pins, interval).await;
+            if stages.is_empty() && pins.is_empty() {
+                return Ok(());
             }
+            tell(&group, stages, pins, interval).await
         });
-        futures::future::join_all(told).await;
+        let told = futures::future::join_all(told).await;
+        job.report(told.into_iter().collect::<Result<(), JobError>>());
     }
 }
 
 /// Reports to the current leader. A node that is not the leader responds with the leader's ID.
-async fn tell(group: &Group, stages: Vec<StageId>, pins: Vec<StageId>, interval: Duration) {
+async fn tell(
+    group: &Group,
+    stages: Vec<StageId>,
+    pins: Vec<StageId>,
+    interval: Duration,
+) -> Result<(), JobError> {
     let (Some(peers), Some(others)) = (&group.peers, group.others()) else {
-        return;
+        return Ok(());
     };
     let this = group.replica.node;
     let known = match group.is_remote() {
@@ -64,7 +73,7 @@ async fn tell(group: &Group, stages: Vec<StageId>, pins: Vec<StageId>, interval:
     };
     if known == Some(this) {
         // This node is the leader and already has the information.
-        return;
+        return Ok(());
     }
     let mut next: VecDeque<NodeId> = known.into_iter().chain(others.nodes(group.id)).collect();
     let mut asked = BTreeSet::new();
@@ -74,7 +83,7 @@ async fn tell(group: &Group, stages: Vec<StageId>, pins: Vec<StageId>, interval:
         }
         let leader = tell_node(&**peers, node, group.id, (&stages, &pins), interval).await;
         match leader {
-            Ok(leader) if leader == node || leader == this => return,
+            Ok(leader) if leader == node || leader == this => return Ok(()),
             // The node knows no leader.
             Ok(NodeId(0)) => {}
             Ok(leader) => next.push_front(leader),
@@ -83,6 +92,10 @@ async fn tell(group: &Group, stages: Vec<StageId>, pins: Vec<StageId>, interval:
             }
         }
     }
+    Err(JobError::transient(format!(
+        "cannot reach the leader of {} to report the uploads and downloads in progress",
+        group.id
+    )))
 }
 
 /// Returns the leader according to `node`.

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::jobs::{JobError, Jobs};
 
 use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
@@ -56,21 +57,50 @@ enum TransferReason {
 }
 
 /// Monitors the disk and the clock for all of a node's groups. Runs until dropped.
-pub async fn run(groups: Arc<Registry>, cluster_cache: Arc<ClusterCache>, this: NodeId) {
+pub async fn run(
+    groups: Arc<Registry>,
+    cluster_cache: Arc<ClusterCache>,
+    this: NodeId,
+    jobs: Jobs,
+) {
+    let job = jobs.register("leadership-transfer");
     let mut asked: BTreeMap<GroupId, TransferReason> = BTreeMap::new();
     let mut wrong_since = None;
     loop {
         clock::sleep(CHECK_INTERVAL).await;
         let wrong_clocks = wrong_clocks(&cluster_cache, this, &mut wrong_since);
+        let mut transferred = Ok(());
         for group in groups.all() {
             let before = asked.get(&group.id).copied();
             let now = check(&group, before, wrong_clocks.as_ref()).await;
+            transferred = transferred.and(check_transferred(&group, now));
             match now {
                 Some(now) => _ = asked.insert(group.id, now),
                 None => _ = asked.remove(&group.id),
             }
         }
+        job.report(transferred);
     }
+}
+
+/// Fails while this node leads a group that another voter should have taken over.
+fn check_transferred(group: &Group, reason: Option<TransferReason>) -> Result<(), JobError> {
+    let why = match reason {
+        Some(TransferReason::DiskStalled(_)) => "disk is stalled",
+        Some(TransferReason::ClockWrong(_)) => "clock is wrong",
+        // With a full disk, the node keeps leading on purpose if no other node takes over.
+        Some(TransferReason::DiskFull) | None => return Ok(()),
+    };
+    let Some(raft) = group.raft() else {
+        return Ok(());
+    };
+    if !raft.status().leads || other_voters(group, &raft, &BTreeSet::new()).is_empty() {
+        return Ok(());
+    }
+    Err(JobError::transient(format!(
+        "this node's {why}, and no other node is known to have taken over {}",
+        group.id
+    )))
 }
 
 /// The nodes whose clocks are wrong, if this one's has been among them for a while.

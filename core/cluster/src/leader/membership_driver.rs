@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId, StageId};
+use minikv_base::jobs::{JobError, Jobs};
 use minikv_base::types::KvError;
 use minikv_proto::entry as wire;
 use minikv_proto::peer::{self, ask, reply};
@@ -69,6 +70,21 @@ enum StepError {
     Incomplete { node: u64, what: String },
 }
 
+impl StepError {
+    /// `None` if the change is only waiting. That has no deadline, and `Group::change_waits_for`
+    /// reports it.
+    fn for_job(&self) -> Option<JobError> {
+        match self {
+            StepError::Raft(RaftError::NotLeader)
+            | StepError::Refused(_)
+            | StepError::NotWanted(_)
+            | StepError::Incomplete { .. } => None,
+            StepError::Raft(_) | StepError::Learner(_) => Some(JobError::transient(self)),
+            StepError::Kv(error) => Some(error.clone().into()),
+        }
+    }
+}
+
 /// Learner state tracked by this leader during its term.
 #[derive(Default)]
 struct Learners {
@@ -81,11 +97,21 @@ struct Learners {
 }
 
 /// Runs until dropped.
-pub async fn run(group: Arc<Group>, cluster_cache: Arc<ClusterCache>, groups: Arc<Registry>) {
+pub async fn run(
+    group: Arc<Group>,
+    cluster_cache: Arc<ClusterCache>,
+    groups: Arc<Registry>,
+    jobs: Jobs,
+) {
+    let job = jobs.register_for("membership", group.id);
     let mut learners = Learners::default();
     loop {
         let round = round(&group, &cluster_cache, &groups, &mut learners).await;
         group.note_change_waits_for(round.as_ref().err().map(ToString::to_string));
+        match round.as_ref().err().and_then(StepError::for_job) {
+            Some(error) => job.failed(error),
+            None => job.succeeded(),
+        }
         let interval = match round {
             Ok(false) => CHECK_INTERVAL,
             Ok(true) | Err(_) => CHANGE_INTERVAL,
@@ -398,4 +424,28 @@ async fn within(change: impl Future<Output = Result<(), RaftError>>) -> Result<(
     changed.unwrap_or(Err(RaftError::Timeout(
         "timed out waiting for the Raft membership change",
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_for_a_learner_or_losing_leadership_is_not_a_job_error() {
+        let what = "3 copies".to_owned();
+        assert_eq!(StepError::Incomplete { node: 4, what }.for_job(), None);
+        assert_eq!(StepError::NotWanted(4).for_job(), None);
+        assert_eq!(StepError::Raft(RaftError::NotLeader).for_job(), None);
+    }
+
+    #[test]
+    fn timeout_is_a_transient_job_error_and_corruption_a_persistent_one() {
+        let timeout = StepError::Raft(RaftError::Timeout("timed out"));
+        assert_eq!(timeout.for_job(), Some(JobError::transient("timed out")));
+        let damaged = StepError::Kv(KvError::Damaged("rows".to_owned()));
+        assert_eq!(
+            damaged.for_job(),
+            Some(JobError::persistent("damaged: rows"))
+        );
+    }
 }

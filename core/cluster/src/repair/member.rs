@@ -45,6 +45,7 @@ use futures::stream::FuturesUnordered;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::task;
 use minikv_base::ids::NodeId;
+use minikv_base::jobs::{JobError, Jobs};
 use minikv_base::types::KvError;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_state::read;
@@ -109,6 +110,17 @@ pub enum RepairError {
     Io(#[from] io::Error),
 }
 
+impl RepairError {
+    /// Most attempts fail because the group has no leader yet. A full disk needs an operator.
+    fn for_job(&self) -> JobError {
+        match self {
+            RepairError::Snapshot(SnapshotError::NoRoom { .. })
+            | RepairError::Log(LogError::Full) => JobError::persistent(self),
+            _ => JobError::transient(self),
+        }
+    }
+}
+
 /// The kind of fault to repair.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Fault {
@@ -134,15 +146,19 @@ impl Fault {
 }
 
 /// Repairs this node's replica of a replicated group. Runs until dropped.
-pub async fn run(group: Arc<Group>) {
+pub async fn run(group: Arc<Group>, jobs: Jobs) {
+    let job = jobs.register_for("replica-repair", group.id);
     let mut warned_at = None;
     loop {
         clock::sleep(CHECK_INTERVAL).await;
         let Some(fault) = fault_of(&group) else {
             warned_at = None;
+            job.succeeded();
             continue;
         };
-        match repair(&group, &fault).await {
+        let repaired = repair(&group, &fault).await;
+        job.report(repaired.as_ref().map_err(RepairError::for_job));
+        match repaired {
             Ok(()) => {
                 tracing::warn!(group = %group.id, ?fault, "the replica was repaired and has rejoined its group");
                 let store = &group.replica.store;

@@ -29,6 +29,7 @@ use bytes::Bytes;
 use minikv_base::env::disk::Disk;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::jobs::{Job, JobError, Jobs};
 use minikv_cluster::replica::peers::{PeerError, Peers};
 use minikv_proto::peer::{self, ask, reply};
 use parking_lot::Mutex;
@@ -86,6 +87,17 @@ pub(crate) enum ExchangeError {
     Peer(#[from] PeerError),
 }
 
+/// Reports the result of one exchange. A peer that is offline, has restarted or was declared lost
+/// is not a failure of the job.
+pub(crate) fn report_exchange(job: &Job, error: Option<&ExchangeError>) {
+    match error {
+        Some(error @ (ExchangeError::NotWritten(_) | ExchangeError::Unreadable)) => {
+            job.failed(JobError::transient(error));
+        }
+        _ => job.succeeded(),
+    }
+}
+
 /// See the module documentation.
 pub(crate) struct BootExchange {
     node: NodeId,
@@ -102,6 +114,7 @@ pub(crate) struct BootExchange {
     exclusion: Arc<Exclusion>,
     /// The file is changed by one task at a time.
     writing: tokio::sync::Mutex<()>,
+    jobs: Jobs,
 }
 
 #[derive(Default)]
@@ -232,6 +245,7 @@ impl BootExchange {
             confirmations: Mutex::default(),
             exclusion: Arc::new(exclusion),
             writing: tokio::sync::Mutex::new(()),
+            jobs: Jobs::default(),
         })
     }
 
@@ -396,6 +410,18 @@ impl BootExchange {
         self.learn(from, run, &told.addresses).await
     }
 
+    /// Makes the exchanges with peers report to `jobs`.
+    pub(crate) fn with_jobs(mut self, jobs: Jobs) -> BootExchange {
+        self.jobs = jobs;
+        self
+    }
+
+    /// Registers the job of the loop that exchanges boots with `peer`.
+    pub(crate) fn register_job(&self, peer: NodeId) -> Job {
+        self.jobs
+            .register_for("boot-exchange", format!("node {}", peer.0))
+    }
+
     fn exclude_this(&self, by: NodeId, known: Boot) {
         self.exclusion.exclude(format!(
             "node {} is refused: node {} has seen its boot number {}, which is not in this disk's history (this is boot number {}). The disk is an old copy, or another disk with the same node ID, and may be missing writes that the node acknowledged. Empty the data directory and join as a new node: `minikv server --join TOKEN@HOST:9002`",
@@ -540,6 +566,7 @@ impl BootExchange {
 
     /// Repeatedly asks one peer to confirm this boot, for as long as the node runs.
     pub(crate) async fn keep_asking(self: Arc<Self>, to: NodeId, peers: Arc<dyn Peers>) {
+        let job = self.register_job(to);
         let mut after = None;
         loop {
             let question = ask::What::Boot(peer::Boot {
@@ -562,6 +589,7 @@ impl BootExchange {
             if self.exclusion.reason().is_some() {
                 return;
             }
+            report_exchange(&job, known.as_ref().err());
             match known {
                 Ok(None) => clock::sleep(REPEAT_INTERVAL).await,
                 // The next request states that this boot came after that one.

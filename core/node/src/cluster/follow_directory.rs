@@ -37,8 +37,12 @@ pub(crate) async fn run(
 ) {
     let mut round = 0;
     let placement = host.router.jobs.register("placement");
+    let removal = host.router.jobs.register("replica-removal");
     loop {
-        follow(&host, &transport, &exclusion, &first, round, &placement).await;
+        follow(
+            &host, &transport, &exclusion, &first, round, &placement, &removal,
+        )
+        .await;
         round += 1;
         clock::sleep(INTERVAL).await;
     }
@@ -51,6 +55,7 @@ async fn follow(
     first: &[NodeId],
     round: u64,
     placement: &Job,
+    removal: &Job,
 ) {
     let (cluster_cache, this) = (&host.router.cluster_cache, host.identity.node);
     let directory = host.router.groups.find(GroupId::DIRECTORY);
@@ -121,5 +126,5 @@ async fn follow(
     } else {
         placement.succeeded();
     }
-    host.leave_groups().await;
+    host.leave_groups(removal).await;
 }

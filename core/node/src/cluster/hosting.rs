@@ -32,6 +32,7 @@ use futures::stream::FuturesUnordered;
 use minikv_base::env::clock;
 use minikv_base::env::task::{self, JoinHandle};
 use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::jobs::{Job, JobError};
 use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::other_nodes::OtherNodes;
@@ -150,18 +151,23 @@ impl GroupHost {
     /// leads.
     pub(crate) fn start_tasks(&self, group: &Arc<Group>) {
         let mut tasks = Vec::new();
+        let jobs = &self.router.jobs;
+        group.report_clean_ups_to(jobs);
         if group.id != GroupId::DIRECTORY {
-            let jobs = &self.router.jobs;
             tasks.push(task::spawn(copies::run(group.clone(), jobs.clone())));
             let timers = timers::run(group.clone(), self.cluster_cache().clone(), jobs.clone());
             tasks.push(task::spawn(timers));
         }
         if group.peers.is_some() {
             tasks.push(task::spawn(follow_terms(group.clone())));
-            tasks.push(task::spawn(member::run(group.clone())));
+            tasks.push(task::spawn(member::run(group.clone(), jobs.clone())));
             let groups = self.router.groups.clone();
-            let driver =
-                membership_driver::run(group.clone(), self.cluster_cache().clone(), groups);
+            let driver = membership_driver::run(
+                group.clone(),
+                self.cluster_cache().clone(),
+                groups,
+                jobs.clone(),
+            );
             tasks.push(task::spawn(driver));
         }
         self.tasks.lock().insert(group.id, tasks);
@@ -289,7 +295,7 @@ impl GroupHost {
 
     /// Leaves the groups that are assigned to other nodes, and deletes leftovers from earlier
     /// removals.
-    pub(crate) async fn leave_groups(&self) {
+    pub(crate) async fn leave_groups(&self, removal: &Job) {
         for group in self.registry().all() {
             let wanted = self.cluster_cache().with(|known| known.wanted(group.id));
             if wanted.is_none_or(|wanted| wanted.contains(&self.node().0)) {
@@ -305,11 +311,14 @@ impl GroupHost {
             is_leaving.then_some(*id)
         };
         let leaving: Vec<GroupId> = listed.0.iter().filter_map(leaving).collect();
+        let mut deleted = Ok(());
         for id in leaving {
             if let Err(error) = self.delete_data(id, listed).await {
                 tracing::warn!(group = %id, %error, "failed to delete a removed replica's data; will retry");
+                deleted = Err(JobError::transient(format!("{id}: {error}")));
             }
         }
+        removal.report(deleted);
     }
 
     async fn leave(&self, group: &Arc<Group>) -> Result<(), HostError> {

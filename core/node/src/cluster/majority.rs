@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::clock;
+use minikv_base::types::KvError;
 use minikv_cluster::shard::router::Router;
 use minikv_state::read;
 use parking_lot::Mutex;
@@ -30,11 +31,18 @@ impl Majority {
 
     /// Reads at an interval until dropped.
     pub(crate) async fn watch(self: Arc<Self>, router: Arc<Router>) {
+        let job = router.jobs.register("majority-check");
         loop {
             // Goes through another node if this one has no replica of group 0.
             let read = async { router.directory()?.query(read::cluster).await.map(drop) };
-            if let Ok(Ok(())) = clock::timeout(READ_TIMEOUT, read).await {
-                *self.last_seen.lock() = clock::now();
+            match clock::timeout(READ_TIMEOUT, read).await {
+                Ok(Ok(())) => {
+                    *self.last_seen.lock() = clock::now();
+                    job.succeeded();
+                }
+                // Having no majority is a result of the check, which `check` reports.
+                Ok(Err(KvError::Unavailable(_))) | Err(_) => job.succeeded(),
+                Ok(Err(error)) => job.failed(error),
             }
             clock::sleep(CHECK_INTERVAL).await;
         }
