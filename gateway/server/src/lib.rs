@@ -334,7 +334,9 @@ async fn serve(
     });
     let hosts = Hosts::new(&config.domains, tls.is_some());
     let named = Arc::new(move |host: &str, path: &str| audited::named(&hosts, host, path));
-    let requests = Requests::start(&process.telemetry, node.id(), tls.is_some(), named);
+    let jobs = node.kv().jobs().clone();
+    let requests =
+        Requests::start_as_job(&process.telemetry, node.id(), tls.is_some(), named, &jobs);
     let requests = Arc::new(requests);
     let [s3_addr, http_addr] = listening;
     let s3_port = S3Port::new(
@@ -438,7 +440,7 @@ async fn serve(
     let (s3_stopper, s3_stop) = stopper();
     let (http_stopper, http_stop) = stopper();
     if let Some(watched) = watched {
-        tokio::spawn(watched.keep_fresh(s3_stop.clone()));
+        tokio::spawn(watched.keep_fresh_as_job(s3_stop.clone(), jobs));
     }
     tokio::spawn(listener::serve(
         s3,

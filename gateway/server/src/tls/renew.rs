@@ -3,7 +3,7 @@
 //!
 //! A new pair is written as two files, one after the other, so a check may find a certificate and
 //! key that do not match. In that case the old pair stays in use, the error is logged, and loading
-//! is retried at the next change.
+//! is retried at the next change. The job `tls-certificate` fails if that state persists.
 
 use std::path::Path;
 use std::pin::pin;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::{Either, select};
+use minikv_base::jobs::{Job, JobError, Jobs};
 use rustls::sign::CertifiedKey;
 use tokio::sync::Notify;
 
@@ -81,6 +82,8 @@ pub fn now() -> u64 {
 pub struct WatchedCertificate {
     source: CertificateSource,
     seen: Version,
+    /// Why the version in `seen` is not in use.
+    error: Option<JobError>,
     current: Arc<CurrentCertificate>,
     at_once: Arc<Notify>,
 }
@@ -93,6 +96,7 @@ impl WatchedCertificate {
         Ok(WatchedCertificate {
             source,
             seen,
+            error: None,
             current,
             at_once: Arc::default(),
         })
@@ -109,16 +113,26 @@ impl WatchedCertificate {
 
     /// Runs until the server drains.
     pub async fn keep_fresh(self, stop: Stop) {
-        self.check(CHECK_INTERVAL, stop).await;
+        self.keep_fresh_as_job(stop, Jobs::default()).await;
     }
 
-    async fn check(mut self, every: Duration, mut stop: Stop) {
+    /// Like `keep_fresh`, and reports an unusable certificate to `jobs`.
+    pub(crate) async fn keep_fresh_as_job(self, stop: Stop, jobs: Jobs) {
+        self.check(CHECK_INTERVAL, stop, jobs.register("tls-certificate"))
+            .await;
+    }
+
+    async fn check(mut self, every: Duration, mut stop: Stop, job: Job) {
         let at_once = self.at_once.clone();
         loop {
             let due = tokio::time::timeout(every, at_once.notified());
             match select(pin!(stop.reached(Phase::Draining)), pin!(due)).await {
                 Either::Left(_) => return,
                 Either::Right(_) => self.refresh(),
+            }
+            match &self.error {
+                Some(error) => job.failed(error.clone()),
+                None => job.succeeded(),
             }
         }
     }
@@ -129,6 +143,7 @@ impl WatchedCertificate {
             return;
         }
         self.seen = version;
+        self.error = None;
         match self.source.load() {
             Ok(key) if key.cert == self.current.get().cert => {}
             Ok(key) => {
@@ -137,6 +152,9 @@ impl WatchedCertificate {
             }
             Err(error) => {
                 tracing::error!(%error, "the new TLS certificate cannot be used; the old one stays in use");
+                // Transient, because the second file of a pair may be about to be written.
+                let why = format!("{error}; the previous certificate stays in use");
+                self.error = Some(JobError::transient(why));
             }
         }
     }
@@ -171,13 +189,19 @@ mod tests {
         let watched = WatchedCertificate::begin(CertificateSource::Files(pair)).unwrap();
         let current = watched.current();
         let (stopping, stop) = stopper();
-        tokio::spawn(watched.check(Duration::from_millis(20), stop));
+        let jobs = Jobs::default();
+        let job = jobs.register("tls-certificate");
+        tokio::spawn(watched.check(Duration::from_millis(20), stop, job));
+        let errors = || jobs.statuses()[0].errors;
         let settle = || tokio::time::sleep(Duration::from_millis(200));
         settle().await;
         let shown = |which: &rcgen::CertifiedKey<_>| current.get().cert[0] == *which.cert.der();
+        assert_eq!(errors(), 0);
         write_pair(dir.path(), &new, "c");
         settle().await;
         assert!(shown(&old), "half a pair");
+        assert!(errors() > 0);
+        assert!(jobs.statuses()[0].failing.is_empty());
         std::fs::write(dir.path().join("key.pem"), "-----BEGIN damaged").unwrap();
         settle().await;
         assert!(shown(&old), "damaged");
@@ -187,6 +211,9 @@ mod tests {
         write_pair(dir.path(), &new, "k");
         settle().await;
         assert!(shown(&new));
+        let before = errors();
+        settle().await;
+        assert_eq!(errors(), before);
         assert!(stopping.stop(Duration::from_secs(5)).await);
     }
 }

@@ -3,7 +3,7 @@
 //! Always true:
 //! * a request only adds itself to a bounded queue. Everything else happens in a separate task;
 //! * if the collector is unreachable, slow or rejects messages, traces are dropped and counted,
-//!   with no other effect;
+//!   and the job `trace-export` reports the error. Requests are not affected;
 //! * a message is retried only after failures that OTLP defines as temporary, with at most
 //!   `MAX_TRIES` attempts.
 
@@ -16,6 +16,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use minikv_base::env::{clock, task};
+use minikv_base::jobs::{Job, JobError, Jobs};
 use minikv_model::config::Telemetry;
 use parking_lot::Mutex;
 use prost::Message;
@@ -65,6 +66,7 @@ impl Exporter {
         node: u64,
         https: bool,
         named: Arc<BucketKeyResolver>,
+        jobs: &Jobs,
     ) -> Option<Exporter> {
         let url = match TargetUrl::parse(telemetry.endpoint.as_deref()?) {
             Ok(url) => url,
@@ -94,7 +96,8 @@ impl Exporter {
             sent: AtomicU64::new(0),
             lost: AtomicU64::new(0),
         }));
-        task::spawn(exporter.clone().run(OutboundClient::new(url)));
+        let job = jobs.register("trace-export");
+        task::spawn(exporter.clone().run(OutboundClient::new(url), job));
         Some(exporter)
     }
 
@@ -140,7 +143,7 @@ impl Exporter {
         self.0.stopping.load(Ordering::Acquire)
     }
 
-    async fn run(self, client: OutboundClient) {
+    async fn run(self, client: OutboundClient, job: Job) {
         let mut is_failing = false;
         loop {
             let is_last = self.is_stopping();
@@ -150,7 +153,9 @@ impl Exporter {
             };
             while let Some(requests) = self.next() {
                 let count = requests.len() as u64;
-                match self.send(&client, &requests).await {
+                let sent = self.send(&client, &requests).await;
+                job.report(sent.as_ref().map_err(JobError::transient));
+                match sent {
                     Ok(()) => {
                         self.0.sent.fetch_add(count, Ordering::Relaxed);
                         if std::mem::take(&mut is_failing) {

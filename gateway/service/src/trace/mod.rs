@@ -28,6 +28,7 @@ use exporter::Exporter;
 use http::header::HOST;
 use http::{Method, Request};
 use minikv_base::ids::TenantId;
+use minikv_base::jobs::Jobs;
 use minikv_base::steps::Recording;
 use minikv_model::auth::caller::ClientAddress;
 use minikv_model::auth::principal::Principal;
@@ -97,9 +98,20 @@ impl Requests {
         https: bool,
         named: Arc<BucketKeyResolver>,
     ) -> Requests {
+        Requests::start_as_job(telemetry, node, https, named, &Jobs::default())
+    }
+
+    /// Like `start`, and reports failed exports to `jobs`.
+    pub fn start_as_job(
+        telemetry: &Telemetry,
+        node: u64,
+        https: bool,
+        named: Arc<BucketKeyResolver>,
+        jobs: &Jobs,
+    ) -> Requests {
         Requests {
             recent: Recent::default(),
-            exporter: Exporter::start(telemetry, node, https, named.clone()),
+            exporter: Exporter::start(telemetry, node, https, named.clone(), jobs),
             named,
         }
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minikv_base::env::clock;
+use minikv_base::jobs::JobError;
 
 use super::Audit;
 use super::batch::Packed;
@@ -21,6 +22,7 @@ const MAX_TEXT: usize = 256 << 10;
 
 pub async fn run(audit: Audit, journal: Arc<Journal>) {
     let inner = &audit.inner;
+    let job = inner.store.kv().jobs().register("audit-buffer");
     let mut last_ms = inner.closed.lock().last_ms();
     let mut lost_before = 0;
     let mut is_losing = false;
@@ -31,6 +33,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
         let at_ms = now.max(last_ms + 1);
         last_ms = at_ms;
         let (mut lines, mut file, mut seen) = (Lines::default(), None, 0);
+        let mut buffered = Ok(());
         for _ in 0..TICKS {
             if !inner.stopping.load(Ordering::Acquire) {
                 clock::sleep(TICK).await;
@@ -43,7 +46,10 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
             lines.add_missing(now, "AuditRecordsLost", lost - lost_before);
             lost_before = lost;
             if lines.text().len() > seen {
-                journal.append(&mut file, at_ms, &lines.text()[seen..]);
+                if let Some(cause) = journal.append(&mut file, at_ms, &lines.text()[seen..]) {
+                    let why = format!("cannot write the audit journal: {cause}");
+                    buffered = Err(JobError::transient(why));
+                }
                 seen = lines.text().len();
             }
             if seen >= MAX_TEXT || inner.stopping.load(Ordering::Acquire) {
@@ -64,6 +70,9 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
             if let Some(records) = refused {
                 inner.lost.fetch_add(records, Ordering::Relaxed);
                 journal.remove(at_ms);
+                buffered = Err(JobError::transient(
+                    "audit records cannot be queued and are dropped",
+                ));
                 if !is_losing {
                     tracing::warn!(
                         "cannot write the audit trail to the store; records are dropped until writes succeed"
@@ -75,6 +84,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
                 all.end();
             }
         }
+        job.report(buffered);
         inner.is_closed.notify_one();
         // Records that arrived after the last check did not trigger a notification.
         if is_last || !inner.waiting.lock().is_empty() {

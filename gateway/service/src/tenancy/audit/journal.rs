@@ -52,9 +52,9 @@ impl Journal {
         Some(self.dir.as_ref()?.join(format!("{at_ms:013}.jsonl")))
     }
 
-    /// Appends lines to the file for `at_ms`.
-    pub fn append(&self, file: &mut Option<File>, at_ms: u64, text: &[u8]) {
-        let Some(path) = self.path(at_ms) else { return };
+    /// Appends lines to the file for `at_ms`. Returns the error, which is already logged.
+    pub fn append(&self, file: &mut Option<File>, at_ms: u64, text: &[u8]) -> Option<io::Error> {
+        let path = self.path(at_ms)?;
         let added = match file {
             Some(file) => file.write_all(text),
             None => {
@@ -63,16 +63,17 @@ impl Journal {
                 made.and_then(|made| file.insert(made).write_all(text))
             }
         };
-        self.check(&path, added);
+        self.check(&path, &added);
+        added.err()
     }
 
-    fn check(&self, path: &Path, done: io::Result<()>) {
+    fn check(&self, path: &Path, done: &io::Result<()>) {
         let Err(cause) = done else {
             self.is_failing.store(false, Ordering::Relaxed);
             return;
         };
         if !self.is_failing.swap(true, Ordering::Relaxed) {
-            warn(path, &cause);
+            warn(path, cause);
         }
     }
 
@@ -81,7 +82,7 @@ impl Journal {
         let Some(path) = self.path(at_ms) else { return };
         match std::fs::remove_file(&path) {
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
-            removed => self.check(&path, removed),
+            removed => self.check(&path, &removed),
         }
     }
 }
