@@ -1,4 +1,7 @@
-//! Parses a document into a tree.
+//! Parses a request body into a tree that borrows from it and keeps positions for error messages.
+//!
+//! Elsewhere: responses of other stores (`outbound::xml`), whose parser accepts documents that this
+//! one must reject.
 
 use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;

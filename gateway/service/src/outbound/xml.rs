@@ -1,4 +1,8 @@
 //! Parses the XML responses of S3 stores (errors, listings, upload IDs) into a small tree.
+//!
+//! Do not use it for request bodies (`request_xml` in the S3 crate). It skips a DOCTYPE, attributes
+//! and text outside the root, returns the last of several roots, and does not limit the number of
+//! elements.
 
 use minikv_model::auth::canonical::decode;
 use quick_xml::Reader;
@@ -105,6 +109,21 @@ mod tests {
         assert_eq!(root.text_of("Absent"), "");
         assert_eq!(Element::parse("<a><b></a>"), None);
         assert_eq!(Element::parse(&"<a>".repeat(100)), None);
+    }
+
+    #[test]
+    fn content_around_the_root_is_skipped_but_custom_entities_are_rejected() {
+        for xml in [
+            "\u{feff}<a>x</a>",
+            "<!DOCTYPE a><a>x</a>",
+            "text<a>x</a>text",
+            "<b/><a>x</a>",
+        ] {
+            let root = Element::parse(xml).unwrap();
+            assert_eq!((&*root.name, &*root.text), ("a", "x"), "{xml}");
+        }
+        let xml = "<!DOCTYPE a [<!ENTITY e \"x\">]><a>&e;</a>";
+        assert_eq!(Element::parse(xml), None);
     }
 
     #[test]
