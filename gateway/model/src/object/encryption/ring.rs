@@ -90,6 +90,12 @@ impl Drop for Zeroized {
     }
 }
 
+/// A key in base64 ends with `=`, so it is never a valid name.
+fn is_name(name: &str) -> bool {
+    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    (1..=64).contains(&name.len()) && name.chars().all(fits)
+}
+
 impl KeyRing {
     pub fn new(name: &str, key: MasterKey) -> Result<KeyRing, RingError> {
         let mut ring = KeyRing {
@@ -102,9 +108,18 @@ impl KeyRing {
 
     /// Parses the file.
     pub fn parse(text: &str) -> Result<KeyRing, RingError> {
-        // The TOML error could quote the line, and with it a key.
-        let file: File = toml::from_str(text)
-            .map_err(|cause: toml::de::Error| RingError::Form(cause.message().to_owned()))?;
+        // Errors reach the log and `minikv status`, so they quote nothing that could be a key.
+        let file: File = toml::from_str(text).map_err(|cause: toml::de::Error| {
+            let at = cause.span().map_or(0, |span| span.start);
+            let line = text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
+            RingError::Form(format!(
+                "line {line} has a syntax error, or a wrong or missing field"
+            ))
+        })?;
+        if !is_name(&file.current) || !file.keys.iter().all(|key| is_name(&key.name)) {
+            let rule = "`current` and each `name` must be 1 to 64 letters, digits, `-`, `_` or `.`";
+            return Err(RingError::Form(rule.to_owned()));
+        }
         let mut ring = KeyRing {
             current: file.current,
             ..KeyRing::default()
@@ -150,8 +165,7 @@ impl KeyRing {
 
     /// Adds a key, for requests that name it.
     pub fn add(&mut self, name: &str, key: MasterKey) -> Result<(), RingError> {
-        let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-        if name.is_empty() || name.len() > 64 || !name.chars().all(fits) {
+        if !is_name(name) {
             return Err(RingError::Name(name.to_owned()));
         }
         if self.named(name).is_some() {
@@ -352,6 +366,10 @@ mod tests {
             "current = \"a\"\n[[keys]]\nname = \"a\"\nversions = [\"AAAA\"]".to_owned(),
             format!("current = \"a\"\n[[keys]]\nname = \"a\"\nversions = [\"{text}\", \"{text}\"]"),
             good.text().replace("current = \"a\"", "current = \"b\""),
+            format!("current = \"a\"\n[[keys]]\nname = \"a\"\nversions = \"{text}\""),
+            format!("current = \"a\"\n[[keys]]\nname = \"{text}\"\nversions = [\"a\"]"),
+            good.text()
+                .replace("current = \"a\"", &format!("current = \"{text}\"")),
             format!("{}surprise = 1", good.text().as_str()),
         ] {
             let error = KeyRing::parse(&bad).unwrap_err();
