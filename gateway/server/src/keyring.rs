@@ -7,7 +7,7 @@
 //! * every change holds a lock on the directory, so concurrent `minikv key` commands cannot lose a
 //!   key;
 //! * if the file becomes unreadable, a running server keeps its current ring, and the job
-//!   `key-ring` is failing until the file is replaced.
+//!   `key-ring` is failing until the file can be read again.
 
 use std::fs::File;
 use std::io;
@@ -173,18 +173,20 @@ fn version(path: &Path) -> Option<(u64, i64, i64)> {
 /// Reloads the ring in the running server when the file changes.
 pub async fn watch(path: PathBuf, ops: OpContext) {
     let job = ops.outbound().kv().jobs().register("key-ring");
-    let mut seen = version(&path);
+    let mut loaded = version(&path);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = version(&path);
-        if now == seen {
+        if now.is_some() && now == loaded {
             continue;
         }
-        seen = now;
+        // A failure is retried at every check, because `chmod` does not change the version.
+        loaded = None;
         let why = match read(&path) {
             Ok(Some(ring)) => {
                 tracing::info!(path = %path.display(), "using the changed key ring");
                 ops.replace_ring(ring);
+                loaded = now;
                 job.succeeded();
                 continue;
             }

@@ -101,6 +101,17 @@ async fn changed_key_ring_is_reloaded_without_a_restart() {
     let jobs = world.ops.outbound().kv().jobs().statuses();
     let job = jobs.iter().find(|job| job.name == "key-ring").unwrap();
     assert_eq!(job.failing.len(), 1, "{job:?}");
+    // A repair that changes neither the inode nor the modification time, as `chmod` does.
+    let modified = std::fs::metadata(&file).unwrap().modified().unwrap();
+    let mut repaired = std::fs::File::create(&file).unwrap();
+    std::io::Write::write_all(&mut repaired, rotated.text().as_bytes()).unwrap();
+    repaired.set_modified(modified).unwrap();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let jobs = world.ops.outbound().kv().jobs().statuses();
+    assert!(
+        jobs.iter()
+            .all(|job| job.name != "key-ring" || job.failing.is_empty())
+    );
     watching.abort();
     world.stop().await;
 }

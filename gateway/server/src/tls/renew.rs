@@ -3,7 +3,7 @@
 //!
 //! A new pair is written as two files, one after the other, so a check may find a certificate and
 //! key that do not match. In that case the old pair stays in use, the error is logged, and loading
-//! is retried at the next change. The job `tls-certificate` fails if that state persists.
+//! is retried at every check. The job `tls-certificate` fails if that state persists.
 
 use std::path::Path;
 use std::pin::pin;
@@ -139,7 +139,8 @@ impl WatchedCertificate {
 
     fn refresh(&mut self) {
         let version = self.source.version();
-        if version == self.seen {
+        let is_new = version != self.seen;
+        if !is_new && self.error.is_none() {
             return;
         }
         self.seen = version;
@@ -151,7 +152,9 @@ impl WatchedCertificate {
                 tracing::info!("a new TLS certificate is in use");
             }
             Err(error) => {
-                tracing::error!(%error, "the new TLS certificate cannot be used; the old one stays in use");
+                if is_new {
+                    tracing::error!(%error, "the new TLS certificate cannot be used; the old one stays in use");
+                }
                 // Transient, because the second file of a pair may be about to be written.
                 let why = format!("{error}; the previous certificate stays in use");
                 self.error = Some(JobError::transient(why));
