@@ -146,6 +146,14 @@ mod tests {
     }
 
     #[test]
+    fn empty_selector_is_rejected() {
+        use crate::inputs::{Empty, parameter};
+        for name in SELECTORS {
+            assert_eq!(parameter(name), Some(Empty::Refused), "{name}");
+        }
+    }
+
+    #[test]
     fn unsupported_operation_is_rejected_and_named() {
         for operation in [
             "PutBucketWebsite",
