@@ -65,7 +65,7 @@ impl DevNode {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.port + offset)).to_string()
     }
 
-    /// If not, it must join, even if it was stopped partway through an earlier join.
+    /// Whether this node has finished joining. One that was stopped partway must join again.
     fn is_member(&self) -> bool {
         let is_admitted = matches!(MemberFile::read(&self.dir), Ok(Some(file)) if file.is_member());
         is_admitted && self.dir.join("identity").exists()

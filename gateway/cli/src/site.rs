@@ -43,7 +43,7 @@ enum SiteCommand {
         /// Region of the site; defaults to us-east-1
         #[arg(long, value_name = "REGION")]
         region: Option<String>,
-        /// Trust only the CAs in this PEM file, or the site's own self-signed certificate
+        /// PEM file with CA certificates or the site's self-signed certificate, used instead of the system CAs
         #[arg(long, value_name = "FILE")]
         ca_cert: Option<PathBuf>,
         /// Restrict the site to this tenant's buckets; can be repeated. By default, all tenants can use it

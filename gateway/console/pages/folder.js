@@ -32,19 +32,19 @@ function useEntries(bucket, prefix, wanted) {
   const isLoading = useRef(false);
   const seen = useRef(0);
   seen.current = entries?.length ?? 0;
-  /** @param {boolean} anew */
-  const load = async (anew) => {
-    if (anew) control.current.abort();
+  /** @param {boolean} restart */
+  const load = async (restart) => {
+    if (restart) control.current.abort();
     else if (isLoading.current || !next.current) return;
-    const own = anew ? (control.current = new AbortController()) : control.current;
+    const own = restart ? (control.current = new AbortController()) : control.current;
     isLoading.current = true;
     try {
-      const after = anew ? undefined : next.current;
+      const after = restart ? undefined : next.current;
       // The first page is short so that it loads quickly. A reload fetches as many entries as are already listed, up to 1,000.
-      const limit = anew ? Math.min(1000, Math.max(200, seen.current)) : 1000;
+      const limit = restart ? Math.min(1000, Math.max(200, seen.current)) : 1000;
       const page = await listObjects(bucket, { prefix: prefix + wanted, after, limit, signal: own.signal });
       next.current = page.next;
-      setEntries((known) => (anew || !known ? page.entries : [...known, ...page.entries]));
+      setEntries((known) => (restart || !known ? page.entries : [...known, ...page.entries]));
       setError(undefined);
     } catch (failed) {
       if (!own.signal.aborted) setError(/** @type {Error} */ (failed));

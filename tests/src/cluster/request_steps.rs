@@ -118,7 +118,7 @@ struct StepTracker {
 }
 
 /// Pending requests are forgotten once there are more than this.
-const MAX_QUESTIONS: usize = 20_000;
+const MAX_REQUESTS: usize = 20_000;
 
 #[derive(Clone, Default)]
 pub struct RequestSteps {
@@ -207,7 +207,7 @@ impl StepTracker {
         asker: (u64, u64, u64),
         ask: peer::Ask,
     ) -> Option<u64> {
-        if self.asked.len() > MAX_QUESTIONS {
+        if self.asked.len() > MAX_REQUESTS {
             self.asked.clear();
         }
         let group = ask.group;

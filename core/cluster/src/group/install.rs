@@ -67,7 +67,7 @@ pub enum InstallError {
     NoVote,
     /// A newer snapshot is installed instead.
     #[error("superseded by a newer snapshot")]
-    Overtaken,
+    Superseded,
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     #[error(transparent)]
@@ -204,7 +204,7 @@ impl Group {
                 // This one comes from a newer checkpoint, or a newer leader.
                 Progress::Fetching => {
                     known.task.abort();
-                    *progress = Progress::Ended(Err(InstallError::Overtaken));
+                    *progress = Progress::Ended(Err(InstallError::Superseded));
                 }
             }
         }
@@ -273,7 +273,7 @@ impl Group {
             // From here on the directory must not be emptied.
             let mut progress = progress.lock();
             if !matches!(*progress, Progress::Fetching) {
-                return Err(InstallError::Overtaken);
+                return Err(InstallError::Superseded);
             }
             *progress = Progress::Installing;
         }

@@ -60,7 +60,7 @@ const NEXT_AFTER: Duration = Duration::from_millis(400);
 /// Delay between two requests.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A read that keeps needing more rows is aborted after this many requests.
-const MAX_QUESTIONS: usize = 200;
+const MAX_REQUESTS: usize = 200;
 /// Bytes of rows that one read may fetch. A page of a thousand objects with the longest metadata, all in one group, takes about
 /// 41 MiB; the parts of the largest upload take 12 MiB.
 const MAX_BYTES: usize = 64 << 20;
@@ -120,7 +120,7 @@ impl Group {
         let peers = self.peers.as_ref();
         let peers = peers.ok_or_else(|| self.unavailable("this node has no peers"))?;
         let mut fetched = Fetched::default();
-        for _ in 0..MAX_QUESTIONS {
+        for _ in 0..MAX_REQUESTS {
             let (result, missing) = fetched.rows.look(&look);
             if missing.is_empty() {
                 return result.map_err(unreadable);

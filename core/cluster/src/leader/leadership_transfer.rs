@@ -42,7 +42,7 @@ const CLOCK_WRONG_FOR: Duration = Duration::from_secs(10);
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// After this long without a leader, a leader with a wrong clock is preferable: it gets the correct
 /// time from the others.
-const NOBODY_LEADS_FOR: Duration = Duration::from_secs(5);
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a leadership transfer was requested for a group.
 #[derive(Clone, Copy)]
@@ -158,7 +158,7 @@ async fn check(
     if let Some(wrong_clocks) = wrong_clocks {
         let is_led = raft
             .led_at()
-            .is_some_and(|at| at.elapsed() < NOBODY_LEADS_FOR);
+            .is_some_and(|at| at.elapsed() < LEADERLESS_TIMEOUT);
         raft.set_may_lead(group.may_vote() && !is_led, true);
         let before = match asked {
             Some(TransferReason::ClockWrong(before)) => before,

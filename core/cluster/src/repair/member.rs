@@ -122,13 +122,17 @@ impl RepairError {
 }
 
 /// The kind of fault to repair.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 enum Fault {
+    #[error("the log is damaged")]
     Log,
     /// The leader has found that the log lacks entries that this member acknowledged.
+    #[error("the log lacks acknowledged entries")]
     LogWentBackwards,
+    #[error("the rows are damaged")]
     Rows,
     /// openraft has stopped, for this reason.
+    #[error("{0}")]
     Stopped(String),
 }
 
@@ -160,7 +164,7 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
         job.report(repaired.as_ref().map_err(RepairError::for_job));
         match repaired {
             Ok(()) => {
-                tracing::warn!(group = %group.id, ?fault, "the replica was repaired and has rejoined its group");
+                tracing::warn!(group = %group.id, %fault, "the replica was repaired and has rejoined its group");
                 let store = &group.replica.store;
                 store
                     .damage
@@ -168,10 +172,10 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
             }
             Err(error) if warned_at.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL) => {
                 warned_at = Some(clock::now());
-                tracing::warn!(group = %group.id, ?fault, %error, "the replica is not repaired yet");
+                tracing::warn!(group = %group.id, %fault, %error, "the replica is not repaired yet");
             }
             Err(error) => {
-                tracing::debug!(group = %group.id, ?fault, %error, "the replica is not repaired yet")
+                tracing::debug!(group = %group.id, %fault, %error, "the replica is not repaired yet")
             }
         }
     }

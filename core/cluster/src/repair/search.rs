@@ -44,7 +44,7 @@ pub(super) struct Searcher {
     job: Job,
     pass: Option<Pass>,
     /// No search starts before this time, so that fruitless searches do not keep the node busy.
-    rest_until: Option<Instant>,
+    next_pass_at: Option<Instant>,
 }
 
 /// A search in progress.
@@ -84,7 +84,7 @@ impl Searcher {
         Searcher {
             job,
             pass: None,
-            rest_until: None,
+            next_pass_at: None,
         }
     }
 
@@ -94,10 +94,10 @@ impl Searcher {
         let is_old = |pass: &mut Pass| pass.installs != replica.installs();
         if self.pass.take_if(is_old).is_some() {
             // A snapshot has replaced the rows, so a new search is due.
-            self.rest_until = None;
+            self.next_pass_at = None;
         }
         if self.pass.is_none() {
-            let rests = self.rest_until.is_some_and(|until| clock::now() < until);
+            let rests = self.next_pass_at.is_some_and(|until| clock::now() < until);
             if rests || !queue.take_everything() {
                 return false;
             }
@@ -119,7 +119,7 @@ impl Searcher {
         }
         let took = self.pass.take().map(|pass| pass.began.elapsed());
         let rest = took.unwrap_or(Duration::ZERO).max(CHECK_INTERVAL);
-        self.rest_until = Some(clock::now() + rest);
+        self.next_pass_at = Some(clock::now() + rest);
         false
     }
 }

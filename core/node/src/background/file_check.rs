@@ -56,7 +56,7 @@ const RESTORE: &str = "restore it from a copy before the next restart";
 #[derive(Default)]
 pub(crate) struct FileChecks {
     /// No check is due before then.
-    rest_until: Mutex<Option<Instant>>,
+    next_pass_at: Mutex<Option<Instant>>,
     /// Callers that wait for the next check. Only the job runs one for them, so a stalled disk blocks one thread.
     waiting: Mutex<Vec<oneshot::Sender<()>>>,
     wake: Arc<Notify>,
@@ -68,7 +68,7 @@ pub(crate) struct FileChecks {
 
 impl FileChecks {
     fn is_due(&self) -> bool {
-        self.rest_until
+        self.next_pass_at
             .lock()
             .is_none_or(|until| clock::now() >= until)
     }
@@ -114,7 +114,7 @@ impl Node {
         let (checked, damage) = (checked.map_err(log_failed)?, &self.store.damage);
         // Small stores have no minimum interval, so that `status` is always current.
         let rest = REST_PER_SEGMENT * (checked.segments.saturating_sub(1000) as u32);
-        *self.file_checks.rest_until.lock() = Some(clock::now() + rest);
+        *self.file_checks.next_pass_at.lock() = Some(clock::now() + rest);
         for spot in checked.damage {
             damage.note_spot(spot.to_string());
         }

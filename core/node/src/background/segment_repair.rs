@@ -29,7 +29,7 @@ const BATCH: usize = 2048;
 /// A batch that makes no progress for this long is left to the next pass.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause between passes for the same losses, in addition to the duration of the last pass.
-const REST: Duration = Duration::from_secs(60);
+const PASS_INTERVAL: Duration = Duration::from_secs(60);
 const NOT_NEEDED: &str = "all of its contents were repaired or deleted";
 
 type SegmentId = (Stream, u32);
@@ -51,7 +51,7 @@ struct Pass {
     /// Segments with items that were not repaired.
     unrepaired: BTreeSet<SegmentId>,
     /// Set when it has reached the end of the index.
-    rest_until: Option<Instant>,
+    next_pass_at: Option<Instant>,
 }
 
 fn segment_of(place: &LogLocation) -> SegmentId {
@@ -67,19 +67,19 @@ impl Pass {
             batch: Vec::new(),
             progress_at: clock::now(),
             unrepaired: BTreeSet::new(),
-            rest_until: None,
+            next_pass_at: None,
         }
     }
 
     /// Whether it has ended, and another one is due for these losses.
     fn is_outdated(&self, faults: &Faults) -> bool {
         let is_new = |(id, fault)| self.faults.get(id) != Some(fault);
-        (self.rest_until).is_some_and(|until| clock::now() >= until || faults.iter().any(is_new))
+        (self.next_pass_at).is_some_and(|until| clock::now() >= until || faults.iter().any(is_new))
     }
 
     /// Whether it has shown that this fault affects no remaining item.
     fn has_cleared(&self, id: SegmentId, fault: &SegmentFault) -> bool {
-        self.rest_until.is_some()
+        self.next_pass_at.is_some()
             && self.faults.get(&id) == Some(fault)
             && !self.unrepaired.contains(&id)
     }
@@ -115,7 +115,7 @@ impl Node {
 
     /// Queues the current batch again, or the next one if that is done.
     async fn advance(&self, pass: &mut Pass) -> Result<(), KvError> {
-        if pass.rest_until.is_some() {
+        if pass.next_pass_at.is_some() {
             return Ok(());
         }
         let mut left = Vec::new();
@@ -177,7 +177,7 @@ impl Node {
         pass.progress_at = clock::now();
         match pass.batch.last() {
             Some((last, _)) => pass.cursor = Some(*last),
-            None => pass.rest_until = Some(clock::now() + REST + pass.began.elapsed()),
+            None => pass.next_pass_at = Some(clock::now() + PASS_INTERVAL + pass.began.elapsed()),
         }
         Ok(())
     }

@@ -77,7 +77,7 @@ pub struct Restore {
 struct Filled {
     group: Arc<Group>,
     at: GroupAt,
-    /// The digest of the rows so far, as stored in the backup.
+    /// Running digest of the backup's rows, computed before they are rewritten for the new cluster.
     digest: u128,
 }
 

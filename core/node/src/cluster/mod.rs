@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   founding            the first entries of a new cluster
-//!   invite              a new disk gets its id
+//!   add_or_replace      a new disk gets its node ID
 //!   joining             an empty disk becomes a node of an existing one
 //!   follow_directory    tracks the cluster's nodes and group placement, and acts on changes
 //!   hosting             adds and removes this node's replicas;  hosted_file, group_data: their state on disk
@@ -15,13 +15,13 @@
 //! ```
 //! Elsewhere: group placement (`shard::planner`), membership changes (`leader::membership_driver`).
 
+mod add_or_replace;
 pub(crate) mod follow_directory;
 pub(crate) mod founding;
 pub(crate) mod group_data;
 mod host_error;
 pub(crate) mod hosted_file;
 pub(crate) mod hosting;
-mod invite;
 pub(crate) mod joining;
 mod lost_majority;
 pub(crate) mod majority;

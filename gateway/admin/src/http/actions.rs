@@ -23,9 +23,9 @@ pub enum Permission {
     AnyKey,
     /// A caller whose policies allow the action.
     Policy(Action),
-    /// The root key, or a token for it.
+    /// The root key, or a token for it. Backup routes reject tokens (`access`).
     Root,
-    /// The root key itself: the route admits a machine for longer than a token is valid.
+    /// The root key, but not a token: the route adds a machine whose access would outlive the token.
     Invite,
 }
 

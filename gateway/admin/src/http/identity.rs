@@ -334,7 +334,7 @@ pub async fn create_user(by: AdminContext, Json(new): Json<UserRequest>) -> Answ
     Done::new("created").with_user(new.name)
 }
 
-async fn turn_user(
+async fn change_user_status(
     by: AdminContext,
     of: OfTenant,
     name: String,
@@ -353,7 +353,7 @@ pub async fn delete_user(
     Path(name): Path<String>,
     Query(of): Query<OfTenant>,
 ) -> Answer<Done> {
-    turn_user(by, of, name, StatusChange::Delete).await
+    change_user_status(by, of, name, StatusChange::Delete).await
 }
 
 pub async fn change_user(
@@ -361,7 +361,7 @@ pub async fn change_user(
     Path((name, turn)): Path<(String, Turn)>,
     Query(of): Query<OfTenant>,
 ) -> Answer<Done> {
-    turn_user(by, of, name, turn.into()).await
+    change_user_status(by, of, name, turn.into()).await
 }
 
 // ---- access keys ----
@@ -381,7 +381,7 @@ pub async fn create_access_key(by: AdminContext, Json(new): Json<KeyRequest>) ->
     let own = by.who.who.member.as_ref().map(|member| &*member.user);
     let Some(name) = new.user.as_deref().or(own) else {
         let words = "specify the user for the new key: minikv access-key create --user NAME (minikv user create adds a user)";
-        return Err(ChangeError::Invalid(words.to_owned()).into());
+        return Err(ChangeError::Invalid(words.to_owned()));
     };
     let expires = new.expires_seconds;
     let key = NewKey {
@@ -399,21 +399,25 @@ pub async fn create_access_key(by: AdminContext, Json(new): Json<KeyRequest>) ->
     Ok(Json(made.into()))
 }
 
-async fn turn_key(by: AdminContext, access_key: String, life: StatusChange) -> Answer<Done> {
+async fn change_key_status(
+    by: AdminContext,
+    access_key: String,
+    life: StatusChange,
+) -> Answer<Done> {
     let done = by.directory().change_key(by.rights(), &access_key, life);
     done.await?;
     Done::new(life.word()).with_key(access_key)
 }
 
 pub async fn delete_access_key(by: AdminContext, Path(key): Path<String>) -> Answer<Done> {
-    turn_key(by, key, StatusChange::Delete).await
+    change_key_status(by, key, StatusChange::Delete).await
 }
 
 pub async fn change_access_key(
     by: AdminContext,
     Path((key, turn)): Path<(String, Turn)>,
 ) -> Answer<Done> {
-    turn_key(by, key, turn.into()).await
+    change_key_status(by, key, turn.into()).await
 }
 
 pub async fn rotate_access_key(by: AdminContext, Path(key): Path<String>) -> Answer<KeyAnswer> {

@@ -11,7 +11,7 @@ use http::Method;
 
 use super::headers;
 use super::parts::MAX_PARTS;
-use super::transfer::{ImportedVersion, Transfer, at_source, is_passing, length};
+use super::transfer::{ImportedVersion, Transfer, at_source, is_transient, length};
 use crate::exit::Failure;
 
 const PARALLEL_PROBES: usize = 8;
@@ -101,7 +101,7 @@ impl Transfer<'_> {
                     }
                 }
                 Err(failure) if failure.code.as_deref() == Some("InvalidRange") => {}
-                Err(failure) if is_passing(&failure) => return Err(at_source(failure)),
+                Err(failure) if is_transient(&failure) => return Err(at_source(failure)),
                 Err(_) => return Ok(false),
             }
         }
@@ -124,7 +124,7 @@ impl Transfer<'_> {
                 .await
             {
                 Ok(page) => page,
-                Err(failure) if is_passing(&failure) => return Err(at_source(failure)),
+                Err(failure) if is_transient(&failure) => return Err(at_source(failure)),
                 Err(_) => return Ok(None),
             };
             let known = layout.sizes.len();

@@ -42,7 +42,7 @@ use report::{NotCopied, Report, add};
 use settings::{Buckets, Prepared};
 use source::{Servers, SourceArgs};
 use tokio::sync::Semaphore;
-use transfer::{Copied, Current, Transfer, at_source, expect, is_passing};
+use transfer::{Copied, Current, Transfer, at_source, expect, is_transient};
 
 use super::client::{CliClient, ClientCall};
 use super::connection::ConnectionArgs;
@@ -134,7 +134,9 @@ impl Import<'_> {
             match self.bucket(bucket, into, &report).await {
                 Ok(()) => {}
                 // The next bucket would fail in the same way.
-                Err(failure) if is_passing(&failure) || buckets.len() == 1 => return Err(failure),
+                Err(failure) if is_transient(&failure) || buckets.len() == 1 => {
+                    return Err(failure);
+                }
                 Err(failure) => {
                     refused = Some(failure.exit);
                     report.failure("", failure);
@@ -266,7 +268,7 @@ impl OneBucket<'_> {
                 (is_conflict && conflicts < MAX_CONFLICTS).then_some(Transient::Interrupted);
             match failure.retry.or(conflict) {
                 Some(cause) if backoff.retry(cause).await => {}
-                _ if is_passing(&failure) && !self.do_both_answer().await => return Err(failure),
+                _ if is_transient(&failure) && !self.do_both_answer().await => return Err(failure),
                 _ => {
                     self.report.failure(&key.name, failure);
                     break;
@@ -293,7 +295,7 @@ impl OneBucket<'_> {
         for (client, bucket) in [(source, from), (here, into)] {
             let call = ClientCall::new(Method::HEAD).bucket(bucket);
             let answer = client.send(call).await;
-            if answer.is_err_and(|failure| is_passing(&failure)) {
+            if answer.is_err_and(|failure| is_transient(&failure)) {
                 return false;
             }
         }
@@ -361,7 +363,7 @@ impl OneBucket<'_> {
                     add(&report.bytes, bytes);
                     current = Current::Object { etag };
                 }
-                Err(failure) if is_passing(&failure) || failure.exit == Exit::Precondition => {
+                Err(failure) if is_transient(&failure) || failure.exit == Exit::Precondition => {
                     return Err(failure);
                 }
                 // The versions after it are still worth copying.

@@ -16,7 +16,7 @@ use super::headers::TAG_COUNT;
 use super::listing::{Key, Version};
 use super::report::{Report, add};
 use super::settings::with_document;
-use super::transfer::{ImportedVersion, Transfer, at_source, is_passing};
+use super::transfer::{ImportedVersion, Transfer, at_source, is_transient};
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
@@ -85,7 +85,7 @@ impl Refresh<'_> {
         is_newest: bool,
     ) -> Result<Outcome, Failure> {
         match Box::pin(self.compare(key, here, pair, is_newest)).await {
-            Err(mut failure) if !is_passing(&failure) => {
+            Err(mut failure) if !is_transient(&failure) => {
                 failure.what =
                     format!("cannot update its metadata, tags or lock: {}", failure.what);
                 self.report.failure(key, failure);

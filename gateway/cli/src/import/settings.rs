@@ -24,7 +24,7 @@ use minikv_service::outbound::xml::Element;
 use super::listing::BucketListing;
 use super::policy;
 use super::report::Report;
-use super::transfer::{at_source, expect, is_passing};
+use super::transfer::{at_source, expect, is_transient};
 use crate::client::body::CallBody;
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
@@ -421,7 +421,7 @@ fn document_of(
     match read {
         Ok(document) => Ok(Some(document).filter(|document| says_something(document))),
         Err(failure) if failure.exit == Exit::NotFound || is_not_offered(&failure) => Ok(None),
-        Err(failure) if is_passing(&failure) => Err(at_source(failure)),
+        Err(failure) if is_transient(&failure) => Err(at_source(failure)),
         Err(failure) => {
             report.setting(setting.0, format!("the source returned: {}", failure.what));
             Ok(None)

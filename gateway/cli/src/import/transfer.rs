@@ -298,7 +298,7 @@ pub fn length(headers: &HeaderMap) -> Option<u64> {
 }
 
 /// Whether the failure is transient.
-pub fn is_passing(failure: &Failure) -> bool {
+pub fn is_transient(failure: &Failure) -> bool {
     // The destination returns RequestTimeout when the source stalls mid-transfer.
     let codes = ["RequestTimeout", "InternalError"];
     let code = failure.code.as_deref();

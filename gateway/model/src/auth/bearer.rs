@@ -205,8 +205,11 @@ mod tests {
         assert_eq!(who.session.as_ref().unwrap().expires, 2_000);
         let expired = make(Audience::Port, "ALICE", "secret", 1_000, 1_500);
         assert_eq!(opens(&expired), Err(AuthError::TokenExpired));
-        let of_nobody = make(Audience::Port, "BOB", "secret", 1_000, 2_000);
-        assert_eq!(opens(&of_nobody), Err(AuthError::UnknownKey("BOB".into())));
+        let of_unknown_key = make(Audience::Port, "BOB", "secret", 1_000, 2_000);
+        assert_eq!(
+            opens(&of_unknown_key),
+            Err(AuthError::UnknownKey("BOB".into()))
+        );
 
         let header = r#"{"alg":"HS256","kid":"ALICE","typ":"JWT"}"#;
         let claims = r#"{"aud":"minikv","iat":1000,"exp":2000}"#;

@@ -111,7 +111,7 @@ const POLICY_CALLS: [Action; 3] = [
 ];
 
 /// The actions that root may perform on a bucket whose settings cannot be read.
-const MENDING: [Action; 4] = [
+const REPAIR_ACTIONS: [Action; 4] = [
     Action::GetBucketPolicy,
     Action::PutBucketPolicy,
     Action::DeleteBucketPolicy,
@@ -183,7 +183,7 @@ pub fn decide(
     if let AccessTarget::Bucket { rules, .. } = target
         && rules.unreadable.is_some()
     {
-        return match caller.role == PrincipalRole::Root && MENDING.contains(&action) {
+        return match caller.role == PrincipalRole::Root && REPAIR_ACTIONS.contains(&action) {
             true => Decision::Allowed(Reason::Root),
             false => Decision::Denied(Reason::Unreadable),
         };
@@ -387,7 +387,7 @@ mod tests {
             ..BucketRules::default()
         };
         let root = Principal::root("k");
-        for action in MENDING {
+        for action in REPAIR_ACTIONS {
             assert!(may(&root, action, &damaged), "{action:?}");
             assert!(!may(&alice(), action, &damaged), "{action:?}");
         }

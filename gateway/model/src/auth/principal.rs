@@ -60,7 +60,7 @@ impl Principal {
 
     /// The principal of unsigned requests.
     pub fn nobody() -> &'static Arc<Principal> {
-        static NOBODY: LazyLock<Arc<Principal>> = LazyLock::new(|| {
+        static ANONYMOUS: LazyLock<Arc<Principal>> = LazyLock::new(|| {
             Arc::new(Principal {
                 access_key: "".into(),
                 tenant: TenantId(0),
@@ -71,7 +71,7 @@ impl Principal {
                 session: None,
             })
         });
-        &NOBODY
+        &ANONYMOUS
     }
 
     pub fn tenant_admin(name: &str, tenant: TenantId) -> Principal {

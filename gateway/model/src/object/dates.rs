@@ -72,8 +72,8 @@ pub fn http_date(seconds: u64) -> String {
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds.min(LAST)))
 }
 
-/// Parses the three forms of RFC 9110, two of which only old clients write. The name of the day is
-/// ignored, which rules out `httpdate`'s parser: it rejects a date with the wrong one.
+/// Parses the three forms of RFC 9110, two of which only old clients write. The weekday is
+/// ignored. `httpdate`'s parser is not used because it rejects a wrong weekday.
 pub fn parse_http_date(text: &str) -> Option<u64> {
     parse_fixdate(text).or_else(|| parse_fixdate(&as_fixdate(text)?))
 }

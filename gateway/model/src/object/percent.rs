@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_space_and_a_literal_plus_are_exchanged() {
+    fn space_is_encoded_as_plus_and_plus_is_escaped() {
         assert_eq!(form_encode(" %20+", COMPONENT), "+%2520%2B");
         assert_eq!(decode(b"+%2B++%+5%2", true), b" +  % 5%2");
         assert_eq!(decode(b"+%2b%+5", false), b"++%+5");

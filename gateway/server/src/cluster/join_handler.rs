@@ -156,7 +156,7 @@ impl JoinHandler {
     }
 
     /// Issues a certificate to a gateway.
-    async fn let_in(
+    async fn admit_node(
         &self,
         node: &Node,
         number: u32,
@@ -206,7 +206,7 @@ impl JoinHandler {
         token.check(self.cluster, &text, renew::now())?;
         let authority = authority_of(&text)?;
         if let JoinRole::Gateways { number } = token.admits {
-            return self.let_in(&node, number, &asked, &authority).await;
+            return self.admit_node(&node, number, &asked, &authority).await;
         }
         if let Some(ahead_ms) = node.clock_error_of(asked.clock_ahead_ms) {
             return Err(JoinHandlerError::Clock { ahead_ms });

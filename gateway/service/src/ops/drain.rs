@@ -1,4 +1,4 @@
-//! Discards the unread body of a rejected request, for every front end.
+//! Discards the unread body of a rejected request, for the S3 and key-value APIs.
 //!
 //! Otherwise a client that is still sending would get a connection reset instead of the response.
 

@@ -1,5 +1,4 @@
-//! The part size, headers and documents with which import and replication write an object to
-//! another store. No I/O.
+//! Part sizes, headers and XML bodies shared by import, replication and `minikv put`. No I/O.
 //!
 //! Elsewhere: reading the source and choosing what to copy (`ops::replication`, `minikv import`).
 
@@ -33,7 +32,8 @@ pub fn put(out: &mut HeaderMap, name: impl IntoHeaderName, value: &str) {
     }
 }
 
-/// Sets the headers for the tags and lock of a new version. `retention` is a mode and its end.
+/// Sets the headers for the tags and lock of a new version. `retention` is the mode and the
+/// retain-until time, in ms since 1970.
 pub fn put_attributes<'a>(
     out: &mut HeaderMap,
     tags: impl Iterator<Item = (&'a str, &'a str)>,

@@ -243,7 +243,7 @@ pub async fn sign_in(
     parts: Parts,
     Json(given): Json<SignInCredentials>,
 ) -> Response {
-    match let_in(&state, &parts, &given).await {
+    match authenticate_user(&state, &parts, &given).await {
         Ok(response) => response,
         Err(refusal) => {
             let mut response = refused(refusal);
@@ -254,7 +254,7 @@ pub async fn sign_in(
     }
 }
 
-async fn let_in(
+async fn authenticate_user(
     state: &HttpState,
     parts: &Parts,
     given: &SignInCredentials,

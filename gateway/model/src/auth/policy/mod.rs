@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   text -> json (values and offsets) -> statement {principals, actions, resources, conditions} -> Policy
-//!   Question {who, action, resource, facts} -> says -> Verdict
+//!   PolicyQuery {who, action, resource, facts} -> Policy -> PolicyVerdict
 //! ```
 //! Always true:
 //! * a policy with any part that is not understood is rejected, with the position and a suggested
