@@ -3,7 +3,7 @@
 //! Always true: a retention has a mode and a date in the future. Whether a version may be deleted is decided in the core,
 //! when the entry is applied.
 
-use minikv_cluster::kv::{DefaultRetention, Lock, LockMode, Period, Retention};
+use minikv_base::types::{DefaultRetention, Lock, LockMode, Period, Retention};
 
 use super::dates;
 

@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use minikv_cluster::kv::{FeedToken, KeyChange};
+use minikv_base::types::{FeedToken, KeyChange};
 use prost::Message;
 
 use super::record::RecordError;
@@ -293,7 +293,7 @@ pub fn of_settings(settings: &Bytes) -> Result<Vec<NotificationRule>, RecordErro
 pub(crate) mod tests {
     #![allow(clippy::unwrap_used)]
     use minikv_base::ids::{BucketId, GroupId, VersionId};
-    use minikv_cluster::kv::{ChangeCause, ChangeKind, FeedPosition, Revision};
+    use minikv_base::types::{ChangeCause, ChangeKind, FeedPosition, Revision};
 
     use super::*;
 

@@ -12,7 +12,7 @@
 //!   independent object, and is replicated further.
 
 use minikv_base::ids::BucketId;
-use minikv_cluster::kv::Revision;
+use minikv_base::types::Revision;
 use sha2::{Digest, Sha256};
 
 use super::etag::hex;

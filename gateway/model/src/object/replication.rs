@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use minikv_cluster::kv::{FeedToken, KeyChange};
+use minikv_base::types::{FeedToken, KeyChange};
 use prost::Message;
 
 use super::notification::is_target_name;

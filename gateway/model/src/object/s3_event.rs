@@ -10,7 +10,7 @@
 
 use std::borrow::Cow;
 
-use minikv_cluster::kv::{ChangeCause, ChangeKind, KeyChange};
+use minikv_base::types::{ChangeCause, ChangeKind, KeyChange};
 use serde_json::{Map, Value, json};
 
 use super::dates::rfc3339;
@@ -208,7 +208,7 @@ impl S3Event<'_> {
 #[cfg(test)]
 mod tests {
     use minikv_base::ids::{BucketId, GroupId, VersionId};
-    use minikv_cluster::kv::{FeedPosition, Revision};
+    use minikv_base::types::{FeedPosition, Revision};
 
     use super::*;
 
