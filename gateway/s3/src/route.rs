@@ -123,14 +123,13 @@ pub fn admit(operation: &str, query: &[(String, String)]) -> Result<Route, WireE
     Ok(found.route)
 }
 
-/// Sub-resources of an object whose PUT has an XML body. The body of any other PUT is the object.
-const XML_PUTS: [&str; 4] = ["acl", "legal-hold", "retention", "tagging"];
-
 /// Whether the body of a PUT on an object is the object's bytes.
 pub fn carries_object(query: &[(String, String)]) -> bool {
-    !query
-        .iter()
-        .any(|(name, _)| XML_PUTS.contains(&name.as_str()))
+    let has_xml_body = |name: &str| {
+        let mut all = SUB_RESOURCES.iter();
+        all.any(|known| known.name == name && known.has_xml_put_on_object())
+    };
+    !query.iter().any(|(name, _)| has_xml_body(name))
 }
 
 #[cfg(test)]
@@ -143,6 +142,16 @@ mod tests {
             .iter()
             .map(|name| ((*name).to_owned(), String::new()))
             .collect()
+    }
+
+    #[test]
+    fn put_carries_the_object_unless_it_sets_a_sub_resource() {
+        let names = SUB_RESOURCES.iter().map(|known| known.name);
+        let with_xml: Vec<_> = names
+            .filter(|name| !carries_object(&query(&[name])))
+            .collect();
+        assert_eq!(with_xml, ["acl", "legal-hold", "retention", "tagging"]);
+        assert!(carries_object(&query(&["uploadId", "partNumber"])));
     }
 
     #[test]

@@ -81,6 +81,11 @@ const fn operations(
 }
 
 impl SubResource {
+    /// Whether minikv supports a PUT of this sub-resource on an object, with an XML body.
+    pub fn has_xml_put_on_object(&self) -> bool {
+        self.xml.is_some() && self.object.methods.contains(&"PUT") && !self.object.routes.is_empty()
+    }
+
     const fn on_bucket(self, methods: Names, log: &'static str, routes: &'static [Route]) -> Self {
         let bucket = operations(methods, log, routes);
         Self { bucket, ..self }
