@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -13,6 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{Invitation, alone};
+use super::routes::{ROUTES, ServedBy};
 use super::wire::Path;
 use super::{HttpState, answer, refusal};
 
@@ -104,25 +105,17 @@ pub async fn revoke(State(state): State<Arc<HttpState>>, Path(number): Path<u32>
     answered(done.map(|()| Revoked { revoked: number }))
 }
 
-/// Whether a request needs a node because gateways may not make this change.
-fn is_of_nodes(method: &Method, path: &str) -> bool {
-    const SHARED: [&str; 7] = [
-        "tenants",
-        "users",
-        "access-keys",
-        "policies",
-        "targets",
-        "sites",
-        "replication",
-    ];
-    let Some(path) = path.strip_prefix("/admin/v1/") else {
-        return false;
+/// Whether only a node can serve a request. `path` is the pattern that matched.
+fn needs_node(method: &Method, path: &str) -> bool {
+    // The router serves HEAD with the GET handler.
+    let method = if method == Method::HEAD {
+        &Method::GET
+    } else {
+        method
     };
-    let changes = method != Method::GET;
-    path.starts_with("cluster/")
-        || path.starts_with("backups")
-        || path.starts_with("upkeep")
-        || (changes && SHARED.iter().any(|of| path.starts_with(of)))
+    ROUTES.iter().any(|route| {
+        route.served_by == ServedBy::Nodes && route.path == path && route.method == method
+    })
 }
 
 /// Rejects node-only requests on a gateway with a clear error. A gateway has no data to maintain,
@@ -132,10 +125,24 @@ pub async fn left_to_nodes(
     request: Request,
     next: Next,
 ) -> Response {
-    let is_of_nodes = is_of_nodes(request.method(), request.uri().path());
-    if is_of_nodes && state.probes.node().is_gateway() {
+    let route = request.extensions().get::<MatchedPath>();
+    let needs_node = route.is_some_and(|route| needs_node(request.method(), route.as_str()));
+    if needs_node && state.probes.node().is_gateway() {
         let why = "this server is a gateway, which holds no data; send the command to a node: --http-endpoint http://NODE:9001";
         return refusal(StatusCode::CONFLICT, "Gateway", why);
     }
     next.run(request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gateway_lists_users_but_does_not_change_them_or_run_maintenance() {
+        assert!(!needs_node(&Method::GET, "/admin/v1/users"));
+        assert!(needs_node(&Method::POST, "/admin/v1/users"));
+        assert!(needs_node(&Method::HEAD, "/admin/v1/upkeep/{task}"));
+        assert!(!needs_node(&Method::PUT, "/admin/v1/quotas/{kind}/{name}"));
+    }
 }

@@ -1,5 +1,5 @@
-//! The routes of the HTTP port. The router, the permission check and the OpenAPI document all read
-//! this table.
+//! The routes of the HTTP port. The router, the permission check, the gateway check and the OpenAPI
+//! document all read this table.
 //!
 //! Elsewhere: the routes that the document omits (`console`, `demo`, `kv::default_bucket`), and
 //! audit records, which are named after the request's method and path (`audit`).
@@ -27,22 +27,33 @@ use super::{
     status, targets,
 };
 
+/// The processes that serve a route.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ServedBy {
+    /// Nodes and gateways.
+    All,
+    /// Gateways reject the request.
+    Nodes,
+}
+
 /// One method of one path.
 pub struct Route {
     pub method: Method,
     /// The pattern, in axum's syntax.
     pub path: &'static str,
     pub permission: Permission,
+    pub served_by: ServedBy,
     pub(super) handler: fn() -> MethodRouter<Arc<HttpState>>,
     pub(super) operation: Operation,
 }
 
 macro_rules! routes {
-    ($($method:ident $path:expr => $handler:expr, $permission:expr, $operation:expr;)*) => {
+    ($($method:ident $path:expr => $handler:expr, $permission:expr, $served_by:ident, $operation:expr;)*) => {
         &[$(Route {
             method: Method::$method,
             path: $path,
             permission: $permission,
+            served_by: ServedBy::$served_by,
             handler: || on(MethodFilter::$method, $handler),
             operation: $operation,
         }),*]
@@ -56,260 +67,264 @@ pub(super) const POLICIES: &str = "/admin/v1/policies";
 
 const BYTES: &str = "application/octet-stream";
 
-/// Each row is `METHOD path => handler, permission, OpenAPI entry;`.
+/// Each row is `METHOD path => handler, permission, served by, OpenAPI entry;`.
 pub static ROUTES: &[Route] = routes! {
-    GET "/livez" => health::live, Public,
+    GET "/livez" => health::live, Public, All,
         operation("live", "Check that the process is alive");
-    GET "/readyz" => health::ready, Public,
+    GET "/readyz" => health::ready, Public, All,
         operation("ready", "Check that the server can serve requests").or(&[503]);
-    GET "/health/live" => health::live, Public,
+    GET "/health/live" => health::live, Public, All,
         operation("healthLive", "Same as /livez");
-    GET "/health/ready" => health::ready, Public,
+    GET "/health/ready" => health::ready, Public, All,
         operation("healthReady", "Same as /readyz").or(&[503]);
-    GET "/metrics" => metrics::scrape, Metrics,
+    GET "/metrics" => metrics::scrape, Metrics, All,
         operation("metrics", "Get Prometheus metrics").text("text/plain").or(&[403, 503]);
 
-    POST "/kv/v1/_get" => kv::several, Bucket,
+    POST "/kv/v1/_get" => kv::several, Bucket, All,
         operation("getKeys", "Get the current values of multiple keys")
             .body::<kv::Keys>().answers::<kv::Several>().or(&[404, 413, 500]);
-    POST "/kv/v1/_txn" => kv::transact::transact, Bucket,
+    POST "/kv/v1/_txn" => kv::transact::transact, Bucket, All,
         operation("transactKeys", "Write multiple keys atomically if all checks pass")
             .body::<kv::transact::Transaction>().answers::<kv::transact::Results>()
             .or(&[404, 412, 413, 507]);
-    POST "/kv/v1/_batch" => kv::transact::batch, Bucket,
+    POST "/kv/v1/_batch" => kv::transact::batch, Bucket, All,
         operation("writeKeys", "Write multiple keys independently")
             .body::<kv::transact::Batch>().answers::<kv::transact::Results>().or(&[413]);
-    GET "/kv/v1/{bucket}" => kv::range, Bucket,
+    GET "/kv/v1/{bucket}" => kv::range, Bucket, All,
         operation("rangeKeys",
             "List the keys of a bucket in sorted order, or stream changes with `watch`")
             .query::<kv::Ranged>().answers::<kv::Items>().or_lines::<kv::watch::Line>()
             .or(&[404, 410, 500]);
-    GET "/kv/v1/{bucket}/{*key}" => kv::get, Bucket,
+    GET "/kv/v1/{bucket}/{*key}" => kv::get, Bucket, All,
         operation("getKey", "Get the value of a key, with its revision as the ETag")
             .text(BYTES).headers(OF_READS).done(&[200, 206, 304]).or(&[404, 412, 416, 500]);
-    PUT "/kv/v1/{bucket}/{*key}" => kv::put, Bucket,
+    PUT "/kv/v1/{bucket}/{*key}" => kv::put, Bucket, All,
         operation("putKey", "Write a key")
             .query::<kv::Lasting>().answers::<kv::Written>().headers(OF_WRITES).takes_bytes()
             .or(&[404, 412, 413, 507]);
-    PATCH "/kv/v1/{bucket}/{*key}" => kv::renew, Bucket,
+    PATCH "/kv/v1/{bucket}/{*key}" => kv::renew, Bucket, All,
         operation("renewKey", "Reset the time to live of a key without changing its revision")
             .query::<kv::Lasting>().needs(&["ttl"]).answers::<kv::Written>().headers(OF_WRITES)
             .or(&[404, 412]);
-    DELETE "/kv/v1/{bucket}/{*key}" => kv::delete, Bucket,
+    DELETE "/kv/v1/{bucket}/{*key}" => kv::delete, Bucket, All,
         operation("deleteKey", "Delete a key").headers(OF_WRITES).done(&[204]).or(&[404, 412]);
 
-    GET "/admin/v1/openapi.json" => openapi::answer, AnyKey,
+    GET "/admin/v1/openapi.json" => openapi::answer, AnyKey, All,
         operation("openapi", "Get this document").answers::<Value>();
 
-    GET "/admin/v1/status" => status::status, Policy(ReadStatus),
+    GET "/admin/v1/status" => status::status, Policy(ReadStatus), All,
         operation("status", "Get the status of this node").answers::<status::Status>();
 
-    GET "/admin/v1/upkeep/{task}" => maintenance::report, Policy(ReadStatus),
+    GET "/admin/v1/upkeep/{task}" => maintenance::report, Policy(ReadStatus), Nodes,
         operation("upkeep", "Get the progress of a verification, repair or compaction on this node")
             .place::<maintenance::Task>("task").answers::<maintenance::Upkeep>().or(&[404, 409]);
-    POST "/admin/v1/upkeep/{task}" => maintenance::begin, Policy(ManageCluster),
+    POST "/admin/v1/upkeep/{task}" => maintenance::begin, Policy(ManageCluster), Nodes,
         operation("beginUpkeep", "Start the task, unless it is already running")
             .place::<maintenance::Task>("task").answers::<maintenance::Upkeep>().or(&[404, 409]);
 
     // A backup contains every object and every secret.
-    POST backups::ROUTE => backups::begin, Root,
+    POST backups::ROUTE => backups::begin, Root, Nodes,
         operation("beginBackup", "Start a backup by pinning a snapshot of the whole store")
             .answers::<backups::BackupBegun>().or(&[409]);
-    PUT "/admin/v1/backups/{backup}" => backups::keep, Root,
+    PUT "/admin/v1/backups/{backup}" => backups::keep, Root, Nodes,
         operation("keepBackup", "Keep the backup's snapshot for five more minutes")
             .place::<u64>("backup").done(&[204]).or(&[404, 409]);
-    DELETE "/admin/v1/backups/{backup}" => backups::end, Root,
+    DELETE "/admin/v1/backups/{backup}" => backups::end, Root, Nodes,
         operation("endBackup", "Release the backup's snapshot")
             .place::<u64>("backup").done(&[204]).or(&[404, 409]);
-    POST backups::READ_ROUTE => backups::read, Root,
+    POST backups::READ_ROUTE => backups::read, Root, Nodes,
         operation("readBackup",
             "Read rows or data from a backup, using `Read` and `Answer` from backup.proto")
             .place::<u64>("backup").text(BYTES).takes_bytes().or(&[404, 409, 500]);
 
-    GET "/admin/v1/cluster" => cluster::status, Policy(ReadStatus),
+    GET "/admin/v1/cluster" => cluster::status, Policy(ReadStatus), All,
         operation("cluster", "Get the status of nodes and groups")
             .query::<cluster::StatusOptions>().answers::<cluster::ClusterStatus>().or(&[409]);
-    GET "/admin/v1/cluster/rebalance" => rebalance::plan, Policy(ReadStatus),
+    GET "/admin/v1/cluster/rebalance" => rebalance::plan, Policy(ReadStatus), Nodes,
         operation("rebalancePlan", "Get the moves that would balance the cluster")
             .answers::<rebalance::Rebalance>().or(&[409]);
-    POST "/admin/v1/cluster/rebalance" => rebalance::run, Policy(ManageCluster),
+    POST "/admin/v1/cluster/rebalance" => rebalance::run, Policy(ManageCluster), Nodes,
         operation("rebalance", "Rebalance the cluster")
             .answers::<rebalance::Rebalance>().or(&[409]);
-    POST "/admin/v1/cluster/replicas/{copies}" => cluster::replicas, Policy(ManageCluster),
+    POST "/admin/v1/cluster/replicas/{copies}" => cluster::replicas, Policy(ManageCluster), Nodes,
         operation("setReplicas", "Set the number of replicas")
             .place::<usize>("copies").answers::<cluster::Copies>().or(&[404, 409]);
-    GET recover::PATH => recover::plan, Policy(ManageCluster),
+    GET recover::PATH => recover::plan, Policy(ManageCluster), Nodes,
         operation("recoveryPlan", "Show the effect of giving up lost nodes")
             .query::<recover::Asked>().answers::<recover::Recovery>().or(&[404, 409]);
-    POST recover::PATH => recover::run, Policy(ManageCluster),
+    POST recover::PATH => recover::run, Policy(ManageCluster), Nodes,
         operation("recover", "Give up lost nodes permanently")
             .query::<recover::Asked>().needs(&["incarnation"]).answers::<recover::Recovery>()
             .or(&[404, 409]);
     // A join token lets its holder add a machine that can read everything.
-    POST "/admin/v1/cluster/token" => cluster::token, Invite,
+    POST "/admin/v1/cluster/token" => cluster::token, Invite, Nodes,
         operation("joinToken", "Create a join token for a node")
             .answers::<cluster::Invitation>().or(&[409]);
-    POST cluster::INITIAL_NODES => cluster::introduce, Invite,
+    POST cluster::INITIAL_NODES => cluster::introduce, Invite, Nodes,
         operation("introduce",
             "Admit a new node that has the root credentials (used between servers)")
             .body::<cluster::InitialQuestion>().answers::<cluster::Introduced>().or(&[409]);
-    GET "/admin/v1/cluster/gateway-tokens" => gateways::tokens, Root,
+    GET "/admin/v1/cluster/gateway-tokens" => gateways::tokens, Root, Nodes,
         operation("gatewayTokens", "List gateway tokens")
             .answers::<gateways::GatewayTokenList>().or(&[409]);
-    POST "/admin/v1/cluster/gateway-tokens" => gateways::invite, Invite,
+    POST "/admin/v1/cluster/gateway-tokens" => gateways::invite, Invite, Nodes,
         operation("gatewayToken", "Create a gateway token")
             .answers::<cluster::Invitation>().or(&[409]);
-    DELETE "/admin/v1/cluster/gateway-tokens/{number}" => gateways::revoke, Root,
+    DELETE "/admin/v1/cluster/gateway-tokens/{number}" => gateways::revoke, Root, Nodes,
         operation("revokeGatewayToken",
             "Revoke a token and reject the gateways that joined with it")
             .place::<u32>("number").answers::<gateways::Revoked>().or(&[404, 409]);
-    POST "/admin/v1/cluster/upgrade" => cluster::upgrade, Policy(ManageCluster),
+    POST "/admin/v1/cluster/upgrade" => cluster::upgrade, Policy(ManageCluster), Nodes,
         operation("upgrade", "Upgrade the cluster version to enable new features")
             .answers::<cluster::Upgraded>().or(&[409]);
-    POST "/admin/v1/cluster/nodes/{node}/{what}" => cluster::change, Policy(ManageCluster),
+    POST "/admin/v1/cluster/nodes/{node}/{what}" => cluster::change, Policy(ManageCluster), Nodes,
         operation("changeNode", "Drain, undrain or remove a node")
             .place::<u64>("node").place::<cluster::NodeChange>("what").query::<cluster::Forced>()
             .answers::<cluster::NodeChanged>().or(&[404, 409]);
 
-    GET "/admin/v1/audit" => audit::search, Policy(ReadAudit),
+    GET "/admin/v1/audit" => audit::search, Policy(ReadAudit), All,
         operation("auditSearch", "Search the audit trail for changes and denied requests")
             .query::<Search>().answers::<Found>().or(&[409]);
     // The result covers the records of all tenants.
-    GET "/admin/v1/audit/verify" => audit::verify, Policy(ManageTenants),
+    GET "/admin/v1/audit/verify" => audit::verify, Policy(ManageTenants), All,
         operation("auditVerify", "Check the audit trail for missing records")
             .answers::<Verified>().or(&[409]);
 
-    GET "/admin/v1/requests/{request}" => requests::explain, Policy(ReadAudit),
+    GET "/admin/v1/requests/{request}" => requests::explain, Policy(ReadAudit), All,
         operation("explainRequest",
             "Get the outcome of a recent request to this server, and the duration of each step")
             .answers::<requests::RequestExplained>().or(&[404]);
 
     // These span all tenants.
-    GET "/admin/v1/buckets" => buckets::all, Root,
+    GET "/admin/v1/buckets" => buckets::all, Root, All,
         operation("buckets", "List all buckets").answers::<buckets::AllBuckets>();
-    GET "/admin/v1/buckets/{bucket}/compression" => buckets::compression, Root,
+    GET "/admin/v1/buckets/{bucket}/compression" => buckets::compression, Root, All,
         operation("compression", "Get a bucket's compression setting")
             .answers::<buckets::Compression>().or(&[404]);
-    PUT "/admin/v1/buckets/{bucket}/compression" => buckets::set_compression, Root,
+    PUT "/admin/v1/buckets/{bucket}/compression" => buckets::set_compression, Root, All,
         operation("setCompression", "Set the compression of a bucket's new objects")
             .query::<buckets::BucketChange>().answers::<buckets::Compression>().or(&[404]);
 
     // Defining a target or a site makes the server connect to an address.
-    GET "/admin/v1/targets" => targets::all, Root,
+    GET "/admin/v1/targets" => targets::all, Root, All,
         operation("targets", "List event targets and their delivery progress")
             .answers::<targets::Targets>();
-    PUT "/admin/v1/targets/{target}" => targets::define, Root,
+    PUT "/admin/v1/targets/{target}" => targets::define, Root, Nodes,
         operation("putTarget", "Create or replace a target")
             .body::<targets::TargetRequest>().answers::<targets::TargetDone>();
-    DELETE "/admin/v1/targets/{target}" => targets::delete, Root,
+    DELETE "/admin/v1/targets/{target}" => targets::delete, Root, Nodes,
         operation("deleteTarget", "Delete a target that no rule refers to")
             .query::<targets::DeleteTargetQuery>().answers::<targets::TargetDone>().or(&[404, 409]);
-    POST "/admin/v1/targets/{target}/test" => targets::test, Root,
+    POST "/admin/v1/targets/{target}/test" => targets::test, Root, Nodes,
         operation("testTarget", "Send a test event to a target")
             .answers::<targets::TargetDone>().or(&[404, 409]);
 
-    GET "/admin/v1/sites" => sites::all, Root,
+    GET "/admin/v1/sites" => sites::all, Root, All,
         operation("sites", "List the sites that buckets can be replicated to")
             .answers::<sites::Sites>();
-    PUT "/admin/v1/sites/{site}" => sites::define, Root,
+    PUT "/admin/v1/sites/{site}" => sites::define, Root, Nodes,
         operation("putSite", "Create or replace a site")
             .body::<sites::SiteRequest>().answers::<sites::SiteDone>();
-    DELETE "/admin/v1/sites/{site}" => sites::delete, Root,
+    DELETE "/admin/v1/sites/{site}" => sites::delete, Root, Nodes,
         operation("deleteSite", "Delete a site that no bucket is replicated to")
             .query::<sites::DeleteSiteQuery>().answers::<sites::SiteDone>().or(&[404, 409]);
-    POST "/admin/v1/sites/{site}/test" => sites::test, Root,
+    POST "/admin/v1/sites/{site}/test" => sites::test, Root, Nodes,
         operation("testSite", "Check that a site accepts the access key")
             .answers::<sites::SiteDone>().or(&[404, 409]);
 
     // These span all tenants.
-    GET "/admin/v1/replication" => replication::status, Root,
+    GET "/admin/v1/replication" => replication::status, Root, All,
         operation("replication", "List replication destinations, backlogs and failures")
             .answers::<replication::Links>();
-    POST "/admin/v1/replication/{bucket}/resync" => replication::resync, Root,
+    POST "/admin/v1/replication/{bucket}/resync" => replication::resync, Root, Nodes,
         operation("resync",
             "Copy everything that a bucket's destinations are missing, including existing objects")
             .answers::<replication::Begun>().or(&[404, 409]);
 
-    GET "/admin/v1/usage" => quotas::usage, Policy(ReadUsage),
+    GET "/admin/v1/usage" => quotas::usage, Policy(ReadUsage), All,
         operation("usage", "Get the usage of tenants and buckets").answers::<quotas::AllUsage>();
-    GET "/admin/v1/usage/history" => quotas::history, Policy(ReadUsage),
+    GET "/admin/v1/usage/history" => quotas::history, Policy(ReadUsage), All,
         operation("usageHistory", "Get the usage history of recent weeks")
             .query::<quotas::HistoryOf>().answers::<quotas::UsageHistory>().or(&[404]);
 
-    GET "/admin/v1/quotas/{kind}/{name}" => quotas::get, Policy(ReadUsage),
+    GET "/admin/v1/quotas/{kind}/{name}" => quotas::get, Policy(ReadUsage), All,
         operation("quota", "Get the usage and quota of a tenant or bucket")
             .place::<quotas::Kind>("kind").answers::<quotas::Quota>().or(&[404, 409]);
-    PUT "/admin/v1/quotas/{kind}/{name}" => quotas::set, Policy(ManageQuotas),
+    PUT "/admin/v1/quotas/{kind}/{name}" => quotas::set, Policy(ManageQuotas), All,
         operation("setQuota", "Set a quota")
             .place::<quotas::Kind>("kind").query::<quotas::QuotaChange>()
             .answers::<quotas::Quota>().or(&[404, 409]);
-    DELETE "/admin/v1/quotas/{kind}/{name}" => quotas::unset, Policy(ManageQuotas),
+    DELETE "/admin/v1/quotas/{kind}/{name}" => quotas::unset, Policy(ManageQuotas), All,
         operation("unsetQuota", "Remove a quota")
             .place::<quotas::Kind>("kind").answers::<quotas::Quota>().or(&[404, 409]);
 
-    GET TENANTS => identity::tenants, Policy(ManageUsers),
+    GET TENANTS => identity::tenants, Policy(ManageUsers), All,
         operation("tenants", "List the tenants visible to the caller")
             .answers::<identity::Tenants>();
-    POST TENANTS => identity::create_tenant, Policy(ManageTenants),
+    POST TENANTS => identity::create_tenant, Policy(ManageTenants), Nodes,
         operation("createTenant", "Create a tenant")
             .body::<identity::TenantRequest>().answers::<identity::Done>().or(&[409]);
-    DELETE "/admin/v1/tenants/{tenant}" => identity::delete_tenant, Policy(ManageTenants),
+    DELETE "/admin/v1/tenants/{tenant}" => identity::delete_tenant, Policy(ManageTenants), Nodes,
         operation("deleteTenant", "Delete an empty tenant")
             .answers::<identity::Done>().or(&[404, 409]);
 
-    GET USERS => identity::users, Policy(ManageUsers),
+    GET USERS => identity::users, Policy(ManageUsers), All,
         operation("users", "List users, without their keys")
             .query::<identity::OfTenant>().answers::<identity::Users>().or(&[404]);
-    POST USERS => identity::create_user, Policy(ManageUsers),
+    POST USERS => identity::create_user, Policy(ManageUsers), Nodes,
         operation("createUser", "Create a user")
             .body::<identity::UserRequest>().answers::<identity::Done>().or(&[404, 409]);
-    DELETE "/admin/v1/users/{user}" => identity::delete_user, Policy(ManageUsers),
+    DELETE "/admin/v1/users/{user}" => identity::delete_user, Policy(ManageUsers), Nodes,
         operation("deleteUser", "Delete a user and its keys. Its buckets are kept")
             .query::<identity::OfTenant>().answers::<identity::Done>().or(&[404, 409]);
-    POST "/admin/v1/users/{user}/{what}" => identity::change_user, Policy(ManageUsers),
+    POST "/admin/v1/users/{user}/{what}" => identity::change_user, Policy(ManageUsers), Nodes,
         operation("changeUser", "Disable or enable a user and all of its keys")
             .place::<identity::Turn>("what").query::<identity::OfTenant>()
             .answers::<identity::Done>().or(&[404, 409]);
 
-    GET KEYS => identity::access_keys, Policy(ManageUsers),
+    GET KEYS => identity::access_keys, Policy(ManageUsers), All,
         operation("accessKeys", "List access keys, without secrets")
             .query::<identity::OfUser>().answers::<identity::AccessKeys>().or(&[404]);
-    POST KEYS => identity::create_access_key, Policy(ManageUsers),
+    POST KEYS => identity::create_access_key, Policy(ManageUsers), Nodes,
         operation("createAccessKey", "Create an access key")
             .body::<identity::KeyRequest>().answers::<identity::KeyAnswer>().or(&[404, 409]);
-    DELETE "/admin/v1/access-keys/{key}" => identity::delete_access_key, Policy(ManageUsers),
+    DELETE "/admin/v1/access-keys/{key}" => identity::delete_access_key, Policy(ManageUsers), Nodes,
         operation("deleteAccessKey", "Delete an access key")
             .answers::<identity::Done>().or(&[404, 409]);
-    POST "/admin/v1/access-keys/{key}/rotate" => identity::rotate_access_key, Policy(ManageUsers),
+    POST "/admin/v1/access-keys/{key}/rotate" => identity::rotate_access_key,
+        Policy(ManageUsers), Nodes,
         operation("rotateAccessKey",
             "Rotate a key's secret. The old secret stops working immediately")
             .answers::<identity::KeyAnswer>().or(&[404, 409]);
-    POST "/admin/v1/access-keys/{key}/edit" => identity::edit_access_key, Policy(ManageUsers),
+    POST "/admin/v1/access-keys/{key}/edit" => identity::edit_access_key,
+        Policy(ManageUsers), Nodes,
         operation("editAccessKey", "Change a key's secret, expiration or restricting policy")
             .body::<identity::KeyEdit>().answers::<identity::Done>().or(&[404, 409]);
-    POST "/admin/v1/access-keys/{key}/{what}" => identity::change_access_key, Policy(ManageUsers),
+    POST "/admin/v1/access-keys/{key}/{what}" => identity::change_access_key,
+        Policy(ManageUsers), Nodes,
         operation("changeAccessKey", "Disable or enable an access key")
             .place::<identity::Turn>("what").answers::<identity::Done>().or(&[404, 409]);
 
-    GET "/admin/v1/explain" => explain::explain, Policy(ManageUsers),
+    GET "/admin/v1/explain" => explain::explain, Policy(ManageUsers), All,
         operation("explain",
             "Show whether a request would be allowed, why, and what would allow it")
             .query::<explain::Question>().answers::<Explained>().or(&[404, 409]);
 
-    GET POLICIES => identity::policies, Policy(ManagePolicies),
+    GET POLICIES => identity::policies, Policy(ManagePolicies), All,
         operation("policies", "List policies")
             .query::<identity::OfTenant>().answers::<identity::Policies>().or(&[404]);
-    GET "/admin/v1/policies/{policy}" => identity::policy, Policy(ManagePolicies),
+    GET "/admin/v1/policies/{policy}" => identity::policy, Policy(ManagePolicies), All,
         operation("policy", "Get a policy")
             .query::<identity::OfTenant>().answers::<PolicyDocument>().or(&[404]);
-    PUT "/admin/v1/policies/{policy}" => identity::put_policy, Policy(ManagePolicies),
+    PUT "/admin/v1/policies/{policy}" => identity::put_policy, Policy(ManagePolicies), Nodes,
         operation("putPolicy", "Create or replace a policy")
             .query::<identity::PolicyOptions>().body::<Map<String, Value>>()
             .answers::<identity::Done>().or(&[404, 409]);
-    DELETE "/admin/v1/policies/{policy}" => identity::delete_policy, Policy(ManagePolicies),
+    DELETE "/admin/v1/policies/{policy}" => identity::delete_policy, Policy(ManagePolicies), Nodes,
         operation("deletePolicy", "Delete a policy that is not attached to any user")
             .query::<identity::OfTenant>().answers::<identity::Done>().or(&[404, 409]);
-    POST "/admin/v1/policies/{policy}/{what}" => identity::change_policy, Policy(ManagePolicies),
+    POST "/admin/v1/policies/{policy}/{what}" => identity::change_policy,
+        Policy(ManagePolicies), Nodes,
         operation("changePolicy", "Attach a policy to a user, or detach it")
             .place::<identity::Give>("what").query::<identity::ToUser>()
             .answers::<identity::Done>().or(&[404, 409]);
