@@ -33,6 +33,8 @@ const MAX_TOGETHER: usize = 512;
 const MAX_TRIES: u32 = 5;
 /// The delay before the second attempt. It doubles each time.
 const RETRY: Duration = Duration::from_secs(1);
+/// After a failure, an idle server sends an empty export this often, to notice that the collector is back.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Requests whose traces were sent or dropped since startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -145,13 +147,16 @@ impl Exporter {
 
     async fn run(self, client: OutboundClient, job: Job) {
         let mut is_failing = false;
+        let mut tried_at = clock::now();
         loop {
             let is_last = self.is_stopping();
             let _ = match is_last {
                 true => Ok(()),
                 false => clock::timeout(self.0.telemetry.delay, self.0.is_due.notified()).await,
             };
-            while let Some(requests) = self.next() {
+            let is_probe_due = is_failing && !is_last && tried_at.elapsed() >= PROBE_INTERVAL;
+            let mut next = self.next().or(is_probe_due.then(Vec::new));
+            while let Some(requests) = next {
                 let count = requests.len() as u64;
                 let sent = self.send(&client, &requests).await;
                 job.report(sent.as_ref().map_err(JobError::transient));
@@ -169,6 +174,8 @@ impl Exporter {
                         }
                     }
                 }
+                tried_at = clock::now();
+                next = self.next();
             }
             if is_last {
                 self.0.has_ended.store(true, Ordering::Release);

@@ -17,6 +17,8 @@ use super::writer::AuditBatch;
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks per batch.
 const TICKS: u32 = 10;
+/// How long to wait for new records after a failed batch.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Text length at which a batch is closed early. Once compressed, it usually fits in one log entry.
 const MAX_TEXT: usize = 256 << 10;
 
@@ -26,8 +28,14 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
     let mut last_ms = inner.closed.lock().last_ms();
     let mut lost_before = 0;
     let mut is_losing = false;
+    let mut has_failed = false;
     loop {
-        inner.came.notified().await;
+        if has_failed {
+            // Runs again without new records, to record the loss and to clear the job's error.
+            let _ = clock::timeout(RETRY_DELAY, inner.came.notified()).await;
+        } else {
+            inner.came.notified().await;
+        }
         let now = audit.now_ms();
         // Two batches never have the same time, even if the clock was set back.
         let at_ms = now.max(last_ms + 1);
@@ -84,7 +92,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
                 all.end();
             }
         }
-        job.report(buffered);
+        has_failed = job.report(buffered).is_none();
         inner.is_closed.notify_one();
         // Records that arrived after the last check did not trigger a notification.
         if is_last || !inner.waiting.lock().is_empty() {
