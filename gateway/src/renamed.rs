@@ -266,6 +266,8 @@ pub mod http {
         pub use minikv_admin::http::recover::*;
         #[deprecated(note = "use `GroupToRecover`")]
         pub type Group = GroupToRecover;
+        #[deprecated(note = "use `RecoveryQuery`")]
+        pub type Asked = RecoveryQuery;
     }
     pub mod sites {
         pub use minikv_admin::http::sites::*;
@@ -630,6 +632,11 @@ pub mod tenancy {
             pub use minikv_service::tenancy::audit::retention::*;
             #[deprecated(note = "use `AuditRetention`")]
             pub type Keep = AuditRetention;
+        }
+        pub mod search {
+            pub use minikv_service::tenancy::audit::search::*;
+            #[deprecated(note = "use `AuditRecords`")]
+            pub type Found = AuditRecords;
         }
     }
     pub mod history {

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use http::Method;
 use minikv_model::object::{dates, span};
 use minikv_service::tenancy::audit::record::Affected;
-use minikv_service::tenancy::audit::search::{Found, Search};
+use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
 use serde_json::{Value, json};
 
@@ -223,7 +223,10 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-pub(super) async fn find(target: &ConnectionArgs, search: &Search) -> Result<Found, Failure> {
+pub(super) async fn find(
+    target: &ConnectionArgs,
+    search: &Search,
+) -> Result<AuditRecords, Failure> {
     let mut call = ClientCall::new(Method::GET).path(PATH);
     if let Value::Object(words) = json!(search) {
         for (name, value) in words {

@@ -32,8 +32,8 @@ pub const FIRST_KEY: &str = "minikv";
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const HEAD: &str = "\
-# The master keys of this minikv for server-side encryption. Without them, encrypted objects can never be read again: keep
-# a copy of this file in another place. With it and the data, anybody can read everything but SSE-C. `minikv key` changes it.
+# Master keys for server-side encryption. Encrypted objects cannot be read without them, so keep a copy of this file in a
+# separate location. Anyone with this file and the data can read everything except SSE-C objects. Use `minikv key` to change it.
 ";
 
 #[derive(Debug, thiserror::Error)]

@@ -155,7 +155,7 @@ impl Gate {
         let action = permission.and_then(Permission::action);
         if who.session.is_some() && permission == Some(Permission::Invite) {
             return Err(denied(
-                "a token cannot be used to invite machines, because their access would outlive it; sign this request with the root key",
+                "temporary credentials and bearer tokens cannot add nodes or gateways, whose access would outlive them; sign this request with the root key",
             ));
         }
         let is_backup = route.is_some_and(|route| route.as_str().starts_with(backups::ROUTE));

@@ -62,7 +62,7 @@ impl From<RecoveryPlan> for Recovery {
 }
 
 #[derive(Deserialize, JsonSchema)]
-pub struct Asked {
+pub struct RecoveryQuery {
     /// Comma-separated node IDs.
     #[schemars(regex(pattern = "^[0-9]{1,9}(,[0-9]{1,9})*$"))]
     lost: String,
@@ -88,7 +88,7 @@ async fn for_cluster(state: &HttpState, method: &Method, uri: &Uri) -> Response 
 /// Serves a request that is signed with the root key.
 pub async fn answer_for(node: &Node, method: &Method, uri: &Uri) -> Response {
     let bad = |why: &str| refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
-    let Ok(Query(asked)) = Query::<Asked>::try_from_uri(uri) else {
+    let Ok(Query(asked)) = Query::<RecoveryQuery>::try_from_uri(uri) else {
         return bad("specify the lost nodes: ?lost=2,3");
     };
     let lost = asked.lost.split(',').map(|node| node.trim().parse());

@@ -13,7 +13,7 @@ use minikv_model::auth::action::Action::{
     ReadUsage,
 };
 use minikv_service::ops::Explained;
-use minikv_service::tenancy::audit::search::{Found, Search};
+use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::identity::list::PolicyDocument;
 use serde_json::{Map, Value};
@@ -151,10 +151,10 @@ pub static ROUTES: &[Route] = routes! {
             .place::<usize>("copies").answers::<cluster::Copies>().or(&[404, 409]);
     GET recover::PATH => recover::plan, Policy(ManageCluster), Nodes,
         operation("recoveryPlan", "Show the effect of giving up lost nodes")
-            .query::<recover::Asked>().answers::<recover::Recovery>().or(&[404, 409]);
+            .query::<recover::RecoveryQuery>().answers::<recover::Recovery>().or(&[404, 409]);
     POST recover::PATH => recover::run, Policy(ManageCluster), Nodes,
         operation("recover", "Give up lost nodes permanently")
-            .query::<recover::Asked>().needs(&["incarnation"]).answers::<recover::Recovery>()
+            .query::<recover::RecoveryQuery>().needs(&["incarnation"]).answers::<recover::Recovery>()
             .or(&[404, 409]);
     // A join token lets its holder add a machine that can read everything.
     POST "/admin/v1/cluster/token" => cluster::token, Invite, Nodes,
@@ -184,7 +184,7 @@ pub static ROUTES: &[Route] = routes! {
 
     GET "/admin/v1/audit" => audit::search, Policy(ReadAudit), All,
         operation("auditSearch", "Search the audit trail for changes and denied requests")
-            .query::<Search>().answers::<Found>().or(&[409]);
+            .query::<Search>().answers::<AuditRecords>().or(&[409]);
     // The result covers the records of all tenants.
     GET "/admin/v1/audit/verify" => audit::verify, Policy(ManageTenants), All,
         operation("auditVerify", "Check the audit trail for missing records")

@@ -67,8 +67,7 @@ pub struct Search {
 
 /// Oldest first.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "AuditRecords")]
-pub struct Found {
+pub struct AuditRecords {
     pub records: Vec<Value>,
     /// If set, more records may follow. Repeat the request with this value as `after`.
     pub next: Option<String>,
@@ -170,14 +169,18 @@ impl RecordFilter<'_> {
 
 impl Audit {
     /// `only`: restricts the results to what this tenant's administrators may see.
-    pub async fn search(&self, search: &Search, only: Option<TenantId>) -> Result<Found, KvError> {
+    pub async fn search(
+        &self,
+        search: &Search,
+        only: Option<TenantId>,
+    ) -> Result<AuditRecords, KvError> {
         let account = only.map(account_number);
         let sight = RecordFilter {
             search,
             account: account.as_deref(),
         };
         let Some(bucket) = self.bucket().await? else {
-            return Ok(Found::default());
+            return Ok(AuditRecords::default());
         };
         if let Some(last) = search.last {
             return self.newest(&bucket, sight, last).await;
@@ -187,7 +190,7 @@ impl Audit {
             (None, Some(since)) => Name::first_key(since.saturating_sub(SPAN_MS)),
             (None, None) => Bytes::new(),
         };
-        let (mut found, mut objects) = (Found::default(), 0);
+        let (mut found, mut objects) = (AuditRecords::default(), 0);
         while objects < MAX_OBJECTS && found.records.len() < MAX_RECORDS {
             let versions = page(&self.inner.store, &bucket, after, 64).await?;
             let Some(last) = versions.last() else {
@@ -211,8 +214,8 @@ impl Audit {
         bucket: &Bucket,
         sight: RecordFilter<'_>,
         last: usize,
-    ) -> Result<Found, KvError> {
-        let mut found = Found::default();
+    ) -> Result<AuditRecords, KvError> {
+        let mut found = AuditRecords::default();
         let mut backwards = Backwards::new(&self.inner.store, bucket, self.now_ms());
         let since = sight
             .search
@@ -263,7 +266,7 @@ impl Audit {
 }
 
 /// Several nodes write at the same time.
-fn sorted(mut found: Found) -> Found {
+fn sorted(mut found: AuditRecords) -> AuditRecords {
     let time = |record: &Value| record["eventTime"].as_str().map(str::to_owned);
     found.records.sort_by_cached_key(time);
     found
