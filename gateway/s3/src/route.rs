@@ -13,7 +13,7 @@ use http::header::ALLOW;
 
 use super::error::WireError;
 pub use super::route_table::Route;
-use super::route_table::{OTHERS, SubResource, find_route, find_sub_resource};
+use super::route_table::{OTHERS, SUB_RESOURCES, SubResource, find_route, find_sub_resource};
 
 /// The error for a parameter that selects an unsupported operation. `resource` is the sub-resource
 /// with this name.

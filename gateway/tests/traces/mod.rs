@@ -210,6 +210,21 @@ fn failing_collector_does_not_slow_requests() {
     assert!(took < Duration::from_secs(10), "{took:?}");
 }
 
+#[test]
+fn idle_server_probes_a_collector_that_failed() {
+    let collector = Collector::start();
+    collector.answer(400, Duration::ZERO);
+    let world = World::start(&collector.url(), &[]);
+    assert_eq!(world.s3("HEAD", "/demo", &[], b""), 200);
+    let began = Instant::now();
+    // The first export holds the only request. The second one is the probe.
+    while collector.asked() < 2 {
+        assert!(began.elapsed() < Duration::from_secs(60));
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_eq!(world.metric("minikv_trace_lost_requests_total"), 1);
+}
+
 /// A variable that is set machine-wide must not prevent the server from starting.
 #[test]
 fn server_starts_with_unsupported_otel_variables() {

@@ -22,11 +22,40 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Text length at which a batch is closed early. Once compressed, it usually fits in one log entry.
 const MAX_TEXT: usize = 256 << 10;
 
+/// Tracks the `AuditRecordsLost` markers, so that a dropped batch does not take their counts with it.
+#[derive(Default)]
+struct LossMarkers {
+    /// The lost records that markers in queued batches account for.
+    queued: u64,
+    /// The same, including the markers in the open batch.
+    written: u64,
+    in_open_batch: u64,
+}
+
+impl LossMarkers {
+    /// The count for a new marker in the open batch, given the total lost so far. Zero means no marker.
+    fn unreported(&mut self, lost: u64) -> u64 {
+        let count = lost - std::mem::replace(&mut self.written, lost);
+        self.in_open_batch += u64::from(count > 0);
+        count
+    }
+
+    /// Returns the number of markers in the batch.
+    fn end_batch(&mut self, is_queued: bool) -> u64 {
+        if is_queued {
+            self.queued = self.written;
+        } else {
+            self.written = self.queued;
+        }
+        std::mem::take(&mut self.in_open_batch)
+    }
+}
+
 pub async fn run(audit: Audit, journal: Arc<Journal>) {
     let inner = &audit.inner;
     let job = inner.store.kv().jobs().register("audit-buffer");
     let mut last_ms = inner.closed.lock().last_ms();
-    let mut lost_before = 0;
+    let mut losses = LossMarkers::default();
     let mut is_losing = false;
     let mut has_failed = false;
     loop {
@@ -50,9 +79,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
             for tell in told {
                 tell(&mut lines);
             }
-            let lost = audit.lost();
-            lines.add_missing(now, "AuditRecordsLost", lost - lost_before);
-            lost_before = lost;
+            lines.add_missing(now, "AuditRecordsLost", losses.unreported(audit.lost()));
             if lines.text().len() > seen {
                 if let Some(cause) = journal.append(&mut file, at_ms, &lines.text()[seen..]) {
                     let why = format!("cannot write the audit journal: {cause}");
@@ -75,8 +102,9 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
                 Ok(packed) => all.push(AuditBatch { at_ms, packed }),
                 Err(_) => Some(lines.records()),
             };
+            let markers = losses.end_batch(refused.is_none());
             if let Some(records) = refused {
-                inner.lost.fetch_add(records, Ordering::Relaxed);
+                inner.lost.fetch_add(records - markers, Ordering::Relaxed);
                 journal.remove(at_ms);
                 buffered = Err(JobError::transient(
                     "audit records cannot be queued and are dropped",
@@ -101,5 +129,20 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
         if is_last && inner.waiting.lock().is_empty() {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loss_is_reported_again_if_its_marker_was_dropped() {
+        let mut losses = LossMarkers::default();
+        assert_eq!((losses.unreported(40), losses.unreported(40)), (40, 0));
+        assert_eq!(losses.end_batch(false), 1);
+        assert_eq!(losses.unreported(45), 45);
+        assert_eq!(losses.end_batch(true), 1);
+        assert_eq!(losses.unreported(47), 2);
     }
 }
