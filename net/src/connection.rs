@@ -282,7 +282,8 @@ async fn receive_and_watch(
     let (mut silent, mut ticks) = (0, 0);
     let mut tick = pin!(clock::sleep(TICK));
     loop {
-        // Poll messages first: if this process was paused, they are waiting in the socket.
+        // Poll for messages before the timer: if this process was paused, messages are waiting in
+        // the socket.
         let next = match select(pin!(frames.message()), tick.as_mut()).await {
             Either::Left((next, _)) => Some(next),
             Either::Right(_) => None,

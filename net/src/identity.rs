@@ -232,7 +232,7 @@ pub(crate) fn name_of(node: u64, cluster: u128) -> String {
     format!("node-{node}.{cluster:032x}{ENDING}")
 }
 
-/// Parses the node and cluster IDs from such a name.
+/// Parses the node and cluster IDs from a name that `name_of` produced.
 pub(crate) fn node_in(name: &str) -> Option<(u64, u128)> {
     let (node, cluster) = name.strip_prefix("node-")?.split_once('.')?;
     Some((node.parse().ok()?, cluster_in(cluster)?))

@@ -29,7 +29,8 @@ use crate::trust::{OtherCluster, is_of_authority, public_key};
 use crate::{MAX_MESSAGE, NetError, grpc, wire};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Allows the cluster to commit entries, possibly after an election.
+/// The timeout for the response to a join request. It leaves the cluster time to commit entries,
+/// possibly after an election.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Decides which machines may join. Implemented by the server.
@@ -52,16 +53,17 @@ pub enum NotAdmitted {
 pub struct JoinRequest {
     /// From the token.
     pub secret: String,
-    /// Taken from the TLS connection. A value set by the joining side is not sent.
+    /// The joining machine's public key, taken from the TLS connection. If the joining side sets
+    /// this field, the value is not sent.
     pub public_key: Vec<u8>,
     pub zone: String,
     pub weight: u32,
     /// The node that this one replaces, or 0 for none.
     pub replaces: u64,
-    /// The address at which peers reach it, as HOST:PORT.
+    /// The address at which peers reach the joining machine, as HOST:PORT.
     pub address: String,
-    /// Milliseconds by which its clock is ahead of this node's. A value set by the joining side is
-    /// not sent.
+    /// Milliseconds by which the joining machine's clock is ahead of this node's. If the joining
+    /// side sets this field, the value is not sent.
     pub clock_ahead_ms: i64,
 }
 
@@ -154,7 +156,7 @@ pub async fn ask_to_join(
     reply.ok_or_else(|| unreachable(DialError::Broken("invalid response".to_owned())))
 }
 
-/// Returns `None` if the machine presented no key.
+/// Converts a join request from its wire format. Returns `None` if the machine presented no key.
 pub(crate) fn request_of(
     asked: wire::JoinRequest,
     chain: &[CertificateDer<'_>],

@@ -5,8 +5,8 @@
 //! ```
 //! Always true:
 //! * three connections per peer carry the traffic of all groups in both directions. Either side
-//!   dials when it needs a connection, so a node whose new address is not yet known gets responses
-//!   on the connections that it opened;
+//!   dials when it needs a connection. A node whose new address is not yet known therefore still
+//!   gets responses, on the connections that it opened;
 //! * messages are exchanged only with nodes of this cluster (`trust`);
 //! * queues are bounded in bytes, per peer and traffic class, on both sides. Message length is
 //!   bounded too;
@@ -259,8 +259,8 @@ impl Net for ClusterNetwork {
         let queue = peer.queue(lane);
         let letter = match queue.push(message.into()) {
             Ok(()) => {
-                // The message is waiting for a connection. If the dial attempt just ended, it would
-                // be stranded.
+                // The message is waiting for a connection. Make sure that a dial attempt is
+                // running, because the message would be stranded if the last one just ended.
                 if !queue.is_connected() {
                     self.shared.open(&peer, lane);
                 }
@@ -298,7 +298,7 @@ impl Net for ClusterNetwork {
 }
 
 impl Shared {
-    /// Runs until the network stops.
+    /// Spawns a task that is canceled when the network stops.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         let stopped = self.stopped.clone();
         task::spawn(async move {
@@ -363,8 +363,8 @@ impl Shared {
         }
     }
 
-    /// Returns whether a queue without a connection accepts messages, which it does during the
-    /// first dial attempt.
+    /// Starts dialing the peer if necessary. Returns whether a queue without a connection accepts
+    /// messages, which it does during the first dial attempt.
     fn open(self: &Arc<Self>, peer: &Arc<Peer>, lane: TrafficClass) -> bool {
         let opening = peer.open();
         if opening == Opening::No {
@@ -384,7 +384,8 @@ impl Shared {
         connection: &Arc<Connection>,
     ) {
         let is_second = peer.queue(lane).attach(connection.clone());
-        // `stop` and `know` only closed the connections that existed at the time.
+        // Check again, because `stop` and `know` close only the connections that exist when they
+        // run.
         if self.stopped.is_cancelled() || !self.trust.is_still(peer.node, &connection.key) {
             connection.kill();
         }
@@ -432,7 +433,8 @@ async fn forget(shared: Arc<Shared>, node: u64) {
         if !peer.address().is_empty() || peer.missing().len() < TrafficClass::ALL.len() {
             return;
         }
-        // Another holder may be about to attach a connection.
+        // Keep the peer while another task holds a reference, because that task might be about to
+        // attach a connection.
         if Arc::strong_count(peer) == 1 {
             peers.remove(&node);
             return;

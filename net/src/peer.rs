@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 use crate::PeerLink;
 use crate::queue::Queue;
 
-/// Send queue limits in bytes, for votes and heartbeats, entries and requests, and frames.
+/// The send queue limits in bytes, one per traffic class: votes and heartbeats; entries and
+/// requests; frames.
 const LIMITS: [usize; 3] = [1 << 20, 8 << 20, 8 << 20];
 
 /// A peer is not redialed if nothing has been sent to it for this long.
@@ -28,7 +29,7 @@ pub(crate) struct Peer {
 
 #[derive(Default)]
 struct State {
-    /// Empty if unknown. The peer can still dial this node.
+    /// The peer's address, or empty if it is unknown. Even then, the peer can dial this node.
     address: String,
     dialing: Dialing,
     wanted_at: Option<Instant>,
@@ -130,14 +131,14 @@ impl Peer {
         }
     }
 
-    /// Records that dialing starts. Returns whether it also started a moment ago, which means that
-    /// the peer closes each connection immediately.
+    /// Records that dialing has started. Returns whether the previous start was less than a second
+    /// ago, which means that the peer is closing each connection immediately.
     pub(crate) fn begin_to_dial(&self) -> bool {
         let last = self.state.lock().dialed_at.replace(clock::now());
         last.is_some_and(|at| at.elapsed() < Duration::from_secs(1))
     }
 
-    /// Stops dialing, unless a connection was lost in the meantime.
+    /// Stops dialing, unless a connection was lost in the meantime. Returns whether it stopped.
     pub(crate) fn has_dialed(&self) -> bool {
         let mut state = self.state.lock();
         let is_done = self.missing().is_empty();
@@ -181,7 +182,7 @@ impl Peer {
 
     // ---- link status ----
 
-    /// Whether this error is new.
+    /// Records a connection error. Returns whether it differs from the previous one.
     pub(crate) fn note_error(&self, error: &str) -> bool {
         let mut state = self.state.lock();
         let is_new = state.error.as_deref() != Some(error);

@@ -10,10 +10,11 @@
 //! * messages are sent in FIFO order, on one connection at a time. Messages handed to a connection
 //!   are lost with it.
 //!
-//! **Two connections.** Both nodes may dial at the same time. The newest connection is used, and
+//! **Two connections.** Both nodes can dial at the same time. The newest connection is used, and
 //! the node with the higher ID closes the one that it dialed. A node dials only if it has no
-//! connection of this class, and a restarted peer has none at all. Older connections that
-//! contradict this are dead, even if the kernel has not noticed yet.
+//! connection of this class, and a restarted peer has none at all. An older connection is therefore
+//! dead if the same node dialed it or if the peer has restarted since, even if the kernel has not
+//! noticed yet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -92,8 +93,8 @@ impl Queue {
         if state.is_closed() {
             return Err(EnqueueError::Closed(letter));
         }
-        // Same rule as for waiting senders: one that is woken can always enqueue, however long its
-        // message is.
+        // Use the same capacity check as waiting senders do, so that a sender that is woken can
+        // always enqueue, however long its message is.
         if !state.has_room(self.limit) {
             return Err(EnqueueError::Full);
         }

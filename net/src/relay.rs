@@ -61,7 +61,8 @@ impl Shared {
         }
     }
 
-    /// Delivers a message relayed by `between`, or forwards a message for `between`.
+    /// Handles a relayed message received from `between`. Delivers it if it is addressed to this
+    /// node, and otherwise forwards it on behalf of `between`.
     pub(crate) async fn pass_on(&self, between: u64, lane: TrafficClass, passed: Passed) {
         let Passed { from, to, message } = passed;
         if to == self.node {
@@ -76,7 +77,7 @@ impl Shared {
             && from == between
             && peer.queue(lane).is_connected()
         {
-            // The queue may be full.
+            // If the queue is full, the message is dropped.
             let _ = peer.queue(lane).push(QueuedMessage {
                 message,
                 between: Some((from, to)),

@@ -6,8 +6,8 @@
 //! Always true:
 //! * a node whose key is known is accepted with that key only, even if its certificate has expired;
 //! * a removed node is rejected, whatever it presents;
-//! * any other node needs a valid certificate from the cluster's CA: it joined so recently that
-//!   this node does not know it yet.
+//! * any other node needs a valid certificate from the cluster's CA. Such a node joined so recently
+//!   that this node does not know it yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -78,8 +78,8 @@ impl Trust {
         roster.keys.get(&node).is_some_and(|key| !key.is_empty())
     }
 
-    /// Whether the directory still allows this key for the node. It may have changed while the
-    /// connection was being established.
+    /// Whether the directory still allows this key for the node. The directory might have changed
+    /// while the connection was being established.
     pub(crate) fn is_still(&self, node: u64, key: &Bytes) -> bool {
         let roster = self.roster.read();
         let known = roster.keys.get(&node);

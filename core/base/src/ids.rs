@@ -9,7 +9,8 @@ use std::fmt;
 pub struct GroupId(pub u16);
 
 impl GroupId {
-    /// Nodes, the shard map, tenants, users, keys, policies and bucket state. It has no objects.
+    /// The group that stores nodes, the shard map, tenants, users, keys, policies and bucket state.
+    /// It stores no objects.
     pub const DIRECTORY: GroupId = GroupId(0);
 }
 
@@ -36,7 +37,7 @@ impl NodeId {
     /// The maximum number of gateway tokens that a cluster can issue.
     pub const MAX_GATEWAY_TOKENS: u32 = 1 << 20;
 
-    /// `key`: the SHA-256 of its public key.
+    /// The ID of a gateway. `key` is the SHA-256 of the gateway's public key.
     pub fn of_gateway(token: u32, key: &[u8; 32]) -> NodeId {
         let [a, b, c, d, e, f, g, h, ..] = *key;
         let key = u64::from_be_bytes([a, b, c, d, e, f, g, h]) >> (64 - Self::KEY_BITS);
@@ -54,11 +55,12 @@ impl NodeId {
     }
 }
 
-/// A new bucket gets a new ID, even if a deleted one had the same name. Starts at 1.
+/// Identifies a bucket. IDs start at 1. A new bucket gets a new ID, even if a deleted one had the
+/// same name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct BucketId(pub u64);
 
-/// The tenant `default` has ID 1.
+/// Identifies a tenant. The tenant `default` has ID 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TenantId(pub u64);
 
@@ -67,7 +69,7 @@ pub struct TenantId(pub u64);
 pub struct VShard(pub u8);
 
 impl VShard {
-    /// Part of the format.
+    /// The number of virtual shards. Part of the format.
     pub const COUNT: usize = 256;
 
     /// The vshard of a key: `xxh3_64(bucket id (u64 LE) ‖ key) mod 256`, seed 0. Part of the format.
@@ -83,7 +85,8 @@ impl VShard {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StageId {
     pub group: GroupId,
-    /// `recover --accept-loss` increments it, because a lost index is then committed a second time.
+    /// The group's incarnation. `recover --accept-loss` increments it, because a lost index is then
+    /// committed a second time.
     pub incarnation: u32,
     pub index: u64,
 }
@@ -117,7 +120,8 @@ pub struct PayloadId {
     pub term: u64,
 }
 
-/// A transaction over several groups: session and sequence of its `pending` command in the coordinator's group.
+/// Identifies a transaction over several groups by the session and sequence of its `pending`
+/// command in the coordinator's group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TxnId {
     /// The group that has the transaction's record.
@@ -136,8 +140,8 @@ impl fmt::Display for TxnId {
     }
 }
 
-/// Derived from the shard's sequence number when an entry is applied. Clients see 32 lowercase hex
-/// digits.
+/// Identifies a version. It is derived from the shard's sequence number when an entry is applied.
+/// Clients see 32 lowercase hex digits.
 ///
 /// It contains the sequence, the shard and 56 check bits, scrambled by a fixed bijection. IDs
 /// therefore do not reveal how busy a store is, the sequence can be recovered without a lookup, and
@@ -176,19 +180,19 @@ impl fmt::Display for VersionId {
     }
 }
 
-/// Clients see 32 lowercase hex digits. Like a stage ID, it identifies the entry that created the
-/// upload.
+/// Identifies a multipart upload. Like a stage ID, it refers to the entry that created the upload.
+/// Clients see 32 lowercase hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct UploadId(pub u128);
 
 impl UploadId {
-    /// `created`: the entry that created the upload.
+    /// The ID of an upload. `created` identifies the entry that created the upload.
     pub fn seal(created: StageId) -> UploadId {
         UploadId(scramble(u128::from_be_bytes(Self::name(created))))
     }
 
-    /// The upload's name in rows: incarnation, index, group, check bits. The uploads of a key
-    /// therefore sort by creation. Returns `None` for an invalid ID.
+    /// The name under which rows store the upload: incarnation, index, group, check bits. The
+    /// uploads of a key therefore sort in creation order. Returns `None` for an invalid ID.
     pub fn open(self) -> Option<[u8; 16]> {
         let name = unscramble(self.0).to_be_bytes();
         let created = Self::created(name);
@@ -200,7 +204,7 @@ impl UploadId {
         Some(Self::created(self.open()?).group)
     }
 
-    /// The id of the upload with this name in rows.
+    /// The ID of the upload that rows store under `name`.
     pub fn of_name(name: [u8; 16]) -> UploadId {
         UploadId(scramble(u128::from_be_bytes(name)))
     }

@@ -44,15 +44,15 @@ pub enum WaitStep {
     Receive,
     /// Checksums, encryption and compression of a large body, on their own threads.
     Encode,
-    /// Frames of a large body, until they are durable on a majority.
+    /// Frames of a large body becoming durable on a majority.
     Stage,
     /// Capacity in the log, when the disk is falling behind.
     Room,
-    /// The entry, until it is durable on a majority.
+    /// The entry becoming durable on a majority.
     Commit,
-    /// The state machine, for the result of a committed entry.
+    /// The state machine returning the result of a committed entry.
     Apply,
-    /// The leader on another node, which commits and applies.
+    /// The leader on another node committing and applying the entry.
     Leader,
     /// The confirmation that a read sees everything acknowledged before it.
     ReadIndex,
@@ -133,7 +133,7 @@ impl Recording {
         self.number.load(Ordering::Relaxed)
     }
 
-    /// In the order in which they began.
+    /// The recorded lines, in the order in which they began.
     pub fn lines(&self) -> Vec<StepTiming> {
         let lines = self.lines.lock();
         let lines = lines.lines.iter().map_while(Option::as_ref);
@@ -265,7 +265,7 @@ impl Drop for Waiting {
     }
 }
 
-/// A wait that was measured elsewhere, and ends now.
+/// Records a wait that began at `since` and ends now.
 pub fn waited(step: WaitStep, since: Instant) {
     let _ = CURRENT.try_with(|recording| {
         if let Some(place) = recording.enter(step, None, since) {

@@ -77,7 +77,8 @@ fn read(storage: &Storage, dir: &Path) -> Option<CompleteCopies> {
 
 fn is_complete(group: &Group) -> bool {
     let replica = &group.replica;
-    // This directory exists while a snapshot is being installed, which may have replaced the rows just now.
+    // This directory exists while a snapshot is being installed. That snapshot may have just
+    // replaced the rows.
     let incoming = replica.snapshot_dir.disk.list(&replica.snapshot_dir.dir);
     incoming.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         && replica.searches.is_settled()
@@ -86,7 +87,8 @@ fn is_complete(group: &Group) -> bool {
 }
 
 impl Node {
-    /// Call it last in a shutdown, after the log was closed. A node without peers never searches, and writes nothing.
+    /// Writes the `complete` file. Call this last in a shutdown, after the log is closed. A node
+    /// without peers never searches, so it writes nothing.
     pub(super) async fn save_complete_copies(&self) -> io::Result<()> {
         let groups = self.router.groups.data().filter(|group| is_complete(group));
         let complete = CompleteCopies {

@@ -6,7 +6,7 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Empty while the node participates.
+/// The reason why this node is excluded. Empty while the node participates.
 #[derive(Default)]
 pub(super) struct Exclusion {
     reason: Mutex<Option<String>>,

@@ -38,7 +38,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A gateway that has been silent for this long is considered offline.
 const PRESENT_FOR: Duration = Duration::from_secs(5);
-/// After this long, none of its messages can still be in flight.
+/// How long a silent gateway is remembered. After this long, none of its messages can still be in
+/// flight.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
 /// A gateway that is online.
@@ -92,7 +93,7 @@ pub(super) enum NotServed {
 pub(crate) struct Gateways {
     /// This gateway's own greeting. `None` on a node.
     own: Option<peer::Greet>,
-    /// `None`: not read yet.
+    /// The gateway tokens, or `None` if they have not been read yet.
     tokens: RwLock<Option<GatewayTokens>>,
     heard: Mutex<BTreeMap<NodeId, LastGreeting>>,
 }

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use minikv_base::env::disk::{Disk, Open};
 
 const HEAD: usize = 16;
-/// Bodies are tens of bytes; a longer length is damage.
+/// The maximum body length. Bodies are tens of bytes, so a length above this limit indicates
+/// damage.
 const MAX_BODY: usize = 64 << 10;
 
 /// The content of an intact copy.
@@ -38,8 +39,8 @@ pub(super) enum MirroredRead {
         bodies: Vec<Body>,
         /// The damage to the other copy, as text for `status`.
         damage: Option<String>,
-        /// The second copy was never written, because of a crash between the two writes of the
-        /// first version. This is not damage.
+        /// Whether the second copy was never written, because of a crash between the two writes of
+        /// the first version. This is not damage.
         one_missing: bool,
     },
     /// There are copies, and none is intact.
@@ -208,7 +209,8 @@ async fn write_new(disk: &dyn Disk, path: &Path, bytes: &Bytes) -> io::Result<()
     file.sync_data().await
 }
 
-/// `false`: the file needs another block, and is unchanged.
+/// Overwrites a file in place. Returns `false`, leaving the file unchanged, if it needs another
+/// block and the disk is full.
 async fn write_in_place(disk: &dyn Disk, path: &Path, bytes: &Bytes) -> io::Result<bool> {
     let file = disk.open(path, Open::ReadWrite)?;
     let (old, new) = (file.len()?, bytes.len() as u64);

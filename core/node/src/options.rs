@@ -79,8 +79,8 @@ pub struct Founders {
     pub nodes: Vec<u64>,
 }
 
-/// The cluster that an empty disk joins, and its node ID there. With a gateway ID, it stores
-/// nothing.
+/// The cluster that an empty disk joins, and its node ID there. If the ID is a gateway ID, the
+/// process stores nothing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joining {
     /// The cluster's id.
@@ -146,7 +146,8 @@ pub struct Limits {
     pub compact_every: Duration,
     /// The scrubber reads everything on the disk once in this time.
     pub scrub_every: Duration,
-    /// An idle log writer covers its last batch after this long.
+    /// After this much idle time, a log writer appends an empty batch to record that its last batch
+    /// is durable.
     pub empty_batch_delay: Duration,
     /// The disk counts as stalled once an fsync takes longer than this.
     pub stall_timeout: Duration,

@@ -114,7 +114,7 @@ impl Inner {
             .may_take_part(member.id, member.voters_until_caught_up(), voters)
     }
 
-    /// `boot` is the sender's boot number.
+    /// Handles a request from a peer. `boot` is the sender's boot number.
     pub(super) async fn answer(
         &self,
         from: NodeId,
@@ -178,8 +178,8 @@ impl Inner {
                 return hosted.map_or_else(failed, |()| reply::What::Hosted(peer::Hosted {}));
             }
             (confirm @ ask::What::Confirm(_), Some(service)) => {
-                // Do this first: a replica that confirms may be admitted, and must then be able to
-                // vote after any crash.
+                // Record that the replica has caught up before it confirms: it can then be
+                // admitted, and must be able to vote after any crash.
                 if let Err(error) = service.note_caught_up(group).await {
                     return failed(error);
                 }
@@ -230,7 +230,8 @@ impl Inner {
             }
             ask::What::ReadIndex(_) => reply::What::ReadAt(member.read_index_for_peer().await),
             ask::What::StoreFrame(asked) => {
-                // A claim counts this copy, which would be wrong if the disk is an old copy.
+                // A claim would count this node's copy of the frame, which is unsafe if the disk
+                // was restored from an old copy.
                 if !self.may_take_part(member) {
                     return failed(NOT_CONFIRMED);
                 }

@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_base::ids::NodeId;
 
-/// How far below the highest number the proposal numbers of one boot of a node are tracked.
+/// How many proposal numbers are tracked for each boot of a node, counting down from the highest
+/// one seen.
 const WINDOW: u64 = 1 << 16;
 
 #[derive(Default)]

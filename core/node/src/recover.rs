@@ -55,14 +55,15 @@ pub struct Recovery {
     pub trouble: Option<String>,
     /// The damaged entry and all later ones, ascending.
     pub lost: Vec<LostEntry>,
-    /// The tail of the log is lost, so more may have been acknowledged than `lost` lists.
+    /// Whether the tail of the log is lost. If so, more entries may have been acknowledged than
+    /// `lost` lists.
     pub more_may_be_lost: bool,
     /// The log segments that were found missing or truncated, one line each.
     pub lost_segments: Vec<String>,
     /// The group's SSTables that are damaged in both copies. Discarding entries does not repair
     /// them.
     pub damaged_files: Vec<String>,
-    /// The loss was accepted, and the group serves again.
+    /// Whether the loss was accepted and the group serves again.
     pub accepted: bool,
     /// The group's incarnation; 0: it was never formed.
     pub incarnation: u32,
@@ -168,7 +169,8 @@ async fn run(
         Err(StartError::LogIncomplete { .. }) => {}
         storage => return examine(storage?, &ids, accept).await,
     }
-    // Opening this log makes the loss final for every group, so first find out in memory whether it can be accepted at all.
+    // Opening this log makes the loss final for every group, so first check in memory whether the
+    // loss can be accepted at all.
     let in_memory = MemoryDisk::over(env.disk.clone(), dir).map_err(StartError::io("read", dir))?;
     let in_memory = Env::alone(Arc::new(in_memory));
     let storage = Storage::open_with(&in_memory, &options, IfRecordsLost::MarkGroups).await?;
@@ -181,7 +183,8 @@ async fn run(
     examine(storage, &ids, true).await
 }
 
-/// Discarding entries does not repair rows.
+/// Whether the loss can be accepted. It cannot if an SSTable is damaged, because discarding entries
+/// does not repair rows.
 fn can_be_accepted(found: &[Recovery]) -> bool {
     found.iter().all(|group| group.damaged_files.is_empty())
 }
@@ -240,7 +243,7 @@ where
     }
 }
 
-/// Applies what can be applied, and reports the rest.
+/// Applies the group's undamaged entries, and reports the rest.
 async fn look(group: &Group, directory: Option<&Group>) -> Result<Recovery, RecoverError> {
     let trouble = damaged_log::reason_not_to_vote(group);
     let replayed = damaged_log::apply_undamaged_entries(group).await;
@@ -318,7 +321,7 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
         Body::CompleteUpload(it) => ("completion of a multipart upload of", &it.target),
         Body::AbortUpload(it) => ("abort of a multipart upload of", &it.target),
         other => {
-            // Only the kind of the entry: the rest may hold secrets.
+            // Show only the kind of the entry, because its fields may hold secrets.
             let text = format!("{other:?}");
             return text.split(['(', ' ']).next().unwrap_or_default().to_owned();
         }
@@ -335,7 +338,7 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     format!("{verb} {bucket}/{}", String::from_utf8_lossy(&target.key))
 }
 
-/// See the file's header. Returns the new incarnation.
+/// Discards the lost entries, as described in the file header. Returns the new incarnation.
 async fn give_up_lost(
     group: &Arc<Group>,
     storage: &Storage,
@@ -371,7 +374,8 @@ async fn give_up_lost(
     written(|ack| log.truncate_after(id, Some(found.kept), ack).map(drop))
         .await
         .map_err(log_failed)?;
-    // The checkpoint covers the entries up to its own, of which some may be lost.
+    // Purge the log up to the checkpoint. The checkpoint covers those entries, and some of them may
+    // be lost from the log.
     let checkpoint = AppliedMark::decode(group.replica.engine.durable().applied.as_ref());
     if let Some(at) = checkpoint.map_err(failed(id))?.at {
         written(|ack| log.purge(id, at, ack))

@@ -77,12 +77,12 @@ pub struct Node {
     pub(super) file_checks: FileChecks,
     pub(super) upkeep: UpkeepRuns,
     tasks: Mutex<Vec<JoinHandle<()>>>,
-    /// Released when the node has stopped.
+    /// The lock on the data directory, released when the node has stopped.
     lock: Mutex<Option<Box<dyn DirLock>>>,
     pub(super) stopping: AtomicBool,
     /// Receives the peers' messages until the log is about to close.
     pub(super) transport: Option<Arc<Transport>>,
-    /// The cluster is founded, or has admitted this node.
+    /// Whether the cluster has been founded or has admitted this node.
     pub(super) in_cluster: Arc<AtomicBool>,
     /// Whether a majority of the cluster is reachable.
     pub(super) majority: Arc<Majority>,
@@ -90,7 +90,7 @@ pub struct Node {
     pub(super) exclusion: Arc<Exclusion>,
 }
 
-/// How long another member may take to become leader before this node stops anyway.
+/// How long a stopping node waits for another member to become leader.
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
@@ -223,7 +223,8 @@ impl Node {
         join_all(made).await.into_iter().collect()
     }
 
-    /// One full round of compaction: empties and deletes every segment that is worth it.
+    /// Runs one full round of compaction: empties and deletes every segment that is worth
+    /// compacting.
     pub async fn compact_now(&self) -> Result<(), KvError> {
         for group in self.router.groups.all() {
             group
@@ -270,14 +271,15 @@ impl Node {
         }
     }
 
-    /// Only a leader releases chunks, so it must also release early when another replica's disk is
-    /// full.
+    /// Whether this node leads a group in which a member's disk is full. Only the leader releases
+    /// chunks, so it must release them early on that member's behalf.
     fn leads_a_full_member(&self) -> bool {
         let mut rafts = self.router.groups.all().filter_map(|group| group.raft());
         rafts.any(|raft| raft.has_full_member())
     }
 
-    /// An error in one group does not delay the others.
+    /// Removes the locations that have been unreferenced for `FORGET_AFTER`, in every group. An
+    /// error in one group does not delay the others.
     pub(super) fn forget_due(&self) -> Result<(), KvError> {
         let mut result = Ok(());
         for group in self.router.groups.all() {
@@ -305,7 +307,8 @@ impl Node {
             self.host.close();
             let written = clock::timeout(deadline, async {
                 self.router.background.wait_until_done().await;
-                // Checkpoints would use up reserved space only to shorten the next start.
+                // If the disk is nearly full, checkpoints would use up reserved space only to
+                // shorten the next start.
                 let room = self
                     .log
                     .measure_room()

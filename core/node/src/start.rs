@@ -91,7 +91,7 @@ pub(super) async fn make_inner_directories(disk: &dyn Disk, dir: &Path) -> io::R
     for inner in ["log", "groups", "places"] {
         disk.create_dir_all(&dir.join(inner))?;
     }
-    // Otherwise the log's reserved space could not be written on a full btrfs.
+    // With copy-on-write, the log's reserved space could not be written on a full btrfs.
     if let Err(error) = disk.disable_copy_on_write(&dir.join("log")) {
         tracing::warn!(%error, "cannot disable copy-on-write for the log; a full disk may stop the server");
     }
@@ -143,7 +143,7 @@ async fn open(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
         let lock = begun.lock.take();
         match footprint.is_new() {
             true => begun.stop().await,
-            // As if the process had been killed: the next start recovers.
+            // Drop the resources as if the process had been killed. The next start recovers.
             false => drop(begun),
         }
         footprint.remove(&*disk, lock).await;
@@ -376,7 +376,7 @@ async fn start_groups(
 }
 
 /// Starts a group: it replays its log and elects itself, or participates with its peers. `voters`
-/// is for a group that has never had any.
+/// is used only if the group has never had voters.
 pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result<(), StartError> {
     if let Some(why) = damaged_log::reason_not_to_vote(group) {
         if group.peers.is_some() {

@@ -33,7 +33,7 @@ pub(super) struct StartCleanup {
     /// Directories that this start creates, innermost first.
     made: Vec<PathBuf>,
     had_lock: bool,
-    /// Everything in the directory comes from this start.
+    /// Whether everything in the directory was created by this start.
     is_new: bool,
 }
 
@@ -72,7 +72,7 @@ impl StartCleanup {
         self.is_new
     }
 
-    /// Peers are about to learn of this node.
+    /// Keeps the new store even if the start fails. Call before peers learn of this node.
     pub(super) fn keep(&mut self) {
         self.is_new = false;
     }
@@ -103,7 +103,7 @@ impl StartCleanup {
         for made in &self.made {
             match disk.list(made) {
                 Ok(entries) if entries.is_empty() => disk.remove(made)?,
-                // Something else is using it now.
+                // The directory is not empty, so something else is using it now.
                 Ok(_) => break,
                 // Startup failed before creating it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -129,7 +129,8 @@ impl StartCleanup {
     }
 }
 
-/// A path that cannot be inspected is treated as present, so it is never removed.
+/// Whether the path does not exist. A path that cannot be inspected is treated as present, so it is
+/// never removed.
 fn is_missing(disk: &dyn Disk, path: &Path) -> bool {
     let opened = disk.open(path, Open::Read);
     opened.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)

@@ -36,7 +36,7 @@ pub enum StartError {
     NoRoom {
         /// The data directory.
         dir: String,
-        /// For an unprivileged process.
+        /// The free space that is available to an unprivileged process.
         free_mib: u64,
         /// The space that is allocated up front.
         needed_mib: u64,
@@ -90,7 +90,7 @@ pub enum StartError {
     /// A disk operation failed.
     #[error("{what}")]
     Io {
-        /// Step and path.
+        /// The step that failed, and its path.
         what: String,
         /// The underlying error.
         #[source]
@@ -134,7 +134,7 @@ pub enum StartError {
     Group {
         /// The group.
         group: GroupId,
-        /// Why.
+        /// The underlying error.
         #[source]
         cause: Box<dyn Error + Send + Sync>,
     },
@@ -159,7 +159,8 @@ impl StartError {
         }
     }
 
-    /// For rows of `of`: a group, or `places`.
+    /// Returns a function that wraps an error from reading the rows of `of`, which is a group or
+    /// `places`.
     pub(super) fn state<E>(of: impl ToString) -> impl Fn(E) -> StartError
     where
         E: Into<Box<dyn Error + Send + Sync>>,

@@ -28,7 +28,7 @@ pub struct NodeStatus {
     pub damage: Vec<String>,
     /// Damage that was repaired since the start.
     pub repaired: Vec<String>,
-    /// Entries that the start applied from the log; 0 after a graceful stop.
+    /// The number of entries that were replayed from the log at startup; 0 after a graceful stop.
     pub replayed: u64,
     /// Capacity and free space of the file system. A gateway has none.
     pub disk: Option<Space>,
@@ -52,7 +52,7 @@ pub struct GroupStatus {
     pub id: GroupId,
     /// The group is serving.
     pub ready: bool,
-    /// This node leads it.
+    /// Whether this node leads the group.
     pub leads: bool,
     /// Raft term.
     pub term: u64,
@@ -70,7 +70,7 @@ pub struct GroupStatus {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaStatus {
     pub group: GroupId,
-    /// This node leads it, as far as it knows.
+    /// Whether this node leads the group, as far as it knows.
     pub leads: bool,
     /// Raft term.
     pub term: u64,
@@ -241,7 +241,7 @@ impl Node {
         }
     }
 
-    /// Cheap.
+    /// Returns the node's counters. This call is cheap.
     pub fn metrics(&self) -> NodeMetrics {
         let segments = self.log.segments();
         let groups = || self.router.groups.all();

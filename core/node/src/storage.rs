@@ -4,8 +4,8 @@
 //! Always true:
 //! * a store that existed and is now missing counts as damage, never as a new store: a log must
 //!   have a location index, and a group whose log was purged must have its checkpoint;
-//! * a node without peers does not open a log that has lost votes or entries with a segment, so the
-//!   file can still be put back;
+//! * a node without peers does not open a log if a lost segment held votes or entries, so the
+//!   segment file can still be put back;
 //! * log items newer than the last durable location index are added to the index again before
 //!   anything reads it.
 
@@ -59,8 +59,8 @@ pub(super) fn checkpoint_limits(options: &NodeOptions) -> CheckpointLimits {
     }
 }
 
-/// The memtable budget for a file system of this capacity. Twice the budget is kept free, which
-/// must not be most of a small disk.
+/// The memtable budget for a file system of this capacity. Twice the budget is kept free on disk,
+/// so the budget is capped to keep that reserve from taking most of a small disk.
 fn overlay_bytes(options: &NodeOptions, capacity: u64) -> u64 {
     let wanted = options.limits.overlay_bytes as u64;
     wanted.min(capacity / 64).max(1 << 20)
@@ -143,7 +143,8 @@ impl Storage {
                 disk: env.disk.clone(),
                 dir: dir.join("places"),
                 twins: true,
-                // The index is created before the log, so a log without an index has lost it.
+                // The index is created before the log, so if only the log exists, the index was
+                // lost.
                 if_missing: match has_log(&*env.disk, &log_dir) {
                     true => IfMissing::Fail,
                     false => IfMissing::Create,
@@ -325,7 +326,8 @@ impl Storage {
             self.store.add_group(&replica);
             let memory = self.leader_memory(id);
             let group = Group::new(replica, self.log.clone(), pressure.clone(), peers, memory);
-            // A crash may have come between the switch to a received snapshot and the deletion of what it replaced.
+            // A crash may have occurred after switching to a received snapshot but before deleting
+            // the data that the snapshot replaced.
             group.clean_up_after_install().await;
             Ok(Arc::new(group))
         })

@@ -48,7 +48,7 @@ use super::gateways::{self, Gateways, NotServed};
 use super::peer_requests::{self, NodeService};
 use super::proposal_dedup::ProposalDedup;
 
-/// For requests that do not specify a timeout.
+/// The timeout for requests that do not specify one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This node's end of the network.
@@ -78,7 +78,7 @@ pub(super) struct Inner {
 }
 
 impl Transport {
-    /// Receives messages and asks these peers to confirm this boot, from now on.
+    /// Starts receiving messages, and asks these peers to confirm this boot.
     pub(super) fn start(
         net: Arc<dyn Net>,
         cluster: u128,
@@ -168,8 +168,9 @@ impl Transport {
             });
             peer.key = node.join.clone();
         }
-        // A node that was given up is never dialed, but it may connect. Otherwise it would not find
-        // out, and several such nodes could continue as a separate cluster.
+        // A node that was given up is never dialed, but it is allowed to connect. Otherwise it
+        // would not learn that it was given up, and several such nodes could continue as a separate
+        // cluster.
         let given_up = known.nodes.values();
         for node in given_up.filter(|node| recovered.refuses(NodeId(node.id))) {
             let peer = KnownPeer {
@@ -256,8 +257,8 @@ impl Inner {
             {
                 tracing::debug!(from = from.0, "dropped a response from a removed node");
             }
-            // Gateways are never sent requests. One could guess the number of a request to a node,
-            // and grant a vote on that node's behalf.
+            // Gateways are never sent requests. A gateway could guess the number of a request sent
+            // to a node, and grant a vote on that node's behalf.
             Some(Content::Reply(_)) if from.is_gateway() => {
                 tracing::warn!(from = from.0, "dropped a response from a gateway");
             }
@@ -296,7 +297,8 @@ impl Inner {
         })
     }
 
-    /// If the response is late or cannot be sent, the peer's request times out.
+    /// Handles a peer's request and sends the response. If the response is late or cannot be sent,
+    /// the request times out at the peer.
     async fn answer_in_time(
         self: Arc<Self>,
         question: PeerRequest,
@@ -314,7 +316,8 @@ impl Inner {
         let answer = async {
             match what {
                 Some(what) => self.answer(from, boot, group, what).await,
-                // A request from a newer build. Respond, so that it does not wait for its timeout.
+                // The request comes from a newer build. Respond, so that the sender does not wait
+                // for its timeout.
                 None => peer_requests::not_known_here(self.node),
             }
         };

@@ -34,8 +34,8 @@ pub struct NetworkConditions {
     pub lost: u32,
     /// Duplicated messages per million.
     pub doubled: u32,
-    /// Messages (or duplicates) per million that take up to `stray_for`, which is longer than any
-    /// sender waits.
+    /// The number of messages (or duplicates) per million that are delayed by up to `stray_for`,
+    /// which is longer than any sender waits.
     pub strays: u32,
     pub stray_for: Duration,
 }
@@ -85,7 +85,7 @@ struct Shared {
 struct State {
     rng: SmallRng,
     conditions: NetworkConditions,
-    /// From, to.
+    /// The links that are cut, as (from, to).
     cuts: BTreeSet<(u64, u64)>,
     listeners: BTreeMap<u64, Arc<Inbox>>,
     next: u64,
@@ -95,7 +95,8 @@ struct State {
 /// Messages on their way to one node.
 #[derive(Default)]
 struct Inbox {
-    /// Sender and message, by time of arrival in virtual nanoseconds and by number.
+    /// Pending (sender, message) pairs, keyed by arrival time in virtual nanoseconds and then by
+    /// message number.
     arriving: Mutex<BTreeMap<(u64, u64), (u64, Bytes)>>,
     added: Notify,
 }
@@ -135,12 +136,12 @@ impl SimNet {
         })
     }
 
-    /// For messages that are sent from now on.
+    /// Sets the conditions for messages that are sent from now on.
     pub fn set_conditions(&self, conditions: NetworkConditions) {
         self.shared.state.lock().conditions = conditions;
     }
 
-    /// No message arrives from `from` at `to` until `clear_cuts`.
+    /// Drops all messages from `from` to `to` until `clear_cuts` is called.
     pub fn cut(&self, from: u64, to: u64) {
         self.shared.state.lock().cuts.insert((from, to));
     }

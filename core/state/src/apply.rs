@@ -45,7 +45,7 @@ pub struct Applied {
     pub claimed: Vec<ChunkRun>,
     /// Added (mod 2^128) to the digest of the state.
     pub digest: u128,
-    /// Reads and writes of rows.
+    /// The number of row reads and writes.
     pub operations: u32,
 }
 
@@ -65,7 +65,7 @@ pub enum Dropped {
 pub enum ApplyError {
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// It is never skipped.
+    /// The entry's kind is unknown to this build. Such an entry is never skipped.
     #[error("entry {index} is of a kind this build does not know")]
     UnknownEntry { index: u64 },
 }
@@ -83,7 +83,8 @@ pub fn apply(view: &dyn View, group: &GroupContext, entry: &Entry) -> Result<App
             Ok(applying.finish(ApplyResult::TryAgain(again)))
         }
         Err(Stop::Engine(error)) => Err(error.into()),
-        // `run` handles rejections by the rules itself. This one comes from its cleanup.
+        // `run` itself handles rejections by the rules. A rejection that reaches this point comes
+        // from its cleanup.
         Err(Stop::Refused(refusal)) => {
             applying.undo();
             Ok(applying.finish(ApplyResult::Refused(refusal)))

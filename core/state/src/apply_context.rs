@@ -21,7 +21,7 @@ use super::keys;
 use super::usage::Charges;
 use super::write_set::{WriteSet, damaged};
 
-/// In bytes.
+/// The maximum length of an object key, in bytes.
 const MAX_KEY: usize = 1024;
 
 /// Why a rule stopped.
@@ -99,15 +99,16 @@ pub(super) struct ApplyContext<'a> {
     pub claimed: Vec<ChunkRun>,
     pub charges: Charges,
     pub changes: NewChanges,
-    /// This entry may remove versions that a retention of mode GOVERNANCE protects.
+    /// Whether this entry is allowed to remove versions that are protected by a GOVERNANCE
+    /// retention.
     pub bypass_governance: bool,
     payload_len: u32,
     pub(super) payload_kept: bool,
     /// Versions that this entry has made so far.
     writes: u64,
-    /// Items that it has put on the free list so far.
+    /// The number of items that this entry has put on the free list so far.
     frees: u32,
-    /// Timers that it has set so far.
+    /// The number of timers that this entry has set so far.
     timers: u32,
     buckets: Vec<LoadedBucket>,
 }
@@ -343,8 +344,8 @@ impl<'a> ApplyContext<'a> {
         Ok(())
     }
 
-    /// A key's row, for a write. Fails if a transaction's intent is on it. A missing row reads as
-    /// one without a version.
+    /// Reads a key's row for a write. Fails if the row holds a transaction's intent. A missing row
+    /// is returned as a row without a version.
     pub fn current(&mut self, place: &WriteTarget) -> Result<row::Current, Stop> {
         let current = self.current_row(place)?;
         let holder = intent_of(place, &current)?;

@@ -21,9 +21,9 @@ use super::lock;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ApplyResult {
     Done(Done),
-    /// Nothing happened, and that is final.
+    /// The command had no effect, and the rejection is final.
     Refused(Refusal),
-    /// Nothing happened. The reason says what must come first.
+    /// The command had no effect. The reason says what must happen before a retry.
     TryAgain(TryAgain),
 }
 
@@ -45,7 +45,7 @@ pub enum Done {
     More(bool),
     /// The current state of a transaction's record.
     Txn(TxnState),
-    /// One for each write, in order. `None`: a delete that made no delete marker.
+    /// One result for each write, in order. `None` is a delete that created no delete marker.
     Transacted(Vec<Option<Written>>),
     /// The usage of an account.
     Usage(row::Usage),
@@ -68,13 +68,14 @@ pub enum TryAgain {
     StalePlacement,
     /// Planned with an older bucket state than the group has. Holds the group's epoch.
     StaleEpoch(u64),
-    /// Planned with a newer bucket state than the group has. Push it first.
+    /// The command was planned with a newer bucket state than the group has. Push that state to the
+    /// group first.
     FactsBehind(BucketId),
     /// The group's quota share is too small for the entry. A new quota allocation must come first.
     NeedsAllowance(AccountId, QuotaAmount),
     /// This transaction holds the key or bucket.
     Blocked(TxnRef),
-    /// The shard is not in this group (0), or is at the given other epoch.
+    /// The shard is not in this group (value 0), or has a different epoch (the value).
     Moved(u64),
     /// The session is unknown or the sequence closed. An earlier delivery may have been applied.
     SessionGone,
@@ -267,7 +268,8 @@ fn refusal_to_wire(refusal: &Refusal) -> wire::Refused {
         Refusal::NoSuchTenant => Why::NoSuchTenant(nothing),
         Refusal::NoLock => Why::NoLock(nothing),
         Refusal::LockNeedsVersions => Why::LockNeedsVersions(nothing),
-        // Decided before a command is proposed, so it is never the result of an entry.
+        // This rejection is decided before a command is proposed, so it is never the result of an
+        // entry.
         Refusal::Forbidden => Why::Unsupported(refusal.to_string()),
         Refusal::Unsupported(what) => Why::Unsupported(what.clone()),
     };

@@ -32,7 +32,7 @@ use super::entry::Body;
 use super::keys;
 use super::write_set::{damaged, decode};
 
-/// Rows are trimmed once this many exceed the limit.
+/// Rows are trimmed once the feed exceeds its limit by this many rows.
 const TRIMMED_TOGETHER: u64 = 64;
 /// An entry stops trimming at this many engine operations. The rest of its budget is for its
 /// session.
@@ -138,7 +138,8 @@ impl ApplyContext<'_> {
             before: seq_of(before),
             ..self.change(place, kind, written)
         };
-        // An origin proves that every member knows the field.
+        // Write `meta` only if the write has an origin, which proves that every member knows the
+        // `meta` field.
         if !place.origin.is_empty() {
             change.meta = written.meta.clone();
         }
@@ -231,7 +232,8 @@ impl ApplyContext<'_> {
             .ok_or_else(|| damaged(&key, "the change feed is enabled, but its row is missing"))?;
         let mut changes = std::mem::take(&mut self.changes.rows);
         if !feed.records_uncovered {
-            // Members that run an older build do not write the field, and all members must have the same rows.
+            // Clear `uncovered`: members that run an older build do not write this field, and all
+            // members must have the same rows.
             for change in &mut changes {
                 change.set_uncovered(Uncovered::Unspecified);
             }
@@ -259,7 +261,8 @@ impl ApplyContext<'_> {
         let operations = OPERATIONS_PER_ENTRY.saturating_sub(self.ledger.operations());
         // Each row takes two operations: one to find it and one to delete it.
         let most = above.min(u64::from(operations) / 2);
-        // Some rows of the entry before `whole_from` may remain.
+        // Start one entry before `whole_from`, because that entry may have been only partly
+        // trimmed.
         let mut oldest = keys::changes_from(feed.whole_from.saturating_sub(1), 0);
         oldest.to = keys::change(self.group.index, 0);
         for (key, row) in self.ledger.scan(&oldest, most as usize)? {
@@ -273,7 +276,7 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Returns 0 for no version.
+/// The version's sequence number, or 0 if there is no version.
 fn seq_of(version: Option<&row::Version>) -> u64 {
     version.map_or(0, |version| version.seq)
 }

@@ -1,8 +1,9 @@
 //! Claims: a stage's chunks become the content of a version or part, if a quorum of members holds them.
 //!
-//! Apply cannot veto a membership of openraft, which takes effect when it is appended. So the state has its own list of the
-//! members that keep chunks, and openraft's membership follows it (`members`). While one member replaces another, both
-//! memberships count.
+//! Apply cannot veto an openraft membership change, because the change takes effect as soon as it
+//! is appended. The state therefore has its own list of the members that store chunks, and
+//! openraft's membership follows that list (`members`). While one member replaces another, both the
+//! old and the new membership count.
 //!
 //! Always true:
 //! * Every chunk that a version, part or intent refers to is on a majority of the members, both
@@ -32,7 +33,7 @@ use super::keys;
 use super::members::nodes_with_role;
 use super::usage::Delta;
 
-/// In bytes.
+/// The maximum size of a chunk, in bytes.
 const MAX_CHUNK: u32 = 4 << 20;
 /// A claim lists its chunks as runs that have the same holders. This is the maximum number of runs.
 pub const MAX_COPY_RUNS: usize = 16;
@@ -42,10 +43,11 @@ pub const MAX_COPY_RUNS: usize = 16;
 pub struct ChunkMembers {
     /// The members before any change in progress.
     old: BTreeSet<u64>,
-    /// The members after it.
+    /// The members after any change in progress.
     new: BTreeSet<u64>,
     /// The nodes that should have every chunk, with the life of each. Includes learners, because
-    /// they will count, and a retiring member, because it stays if the change is canceled.
+    /// they will count toward a quorum later, and a retiring member, because it stays if the change
+    /// is canceled.
     all: Holders,
 }
 
@@ -60,7 +62,7 @@ impl ChunkMembers {
         }
     }
 
-    /// The members among these holders, if they fsynced their copies in their present life.
+    /// The holders that are members and fsynced their copies in their current life.
     fn holding(&self, holders: &Holders) -> BTreeSet<u64> {
         minikv_base::planted!("acknowledged-as-earlier-member" => return self.holding_in_any_life(holders));
         let in_this_life = |(node, life): &(&u64, &u64)| self.all.get(node) == Some(*life);
@@ -135,7 +137,8 @@ impl ApplyContext<'_> {
         Ok((id, stage))
     }
 
-    /// The chunks of a stage as content, if a quorum holds each of them. Lists the copies that members lack.
+    /// Turns the chunks of a stage into content, if a quorum holds each of them. Adds the copies
+    /// that members lack to the list of missing copies.
     pub fn claimed_content(
         &mut self,
         place: &WriteTarget,
@@ -204,7 +207,8 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// The transaction that held this stage was aborted: its owner may claim or abandon it again.
+    /// Releases a stage whose transaction was aborted. The stage's owner can then claim or abandon
+    /// it again.
     pub fn unhold_stage(
         &mut self,
         place: &WriteTarget,
@@ -257,7 +261,7 @@ impl ChunkMembers {
         }
     }
 
-    /// The planted bug: copies count that a member held before it left and came back.
+    /// The planted bug: counts the copies that a member held before it left and came back.
     fn holding_in_any_life(&self, holders: &Holders) -> BTreeSet<u64> {
         let nodes = holders.keys().copied();
         nodes.filter(|node| self.all.contains_key(node)).collect()

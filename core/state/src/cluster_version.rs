@@ -32,7 +32,7 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
-    /// The newest one that this build reads.
+    /// The newest version that this build can read.
     pub const NEWEST: ClusterVersion = ClusterVersion(7);
 }
 
@@ -73,7 +73,8 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
         Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,
         Body::KeepChanges(_) => CHANGES,
-        // No build has ever proposed them. The first one that does needs a new version.
+        // No build has ever proposed these entries. The first build that does must introduce a new
+        // cluster version.
         Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
             ClusterVersion(ClusterVersion::NEWEST.0 + 1)
         }
@@ -157,7 +158,7 @@ impl VersionRow {
         ClusterVersion(self.row.version).max(ClusterVersion::FIRST)
     }
 
-    /// Whether the store had this version, which must be 7 or later, when it was created.
+    /// Whether the store already had `version` when it was created. `version` must be 7 or later.
     pub fn was_created_with(&self, version: ClusterVersion) -> bool {
         ClusterVersion(self.row.initial) >= version
     }

@@ -5,7 +5,8 @@
 use minikv_base::types::Refusal;
 use minikv_proto::{entry as wire, row};
 
-/// `version`: the newest one, or the one that the command names.
+/// Checks the conditions against `version`, which is the newest version or the one that the command
+/// names.
 pub(super) fn check(
     conditions: Option<&wire::Conditions>,
     version: Option<&row::Version>,
@@ -44,8 +45,8 @@ pub(super) fn check(
     }
 }
 
-/// For a delete of the newest version. S3 returns 412 for a key behind a delete marker, and 404 for
-/// one that never existed.
+/// Checks the conditions for a delete of the newest version. S3 returns 412 for a key behind a
+/// delete marker, and 404 for a key that never existed.
 pub(super) fn check_delete(
     conditions: Option<&wire::Conditions>,
     version: Option<&row::Version>,

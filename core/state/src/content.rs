@@ -39,7 +39,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// A piece of this entry's payload.
+    /// Turns a piece of this entry's payload into content.
     pub fn keep_inline(&mut self, inline: &wire::Inline, size: u64) -> Result<row::Content, Stop> {
         let end = u64::from(inline.offset) + u64::from(inline.len);
         if inline.len == 0 || u64::from(inline.len) != size || end > u64::from(self.payload_len()) {
@@ -71,7 +71,7 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// One more version will refer to this content.
+    /// Records that one more version will refer to this content.
     pub fn share(&mut self, vshard: VShard, content: &mut row::Content) -> Result<(), Stop> {
         let Some(kind) = &content.kind else {
             return Ok(());
@@ -84,7 +84,7 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// A version that referred to this content is gone.
+    /// Drops the reference that a removed version had to this content.
     pub fn drop_content(
         &mut self,
         vshard: VShard,
@@ -111,7 +111,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// A part is gone. Inline or not, its bytes go to the free list: the reader of an object may be about to read them.
+    /// Frees the content of a removed part. Even inline bytes go to the free list, because a reader
+    /// of the object may be about to read them.
     pub fn free_part_content(&mut self, content: Option<row::Content>) -> Result<(), Stop> {
         match content.and_then(|content| content.kind) {
             Some(kind) => self.free(kind),
@@ -168,7 +169,8 @@ fn share_key(vshard: VShard, kind: &Kind) -> Result<Bytes, Stop> {
     })
 }
 
-/// For a value parsed from a row: if it is malformed, the row is damaged.
+/// Converts the result of parsing a value from a row. A malformed value means that the row is
+/// damaged.
 pub(super) fn of_row<T>(parsed: Result<T, Malformed>) -> Result<T, Stop> {
     parsed.map_err(|malformed| damaged(b"", malformed.0).into())
 }

@@ -1,8 +1,8 @@
 //! Copies a version within its shard. Both versions refer to the same data, and no data is moved.
 //!
-//! The command specifies the exact version that was read. Otherwise a concurrent write could cause
-//! a version to be copied whose conditions were never checked. (rclone sets a file's time by
-//! copying an object onto itself.)
+//! The command specifies the exact version that was read. Otherwise, after a concurrent write, it
+//! could copy a version whose conditions were never checked. (rclone sets a file's time by copying
+//! an object onto itself.)
 
 use minikv_base::ids::{BucketId, VShard};
 use minikv_base::types::Refusal;

@@ -20,7 +20,7 @@ use super::{identity, keys, lock};
 
 /// The tenant that exists from the start.
 const DEFAULT_TENANT: TenantId = TenantId(1);
-/// Nodes that a cluster may begin with. More can join later.
+/// The maximum number of nodes that a cluster can be founded with. More can join later.
 const MAX_FOUNDERS: usize = 7;
 /// The maximum size of settings or values, in bytes.
 const MAX_SETTINGS: usize = 256 << 10;
@@ -184,7 +184,7 @@ impl ApplyContext<'_> {
         self.write_bucket(bucket)
     }
 
-    /// A group has confirmed the bucket state of this epoch.
+    /// Records that a group has confirmed the bucket state of this epoch.
     pub fn facts_confirmed(&mut self, confirmed: &wire::FactsConfirmed) -> Result<Done, Stop> {
         let key = keys::push(BucketId(confirmed.bucket));
         let group = group_of(confirmed.group)?;
@@ -297,7 +297,7 @@ impl ApplyContext<'_> {
         Ok(Done::Nothing)
     }
 
-    /// Writes a node, known or new (id 0).
+    /// Writes the row of a known node, or of a new node if the ID is 0.
     pub fn put_node(&mut self, put: &wire::PutNode) -> Result<Done, Stop> {
         let mut node = put.node.clone().ok_or(Malformed("no node"))?;
         if node.id == 0 {
@@ -311,7 +311,7 @@ impl ApplyContext<'_> {
         Ok(Done::Number(node.id))
     }
 
-    /// Only a higher epoch replaces a row.
+    /// Writes a group's placement. An existing row is replaced only by one with a higher epoch.
     pub fn put_placement(&mut self, put: &wire::PutPlacement) -> Result<Done, Stop> {
         let placement = put.placement.as_ref().ok_or(Malformed("no placement"))?;
         let key = keys::placement(group_of(put.group)?);
@@ -325,7 +325,8 @@ impl ApplyContext<'_> {
         Ok(Done::Nothing)
     }
 
-    /// Only a higher epoch replaces a row.
+    /// Writes a shard's entry in the shard map. An existing row is replaced only by one with a
+    /// higher epoch.
     pub fn put_vshard_home(&mut self, put: &wire::PutVshardHome) -> Result<Done, Stop> {
         let home = put.home.as_ref().ok_or(Malformed("no home"))?;
         let key = keys::vshard_home(vshard_of(put.vshard)?);
@@ -363,7 +364,8 @@ impl ApplyContext<'_> {
             .put_row(keys::directory_bucket(&bucket.name), &bucket)?)
     }
 
-    /// Frees the name, or removes the intent.
+    /// Finishes the deletion of a bucket: frees its name if the transaction committed, and
+    /// otherwise removes the intent.
     pub fn finish_close_name(&mut self, id: BucketId, committed: bool) -> Result<(), Stop> {
         let mut bucket = self.directory_bucket(id)?;
         let key = keys::directory_bucket(&bucket.name);

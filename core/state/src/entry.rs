@@ -56,7 +56,8 @@ pub fn decode(bytes: &Bytes) -> Result<DecodedEntry, Malformed> {
 pub enum ForwardedEntryError {
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// It comes from a newer build. Proposing only the known part of it would stop every replica.
+    /// The entry comes from a newer build. Proposing only the known part of it would stop every
+    /// replica.
     #[error("not known here: the entry has a kind or a field that this build does not support")]
     NotKnown,
 }
@@ -84,7 +85,7 @@ pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<ForwardedEntry, Forwarded
         now_ms,
         ..Entry::default()
     };
-    // It is the first field.
+    // The time is the first field of the encoded entry.
     let (old, new) = (
         time(frame.entry.now_ms).encode_to_vec(),
         time(now_ms).encode_to_vec(),
@@ -105,7 +106,7 @@ pub fn with_time(bytes: &Bytes, now_ms: u64) -> Result<ForwardedEntry, Forwarded
     })
 }
 
-/// `None` if no condition is set.
+/// Encodes the conditions for an entry. `None` if no condition is set.
 pub fn conditions(conditions: &Conditions) -> Option<wire::Conditions> {
     let etags = |list: &Option<Vec<String>>| list.clone().map(|etags| wire::EtagList { etags });
     (conditions != &Conditions::default()).then(|| wire::Conditions {

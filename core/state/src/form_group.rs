@@ -11,7 +11,8 @@ use super::write_set::{damaged, decode};
 
 /// Added to sequence numbers after a loss, because the lost entries may have used some.
 pub(super) const SEQ_JUMP: u64 = 1 << 44;
-/// The same for the ids of buckets, tenants and nodes.
+/// Added to the bucket, tenant and node ID counters after a loss, because the lost entries may have
+/// used some IDs.
 pub(super) const COUNTER_JUMP: u64 = 1 << 20;
 
 impl ApplyContext<'_> {
@@ -54,7 +55,8 @@ impl ApplyContext<'_> {
         Ok(Done::Nothing)
     }
 
-    /// Indexes of lost entries will be committed again, and ids are made from them. A higher incarnation keeps those ids unique.
+    /// Raises the group's incarnation. The indexes of lost entries will be reused, and IDs are
+    /// derived from indexes, so a higher incarnation is needed to keep those IDs unique.
     pub fn raise_incarnation(&mut self, raise: &wire::RaiseIncarnation) -> Result<Done, Stop> {
         let key = keys::the_group();
         let mut group: row::Group = self

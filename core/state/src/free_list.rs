@@ -3,11 +3,13 @@
 //! ```text
 //!   free upload  --advance, a few parts per entry-->  free (one run or payload)  --release-->  dropped
 //! ```
-//! The leader releases what has been here for 15 minutes by its own clock, unless a running GET has pinned it.
+//! The leader releases an item once it has been on the list for 15 minutes by the leader's own
+//! clock, unless a running GET has pinned it.
 //!
 //! Always true:
 //! * No version, part or stage refers to what is on the list.
-//! * A whole upload is one item. Its rows and its bucket's usage follow in further entries, so that no entry does too much.
+//! * A whole upload is added as one item. Later entries update its rows and its bucket's usage, so
+//!   that no entry does too much work.
 
 use minikv_base::ids::{BucketId, VShard};
 use minikv_base::types::content::{self, ChunkRun};
@@ -62,7 +64,7 @@ impl ApplyContext<'_> {
             .put_new_row(keys::free_upload(index, ordinal), &item)?)
     }
 
-    /// Moves some parts of the list's first upload to items of their own.
+    /// Moves some parts of the first upload on the free list into separate free list items.
     pub fn advance_free(&mut self) -> Result<Done, Stop> {
         let Some((item_key, item)) = self.ledger.scan(&keys::free_uploads(), 1)?.pop() else {
             return Ok(Done::More(false));
@@ -72,7 +74,8 @@ impl ApplyContext<'_> {
         let name = of_row(content::upload_name(&item.upload))?;
         let upload_key = keys::upload(vshard, &name);
         let Some(mut upload) = self.ledger.row::<row::Upload>(&upload_key)? else {
-            // The whole upload was freed and moved while its unlisted parts were waiting.
+            // While this item for the unlisted parts was waiting, the whole upload was freed and
+            // all its parts were moved.
             self.ledger.delete(item_key)?;
             return Ok(Done::More(true));
         };
@@ -98,7 +101,8 @@ impl ApplyContext<'_> {
             }
             let part: row::Part = decode(&key, part)?;
             if !listed {
-                // Listed parts were charged to their version.
+                // Only unlisted parts are subtracted here. Listed parts were charged to their
+                // version.
                 self.charge(
                     BucketId(upload.bucket),
                     Delta {

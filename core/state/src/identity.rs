@@ -25,9 +25,9 @@ use super::apply_result::{Done, TryAgain};
 use super::cluster_version::ClusterVersion;
 use super::keys;
 
-/// The directory's table of opaque rows that holds them.
+/// The directory's table of opaque rows that holds users, access keys and policies.
 pub const TABLE: u8 = 3;
-/// The cluster version that introduced them.
+/// The cluster version that introduced users, access keys and policies.
 pub const VERSION: ClusterVersion = ClusterVersion(3);
 
 impl ApplyContext<'_> {

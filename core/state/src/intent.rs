@@ -8,9 +8,9 @@ use minikv_proto::row;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TxnRef {
     pub id: TxnId,
-    /// When its first attempt began. Retries keep it.
+    /// When the transaction's first attempt began. Retries keep this time.
     pub age_ms: u64,
-    /// All groups that hold a part of it.
+    /// All groups that hold a part of the transaction.
     pub participants: Vec<GroupId>,
 }
 

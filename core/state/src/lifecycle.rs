@@ -8,11 +8,12 @@
 //!   upload       aborted
 //! ```
 //! Always true:
-//! * An earlier write wins. Nothing happens if another version is the newest, tags changed, a noncurrent version became the
-//!   newest, or parts became an object.
-//! * Nothing happens either if the bucket state, which includes its rules, changed since this was
-//!   planned.
-//! * It is idempotent: a second entry finds another version or none.
+//! * A write that is applied first wins. Nothing happens if another version has become the newest,
+//!   the tags have changed, a noncurrent version has become the newest, or the upload's parts have
+//!   become an object.
+//! * Nothing happens either if the bucket state, which includes the lifecycle rules, has changed
+//!   since the entry was planned.
+//! * Expiry is idempotent: a second entry finds a different version or none.
 //!
 //! Elsewhere: what is due (`types::lifecycle`), the scan for it (`leader::lifecycle`).
 
@@ -28,7 +29,8 @@ use super::entry::crc64;
 use super::keys::{self, KeyRange};
 use super::write_set::decode;
 
-/// Rows read to count the newer versions. If too many of them are delete markers, the version stays.
+/// The maximum number of rows read to count the newer versions. If too many of these rows are
+/// delete markers, the version is kept.
 const MAX_NEWER_ROWS: usize = 600;
 
 impl ApplyContext<'_> {

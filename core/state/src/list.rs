@@ -23,7 +23,8 @@ use minikv_storage::engine::EngineError;
 
 use crate::intent::TxnRef;
 
-/// Rows that one page may read. Then it ends, and says where to continue.
+/// The maximum number of rows that one page reads. At the limit, the page ends and says where to
+/// continue.
 pub(super) const MAX_ROWS_PER_PAGE: u32 = 20_000;
 /// Keys that a source may skip before it reports its progress.
 pub(super) const MAX_KEYS_PASSED: u32 = 32;
@@ -52,7 +53,7 @@ impl From<EngineError> for Stopped {
 /// The items of one shard, in key order.
 pub(super) trait ListSource {
     type Item;
-    /// Adds the rows that it reads to `rows_read`.
+    /// Returns the next step, and adds the number of rows read to `rows_read`.
     fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Self::Item>, Stopped>;
     /// Seeks past all keys that start with `prefix`.
     fn skip_past(&mut self, prefix: &[u8]);
@@ -84,7 +85,7 @@ pub(super) enum ListLine<T> {
 
 pub(super) struct ListLines<T> {
     pub lines: Vec<ListLine<T>>,
-    /// There may be more.
+    /// Whether more lines may follow this page.
     pub truncated: bool,
     /// Set if the page ended early: everything up to this key was examined, though the last line
     /// may sort before it.

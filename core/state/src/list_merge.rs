@@ -3,8 +3,8 @@
 //! Each group lists its own shards. Together they must cover each of the 256 shards exactly once.
 //!
 //! Always true:
-//! * Nothing past the end of a group's page is listed, unless that was its last page: the group may
-//!   have items in between.
+//! * Nothing past the end of a group's page is listed, unless that was the group's last page. The
+//!   group's next page could hold items that sort earlier.
 //! * A prefix that several groups roll up is listed once.
 //! * A truncated page is followed by an item, except as described at `MAX_ROUNDS_WHEN_FULL`.
 
@@ -15,9 +15,9 @@ use minikv_base::types::{ListItem, ListPage, ListPoint};
 
 use super::list_versions::point_after;
 
-/// How many times the groups are queried for an item after a full page. Each of their pages reads a
-/// bounded number of rows, so a full page that precedes very many delete markers is reported as
-/// truncated without proof.
+/// How many times the groups are queried to check whether an item follows a full page. Each query
+/// reads a bounded number of rows, so if very many delete markers follow, the page is reported as
+/// truncated even though no further item was found.
 const MAX_ROUNDS_WHEN_FULL: u32 = 8;
 
 pub struct Merge {
@@ -30,7 +30,7 @@ pub struct Merge {
 
 struct GroupPages {
     items: VecDeque<ListItem>,
-    /// Where its next page begins. `None`: that was the last one.
+    /// Where the group's next page begins. `None` after its last page.
     resume: Option<ListPoint>,
 }
 
@@ -84,7 +84,8 @@ impl Merge {
                 .enumerate()
                 .filter(|(_, group)| waiting(group))
                 .filter_map(|(at, group)| Some((at, group.resume.clone()?)))
-                // A group whose next page begins after the next item has nothing before that.
+                // Do not query a group whose next page begins after the next item, because it has
+                // nothing that sorts before that item.
                 .filter(|(_, resume)| {
                     smallest
                         .as_ref()
@@ -112,7 +113,8 @@ impl Merge {
         }
     }
 
-    /// Several groups may roll up the prefix that was listed last.
+    /// Drops duplicates of the prefix that was listed last, because several groups may roll up the
+    /// same prefix.
     fn drop_listed_prefix(&mut self) {
         let Some(last) = self.items.last() else {
             return;

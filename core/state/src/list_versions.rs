@@ -87,12 +87,13 @@ struct Versions<'a> {
     /// The current key, and those of its newest versions that are not listed yet.
     key: Bytes,
     newest: std::vec::IntoIter<row::Version>,
-    /// Time to live of the latest one.
+    /// The TTL of the key's latest version.
     ttl_ms: u64,
     replaced_seq: Option<u64>,
     /// Versions of this key that were listed, here or on an earlier page.
     listed: u32,
-    /// Where the page begins within a key: only versions below this sequence.
+    /// Set if the page begins within a key. Only that key's versions below this sequence number are
+    /// listed.
     resume_within: Option<(Bytes, u64)>,
 }
 
@@ -123,8 +124,8 @@ impl<'a> Versions<'a> {
                     keys::olders(vshard, bucket, prefix).to,
                 )
             } else if let Some(id) = request.after_version.filter(|_| request.versions) {
-                // The key has no versions in other shards. An ID that was never assigned skips the
-                // key.
+                // Only the key's own shard has versions of it. If the version ID was never
+                // assigned, the whole key is skipped.
                 match (VShard::of(bucket, after) == vshard)
                     .then(|| id.open(vshard))
                     .flatten()
@@ -254,7 +255,7 @@ impl ListSource for Versions<'_> {
                     return self.item(version);
                 }
             } else if let Some(newest) = self.newest.next().filter(|newest| !newest.delete_marker) {
-                // The other versions of this key are older.
+                // Only the newest version is listed, so drop the older versions of this key.
                 self.newest = Vec::new().into_iter();
                 return self.item(newest);
             }

@@ -13,7 +13,8 @@
 //! * A version is protected from every entry whose time is before its date. A clock that goes
 //!   backward unlocks nothing.
 //! * A default retention counts from the latest time of any earlier version in this bucket and
-//!   group. So one that is applied while the clock is behind does not end early either.
+//!   group. A retention that is applied while the clock is behind therefore does not end early
+//!   either.
 //! * A bucket with object lock has versioning enabled permanently, so no write replaces a version
 //!   there.
 //!
@@ -128,7 +129,8 @@ fn protects(lock: Option<&row::Lock>, now_ms: u64, bypass_governance: bool) -> b
     !lifted && now_ms < lock.until_ms
 }
 
-/// Once the old retention has expired, any change is allowed.
+/// Whether the retention can be changed to `new`. Once the old retention has expired, any change is
+/// allowed.
 fn may_change_retention(
     old: &row::Lock,
     new: &wire::Retention,
@@ -140,7 +142,7 @@ fn may_change_retention(
         || (new.mode == old.mode && new.until_ms >= old.until_ms)
 }
 
-/// A lock from an entry: a mode and a date, or neither.
+/// Validates a lock from an entry: it must have both a mode and a date, or neither.
 pub(super) fn checked(lock: row::Lock) -> Result<row::Lock, Malformed> {
     let mode = LockMode::try_from(lock.mode).map_err(|_| Malformed("mode of a lock"))?;
     if (mode == LockMode::LockNone) != (lock.until_ms == 0) {
@@ -153,7 +155,8 @@ fn length_ms(default: &row::DefaultRetention) -> u64 {
     (u64::from(default.days) + u64::from(default.years) * DAYS_OF_A_YEAR) * DAY_MS
 }
 
-/// A default retention from an entry. `None`: the bucket has none from now on.
+/// Validates a default retention from an entry. `None` means that the bucket has no default from
+/// now on.
 pub(super) fn checked_default(
     default: row::DefaultRetention,
 ) -> Result<Option<row::DefaultRetention>, Malformed> {
@@ -171,7 +174,7 @@ pub(super) fn checked_default(
 
 // ---- between rows and `types` ----
 
-/// For an entry: one without a mode removes the retention.
+/// Encodes a retention for an entry. A value without a mode removes the retention.
 pub fn retention(retention: Option<types::Retention>) -> wire::Retention {
     retention.map_or_else(wire::Retention::default, |retention| wire::Retention {
         mode: retention.mode.to_row(),
@@ -179,7 +182,7 @@ pub fn retention(retention: Option<types::Retention>) -> wire::Retention {
     })
 }
 
-/// For a row or entry: one without a mode removes the default.
+/// Encodes a default retention for a row or entry. A value without a mode removes the default.
 pub fn default_retention(default: Option<types::DefaultRetention>) -> row::DefaultRetention {
     default.map_or_else(row::DefaultRetention::default, |default| {
         let (days, years) = match default.period {

@@ -7,7 +7,8 @@
 //! ```
 //! `cancel admit` undoes a learner or an admission, and the retiring member stays.
 //!
-//! Always true: a learner is admitted only when it has every chunk, and when a majority of the new members has each.
+//! Always true: a learner is admitted only when it has every chunk, and each chunk is on a majority
+//! of the new members.
 //!
 //! Elsewhere: proposing the steps and changing openraft's membership (`leader::membership`), how
 //! claims count members (`claim`).
@@ -88,9 +89,9 @@ impl ApplyContext<'_> {
         Ok(self.ledger.put_row(keys::members(), &members)?)
     }
 
-    /// Whether a majority of the new members has each claimed chunk, and the joining node has all
-    /// of them. That node has confirmed that it is complete, so it has every chunk that is not on
-    /// the list of missing copies.
+    /// Whether each claimed chunk is on a majority of the new members, and the joining node has all
+    /// chunks. The joining node has confirmed that it is complete, so it has every chunk that is
+    /// not on the list of missing copies.
     fn have_all_chunks(&mut self, after: &BTreeSet<u64>, coming: u64) -> Result<bool, Stop> {
         let majority = |of: usize| of * 2 > after.len();
         let mut complete = 0;
@@ -101,10 +102,12 @@ impl ApplyContext<'_> {
             return Ok(false);
         }
         if majority(complete) {
-            // These have every chunk, whatever the others lack. A member that is lost may lack any number.
+            // A majority has every chunk, so it does not matter what the others lack. A lost member
+            // can lack any number of chunks.
             return Ok(true);
         }
-        // Several members lack chunks, perhaps different ones. A list too long for one entry must get shorter first.
+        // Several members lack chunks, perhaps different ones. If the list is too long for one
+        // entry to read, it must shrink first.
         let items = self
             .ledger
             .scan(&keys::all_missing_copies(), MAX_MISSING_READ + 1)?;
@@ -121,8 +124,9 @@ impl ApplyContext<'_> {
         Ok(true)
     }
 
-    /// A leader's view of openraft's membership counts only in the term of that view (0: in any). Proposals may be late, and
-    /// another leader may have changed the membership since.
+    /// Checks that the entry is applied in the term in which the leader saw openraft's membership
+    /// (`seen_in`; 0 accepts any term). A proposal can arrive late, after another leader has
+    /// changed the membership.
     fn check_term(&self, seen_in: u64) -> Result<(), Stop> {
         let term = minikv_base::planted!("change-over-in-any-term", 0, seen_in);
         match term == 0 || term == self.group.term {
@@ -151,7 +155,8 @@ impl ApplyContext<'_> {
         Ok(self.ledger.put_row(keys::members(), &members)?)
     }
 
-    /// Undoes a learner or an admission. The member that it was to replace stays.
+    /// Undoes the addition or admission of a learner. The member that the learner was to replace
+    /// stays.
     pub fn cancel_admit(&mut self, cancel: &wire::CancelAdmit) -> Result<(), Stop> {
         self.check_term(cancel.term)?;
         let mut members = self.members()?;

@@ -19,7 +19,8 @@ use super::claim::MAX_COPY_RUNS;
 use super::keys;
 
 impl ApplyContext<'_> {
-    /// No row refers to the chunks of this stage any more, so no member needs a copy.
+    /// Removes a stage's items from the list. No row refers to its chunks any more, so no member
+    /// needs a copy.
     pub fn forget_missing_copies(&mut self, stage: StageId) -> Result<(), Stop> {
         for (key, _) in self
             .ledger

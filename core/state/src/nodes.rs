@@ -9,8 +9,8 @@
 //! * An ID belongs permanently to the disk that joined with it. Another disk is rejected, even
 //!   after the first one is gone.
 //! * Every change to a row raises its revision, and applies only if its author saw the current one.
-//! * A node that replaces a removed one takes its seat: the same groups are placed on it, and no
-//!   others move.
+//! * A node that replaces a removed one takes the removed node's seat: it gets the same groups, and
+//!   no other groups move.
 //! * A node with groups placed on it can become `gone` only by force.
 //!
 //! Failure this prevents: a node with an empty disk reuses its old ID, and counts as a holder of
@@ -116,7 +116,8 @@ impl ApplyContext<'_> {
         Ok(known.map(|node| node.id))
     }
 
-    /// The seat of a removed node, unless another node has taken it since. 0: the new node's own.
+    /// The seat of the removed node `replaced`, unless another node has taken it since. 0 means
+    /// that the new node gets a seat of its own.
     fn free_seat(&mut self, replaced: u64) -> Result<u64, Stop> {
         if replaced == 0 {
             return Ok(0);

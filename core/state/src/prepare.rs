@@ -8,9 +8,10 @@
 //! Always true:
 //! * A key with an intent does not change until its transaction is decided.
 //! * A prepared part is finished exactly once. Finishing one that does not exist changes nothing.
-//! * A `prepare` carries a session, so a duplicate that arrives after the end changes nothing.
-//!   Otherwise it would write its intent again while the coordinator's record still says committed,
-//!   and the next request to find it would write an old version over a newer one.
+//! * A `prepare` carries a session, so a duplicate that arrives after the transaction has finished
+//!   changes nothing. Otherwise the duplicate would write its intent again while the coordinator's
+//!   record still says committed. The next request to find that intent would then write an old
+//!   version over a newer one.
 
 use std::collections::BTreeSet;
 
@@ -257,10 +258,11 @@ impl ApplyContext<'_> {
 
     // ---- DeleteBucket ----
 
-    /// The bucket must be empty in this group. From now on nothing is written to it until the decision.
+    /// Prepares the deletion of a bucket, which must be empty in this group. Nothing can then be
+    /// written to the bucket until the transaction is decided.
     ///
-    /// Open uploads need not end here: after the decision their parts and Complete find no bucket,
-    /// and the leader expires them.
+    /// Open uploads need not end here. After the decision, their part uploads and Complete requests
+    /// find no bucket, and the leader expires them.
     fn prepare_close(
         &mut self,
         id: BucketId,

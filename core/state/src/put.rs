@@ -10,7 +10,7 @@ use super::ttl::check_ttl;
 
 /// The maximum metadata size of a version or upload, in bytes.
 pub(super) const MAX_META: usize = 16 << 10;
-/// In bytes: ten of the longest tags that S3 allows.
+/// The maximum size of a tag set, in bytes. It fits ten of the longest tags that S3 allows.
 pub(super) const MAX_TAGS: usize = 16 << 10;
 /// The maximum size of an object or reservation: 64 TiB. Sums of many still fit into 64 bits.
 pub(super) const MAX_SIZE: u64 = 1 << 46;

@@ -5,7 +5,7 @@
 //! * no ID that lost entries may have assigned is reused: the incarnation, sequence numbers and IDs
 //!   increase;
 //! * in group 0, a single entry removes the lost nodes, sets the placements, and raises the cluster
-//!   version to the one that it needs, so a crash cannot separate them.
+//!   version to the one that this entry needs, so a crash cannot separate these changes.
 //!
 //! Elsewhere: when and by which node it is written (`node::cluster::recover`).
 
@@ -92,7 +92,8 @@ impl ApplyContext<'_> {
         Ok(self.ledger.put_row(key, &placement)?)
     }
 
-    /// The surviving nodes can read this entry, so they support its version.
+    /// Raises the cluster version to the one that this entry needs. The surviving nodes can read
+    /// the entry, so they support that version.
     fn raise_version(&mut self, give_up: &wire::GiveUpNodes) -> Result<(), Stop> {
         let key = keys::opaque(cluster_version::TABLE, cluster_version::KEY);
         let known: row::Opaque = self.ledger.row(&key)?.unwrap_or_default();

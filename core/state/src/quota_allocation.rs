@@ -9,21 +9,21 @@ use minikv_base::ids::GroupId;
 use minikv_base::types::{Limit, QuotaAmount};
 use minikv_proto::row;
 
-/// A group's usage report while it is closed, which means that it draws nothing until its share
-/// arrives.
+/// A group's usage report while its account is closed. A closed account draws no quota until its
+/// share arrives.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct ClosedGroupUsage {
     pub group: GroupId,
     pub used: QuotaAmount,
-    /// The part of `used` that was added after closing: delete markers that hide objects. Its
-    /// account is already charged for them.
+    /// The part of `used` that was added after the account was closed: delete markers that hide
+    /// objects. The group's account is already charged for them.
     pub taken: QuotaAmount,
 }
 
 impl ClosedGroupUsage {
     pub fn new(group: GroupId, account: &row::Account, used: QuotaAmount) -> ClosedGroupUsage {
-        // Markers deleted since then are no longer in use, but stay charged until the next
-        // allocation.
+        // Delete markers that have since been removed are no longer in `used`, but stay charged
+        // until the next allocation.
         let taken = QuotaAmount {
             bytes: account.bytes.min(0).unsigned_abs().min(used.bytes),
             objects: account.objects.min(0).unsigned_abs().min(used.objects),

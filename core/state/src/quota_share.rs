@@ -32,8 +32,8 @@ use super::keys;
 use super::usage::Delta;
 
 impl ApplyContext<'_> {
-    /// Stops drawing on the account until its share arrives, and returns the current usage.
-    /// `StaleEpoch`: the group is in a later epoch, or already has its share of this one.
+    /// Stops drawing on the account until its share arrives, and returns the current usage. Fails
+    /// with `StaleEpoch` if the group is in a later epoch, or already has its share for this epoch.
     pub fn set_limited(&mut self, set: &wire::SetLimited) -> Result<Done, Stop> {
         self.with_account(set.account.as_ref(), |account, usage| {
             if set.epoch < account.epoch || (set.epoch == account.epoch && account.open) {
@@ -49,7 +49,8 @@ impl ApplyContext<'_> {
         })
     }
 
-    /// In group 0: records the quota and the shares. `StaleEpoch`: another allocation came first.
+    /// Records the quota and the shares in group 0. Fails with `StaleEpoch` if another allocation
+    /// came first.
     pub fn deal(&mut self, deal: &wire::Deal) -> Result<Done, Stop> {
         let account = AccountId::of_wire(deal.account.as_ref())?;
         match account {
@@ -75,7 +76,7 @@ impl ApplyContext<'_> {
         Ok(Done::Nothing)
     }
 
-    /// Gives this group its share. Late and repeated ones change nothing.
+    /// Gives this group its quota share. A late or repeated credit changes nothing.
     pub fn credit(&mut self, credit: &wire::Credit) -> Result<Done, Stop> {
         let (bytes, objects) = (i64::try_from(credit.bytes), i64::try_from(credit.objects));
         let (Ok(bytes), Ok(objects)) = (bytes, objects) else {

@@ -40,7 +40,7 @@ impl Default for Replicas {
 }
 
 impl Replicas {
-    /// With fewer replicas, no node failure is tolerated.
+    /// The minimum replica count. With fewer replicas, no node failure is tolerated.
     pub const LEAST: usize = 3;
 
     pub fn read(view: &dyn View) -> Result<Replicas, EngineError> {

@@ -23,20 +23,21 @@ use crate::write_set::{damaged, decode};
 
 /// Sequences that a session may have open at a time. A gateway that has used them all waits.
 pub const WINDOW: u64 = 4096;
-/// Results that one command may delete. It adds one, so the number of results does not grow.
+/// The maximum number of results that one command deletes. A command adds only one, so the number
+/// of results does not grow.
 const MAX_DELETED_PER_COMMAND: u64 = 32;
 /// Sessions that one entry may end.
 const MAX_ENDED: usize = 20;
-/// Results that such an entry may delete.
+/// The maximum number of results that an entry deletes when it ends sessions.
 const MAX_RESULTS: usize = 300;
 
 /// Whether a command may be applied.
 pub(super) enum CommandAdmission {
-    /// It was applied before, with this result.
+    /// The command was applied before, with this result.
     AppliedBefore(ApplyResult),
-    /// Not now.
+    /// The command cannot be applied now.
     TryAgain(TryAgain),
-    /// Yes. Pass its result to `keep_result`.
+    /// The command is new and can be applied. Pass its result to `keep_result`.
     New(row::Session),
 }
 
@@ -92,7 +93,7 @@ impl ApplyContext<'_> {
             .put_row(keys::session(command.session), &session)?)
     }
 
-    /// The session's id is the index of this entry.
+    /// Opens a session. Its ID is the index of this entry.
     pub fn open_session(&mut self, open: &wire::OpenSession) -> Result<Done, Stop> {
         let session = row::Session {
             opened_ms: self.now_ms,
@@ -106,7 +107,7 @@ impl ApplyContext<'_> {
         Ok(Done::Session(self.group.index))
     }
 
-    /// Sessions end at once. Deleting their results may take further entries.
+    /// Ends the sessions immediately. Deleting their results may take further entries.
     pub fn end_sessions(&mut self, end: &wire::EndSessions) -> Result<Done, Stop> {
         if end.sessions.len() > MAX_ENDED {
             return Err(unsupported("more than 20 sessions in one entry"));

@@ -19,7 +19,7 @@ use super::{conditions, keys};
 
 /// Stages that one entry may abandon.
 const MAX_ABANDONED: usize = 100;
-/// In bytes.
+/// The maximum size of a stage's principal, in bytes.
 const MAX_PRINCIPAL: usize = 1024;
 
 impl ApplyContext<'_> {
@@ -29,7 +29,8 @@ impl ApplyContext<'_> {
             return Err(unsupported("a stage of this size"));
         }
         if open.upload.is_empty() {
-            // Only an early check: the claim decides. An intent on the key now may be gone by then.
+            // This is only an early check; the claim makes the final one. Skip it if the key has an
+            // intent, which may be gone by the time of the claim.
             let current = self.current_row(&place)?;
             if current.intent.is_none() {
                 conditions::check(open.conditions.as_ref(), current.version.as_ref())?;

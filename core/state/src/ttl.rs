@@ -32,7 +32,7 @@ use super::entry::Body;
 use super::write_set::damaged;
 use super::{conditions, keys};
 
-/// 100 years.
+/// The maximum TTL: 100 years.
 const MAX_TTL_MS: u64 = 100 * 365 * 86_400_000;
 /// Maximum number of timers in one entry.
 pub const MAX_TIMED_OUT: usize = 64;
@@ -134,7 +134,8 @@ impl ApplyContext<'_> {
         Ok(answer)
     }
 
-    /// Returns whether any keys remain that could not be removed yet.
+    /// Deletes the keys whose timers have expired. Returns whether any keys remain that could not
+    /// be removed yet.
     pub fn time_out(&mut self, out: &wire::TimeOut) -> Result<Done, Stop> {
         if out.timers.len() > MAX_TIMED_OUT {
             return Err(unsupported("more than 64 timers in one entry"));
@@ -153,7 +154,8 @@ impl ApplyContext<'_> {
         Ok(Done::More(more))
     }
 
-    /// Returns false if an undecided transaction holds the key.
+    /// Deletes the key of an expired timer. Returns false if an undecided transaction holds the
+    /// key.
     fn time_out_key(&mut self, name: row::TimerName, timer: &row::Timer) -> Result<bool, Stop> {
         let place = self.place_of(timer)?;
         let current = self.current_row(&place)?;
@@ -169,8 +171,8 @@ impl ApplyContext<'_> {
         Ok(true)
     }
 
-    /// Uses the group's own bucket state. It is current, because a bucket change is acknowledged
-    /// only once all groups have it.
+    /// The write target for a timer's key, built from the group's own bucket state. That state is
+    /// current, because a bucket change is acknowledged only once all groups have it.
     fn place_of(&mut self, timer: &row::Timer) -> Result<WriteTarget, Stop> {
         let bucket = BucketId(timer.bucket);
         let key: Bytes = timer.key.clone();
@@ -185,7 +187,7 @@ impl ApplyContext<'_> {
             bucket,
             key,
             versioning,
-            // Only new objects are locked.
+            // No lock settings are needed, because only new objects get a lock.
             lock: None,
             origin: Bytes::new(),
         })

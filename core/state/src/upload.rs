@@ -266,7 +266,7 @@ fn completed_before(place: &WriteTarget, completed: &row::Completed) -> Complete
     }
 }
 
-/// The ranges must be ascending and contain only valid part numbers.
+/// Counts the parts in these ranges, which must be ascending and contain only valid part numbers.
 fn count_parts(ranges: &[row::PartRange]) -> Result<u32, Malformed> {
     let mut next = 1;
     let mut count = 0;

@@ -32,7 +32,7 @@ pub(super) struct Delta {
 }
 
 impl Delta {
-    /// A version is added (`sign` 1) or removed (-1).
+    /// The usage change when a version is added (`sign` 1) or removed (-1).
     pub fn version(version: &row::Version, sign: i64) -> Delta {
         let one = |yes: bool| if yes { sign } else { 0 };
         Delta {
@@ -43,7 +43,7 @@ impl Delta {
         }
     }
 
-    /// A new delete marker hides an object.
+    /// The usage change when `new` is a delete marker that hides an object.
     pub fn hiding(before: Option<&row::Version>, new: &row::Version) -> Delta {
         let hides = new.delete_marker && before.is_some_and(|before| !before.delete_marker);
         Delta {
@@ -52,7 +52,7 @@ impl Delta {
         }
     }
 
-    /// A key's newest version changed from `before` to `after`.
+    /// The usage change when a key's newest version changes from `before` to `after`.
     pub fn newest(before: Option<&row::Version>, after: Option<&row::Version>) -> Delta {
         let counts =
             |version: Option<&row::Version>| i64::from(version.is_some_and(|v| !v.delete_marker));
@@ -105,8 +105,8 @@ impl std::ops::Add for Delta {
 pub(super) struct Charges {
     buckets: Vec<(BucketId, Delta)>,
     tenants: Vec<(TenantId, Delta)>,
-    /// The capacity was reserved when the transaction was prepared, so its commit cannot be
-    /// rejected.
+    /// Set when the capacity was already reserved by the transaction's prepare. The commit then
+    /// cannot be rejected.
     pub must_fit: bool,
 }
 
@@ -253,7 +253,7 @@ pub(super) mod recount {
         }
         for (bucket, version) in intents {
             let usage = usage.entry(bucket).or_default();
-            // Chunks are held by their stage.
+            // Skip chunked content, because its stage already holds the reservation.
             let chunks = matches!(
                 version.content.as_ref().and_then(|c| c.kind.as_ref()),
                 Some(row::content::Kind::Chunks(_))

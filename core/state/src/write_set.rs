@@ -139,7 +139,7 @@ impl<'a> WriteSet<'a> {
                 let Some((key, row)) = touched.next() else {
                     break;
                 };
-                // The stored row of the same key is from before this entry.
+                // Skip the stored row with the same key: it predates this entry's change.
                 if stored
                     .peek()
                     .is_some_and(|row| row.as_ref().is_ok_and(|(stored, _)| stored == key))
@@ -184,7 +184,7 @@ impl<'a> WriteSet<'a> {
     }
 }
 
-/// A row that cannot be decoded is damaged, never "absent".
+/// Decodes a row. A row that cannot be decoded is damaged, never "absent".
 pub(super) fn decode<M: Message + Default>(key: &[u8], row: Bytes) -> Result<M, EngineError> {
     M::decode(row).map_err(|error| damaged(key, &error.to_string()))
 }

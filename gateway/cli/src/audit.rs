@@ -175,7 +175,8 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
                 ..which.search()
             };
             let mut shown = HashSet::new();
-            // Follows the server's clock once it is known, because the local clock may be ahead.
+            // `seen_until` follows the server's clock once that is known, because the local clock
+            // may be ahead.
             let mut seen_until = now_ms().saturating_sub(MAX_SKEW_MS);
             loop {
                 let found = find(&target, &search).await?;

@@ -14,7 +14,7 @@ use super::exit::{Exit, Failure};
 pub struct Resolved {
     pub bucket: String,
     pub key: String,
-    /// The command line named no bucket.
+    /// Whether the name on the command line had no bucket.
     pub is_bare: bool,
 }
 
@@ -41,7 +41,8 @@ fn call(method: Method) -> ClientCall {
     ClientCall::new(method).service("minikv").path(PATH)
 }
 
-/// `None` for an older server that has only the `kv` bucket.
+/// Requests the caller's default bucket. Returns `None` for an older server that has only the `kv`
+/// bucket.
 async fn find(client: &CliClient) -> Result<Option<DefaultBucket>, Failure> {
     match client.send_json(call(Method::GET)).await {
         Err(failure) if failure.exit == Exit::NotFound => Ok(None),

@@ -73,7 +73,7 @@ impl DevNode {
 
     /// This node in `--peers` syntax. `None` if it is not a member yet.
     fn as_peer(&self) -> Option<String> {
-        // A node whose identity is unreadable reports that itself when it starts.
+        // Ignore an unreadable identity here, because the node reports the error when it starts.
         let stored = stored_node(&RealDisk, &self.dir).ok()??;
         Some(format!("{}={}", stored.node, self.address(2)))
     }

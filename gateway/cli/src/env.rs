@@ -56,7 +56,7 @@ pub fn variables(target: &ServerConnection) -> Result<Vec<(&'static str, String)
         ("AWS_ACCESS_KEY_ID", keys.access_key.clone()),
         ("AWS_SECRET_ACCESS_KEY", keys.secret_key.expose().to_owned()),
         ("AWS_REGION", target.region.clone()),
-        // Version 1 of the aws CLI and boto3 know only this one.
+        // Version 1 of the aws CLI and boto3 read the region only from this variable.
         ("AWS_DEFAULT_REGION", target.region.clone()),
     ];
     if let Some(token) = &keys.session_token {

@@ -66,7 +66,7 @@ impl Failure {
         Failure::new(exit, format!("{}: {cause}", what.into()))
     }
 
-    /// For standard error.
+    /// Formats the failure as text for standard error.
     pub fn text(&self) -> String {
         let mut text = format!("error: {}\n", self.what);
         if let Some(fix) = &self.fix {
@@ -79,7 +79,7 @@ impl Failure {
         text
     }
 
-    /// For standard error under `--json`.
+    /// Formats the failure for standard error under `--json`.
     pub fn json(&self) -> serde_json::Value {
         serde_json::json!({
             "error": { "exit": self.exit as u8, "message": self.what, "fix": self.fix, "code": self.code }
@@ -93,7 +93,7 @@ impl From<minikv_model::config::ConfigError> for Failure {
     }
 }
 
-/// An error and its causes in one line, without those that its message already contains.
+/// Formats an error and its causes on one line, omitting causes that the message already contains.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -65,7 +65,8 @@ pub async fn run(args: ExplainArgs, output: Output) -> Result<(), Failure> {
         };
         records.extend(found.records);
         match found.next {
-            // The records of one request are stored together.
+            // Stop at the first page with a match, because the records of one request are stored
+            // together.
             Some(next) if records.is_empty() => search.after = Some(next),
             _ => break,
         }

@@ -128,7 +128,7 @@ pub(super) async fn into_file(
         Ok(size)
     });
     if done.is_err() {
-        // The failure itself is reported to the user.
+        // Best-effort cleanup. The original failure is the one to report.
         let _ = std::fs::remove_file(&beside);
     }
     done
@@ -162,8 +162,8 @@ async fn copy(
     }
     out.flush()
         .map_err(|cause| Failure::io(format!("cannot write to {to}"), &cause))?;
-    // A range response carries the checksum of the whole object, and a multipart upload may have a
-    // composite checksum.
+    // Skip the check for a range response, which carries the checksum of the whole object, and for
+    // the composite checksum of a multipart upload.
     if let (Some(expected), None) = (text("x-amz-checksum-crc64nvme"), text("content-range")) {
         let got = base64::engine::general_purpose::STANDARD.encode(digest.finalize().to_be_bytes());
         if text("x-amz-checksum-type") != Some("COMPOSITE") && got != expected {

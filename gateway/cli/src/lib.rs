@@ -281,7 +281,7 @@ fn on_client_runtime(work: impl Future<Output = Result<(), Failure>>) -> Result<
         .enable_all()
         .build()
         .map_err(|cause| Failure::io("cannot start", &cause))?;
-    // Behind `dyn`, so that the runtime's loop is not compiled again for each command.
+    // Box the future as `dyn`, so that the runtime's loop is not compiled again for each command.
     runtime.block_on(futures::FutureExt::boxed_local(work))
 }
 

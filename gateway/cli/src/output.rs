@@ -71,7 +71,8 @@ pub fn visible(text: &str) -> String {
     shown
 }
 
-/// Ends the command quietly if the reader has closed the pipe (`| head`).
+/// Prints to standard output. Ends the command quietly if the reader has closed the pipe
+/// (`| head`).
 pub fn print(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     let newline = if text.is_empty() || text.ends_with('\n') {

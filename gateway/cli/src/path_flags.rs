@@ -9,7 +9,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Arg, Command};
 use minikv_model::config::{Environment, home};
 
-/// Applies to the command and all its subcommands.
+/// Enables `~` expansion for the command and all its subcommands.
 pub fn expanding_home(command: Command) -> Command {
     command.mut_args(expanding).mut_subcommands(expanding_home)
 }

@@ -232,7 +232,7 @@ impl Put<'_> {
                 }
             },
         );
-        // Parts of a stream are held in memory, so only two at a time.
+        // Parts of a stream are held in memory, so upload only two at a time.
         let etag = self.in_parts(rest, 2).await?;
         Ok((total.load(std::sync::atomic::Ordering::Relaxed), etag))
     }

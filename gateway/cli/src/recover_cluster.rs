@@ -1,8 +1,8 @@
 //! `minikv cluster recover`: continues with the surviving nodes after the permanent loss of a
 //! majority.
 //!
-//! Always true: only a loss that the operator has seen is accepted. The server rejects the request
-//! if the cluster has changed since then.
+//! Always true: recovery accepts only the loss that was shown to the operator. The server rejects
+//! the request if the cluster has changed since then.
 
 use std::io::{IsTerminal, Write};
 

@@ -19,7 +19,8 @@ use super::error::WireError;
 use super::lock;
 use super::route;
 
-/// `front` has verified and removed the signature.
+/// An authentication provider without keys, because `front` has already verified and removed the
+/// signature.
 pub struct NoKeys;
 
 #[async_trait::async_trait]
@@ -51,12 +52,12 @@ impl Routes {
             S3Path::Object { bucket, key } => (bucket, Some(&**key)),
         };
         let bucket = BucketRef::named(&**bucket);
-        // Its keys are in the body, so they cannot be checked yet.
+        // The keys of DeleteObjects are in the body, so they cannot be checked yet.
         if call.operation() == "DeleteObjects" {
             return Ok(());
         }
-        // Use a separate caller, so that buckets found here are not recorded as the call's
-        // (`auth::logged`).
+        // Use a separate `Caller`, so that buckets looked up here are not recorded as the call's
+        // buckets (`auth::logged`).
         let caller = call.caller.again();
         Ok(ops::check(&self.ctx, &caller, call.action()?, &bucket, key).await?)
     }

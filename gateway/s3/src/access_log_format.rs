@@ -5,8 +5,8 @@
 //!     200 - 2662 2662 7 5 "-" "curl/8.5.0" - HOST-ID SigV4 CIPHER AuthHeader localhost:9000 TLSv1.3 - - -
 //! ```
 //! Always true:
-//! * the result is one line with each field exactly once: quotes, backslashes, control characters
-//!   and (except in `User-Agent`) spaces from a client are percent-encoded;
+//! * the result is one line with each field exactly once. To ensure this, quotes, backslashes and
+//!   control characters from a client are percent-encoded, as are spaces except in `User-Agent`;
 //! * it contains no signature, session token or customer key (`object::redact`).
 
 use std::fmt::{Display, Write};
@@ -22,7 +22,7 @@ use minikv_model::object::redact::redact;
 
 use super::route_table::find_route;
 
-/// Longer client text is truncated. A path and its query can be up to 64 KiB.
+/// The length at which client-supplied text is truncated. A path and its query can be up to 64 KiB.
 const MAX_TEXT: usize = 4 << 10;
 
 /// A connection's TLS parameters, named as in AWS's logs.

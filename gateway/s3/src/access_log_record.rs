@@ -29,8 +29,8 @@ fn is_copy(api: &str) -> bool {
     matches!(api, "CopyObject" | "UploadPartCopy")
 }
 
-/// Returns `None` if no log needs this request. For a request that was rejected before its bucket
-/// lookup, that is decided later.
+/// Summarizes the response, or returns `None` if no access log needs this request. If the request
+/// was rejected before its bucket lookup, whether to log it is decided later.
 pub(super) fn answered<B>(
     who: Option<&AuditedCaller>,
     api: &str,

@@ -49,13 +49,14 @@ impl From<TooManyGrants> for WireError {
     }
 }
 
-/// Names that are not in S3's list are rejected earlier (`header_rules`).
+/// Whether `canned` is empty or one of S3's canned ACL names. `header_rules` rejects other names up
+/// front.
 pub fn is_known(canned: &[u8]) -> bool {
     let name = std::str::from_utf8(canned).unwrap_or("?").trim();
     name.is_empty() || Canned::by_name(name).is_some()
 }
 
-/// Uses the error code that makes clients retry without the ACL.
+/// The error for an unsupported ACL. Its code makes clients retry without the ACL.
 pub fn unknown(what: &str) -> WireError {
     let message = format!("minikv does not support this ACL here: {what}");
     WireError::bad("AccessControlListNotSupported", message)

@@ -64,7 +64,7 @@ impl AuditedCaller {
         handled.named = self.named.clone().map(Box::new);
     }
 
-    /// For a form upload, whose fields identify the object.
+    /// Sets the bucket and key of a form upload, whose fields identify the object.
     pub(super) fn of_form(&mut self, bucket: &str, key: &str) {
         self.named = Some((bucket.to_owned(), key.to_owned()));
     }
@@ -150,7 +150,8 @@ impl RequestSummary {
         }
     }
 
-    /// For a request whose path is not in S3 form. `uri` gives the bucket and key in S3 form.
+    /// Replaces the URI of a request whose path is not in S3 form. `uri` gives the bucket and key
+    /// in S3 form.
     pub fn as_of_s3(self, uri: Uri) -> RequestSummary {
         RequestSummary { uri, ..self }
     }

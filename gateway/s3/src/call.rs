@@ -31,7 +31,8 @@ pub struct S3Call {
     pub caller: Caller,
     /// `http` or `https`, for URLs in responses.
     pub scheme: &'static str,
-    /// For CompleteMultipartUpload: the bucket is in the host name, so the path is the key.
+    /// Whether the bucket is in the host name, in which case the path is the key. Needed for
+    /// CompleteMultipartUpload.
     pub bucket_in_host: bool,
     /// The XML body, for elements that s3s's types do not have.
     pub document: Bytes,
@@ -84,7 +85,8 @@ impl S3Call {
         payload.unwrap_or_else(|| Payload::from_pieces([]))
     }
 
-    /// Sets the error to respond with. The returned error only ends the operation.
+    /// Sets the error to respond with. The returned `S3Error` is only a placeholder that ends the
+    /// operation.
     pub fn fail(&self, error: impl Into<WireError>) -> S3Error {
         self.outcome.lock().error = Some(error.into());
         s3_error!(InternalError)
@@ -101,7 +103,7 @@ impl S3Call {
         self.outcome.lock().is_xml = true;
     }
 
-    /// For the audit trail.
+    /// Records the per-key results of DeleteObjects for the audit trail.
     pub fn has_deleted(&self, deleted: Vec<Deletion>) {
         self.outcome.lock().deleted = deleted;
     }

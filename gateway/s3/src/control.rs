@@ -31,7 +31,8 @@ use super::xml::{Document, element};
 
 const VERSION: &str = "/v20180820/";
 
-/// S3 requests never have this header, so a bucket may have the same name as the version prefix.
+/// Whether this is an S3 Control request. S3 requests never have `x-amz-account-id`, so a bucket
+/// named like the API version prefix causes no conflict.
 pub fn is_control(parts: &Parts) -> bool {
     parts.uri.path().starts_with(VERSION) && parts.headers.contains_key("x-amz-account-id")
 }
@@ -188,7 +189,8 @@ fn listed(tags: &Tags) -> String {
     xml
 }
 
-/// SDKs expect the code and message one level deeper than in S3 errors.
+/// Formats an S3 Control error. SDKs expect the code and message one level deeper than in S3
+/// errors.
 pub(super) fn refused(error: &WireError, id: RequestId) -> String {
     let mut xml = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<ErrorResponse><Error>".to_owned();
     element(&mut xml, "Code", error.code);

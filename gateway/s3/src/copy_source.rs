@@ -1,7 +1,8 @@
 //! `x-amz-copy-source`: `bucket/key`, percent-encoded, with an optional leading slash and an
 //! optional `?versionId=…`.
 //!
-//! s3s parses it, too, but accepts neither every bucket name nor non-ASCII keys. It gets a placeholder.
+//! s3s also parses this header, but it rejects some bucket names and non-ASCII keys. It therefore
+//! receives a placeholder.
 
 use minikv_model::auth::canonical;
 use minikv_model::object::name::check_bucket_name;

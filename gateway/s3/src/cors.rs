@@ -194,7 +194,8 @@ pub async fn preflight(
     Ok(response)
 }
 
-/// Requires a rule that allows POST from the origin of an anonymous form, if it has one.
+/// Checks an anonymous form upload. If the request has an `Origin`, a CORS rule must allow POST
+/// from that origin.
 pub async fn check_form(
     ctx: &OpContext,
     server: &ServerRules,
@@ -205,7 +206,7 @@ pub async fn check_form(
         return Ok(());
     }
     let rules = match rules_for(ctx, &server.rules, None, Some(bucket)).await {
-        // Anonymous users do not learn which buckets exist.
+        // Do not reveal to anonymous users which buckets exist.
         Err(OpError::NoSuchBucket { .. }) => Vec::new(),
         rules => rules?,
     };
@@ -287,7 +288,8 @@ pub async fn add_headers(
         Some(rule) => vec![rule],
         None => {
             let (key, name) = (asked.access_key.as_deref(), name.as_deref());
-            // The request is done, so a failure here must not fail it.
+            // The request has already been handled, so a failed lookup must not turn it into an
+            // error.
             let Ok(rules) = rules_for(ctx, &server.rules, key, name).await else {
                 return;
             };

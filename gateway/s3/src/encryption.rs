@@ -216,7 +216,7 @@ pub fn tell(out: &mut HeaderMap, guard: Option<&Guard>, call: &S3Call) {
             }
         }
         Guard::Customer => {
-            // The key's MD5 was verified earlier. CompleteMultipartUpload may omit it.
+            // The key's MD5 was verified earlier. A CompleteMultipartUpload request can omit it.
             if let Some(md5) = call.header(CUSTOMER[2]) {
                 header(out, CUSTOMER[0], "AES256");
                 header(out, CUSTOMER[2], md5);

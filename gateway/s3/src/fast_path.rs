@@ -63,7 +63,8 @@ impl Direct {
         }
     }
 
-    /// Leaves any error and the body in `call`, as with s3s.
+    /// Runs the operation. Any error and the response body are left in `call`, as they are when s3s
+    /// handles the request.
     pub async fn answer(self, ctx: &OpContext, call: &S3Call) -> HttpResponse {
         let mut response = HttpResponse::default();
         if let Err(error) = self.run(ctx, call, &mut response).await {

@@ -21,7 +21,8 @@ use super::request_body::{ClientBody, Leftover, broken};
 
 /// S3's limit on everything before the file.
 pub const MAX_FIELDS: usize = 20 << 10;
-/// The maximum data after the file. It is read and discarded so that the connection can be reused.
+/// The maximum number of bytes to read after the file. They are read and discarded so that the
+/// connection can be reused.
 const MAX_TAIL: u64 = 64 << 10;
 
 /// Everything before the file.
@@ -101,7 +102,7 @@ impl MultipartForm {
         // Anything before the first delimiter is ignored.
         self.take_until(&delimiter, &mut room).await?;
         loop {
-            // After a delimiter `--` ends the form. Spaces are allowed.
+            // `--` after a delimiter ends the form. Surrounding spaces are allowed.
             let rest_of_line = self.take_until(b"\r\n", &mut room).await?;
             match rest_of_line.trim_ascii() {
                 b"" => {}
@@ -178,7 +179,8 @@ struct Head {
     filename: Option<String>,
 }
 
-/// `Content-Disposition: form-data; name="key"; filename="a.txt"`, among other lines.
+/// Parses a part's headers, which include a line such as
+/// `Content-Disposition: form-data; name="key"; filename="a.txt"`.
 fn read_head(bytes: &[u8]) -> Result<Head, FormError> {
     // Invalid UTF-8 is rejected below, once the field's name is known.
     let text = String::from_utf8_lossy(bytes);
@@ -235,7 +237,7 @@ fn parameter(text: &str, wanted: &str) -> Option<String> {
     }
 }
 
-/// Searches for the first byte of `needle` first: it is rare in most files.
+/// Finds `needle` in `hay`. Scans for the needle's first byte, which is rare in most files.
 fn find(hay: &[u8], needle: &[u8]) -> Option<usize> {
     let first = *needle.first()?;
     let mut from = 0;

@@ -27,7 +27,8 @@ pub const MAX_HEADER_BYTES: usize = 8 << 10;
 
 const METADATA: &str = "x-amz-meta-";
 
-/// Headers that must not be repeated, besides most `x-amz-*`: two parsers could use different values.
+/// Headers that must not be repeated, because two parsers could pick different values. The same
+/// applies to most `x-amz-*` headers.
 const SINGLE: [HeaderName; 10] = [
     CONTENT_DISPOSITION,
     CONTENT_LENGTH,
@@ -47,8 +48,9 @@ const LISTS: [&str; 2] = [
     "x-amz-optional-object-attributes",
 ];
 
-/// A header's contribution to the request size. `Authorization` repeats every header name, and S3
-/// counts user metadata without its prefix, so the number of metadata headers does not matter.
+/// A header's contribution to the request size. `Authorization` is not counted, because it repeats
+/// every header name. User metadata is counted without its prefix, as in S3. As a result, the
+/// number of metadata headers does not matter.
 fn size(name: &HeaderName, value: &HeaderValue) -> usize {
     if *name == AUTHORIZATION {
         return 0;
@@ -129,7 +131,8 @@ pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
         let Some(rest) = name.as_str().strip_prefix("x-amz-") else {
             continue;
         };
-        // Its path is not a valid bucket name, so no other check would name the operation.
+        // The path of a WriteGetObjectResponse request is not a valid bucket name, so no other
+        // check would name the operation.
         if rest == "request-route" {
             return Err(WireError::missing_operation("WriteGetObjectResponse"));
         }
@@ -138,7 +141,7 @@ pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
         }
         let value = value.as_bytes();
         let shown = || format!("{name}: {}", String::from_utf8_lossy(value));
-        // Whether the bucket allows it is checked after the bucket lookup.
+        // Whether the bucket allows this ACL is checked after the bucket lookup.
         if rest == "acl" && !acl::is_known(value) {
             return Err(acl::unknown(&shown()));
         }
@@ -153,7 +156,7 @@ pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
             _ => true,
         };
         if !is_known {
-            // Omit the value, which may be a key.
+            // Omit the value, which could be an encryption key.
             return Err(WireError::not_implemented(&format!("the header {name}")));
         }
         let is_supported = match rest {

@@ -78,7 +78,7 @@ pub fn tags(call: &S3Call) -> Result<Tags, WireError> {
     }
 }
 
-/// The tags of a copy. `None`: those of its source (`x-amz-tagging-directive`).
+/// The tags of a copy. `None` means that the source's tags are copied (`x-amz-tagging-directive`).
 pub fn tags_of_copy(call: &S3Call) -> Result<Option<Tags>, WireError> {
     match directive(call, "x-amz-tagging-directive")? {
         Directive::Copy => Ok(None),
@@ -196,7 +196,8 @@ pub fn of_object(call: &S3Call, head: &ObjectHead) -> Result<HeaderMap, WireErro
         (CONTENT_LANGUAGE, "response-content-language"),
         (EXPIRES, "response-expires"),
     ] {
-        // `response-*` parameters replace headers. S3 allows them in signed requests only, and all requests here are signed.
+        // `response-*` parameters override headers. As in S3, only signed requests can use them;
+        // `front` rejects anonymous requests that do.
         if let Some(value) = call.parameter(parameter) {
             put(name, value);
         }
@@ -236,7 +237,7 @@ pub fn of_object(call: &S3Call, head: &ObjectHead) -> Result<HeaderMap, WireErro
     let of_whole = head.record.checksum.as_ref().filter(|_| head.plan.whole);
     let checksum = head.part_checksum.as_ref().or(of_whole);
     if let Some(checksum) = checksum.filter(|_| wants_checksum(call)) {
-        // The checksum is that of the part, the type that of the object.
+        // The checksum value is the part's, but the checksum type is the object's.
         let kind = head
             .record
             .checksum

@@ -1,8 +1,8 @@
 //! Every S3 header, query parameter and form field, and what an empty value means for each.
 //!
-//! Templates and SDKs send `x-amz-security-token:` or `?prefix=` when they have no value. That is
-//! treated as absent, unless the value could affect what is written, deleted or protected: an empty
-//! `versionId` could delete the wrong version.
+//! Templates and SDKs send `x-amz-security-token:` or `?prefix=` when they have no value. An empty
+//! value is treated as absent, unless it could affect what is written, deleted or protected. For
+//! example, an empty `versionId` could delete the wrong version.
 //!
 //! Always true: the signature is verified first, over the request as it was sent.
 //!
@@ -223,7 +223,7 @@ fn find(table: &[(&str, Empty)], name: &str) -> Option<Empty> {
     at.ok().map(|at| table[at].1)
 }
 
-/// `None`: S3 has no such parameter.
+/// What an empty value means for this parameter. `None` if S3 has no such parameter.
 pub fn parameter(name: &str) -> Option<Empty> {
     find(&PARAMETERS, name)
 }

@@ -147,7 +147,7 @@ fn draft(rule: LifecycleRule) -> Draft {
     }
 }
 
-/// Ms since 1970. `None`: the year is out of range.
+/// Converts a date to milliseconds since 1970. Returns `None` if the year is out of range.
 fn milliseconds(date: &Timestamp) -> Option<i64> {
     let mut text = Vec::new();
     date.format(TimestampFormat::EpochSeconds, &mut text).ok()?;

@@ -39,7 +39,7 @@ pub fn naming(encoding: Option<&EncodingType>) -> Result<Naming, WireError> {
     }
 }
 
-/// Keys in the store are UTF-8: they are checked at each write.
+/// Converts a stored key to text. Keys are valid UTF-8, because every write checks them.
 fn name(bytes: &Bytes) -> Cow<'_, str> {
     String::from_utf8_lossy(bytes)
 }
@@ -125,7 +125,8 @@ fn wants_details(call: &S3Call) -> bool {
     call.parameter("metadata") == Some("true")
 }
 
-/// Uses MinIO's format: an element for each header, and the tags as a query string.
+/// Writes an entry's metadata and tags in MinIO's format: an element for each header, and the tags
+/// as a query string.
 fn details(document: &mut Document, listed: &ListedDetails) {
     if let Some(record) = &listed.record {
         document.inside("UserMetadata", |inner| {
@@ -137,7 +138,7 @@ fn details(document: &mut Document, listed: &ListedDetails) {
             inner.maybe("content-encoding", headers.content_encoding.as_ref());
             inner.maybe("content-language", headers.content_language.as_ref());
             inner.maybe("expires", headers.expires.as_ref());
-            // A header name may have characters that an element name may not.
+            // A header name can contain characters that are not allowed in an XML element name.
             let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
             for (name, value) in record.metadata.by_minio_name() {
                 if name.chars().all(fits) {
@@ -244,7 +245,8 @@ pub async fn list_objects(
         with_details: wants_details(call),
     };
     let page = ops::list_objects(ctx, &call.caller, request).await?;
-    // S3 sends the next marker only with a delimiter. Without one it is the last key.
+    // S3 sends the next marker only if there is a delimiter. Otherwise clients use the last key as
+    // the marker.
     let delimiter = input.delimiter.as_deref();
     let rolls_up = delimiter.is_some_and(|delimiter| !delimiter.is_empty());
     let next = page.next_marker.as_deref().filter(|_| rolls_up);

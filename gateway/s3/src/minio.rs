@@ -17,7 +17,7 @@ use super::request_xml;
 
 const FORCE_DELETE: &str = "x-minio-force-delete";
 
-/// Status 400, because some SDKs retry every 5xx.
+/// The error for an unsupported extension. Its status is 400, because some SDKs retry every 5xx.
 fn unsupported(name: &str, instead: &str) -> WireError {
     let message = format!("minikv does not support MinIO's extension {name}: {instead}");
     WireError::bad("NotImplemented", message)
@@ -44,7 +44,8 @@ fn is_forced(call: &S3Call) -> bool {
         .is_some_and(|value| is_true(value.as_bytes()))
 }
 
-/// `mc rm --purge` deletes all versions of all keys with a prefix.
+/// Rejects MinIO's forced delete, which `mc rm --purge` uses to delete all versions of all keys
+/// with a prefix.
 pub fn check_delete(call: &S3Call) -> Result<(), WireError> {
     if is_forced(call) {
         return Err(unsupported(
@@ -55,8 +56,8 @@ pub fn check_delete(call: &S3Call) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Forcing makes no difference for an empty bucket, so only the error for a non-empty one mentions
-/// the header.
+/// Adds a note that MinIO's force-delete header is unsupported to a `BucketNotEmpty` error. For an
+/// empty bucket the header makes no difference.
 pub fn explain_not_forced(call: &S3Call, mut error: WireError) -> WireError {
     if error.code == "BucketNotEmpty" && is_forced(call) {
         let unsupported = unsupported(FORCE_DELETE, "delete all versions first");

@@ -35,7 +35,7 @@ fn part(listed: &Element<'_>) -> Result<ListedPart, WireError> {
             "PartNumber" => number.replace(value).is_some(),
             "ETag" => etag.replace(value).is_some(),
             name => {
-                // An unknown checksum could not be verified.
+                // Reject an unknown checksum, because it cannot be verified.
                 let algorithm = name.strip_prefix("Checksum").and_then(Algorithm::by_name);
                 let algorithm = algorithm.ok_or_else(WireError::malformed_xml)?;
                 // Only one is allowed, because the upload has one algorithm.
@@ -55,7 +55,7 @@ fn part(listed: &Element<'_>) -> Result<ListedPart, WireError> {
     Ok(ListedPart {
         // Invalid part numbers get the same error as 0.
         number: number.parse().unwrap_or(0),
-        // A proxy may have turned it into a weak ETag.
+        // A proxy might have turned the part's ETag into a weak one.
         etag: ETag::parse_http_header(etag.as_bytes())
             .map_or_else(|_| etag.to_owned(), ETag::into_value),
         checksum,

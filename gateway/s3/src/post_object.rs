@@ -8,7 +8,7 @@
 //! Always true:
 //! * the file is not read until the policy has allowed the fields;
 //! * a form without credentials is an anonymous PUT. Browsers send forms to any site without a
-//!   preflight request, so one with an `Origin` also needs a CORS rule.
+//!   preflight request, so such a form also needs a CORS rule if it has an `Origin`.
 
 use std::sync::Arc;
 
@@ -140,7 +140,7 @@ pub async fn admit(
 
     let mut headers = said.headers()?;
     header_rules::check_supported(&headers)?;
-    // Policy conditions may refer to the page and the browser.
+    // Policy conditions can refer to the `Referer` and `User-Agent` headers.
     for name in [REFERER, USER_AGENT] {
         if let Some(value) = parts.headers.get(&name) {
             headers.insert(name, value.clone());
@@ -359,7 +359,7 @@ impl From<FormError> for WireError {
 }
 
 impl FormReply {
-    /// For the audit trail.
+    /// Records the form's bucket and key for the audit trail.
     pub fn name(&self, who: &mut AuditedCaller) {
         who.of_form(&self.bucket, &self.key);
     }

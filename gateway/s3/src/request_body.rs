@@ -37,7 +37,7 @@ impl Leftover {
         self.take().map(|(body, _)| body)
     }
 
-    /// Returns a partially read body.
+    /// Puts back a partially read body.
     pub fn give_back(&self, body: ClientBody) {
         *self.0.lock() = Some((body, true));
     }
@@ -204,7 +204,7 @@ impl Drop for RequestBody {
     }
 }
 
-/// `None`: the body is empty.
+/// Boxes a request body. Returns `None` if the body is empty.
 pub fn client_body<B>(body: B) -> Option<ClientBody>
 where
     B: Body<Data = Bytes> + Send + 'static,

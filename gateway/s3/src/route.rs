@@ -24,7 +24,7 @@ fn unsupported(name: &str, resource: Option<&SubResource>, operation: &str) -> O
     };
     match named.iter().find(|(found, _)| *found == operation) {
         Some((_, real)) => Some(WireError::missing_operation(real)),
-        // It is a sub-resource with its own operations.
+        // The parameter is a sub-resource with its own operations.
         None if resource.is_some() => None,
         None => Some(WireError::missing_operation(
             format!("?{name} on {operation}").trim_end_matches(" on "),

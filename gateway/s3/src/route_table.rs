@@ -13,8 +13,8 @@ use minikv_model::auth::action::Action;
 pub struct Route {
     /// The name in S3 and in metrics.
     pub name: &'static str,
-    /// The permission required on the bucket or key. Options may require more, and a specific
-    /// version has its own action.
+    /// The permission required on the bucket or key. Request options can require additional
+    /// permissions, and a request for a specific version uses a different action.
     pub action: Action,
     /// The query parameters that it accepts to select a part of its resource.
     pub(crate) selectors: &'static [&'static str],
@@ -35,8 +35,8 @@ impl Route {
 }
 
 type Names = &'static [&'static str];
-/// Operations that s3s does not identify: the name that s3s reports (empty if none), and the real
-/// name.
+/// Operations that s3s does not identify. Each pair is the name that s3s reports (empty if none)
+/// and the real name.
 type Unsupported = &'static [(&'static str, &'static str)];
 
 pub struct SubResource {
@@ -127,8 +127,8 @@ const PLAIN_ROUTES: &[Route] = &[
     route("UploadPartCopy", Action::PutObject).with(&["uploadId", "partNumber"]),
 ];
 
-/// Sub-resources for which s3s knows every operation. If it finds none, S3 does not support that
-/// method.
+/// Sub-resources for which s3s knows every operation. If s3s finds no operation for a request, S3
+/// does not support that method on the sub-resource.
 #[rustfmt::skip]
 pub const SUB_RESOURCES: &[SubResource] = &[
     sub_resource("accelerate")
@@ -313,7 +313,7 @@ pub const SUB_RESOURCES: &[SubResource] = &[
             route("GetBucketVersioning", Action::GetBucketVersioning),
             route("PutBucketVersioning", Action::PutBucketVersioning),
         ])
-        // `buckets` reads the last three, which MinIO's clients send.
+        // MinIO's clients send the last three elements, which the `buckets` module reads.
         .xml("VersioningConfiguration", &[
             "Status", "MfaDelete", "MFADelete", "ExcludedPrefixes", "ExcludeFolders",
         ]),

@@ -103,7 +103,7 @@ impl S3Service {
         builder.set_access(Routes { ctx: ctx.clone() });
         builder.set_validation(Names);
         let mut config = S3Config::default();
-        // `front` has collected the body, with lower limits.
+        // `front` has already buffered the body and enforced its own, lower limits.
         config.xml_max_body_size = 4 << 20;
         builder.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));
         S3Service {

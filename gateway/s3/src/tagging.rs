@@ -56,7 +56,7 @@ pub fn of_new_bucket(xml: &[u8]) -> Result<Tags, WireError> {
         document.for_each_element(|inner, name| {
             match name {
                 b"Tags" => tag_set.extend(inner.list_content::<Tag>("Tag")?),
-                // No element has this name, so all are skipped.
+                // No element has an empty name, so this skips all children.
                 _ => drop(inner.list_content::<Tag>("")?),
             }
             Ok(())

@@ -1,6 +1,7 @@
 //! Implements s3s's trait: each method calls the function that translates it.
 //!
-//! The route table rejects operations that are missing here before s3s's default method would.
+//! The route table rejects an operation that is not implemented here, so s3s's default method is
+//! never reached.
 
 use minikv_service::ops::OpContext;
 use s3s::dto::*;

@@ -55,7 +55,7 @@ impl Document {
         close(&mut self.text, name);
     }
 
-    /// `ms`: since 1970.
+    /// An element with a timestamp. `ms` is in milliseconds since 1970.
     pub fn moment(&mut self, name: &str, ms: u64) {
         open(&mut self.text, name);
         dates::write_rfc3339(&mut self.text, ms);
@@ -91,7 +91,7 @@ impl Document {
         self.text.push_str(written);
     }
 
-    /// The XML that `fill` writes, for `again`.
+    /// Returns the XML that `fill` writes, so that `again` can append it later.
     pub fn part(fill: impl FnOnce(&mut Document)) -> String {
         let mut part = Document {
             text: String::new(),

@@ -43,7 +43,7 @@ pub struct AdmissionSlot(Arc<SlotState>);
 #[derive(Debug)]
 struct SlotState {
     places: Arc<Semaphore>,
-    /// `None` while it is lent.
+    /// `None` while the slot is lent to other requests.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
@@ -57,7 +57,7 @@ impl RequestLimiter {
         }))
     }
 
-    /// `None` means SlowDown.
+    /// Acquires a slot. `None` means that the request must be rejected with SlowDown.
     pub async fn enter(&self) -> Option<AdmissionSlot> {
         let places = &self.0.places;
         let permit = match places.clone().try_acquire_owned() {

@@ -11,7 +11,7 @@ pub fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
     let beside = Path::new(&beside);
-    // A file left by a crash may have other permissions.
+    // Remove any temporary file left by a crash, because it could have different permissions.
     match std::fs::remove_file(beside) {
         Err(cause) if cause.kind() != io::ErrorKind::NotFound => return Err(cause),
         _ => {}

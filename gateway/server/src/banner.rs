@@ -45,7 +45,8 @@ impl Banner<'_> {
         }
     }
 
-    /// A gateway has no data directory from which commands could read addresses and credentials.
+    /// The banner for a gateway, which has no data directory from which commands could read
+    /// addresses and credentials.
     fn text_of_gateway(&self) -> String {
         format!(
             "\
@@ -172,7 +173,8 @@ minikv {} ready in {} ms
     }
 }
 
-/// Empty for the default directory, which commands find automatically.
+/// The `--data-dir` flag for the printed commands. Empty for the default directory, which commands
+/// find automatically.
 fn data_dir_flag(data_dir: &Path) -> String {
     if data_dir == Config::default().data_dir {
         String::new()

@@ -26,7 +26,8 @@ use super::timeouts::Activity;
 
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Waiting time over which the rate of an upload is measured. Long enough for TCP to resend lost packets several times.
+/// The window over which an upload's rate is measured, counting only time spent waiting for the
+/// client. Long enough for TCP to resend lost packets several times.
 const RATE_WINDOW: Duration = Duration::from_secs(30);
 /// A request lends its slot after this long without data.
 const LEND_DELAY: Duration = Duration::from_millis(50);

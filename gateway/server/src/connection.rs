@@ -39,13 +39,15 @@ use super::shutdown::{Phase, Stop};
 use super::socket::Socket;
 use super::timeouts::{Activity, Timeout};
 
-/// Request line and headers together. S3's own limit (8 KiB of headers) is checked later, with S3's error.
+/// The maximum size of the request line and headers together. S3's own limit (8 KiB of headers) is
+/// checked later, with S3's error.
 const MAX_HEAD_BYTES: usize = 64 << 10;
 /// The read buffer of a connection. hyper's default limit of 400 KiB would take 80 MiB for 200 uploads.
 const MAX_BUFFER_BYTES: usize = 128 << 10;
-/// Maximum header lines per request. S3 limits bytes: 2 KB of user metadata hold at most 1049
-/// distinct names. hyper allocates space for the maximum on every request, at a tenth of the cost
-/// of a HEAD, so a connection starts with hyper's default of 100.
+/// Maximum header lines per request. S3 limits only bytes, and 2 KB of user metadata can hold at
+/// most 1049 distinct names. hyper allocates space for the maximum on every request, which costs a
+/// tenth as much as a whole HEAD request. A connection therefore starts with hyper's default limit
+/// of 100.
 const MAX_HEADERS: usize = 1100;
 /// How often the timeouts of a connection are checked.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -91,7 +93,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for RunToCompletion<F> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         self.has_begun = true;
-        // Taken out so that a future that panics is not polled again.
+        // Take the future out first, so that it is not polled again if it panics.
         let Some(mut work) = self.work.take() else {
             return Poll::Pending;
         };
@@ -126,7 +128,7 @@ async fn send_last<S: AsyncRead + AsyncWrite + Unpin>(mut socket: Socket<S>, ans
         socket.write_all(answer).await?;
         socket.shutdown().await
     };
-    // The client is at fault, and may be gone.
+    // Ignore errors: the client is at fault, and might already have disconnected.
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, sending).await;
 }
 
@@ -143,8 +145,8 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     let activity = Activity::new();
     let min_rate = limits.slowest_upload_bytes_per_second;
     let noted = activity.clone();
-    // Once per connection: cloning the handler increments a dozen reference counts in memory that
-    // all cores share.
+    // Clone the handler only once per connection, because cloning increments a dozen reference
+    // counts in memory that all cores share.
     let handler = Arc::new(handler);
     let service = service_fn(move |request: Request<Incoming>| {
         let in_request = noted.begin_request();

@@ -31,7 +31,8 @@ pub struct CredentialsFile {
     pub http_endpoint: String,
     /// The CA of `--tls auto`.
     pub ca_cert: Option<PathBuf>,
-    /// The file of `--tls-cert`. Commands on this machine trust that certificate itself, whatever address they use.
+    /// The file given by `--tls-cert`. Commands on this machine trust that exact certificate,
+    /// regardless of the address that they connect to.
     pub server_cert: Option<PathBuf>,
     /// The only region that the server accepts.
     pub region: Option<String>,
@@ -86,7 +87,8 @@ pub fn write(data_dir: &Path, file: &CredentialsFile) -> io::Result<()> {
     let path = path(data_dir);
     match atomic_file::write(&path, text.as_bytes(), 0o600) {
         Err(cause) if is_full(&cause) => {
-            // The server must still start, or nothing could be deleted.
+            // The server must start even on a full disk. Otherwise users could not delete anything
+            // to free space.
             if let Err(cause) = overwrite(&path, text.as_bytes()) {
                 let path = path.display();
                 tracing::warn!(%cause, %path, "the disk is full; commands may need --endpoint and keys until the next start");

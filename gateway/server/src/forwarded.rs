@@ -59,7 +59,7 @@ pub fn transport(
     let peer = peer.to_canonical();
     let is_proxy = proxies.iter().any(|network| network.contains(peer));
     let forwarded_tls = is_proxy.then(|| forwarded_tls(headers)).flatten();
-    // The version that a proxy uses says nothing about the client's.
+    // The TLS version of a proxy's connection says nothing about the version that the client uses.
     let direct = secured.filter(|_| forwarded_tls.is_none());
     let tls_version = direct.and_then(|secured| secured.version.strip_prefix("TLSv"));
     (forwarded_tls.is_some() || tls_version.is_some()).then_some(Transport {
@@ -68,7 +68,8 @@ pub fn transport(
     })
 }
 
-/// `None`: there is no `X-Forwarded-Proto`. Every value must be `https`, because a proxy may append to one that the client sent.
+/// Whether `X-Forwarded-Proto` reports TLS, or `None` if the header is absent. Every value must be
+/// `https`, because a proxy can append its value to one that the client sent.
 fn forwarded_tls(headers: &HeaderMap) -> Option<bool> {
     let lines = headers.get_all("x-forwarded-proto").iter();
     let hops = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
@@ -76,7 +77,7 @@ fn forwarded_tls(headers: &HeaderMap) -> Option<bool> {
     secure.reduce(|one, other| one && other)
 }
 
-/// Some proxies include the port.
+/// Parses one entry of `X-Forwarded-For`. Some proxies include the port.
 fn address(hop: &str) -> Option<IpAddr> {
     let bare = hop.trim_start_matches('[').trim_end_matches(']');
     let with_port = || hop.parse::<std::net::SocketAddr>().ok();

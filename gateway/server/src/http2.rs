@@ -87,7 +87,8 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     let stalled = Duration::from_secs(limits.stalled_download_seconds);
     let head = Duration::from_secs(limits.header_timeout_seconds);
     let idle = Duration::from_secs(limits.idle_timeout_seconds);
-    // The socket has its own `Activity`, because on this connection bytes do not imply a request.
+    // The socket has its own `Activity`, because traffic on an HTTP/2 connection does not imply
+    // that a request is in progress.
     let socket = Socket::new(stream, Activity::new(), stalled).after(unread);
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new())
@@ -206,7 +207,8 @@ impl<B: Body<Data = Bytes> + Unpin> Body for InPieces<B> {
                 Poll::Ready(Some(Ok(frame))) => frame.into_data().map_err(|end| Some(Ok(end))),
                 Poll::Ready(end) => Err(end),
                 Poll::Pending => {
-                    // There is nothing to read.
+                    // The handler has no data for the client yet, so the response is not waiting
+                    // for the client.
                     self.waits_for_client(false);
                     return Poll::Pending;
                 }

@@ -6,8 +6,8 @@
 //!   and is durable before any of its keys is used to encrypt;
 //! * every change holds a lock on the directory, so concurrent `minikv key` commands cannot lose a
 //!   key;
-//! * if the file becomes unreadable, a running server keeps its current ring, and the job
-//!   `key-ring` is failing until the file can be read again.
+//! * if the file becomes unreadable, a running server keeps its current ring, and the `key-ring`
+//!   job reports a failure until the file can be read again.
 
 use std::fs::File;
 use std::io;
@@ -110,7 +110,8 @@ pub fn open(data_dir: &Path, named: Option<&Path>) -> Result<KeyRing, KeyringErr
             Ok(ring)
         }
         None if is_named(named) => Err(KeyringError::Missing(path)),
-        // The first start writes the credentials file after the ring.
+        // The first start writes the credentials file after the ring. If only the credentials file
+        // exists, the ring was lost.
         None if credentials::path(data_dir).exists() => Err(KeyringError::Lost(path)),
         None => {
             let ring = change(&path, |ring| match ring {
@@ -164,7 +165,7 @@ fn warn_if_open(path: &Path) {
     }
 }
 
-/// Differs after every change of the file.
+/// A value that changes whenever the file is modified.
 fn version(path: &Path) -> Option<(u64, i64, i64)> {
     let found = std::fs::metadata(path).ok()?;
     Some((found.ino(), found.mtime(), found.mtime_nsec()))

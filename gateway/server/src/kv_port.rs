@@ -133,7 +133,7 @@ impl Handler for AliasPort {
     }
 }
 
-/// Translates `told` into the response extensions that the S3 port uses.
+/// Translates the call's record (`told`) into the response extensions that the S3 port uses.
 fn tell(told: KvCallRecord, uri: Uri, response: &mut Response<Body>) {
     let extensions = response.extensions_mut();
     extensions.insert(ApiName(told.api));

@@ -96,19 +96,21 @@ use tls::renew::{CertificateSource, SourceError, WatchedCertificate};
 use tokio::net::TcpListener;
 use users::Users;
 
-/// For the final checkpoints, after all requests have completed.
+/// The shutdown timeout for the final checkpoints, after all requests have completed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// For the last records of the audit trail. The data directory keeps the rest.
+/// The shutdown timeout for the last records of the audit trail. Any remaining records stay in the
+/// data directory.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// For the last lines of access logs. The rest is lost.
+/// The shutdown timeout for the last lines of access logs. Any remaining lines are lost.
 const LOGS_TIMEOUT: Duration = Duration::from_secs(5);
-/// For saving the delivery positions of event targets. If they are not saved, some events are
-/// delivered again.
+/// The shutdown timeout for saving the delivery positions of event targets. If they are not saved,
+/// some events are delivered again.
 const POSITIONS_TIMEOUT: Duration = Duration::from_secs(1);
-/// For the last traces. The rest is lost.
+/// The shutdown timeout for the last traces. Any remaining traces are lost.
 const TRACES_TIMEOUT: Duration = Duration::from_secs(1);
-/// For saving the last-used dates of access keys and the usage history. A timeout loses up to a day
-/// for a key, and an hour of usage history.
+/// The shutdown timeout for saving the last-used dates of access keys and the usage history. If it
+/// expires, a key's date can be up to a day out of date, and up to an hour of usage history is
+/// lost.
 const LAST_USED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until SIGTERM, Ctrl-C or a failure. `read_again` is for SIGHUP.
@@ -160,7 +162,8 @@ pub fn run(
         // Join only after the ports are bound, so that a server that cannot start does not become a
         // cluster member.
         let member = {
-            // Joining may take a minute, for example if the address is wrong.
+            // Joining can take a minute, for example if the address is wrong, so a signal must be
+            // able to interrupt it.
             let tls = match &files {
                 Some(files) => Some(start_tls(files, config)?),
                 None => None,
@@ -564,13 +567,13 @@ fn bound(listener: &TcpListener, configured: ListenAddr) -> ListenAddr {
     listener.local_addr().map_or(configured, ListenAddr)
 }
 
-/// For clients on this machine.
+/// The URL that clients on this machine use.
 fn endpoint(bound: ListenAddr, tls: bool) -> String {
     let scheme = if tls { "https" } else { "http" };
     format!("{scheme}://{}", bound.for_clients())
 }
 
-/// The path is read by commands that run in other working directories.
+/// Makes a path absolute, because it is read by commands that run in other working directories.
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -2,7 +2,8 @@
 //!
 //! Always true:
 //! * at most `connections` are open. An extra connection waits briefly for a slot and then gets
-//!   SlowDown, because in the kernel's queue it would hang until the client gives up;
+//!   SlowDown. If it were left in the kernel's accept queue, it would hang until the client gives
+//!   up;
 //! * once the server is draining, no connection is accepted.
 //!
 //! Elsewhere: HTTP on a connection (`connection`), TLS (`tls`).
@@ -26,8 +27,8 @@ use super::http2;
 use super::shutdown::{Phase, Stop};
 use super::tls::{self, Tls};
 
-/// Maximum connections above the limit that get a response at a time. Any more are closed without
-/// one.
+/// The maximum number of over-limit connections that are sent a rejection at a time. Any more are
+/// closed without a response.
 const MAX_REFUSED: usize = 256;
 /// A connection above the limit waits this long for another one to end.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(100);

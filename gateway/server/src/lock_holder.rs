@@ -13,7 +13,8 @@ pub fn of(data_dir: &Path) -> Option<u32> {
     holder(&table, &format!("{major:02x}:{minor:02x}:{}", lock.ino()))
 }
 
-/// `1: FLOCK  ADVISORY  WRITE 1234 fd:01:5678 0 EOF`
+/// Finds the lock holder's PID in a table with lines such as
+/// `1: FLOCK  ADVISORY  WRITE 1234 fd:01:5678 0 EOF`.
 fn holder(table: &str, file: &str) -> Option<u32> {
     table.lines().find_map(|line| {
         let mut words = line.split_whitespace();

@@ -10,8 +10,9 @@ use std::io::IsTerminal;
 use minikv_model::config::{ConfigError, LogFormat, SettingOrigin};
 use tracing_subscriber::EnvFilter;
 
-/// Libraries that log too much at `info` or `error`: openraft logs every step of an election, and
-/// s3s logs every 404. A filter that names them enables them.
+/// Default filters for libraries that log too much at `info` or `error`: openraft logs every step
+/// of an election, and s3s logs every 404. To enable such a library's logs, name it in the log
+/// filter.
 const QUIET: &str = "openraft=error,s3s=off,hyper=warn";
 
 /// Log targets are module paths in the crate that defines the module, but filters may use the public
@@ -115,8 +116,8 @@ pub fn start(filter: &str, format: LogFormat, origin: &SettingOrigin) -> Result<
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
-        // The error would be printed to standard error, which would panic the task that wrote the
-        // line.
+        // A failed log write would itself be reported on standard error, which would panic the task
+        // that wrote the line.
         .log_internal_errors(false);
     // When tests start a second server in one process, the first logger stays.
     let _ = if pretty {

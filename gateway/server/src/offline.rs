@@ -33,7 +33,8 @@ use super::s3_port::S3Port;
 use super::shutdown::{Stopper, stopper};
 use super::{ServeError, descriptors, keyring, listener, lock_holder};
 
-/// Compaction would move the whole store into memory, and a reader does not need sweeps.
+/// An interval long enough to disable compaction and sweeps. Compaction would move the whole store
+/// into memory, and a reader does not need sweeps.
 const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +79,7 @@ pub struct OfflineServer {
     _lock: Option<Box<dyn DirLock>>,
 }
 
-/// Only the data directory and key ring settings are used.
+/// Starts an offline server. Only the data directory and key ring settings are used.
 pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, OfflineServerError>> {
     Box::pin(async move {
         let dir = &loaded.config.data_dir;
@@ -135,7 +136,8 @@ pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, Offli
     })
 }
 
-/// `None`: the disk is mounted read-only, so no server runs on it.
+/// Locks the data directory, so that no server can start on it. Returns `None` if the disk is
+/// mounted read-only, because no server can run on it then.
 fn keep_servers_out(dir: &Path) -> Result<Option<Box<dyn DirLock>>, OfflineServerError> {
     match lock(&RealDisk, dir) {
         Ok(lock) => Ok(Some(lock)),
@@ -172,7 +174,8 @@ async fn listen(
     keyring::check(given.keyring.as_deref())?;
     let ring = match keyring::read(&keyring::path(&given.data_dir, given.keyring.as_deref()))? {
         Some(ring) => ring,
-        // Reading an encrypted object then returns an explicit error.
+        // Without a key ring, use a random key. Reading an encrypted object then returns an
+        // explicit error.
         None => KeyRing::new(keyring::FIRST_KEY, keyring::new_key())
             .map_err(|error| ServeError::SharedRing(error.into()))?,
     };

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-/// Reports that the process is serving, or at least reporting what it is waiting for. Later calls
-/// only update the status.
+/// Reports that the process is ready: it is either serving, or able to report what it is waiting
+/// for. Later calls only update the status.
 pub fn ready(status: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
@@ -32,7 +32,8 @@ pub fn keep_alive() {
     });
 }
 
-/// Two notifications can be late before the limit expires.
+/// The interval between watchdog notifications. Two notifications can be late before the limit
+/// expires.
 fn pause(limit: Duration) -> Duration {
     limit / 3
 }

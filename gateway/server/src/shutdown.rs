@@ -67,7 +67,7 @@ impl Stopper {
 }
 
 impl Stop {
-    /// Resolves in this phase or a later one.
+    /// Resolves once shutdown has reached `phase` or a later phase.
     pub async fn reached(&mut self, phase: Phase) {
         // An error means that the stopper was dropped, so the process is exiting.
         let _ = self.phase.wait_for(|now| *now >= phase).await;

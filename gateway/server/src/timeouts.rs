@@ -24,7 +24,8 @@ pub struct Activity {
     requests: AtomicU32,
     /// Milliseconds after `start`.
     idle_since: AtomicU64,
-    /// Milliseconds after `start`, plus one; 0: no byte of a head yet.
+    /// When the first byte of the current head arrived, in milliseconds after `start`, plus one.
+    /// Zero means that no byte has arrived yet.
     head_since: AtomicU64,
     /// A handler responded without reading the whole body.
     unread_body: AtomicBool,

@@ -34,7 +34,7 @@ const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 pub struct Instant(u64);
 
 impl Instant {
-    /// Zero if this instant is in the future.
+    /// The time since this instant, or zero if it is in the future.
     pub fn elapsed(self) -> Duration {
         now() - self
     }
@@ -54,7 +54,8 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-// All operations saturate: an instant too far ahead is never reached, and one too far back has passed. Both are right.
+// All operations saturate, which is the desired behavior: an instant too far ahead is never
+// reached, and one too far back has already passed.
 impl Add<Duration> for Instant {
     type Output = Instant;
     fn add(self, by: Duration) -> Instant {
@@ -162,7 +163,8 @@ pub fn sleep_until(deadline: Instant) -> Sleep {
     sleep(deadline - now())
 }
 
-/// If the future is ready exactly at the deadline, its result wins.
+/// Runs `future` with a time limit. If the future is ready exactly at the deadline, its result is
+/// returned.
 pub fn timeout<F: Future>(duration: Duration, future: F) -> Timeout<F> {
     let duration = duration.min(FOREVER);
     #[allow(

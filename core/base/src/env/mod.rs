@@ -34,7 +34,7 @@ impl Env {
         Env::alone(Arc::new(disk::RealDisk))
     }
 
-    /// A node without peers on `disk`.
+    /// The environment of a node that uses `disk` and has no peers.
     pub fn alone(disk: Arc<dyn disk::Disk>) -> Env {
         Env {
             disk,

@@ -45,7 +45,7 @@ pub struct KnownPeer {
 
 /// A node's connection to its peers, by their numbers in the cluster. The network knows the addresses.
 pub trait Net: Send + Sync + 'static {
-    /// An error means that the message was not sent. `Ok` does not mean that it arrives.
+    /// Sends a message. An error means that it was not sent, but `Ok` does not guarantee delivery.
     fn send(&self, to: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent>;
 
     /// Resolves when this traffic class's queue may have capacity again.

@@ -51,7 +51,8 @@ enum Kind {
     Seeded(SmallRng),
 }
 
-/// The generator of this thread. In a simulation a new one, seeded from the simulation's randomness.
+/// Returns this thread's generator. In a simulation, returns a new generator seeded from the
+/// simulation's randomness.
 pub fn generator() -> Generator {
     if sim::active() {
         return Generator(Kind::Seeded(SmallRng::seed_from_u64(u64())));

@@ -3,8 +3,8 @@
 //! openraft calls its runtime through static functions. Each call goes to tokio or to the simulation, whichever runs
 //! on this thread. openraft's tasks are ordinary env tasks, so a killed [`super::sim::Scope`] ends them, too.
 //!
-//! Always true: production has the same watch channel as the simulation, because tokio's wakes its waiters in a
-//! random order.
+//! Always true: production uses the same watch channel as the simulation, because tokio's watch
+//! channel wakes its waiters in a random order.
 
 use std::fmt;
 use std::future::Future;

@@ -1,8 +1,9 @@
 //! Locks and atomics for the few places where threads share memory without a queue between them.
 //!
-//! With the feature `interleave` they are shuttle's, which chooses the next thread at each of them. So a test can try
-//! thousands of interleavings, and replay one that failed. Only these tests run with the feature: `cargo test -p
-//! minikv-storage -p minikv-cluster --features interleave --lib interleaved`.
+//! With the feature `interleave`, these are shuttle's types, and shuttle chooses the next thread to
+//! run at each operation on them. A test can then try thousands of interleavings, and replay one
+//! that failed. Only these tests run with the feature:
+//! `cargo test -p minikv-storage -p minikv-cluster --features interleave --lib interleaved`.
 
 #[cfg(not(feature = "interleave"))]
 pub use plain::*;
@@ -25,7 +26,7 @@ mod shuttled {
     pub use shuttle::sync::atomic::{AtomicU32, AtomicU64};
     use shuttle::sync::{self, MutexGuard};
 
-    /// Like parking_lot's, it is not poisoned by a panic. A panic ends the test anyway.
+    /// A mutex that, like parking_lot's, is not poisoned by a panic. A panic ends the test anyway.
     #[derive(Default, Debug)]
     pub struct Mutex<T>(sync::Mutex<T>);
 
@@ -41,7 +42,7 @@ mod shuttled {
         }
     }
 
-    /// tokio's, but another thread may run right before each call.
+    /// Wraps tokio's `Notify`, and lets another thread run right before each call.
     #[derive(Default, Debug)]
     pub struct Notify(tokio::sync::Notify);
 

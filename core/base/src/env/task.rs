@@ -25,7 +25,7 @@ use super::sim;
 pub enum JoinError {
     #[error("task panicked: {0}")]
     Panic(String),
-    /// It was aborted, its scope was killed, or its runtime ended.
+    /// The task was aborted, its scope was killed, or its runtime shut down.
     #[error("task was dropped before it finished")]
     Cancelled,
 }
@@ -83,7 +83,7 @@ impl<T> Future for JoinHandle<T> {
 /// Runs `future` in the background.
 ///
 /// # Panics
-/// Outside a simulation and outside a tokio runtime.
+/// If called outside both a simulation and a tokio runtime.
 #[track_caller]
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
@@ -108,7 +108,7 @@ fn spawn_boxed<T: Send + 'static>(future: BoxFuture<'static, T>) -> JoinHandle<T
 
 /// Runs `future` on an operating system thread of its own, where it may block. `name` is at most 15 bytes on Linux.
 ///
-/// It can use sleeps and timeouts if the caller runs inside a tokio runtime.
+/// The future can use sleeps and timeouts if the caller runs inside a tokio runtime.
 #[track_caller]
 pub fn spawn_thread<F>(name: &str, future: F) -> JoinHandle<F::Output>
 where
@@ -141,7 +141,7 @@ fn run_on_thread<F: Future<Output = ()>>(
     future: Abortable<F>,
 ) {
     let _context = runtime.as_ref().map(tokio::runtime::Handle::enter);
-    // If it was aborted, the sender was dropped, so joining returns `Cancelled`.
+    // If the task was aborted, the sender was dropped, so joining returns `Cancelled`.
     let _ = futures::executor::block_on(future);
 }
 

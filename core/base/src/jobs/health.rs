@@ -3,7 +3,7 @@
 //! Always true:
 //! * a persistent error marks a job as failing immediately; transient errors do so only after
 //!   `MIN_ATTEMPTS` in a row that span `MIN_DURATION`;
-//! * one success clears that;
+//! * one success clears the failing state;
 //! * a job causes at most one warning per `WARNING_INTERVAL`, even if it alternates between errors
 //!   and successes.
 
@@ -13,7 +13,8 @@ use super::JobError;
 use crate::env::clock::Instant;
 
 const MIN_ATTEMPTS: u32 = 3;
-/// Several times as long as an election and the timeouts of the requests that it interrupts.
+/// How long transient errors must persist before a job counts as failing. This is several times as
+/// long as an election and the timeouts of the requests that it interrupts.
 const MIN_DURATION: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
@@ -27,7 +28,7 @@ pub(super) struct Health {
 pub(super) struct Streak {
     pub began: Instant,
     pub attempts: u32,
-    /// The most recent one.
+    /// The most recent error.
     pub error: String,
     is_failing: bool,
     was_warned: bool,

@@ -40,7 +40,7 @@ struct Board {
     next_id: u64,
 }
 
-/// The jobs of one name: one, or one for each group or target.
+/// All jobs with the same name: either a single job, or one for each group or target.
 #[derive(Default)]
 struct Instances {
     errors: u64,

@@ -16,7 +16,7 @@ use super::{Job, JobError, Jobs};
 use crate::env::{clock, task};
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The longest wait of a job that is urgent.
+/// The longest wait between the steps of an urgent job.
 const URGENT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of a successful step.

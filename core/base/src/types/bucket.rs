@@ -19,7 +19,7 @@ pub struct Bucket {
     /// Milliseconds since 1970.
     pub created_ms: u64,
     pub versioning: Versioning,
-    /// Object lock. It cannot be removed.
+    /// The object lock configuration. Once set, it cannot be removed.
     pub lock: Option<BucketLock>,
     /// Increases with every change to the bucket state.
     pub epoch: u64,
@@ -29,23 +29,23 @@ pub struct Bucket {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Versioning {
-    /// It was never enabled: a write replaces the object.
+    /// Versioning was never enabled: a write replaces the object.
     #[default]
     Off,
     /// Every write creates a version.
     Enabled,
-    /// A write replaces the null version; others stay.
+    /// A write replaces the null version. Other versions are kept.
     Suspended,
 }
 
 /// Object lock of a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BucketLock {
-    /// For new versions without a retention of their own.
+    /// The retention for new versions that do not specify their own.
     pub default: Option<DefaultRetention>,
 }
 
-/// The retention period begins when the version is written.
+/// A bucket's default retention. The period begins when the version is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DefaultRetention {
     pub mode: LockMode,
@@ -69,7 +69,7 @@ pub struct CreateBucket {
     /// Canonical id of the owner.
     pub owner: String,
     pub versioning: Versioning,
-    /// Object lock, which needs enabled versioning.
+    /// Whether to enable object lock, which requires versioning to be enabled.
     pub lock: bool,
     /// The gateway's own encoding.
     pub settings: Bytes,
@@ -82,7 +82,7 @@ pub struct Usage {
     pub bytes: u64,
     /// Keys whose newest version is not a delete marker.
     pub objects: u64,
-    /// Excludes delete markers.
+    /// Versions, excluding delete markers.
     pub versions: u64,
     /// Delete markers.
     pub markers: u64,

@@ -56,7 +56,7 @@ pub struct KeyChange {
     pub uncovered_is_marker: Option<bool>,
     /// The version that was written, changed or removed.
     pub version: VersionId,
-    /// Clients see that version's ID as "null".
+    /// Whether clients see that version's ID as "null".
     pub is_null: bool,
     /// 0 for a deletion.
     pub size: u64,
@@ -64,7 +64,8 @@ pub struct KeyChange {
     pub etag: String,
     /// Milliseconds since 1970.
     pub time_ms: u64,
-    /// Who requested it (`Kv::with_origin`). Empty for an expiry, and before cluster version 7.
+    /// Who requested the change (`Kv::with_origin`). Empty for an expiry, and before cluster
+    /// version 7.
     pub origin: Bytes,
     /// `NewVersion::meta` of a put that has an origin. Otherwise empty.
     pub meta: Bytes,
@@ -86,15 +87,17 @@ pub struct ChangeFilter {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChangesPage {
     pub changes: Vec<KeyChange>,
-    /// Resumes after every change that was scanned, whether or not it matched the filter.
+    /// The token to resume from. It is past every change that was scanned, whether or not the
+    /// change matched the filter.
     pub next: FeedToken,
-    /// More changes may already be available. If false, wait (`Kv::changed`).
+    /// Whether more changes may already be available. If false, wait with `Kv::changed`.
     pub more: bool,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ChangesError {
-    /// List the keys again, and resume from a token taken before the listing.
+    /// The changes after the token are no longer retained. List the keys again, and resume from a
+    /// token taken before the listing.
     #[error(
         "the token is too old: the changes after it are no longer retained. List the keys again and resume from the token of that listing"
     )]
@@ -133,7 +136,8 @@ fn check_of(message: &[u8]) -> [u8; 4] {
 }
 
 impl FeedToken {
-    /// A group that is not in the token was added later, so all of its changes are unread.
+    /// The reader's position in `group`. A group that is not in the token was added later, so all
+    /// of its changes are unread.
     pub fn position(&self, group: GroupId) -> FeedPosition {
         let at = self.find(group);
         at.map_or_else(|_| FeedPosition::default(), |at| self.positions[at].1)
@@ -177,12 +181,14 @@ impl FeedToken {
         self.position(change.group) <= change.position
     }
 
-    /// A token that misses no change after either of the two.
+    /// Combines two tokens, taking the earlier position in each group. The result misses no change
+    /// that follows either token.
     pub fn earlier(&self, other: &FeedToken) -> FeedToken {
         self.pick(other, Ord::min)
     }
 
-    /// A token that repeats no change before either of the two.
+    /// Combines two tokens, taking the later position in each group. The result repeats no change
+    /// that precedes either token.
     pub fn later(&self, other: &FeedToken) -> FeedToken {
         self.pick(other, Ord::max)
     }

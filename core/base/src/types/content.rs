@@ -52,7 +52,7 @@ pub enum Content {
 }
 
 impl Content {
-    /// `None` is an empty content.
+    /// Decodes the content of a row. `None` decodes as empty content.
     pub fn of_row(row: Option<&row::Content>) -> Result<Content, Malformed> {
         use row::content::Kind;
         Ok(match row.and_then(|content| content.kind.as_ref()) {

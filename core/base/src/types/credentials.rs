@@ -10,7 +10,7 @@ pub struct AccessKey {
     /// `Debug` does not print it.
     pub secret_key: String,
     pub tenant: TenantId,
-    /// Every action is permitted.
+    /// Whether this is a root key, which is permitted every action.
     pub is_root: bool,
     /// The gateway's own encoding (user, expiry, policy).
     pub settings: Bytes,

@@ -14,7 +14,7 @@ pub enum Refusal {
     NoSuchBucket,
     #[error("the bucket name is taken")]
     BucketExists,
-    /// Versions or open uploads are left.
+    /// The bucket still has versions or open uploads.
     #[error("the bucket is not empty")]
     BucketNotEmpty,
     /// A condition needs an object, or the source of a copy is gone.
@@ -22,22 +22,22 @@ pub enum Refusal {
     NoSuchKey,
     #[error("no such version")]
     NoSuchVersion,
-    /// It was never created, or it was completed or aborted.
+    /// The upload was never created, or was already completed or aborted.
     #[error("no such upload")]
     NoSuchUpload,
     /// CompleteMultipartUpload lists a part that does not exist or has a different ETag.
     #[error("part {0} is missing or has a different ETag")]
     InvalidPart(u32),
-    /// The stage was abandoned or claimed before.
+    /// The stage was already abandoned or claimed.
     #[error("the stage has ended")]
     StageGone,
-    /// The tenant's or the bucket's quota.
+    /// The tenant's or the bucket's quota would be exceeded.
     #[error("quota exceeded")]
     QuotaExceeded,
     /// A retention or a legal hold protects the version.
     #[error("locked")]
     Locked,
-    /// A transaction check failed. Holds its index.
+    /// A transaction check failed. Holds the index of that check.
     #[error("check {0} failed")]
     CheckFailed(u32),
     #[error("the transaction was aborted")]
@@ -65,8 +65,8 @@ pub enum KvError {
     /// No leader, a stalled disk, overload, or the node is stopping. Nothing was changed. 503.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// Too many writes are competing for the last capacity of a quota. Nothing was changed. 503;
-    /// the client should back off.
+    /// Too many writes are competing for the remaining capacity of a quota. Nothing was changed.
+    /// 503; the client should back off.
     #[error("slow down: {0}")]
     SlowDown(String),
     /// The disk is too full for new data. Nothing was changed. 507.

@@ -25,7 +25,7 @@ pub trait Lifecycle: Send + Sync + Debug {
     fn day(&self) -> Duration;
 }
 
-/// The reason, for `LifecycleCounts::trouble`.
+/// Why a bucket's rules cannot be read. Reported in `LifecycleCounts::trouble`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UnreadableRules(pub String);
@@ -68,15 +68,16 @@ pub enum Rank {
         since_ms: u64,
         /// Number of versions with content between this and the newest.
         newer: u32,
-        /// It is a delete marker.
+        /// Whether this version is a delete marker.
         marker: bool,
     },
 }
 
-/// A version must be deleted.
+/// The decision that a version must be deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Due {
-    /// Delete only if at least this many versions with content are still between it and the newest.
+    /// Delete the version only if at least this many versions with content are still between it and
+    /// the newest.
     pub newer: u32,
 }
 

@@ -12,8 +12,8 @@ pub struct ListPage {
     pub items: Vec<ListItem>,
     /// More pages follow.
     pub truncated: bool,
-    /// Where the next page begins. This may be past the last item, and a page may be empty: the
-    /// work per page is bounded, so a page can end in a long run of delete markers.
+    /// Where the next page begins, which can be past the last item. The work per page is bounded,
+    /// so a page can end within a long run of delete markers, and can even be empty.
     pub resume: Option<ListPoint>,
 }
 
@@ -24,8 +24,8 @@ pub struct ListPoint {
     pub after: Bytes,
     /// With `versions`, the last listed version of that key. `None` means that all were listed.
     pub after_version: Option<VersionId>,
-    /// `after` is a hidden key, such as a deleted one. The prefix that it rolls up to may not have
-    /// been listed yet.
+    /// Whether `after` is a hidden key, such as a deleted one. If so, the prefix that it rolls up
+    /// to may not have been listed yet.
     pub after_hidden: bool,
 }
 
@@ -44,7 +44,7 @@ pub struct ListRequest {
     pub delimiter: Bytes,
     /// Only keys and rolled-up prefixes after this one.
     pub after: Bytes,
-    /// With `versions`: of key `after`, only versions older than this one.
+    /// With `versions`, lists only those versions of the key `after` that are older than this one.
     pub after_version: Option<VersionId>,
     /// As in `ListPoint`.
     pub after_hidden: bool,
@@ -54,14 +54,15 @@ pub struct ListRequest {
     pub versions: bool,
 }
 
-/// For open uploads. Fields as in `ListRequest`.
+/// A request to list open uploads. The fields have the same meaning as in `ListRequest`.
 #[derive(Clone, Debug, Default)]
 pub struct UploadsRequest {
     pub prefix: Bytes,
     pub delimiter: Bytes,
-    /// Only keys and rolled-up prefixes after this one. With `after_upload` also later uploads of this key.
+    /// Lists only keys and rolled-up prefixes after this one. If `after_upload` is set, later
+    /// uploads of this key are listed too.
     pub after: Bytes,
-    /// Of key `after`, only uploads after this one.
+    /// For the key `after`, lists only the uploads that follow this one.
     pub after_upload: Option<UploadId>,
     pub max: u32,
 }

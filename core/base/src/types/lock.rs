@@ -7,9 +7,9 @@ use super::content::Malformed;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockMode {
-    /// Users with the permission may end it early.
+    /// Users with the permission may end the retention early.
     Governance,
-    /// No user can end it early.
+    /// No user can end the retention early.
     Compliance,
 }
 
@@ -22,7 +22,8 @@ pub struct Retention {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lock {
-    /// After its date it protects nothing, but clients can still read it.
+    /// The retention. Once expired, it no longer protects the version, but clients can still read
+    /// it.
     pub retention: Option<Retention>,
     /// The legal hold. `None`: it was never set.
     pub hold: Option<bool>,

@@ -38,7 +38,7 @@ impl QuotaAmount {
     }
 }
 
-/// `None` means unlimited.
+/// The limits of a quota. A field that is `None` is unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Limit {
     pub bytes: Option<u64>,
@@ -63,7 +63,8 @@ impl Limit {
         }
     }
 
-    /// A byte limit alone would not stop a flood of empty objects, so it implies an object limit.
+    /// Adds the object limit that a byte limit implies. A byte limit alone would not stop a flood
+    /// of empty objects.
     pub fn with_objects(self) -> Limit {
         let enough = |bytes: u64| (bytes / BYTES_PER_OBJECT).max(MIN_OBJECTS);
         Limit {

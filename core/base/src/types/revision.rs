@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::version::{Version, Written};
 use crate::ids::{BucketId, VShard, VersionId};
 
-/// Increases with every write of a key, even across deletes: of two revisions of one key, the
-/// higher is newer. Revisions of different keys are not comparable.
+/// A number that increases with every write of a key, even across deletes: of two revisions of one
+/// key, the higher is newer. Revisions of different keys are not comparable.
 ///
 /// Clients see 16 lowercase hex digits. Like the version ID, it is the sequence number within the
 /// shard, but unlike the ID it can be compared.
@@ -27,7 +27,7 @@ impl Revision {
         VersionId::seal(VShard::of(bucket, key), self.0)
     }
 
-    /// `None` unless it is exactly what `Display` writes.
+    /// Parses a revision. Returns `None` unless `text` is exactly what `Display` writes.
     pub fn parse(text: &str) -> Option<Revision> {
         let digits =
             text.len() == 16 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));

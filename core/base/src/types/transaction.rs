@@ -17,7 +17,7 @@ pub struct Check {
 /// A condition on the current version of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum KeyCondition {
-    /// It is an object, not a delete marker.
+    /// The current version is an object, not a delete marker.
     BePresent,
     BeAbsent,
     HaveEtag(String),

@@ -30,7 +30,7 @@ pub struct Part {
     pub meta: Bytes,
 }
 
-/// The parts of an upload at one value of its counter.
+/// A snapshot of an upload's parts, taken at one value of the upload's counter.
 #[derive(Clone, Debug, Default)]
 pub struct UploadParts {
     /// Incremented by every UploadPart. CompleteMultipartUpload carries the value at which it was

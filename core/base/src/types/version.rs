@@ -45,9 +45,9 @@ pub struct NewVersion {
     /// As requested by the client. The bucket's default is added when the version is written. Parts
     /// have no lock.
     pub lock: Lock,
-    /// The key is deleted after this time, unless it is renewed (`Kv::renew`) or overwritten first.
-    /// `None` means no expiry. In a stored version, this is the most recently requested TTL, and is
-    /// set only on the newest version.
+    /// The time to live, after which the key is deleted unless it is renewed (`Kv::renew`) or
+    /// overwritten first. `None` means no expiry. In a stored version, this is the most recently
+    /// requested TTL, and is set only on the newest version.
     pub ttl: Option<Duration>,
 }
 
@@ -64,20 +64,20 @@ pub enum VersionSelector {
 pub struct Version {
     pub bucket: BucketId,
     pub key: Bytes,
-    /// Null versions have an ID too. Clients see it unless `is_null`.
+    /// The version ID. Null versions have one too, but clients see it only if `is_null` is false.
     pub id: VersionId,
     /// Clients see the version ID as "null".
     pub is_null: bool,
     pub is_latest: bool,
-    /// It has no content.
+    /// Whether this version is a delete marker, which has no content.
     pub is_delete_marker: bool,
     /// Milliseconds since 1970. A newer version of the key never has an earlier time.
     pub modified_ms: u64,
-    /// As the gateway wrote it.
+    /// The version's attributes, as the gateway wrote them.
     pub new: NewVersion,
     /// Number of parts; 0 unless it was a multipart upload.
     pub parts: u32,
-    /// Only the core reads it.
+    /// Identifies the version's data. Only the core reads this field.
     pub content: Content,
 }
 
@@ -85,8 +85,8 @@ pub struct Version {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Written {
     pub id: VersionId,
-    /// Clients see the version ID as "null". They then get no version header, unless versioning is
-    /// enabled or suspended.
+    /// Whether clients see the version ID as "null". If so, they get a version header only if
+    /// versioning is enabled or suspended.
     pub is_null: bool,
     pub modified_ms: u64,
 }
@@ -100,13 +100,13 @@ pub struct Deleted {
     pub marker_is_null: bool,
     /// The permanently removed version was a delete marker.
     pub removed_marker: bool,
-    /// There was a version before.
+    /// Whether a version existed before the delete.
     pub existed: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NewContent {
-    /// At most 64 KiB, as the payload of the entry.
+    /// Content of at most 64 KiB, stored as the payload of the entry.
     Inline(Bytes),
     Staged(Staged),
 }

@@ -32,7 +32,8 @@ fn others(group: &Group) -> Result<Vec<NodeId>, NotFetched> {
     if let Some(others) = group.others().filter(|_| group.is_older_than_answers()) {
         return Ok(others.nodes(group.id));
     }
-    // If the membership rows are unreadable, some replica may still have the data.
+    // If the membership rows are unreadable, do not report the data as lost: some replica may still
+    // have it.
     let members = read::members(&*group.replica.view()).map_err(|_| NotFetched::NotAnswered)?;
     let nodes = members.into_iter().map(|member| NodeId(member.node));
     Ok(nodes.filter(|node| *node != group.replica.node).collect())
@@ -196,8 +197,8 @@ pub async fn payload_for_peer(
     answer(group, item, read.await)
 }
 
-/// Returns the data, or none if it is missing or corrupt on this node. An error means that its
-/// state is currently unknown.
+/// Builds the response to a peer: the data, or no data if it is missing or corrupt on this node. An
+/// error means that the state of the data is currently unknown.
 fn answer(
     group: &Group,
     item: LogItem,

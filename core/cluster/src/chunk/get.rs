@@ -142,8 +142,8 @@ async fn frame(group: &Group, run: &ChunkRun, piece: &FramePart) -> Result<Bytes
     fetched.map_err(|why| not_here(group, fault, why))
 }
 
-/// The error for data that could be neither read locally nor fetched. The data does not count as
-/// lost while a replica that may have it is not responding.
+/// The error for data that could be neither read locally nor fetched. The data is not reported as
+/// lost as long as an unresponsive replica might have it.
 fn not_here(group: &Group, fault: ReadItemError, why: NotFetched) -> ReadItemError {
     match why {
         NotFetched::NobodyHasThem => fault,
@@ -202,7 +202,7 @@ fn note_missing(group: &Group, item: LogItem) {
     }
 }
 
-/// Fetches inline data that a row references but this disk lacks from another replica.
+/// Fetches inline data from another replica when a row references it but this disk lacks it.
 pub(crate) async fn inline_from_peer(
     group: &Group,
     payload: PayloadId,
@@ -216,7 +216,8 @@ pub(crate) async fn inline_from_peer(
     fetched.map_err(|why| not_here(group, ReadItemError::Absent(item), why))
 }
 
-/// The error for a payload in the middle of an object that a row references but this disk lacks.
+/// Returns the error for a payload that is missing in the middle of an object: a row references the
+/// payload, but this disk lacks it.
 pub(crate) async fn payload_on_peer(group: &Group, payload: PayloadId) -> ReadItemError {
     let item = LogItem::Payload(payload);
     note_missing(group, item);

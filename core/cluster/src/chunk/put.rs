@@ -90,7 +90,7 @@ pub(crate) struct Stager {
     replicator: Option<Replicator>,
     /// Frames that are not on a majority yet.
     under_way: FuturesUnordered<BoxFuture<'static, Result<(), KvError>>>,
-    /// Neither finished nor abandoned.
+    /// Whether the stage is still open, that is, neither finished nor abandoned.
     is_open: bool,
     _arriving: ActiveUploadGuard,
 }
@@ -161,8 +161,8 @@ impl Stager {
         if len <= self.opened.reserved {
             return Ok(());
         }
-        // The steps grow with the body, so it needs few entries and reserves at most twice its
-        // size.
+        // The reservation step grows with the body, so a body needs few entries and reserves at
+        // most twice its size.
         let step = self.opened.reserved.max(MIN_RESERVATION_STEP);
         let total = len.max(self.opened.reserved + step);
         (self.extend)(total).await?;

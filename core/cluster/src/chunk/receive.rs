@@ -6,8 +6,8 @@
 //!   frame from an abandoned request would stay forever;
 //! * "stored" is returned after the fsync, together with this replica's *life*: the index of the
 //!   entry that made it a member, according to its own rows. Within one life, a node removes
-//!   nothing that its group references. Without the life, a frame that this node removed when it
-//!   left the group would still count after it rejoined;
+//!   nothing that its group references. If the life were not reported, a frame that this node
+//!   removed when it left the group would still count as a copy after it rejoined;
 //! * the life is read before the frame is looked up or written, and only after the replica has
 //!   caught up;
 //! * a frame that arrives twice is stored once. Different bytes under the same name are rejected.

@@ -12,11 +12,12 @@
 //! * at most `LANE_FRAMES` frames of a body are in memory per replica, and all copies of a frame
 //!   share one buffer;
 //! * every copy has a timeout. An unresponsive or lagging replica delays one body by
-//!   `LANE_TIMEOUT`. Later bodies wait for it for at most a tenth of their own duration, and it
-//!   fetches its missing copies later. `group::laggards` decides when it must be waited for;
-//! * the result lists which replica holds which chunk, and in which life it confirmed that
-//!   (`receive`). The group's rows decide whether that is enough, based on the members and lives at
-//!   the time of the claim.
+//!   `LANE_TIMEOUT`. Each later body waits for that replica for at most a tenth of the body's own
+//!   duration, and the replica fetches its missing copies later. `group::laggards` decides when
+//!   uploads must wait for it;
+//! * the result lists which replica holds which chunk, and the life in which the replica confirmed
+//!   it (`receive`). The group's rows decide whether those copies are enough, based on the members
+//!   and lives at the time of the claim.
 //!
 //! Elsewhere: the bounded window (`window`), the list of copies (`tally`).
 
@@ -89,7 +90,8 @@ impl Replicator {
         stage: StageId,
     ) -> Result<Replicator, KvError> {
         if !group.is_older_than_answers() {
-            // The rows then show the membership as of the opening of the stage, or later.
+            // Wait for the entry that opened the stage, so that the local rows show the membership
+            // as of that entry or later.
             let applied = group.wait_until_applied(stage.index, receive::APPLY_TIMEOUT);
             match (applied.await, group.others()) {
                 // The local replica is lagging or has left the group, so read the rows from another
@@ -260,7 +262,7 @@ async fn store_on(group: &Group, node: NodeId, frame: &Frame) -> Result<u64, Wri
         bytes: frame.bytes.clone(),
     });
     let deadline = clock::now() + COPY_TIMEOUT;
-    // A retry would make a slow disk write the frame twice.
+    // Allow a slow replica more time, because a retry would make its disk write the frame twice.
     let timeout = match group.patience(node) {
         WaitPolicy::Usual => ANSWER_TIMEOUT,
         WaitPolicy::Little | WaitPolicy::UntilStored => COPY_TIMEOUT,

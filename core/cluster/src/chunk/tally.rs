@@ -30,7 +30,7 @@ pub(crate) struct Tally {
 #[derive(Debug, Default)]
 struct Open {
     frames: u32,
-    /// All its frames were sent.
+    /// Whether all frames of the chunk were sent.
     is_whole: bool,
     /// Number of outstanding responses.
     outstanding: usize,

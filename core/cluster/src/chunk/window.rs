@@ -29,7 +29,8 @@ use crate::store::frames::FrameIndex;
 struct ReplicaWindow {
     node: NodeId,
     room: Arc<Semaphore>,
-    /// Its last copy failed or its slots were full for too long, so frames do not wait for it.
+    /// Whether the replica's last copy failed or its slots were full for too long. If so, frames do
+    /// not wait for it.
     is_behind: AtomicBool,
 }
 
@@ -68,8 +69,8 @@ impl Window {
 
     /// Acquires a slot on every replica for the next frame. Replicas without a free slot are
     /// skipped if the others are `enough`. `patience` returns how long to wait for such a replica,
-    /// or `None` not to wait. Its flag is set if the replica's last copy failed or this body has
-    /// already timed out waiting for it.
+    /// or `None` not to wait. Its boolean argument is true if the replica's last copy failed or
+    /// this body has already timed out waiting for that replica.
     pub(super) async fn places<P: Future<Output = ()>>(
         self: &Arc<Self>,
         at: FrameIndex,

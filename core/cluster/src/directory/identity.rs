@@ -29,10 +29,11 @@ use crate::group::cluster_cache::ClusterState;
 use crate::group::forward::too_new;
 use crate::shard::router::Router;
 
-/// A single node raises the cluster version within this time.
+/// How long to wait for a single node to raise the cluster version.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Identities may be changed concurrently. Of several concurrent changes, one succeeds.
+/// The maximum number of attempts to plan a change. Identities can be changed concurrently, and
+/// only one of several concurrent changes succeeds.
 const MAX_REPLANS: usize = 256;
 
 /// A consistent view of the identities.
@@ -41,12 +42,14 @@ pub struct IdentityView<'a> {
 }
 
 impl IdentityView<'_> {
-    /// Incremented by every change. Anything read at the current revision is still valid.
+    /// The identity revision, which every change increments. Anything read at the current revision
+    /// is still valid.
     pub fn revision(&self) -> Result<u64, EngineError> {
         read::identity(self.view)
     }
 
-    /// Whether the store had this cluster version, which must be 7 or later, when it was created.
+    /// Whether the store had cluster version `version` when it was created. `version` must be 7 or
+    /// later.
     pub fn was_created_with(&self, version: ClusterVersion) -> Result<bool, EngineError> {
         Ok(VersionRow::read(self.view)?.was_created_with(version))
     }
@@ -113,7 +116,8 @@ impl Router {
             .await
     }
 
-    /// Returns what `plan` returned when its change was committed.
+    /// Plans and commits a change to the identities. Returns the value from the call of `plan`
+    /// whose change was committed.
     pub(crate) async fn change_identity<T, E: From<KvError>>(
         self: &Arc<Self>,
         plan: impl Fn(&IdentityView<'_>) -> Result<Result<(IdentityChange, T), E>, EngineError>,
@@ -179,9 +183,9 @@ impl Router {
         }
     }
 
-    /// Identities, quotas and other features require a minimum cluster version. A single node
-    /// raises it automatically; in a cluster, the rejection of the entry explains what is missing.
-    /// Returns whether the version is available.
+    /// Returns whether cluster version `needed` is available. Identities, quotas and other features
+    /// require a minimum version. A single node raises the version automatically. In a cluster, the
+    /// entry is rejected instead, with an error that explains what is missing.
     pub(crate) async fn raise_version_if_alone(&self, needed: ClusterVersion) -> bool {
         let cache = &self.cluster_cache;
         // Other nodes learn of a raised version with a short delay, so query it before making a
@@ -203,13 +207,14 @@ impl Router {
         cache.may_write(needed)
     }
 
-    /// For features that require the version: raises it on a single node, or returns an error that
-    /// explains why it is unavailable.
+    /// Ensures that cluster version `needed` is available: raises it on a single node, or returns
+    /// an error that explains why it is unavailable.
     pub(crate) async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
         if self.raise_version_if_alone(needed).await {
             return Ok(());
         }
-        // Group 0 may not have responded earlier, and other nodes may have raised it.
+        // Query the version again: group 0 may not have responded earlier, and other nodes may have
+        // raised the version.
         let row = self.directory()?.query(VersionRow::read).await?;
         self.cluster_cache.learn_version(row.version());
         if row.version() >= needed {

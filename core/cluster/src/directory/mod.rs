@@ -103,7 +103,7 @@ impl Router {
                     }
                     Ok(other) => return Err(unexpected(&other).into()),
                     Err(KvError::Refused(Refusal::BucketExists)) => {
-                        // `None` means that it was deleted in the meantime, so try again.
+                        // `None` means that the bucket was deleted in the meantime, so try again.
                         if let Some(bucket) = self.bucket(&create.name).await? {
                             return Err(CreateBucketError::Exists(Box::new(bucket)));
                         }
@@ -298,7 +298,7 @@ impl Router {
             match self.directory_command(body, WriteKind::Ordinary).await {
                 Ok(Outcome::Done(Done::Number(id))) => return Ok(TenantId(id)),
                 Ok(other) => return Err(unexpected(&other)),
-                // It was created concurrently.
+                // The tenant was created concurrently.
                 Err(KvError::Refused(Refusal::Unsupported(_))) => {}
                 Err(error) => return Err(error),
             }

@@ -38,8 +38,8 @@ use crate::shard::waiting_writes::WaitingWrite;
 
 /// How many times an allocation is restarted after losing a race to another node.
 const MAX_LOST_RACES: usize = 8;
-/// The same for a limit change, which must succeed even while writes compete for the last of the
-/// quota.
+/// Like `MAX_LOST_RACES`, but for a limit change, which must succeed even while writes compete for
+/// the last of the quota.
 const MAX_LOST_RACES_OF_A_CHANGE: usize = 64;
 /// How many times to wait for another node's allocation before assuming that the node is dead.
 const MAX_WAITS: usize = 10;
@@ -72,8 +72,9 @@ impl Router {
         })
     }
 
-    /// Obtains quota for a write whose group's share is too small. On return the group has it, but
-    /// other writes may use it first. Returns `Refused(QuotaExceeded)` if the quota is exhausted.
+    /// Obtains quota for a write whose group's share is too small. On return the group has the
+    /// quota, but other writes might use it first. Returns `Refused(QuotaExceeded)` if the quota is
+    /// exhausted.
     pub(crate) fn make_room(
         &self,
         account: AccountId,
@@ -131,10 +132,10 @@ impl Router {
     /// Whether each of these writes would exceed the limit. Detects a full bucket without running
     /// an allocation.
     ///
-    /// The groups are queried one by one. Meanwhile an object may be deleted in one group and
-    /// another written elsewhere, and the responses would count both. So the groups are queried
-    /// twice. If nothing was freed up to the second responses, usage between the two rounds was at
-    /// least what the first responses reported.
+    /// The groups are queried one by one. Meanwhile an object can be deleted in one group and
+    /// another written elsewhere, and the responses would count both. The groups are therefore
+    /// queried in two rounds. If the second round shows that nothing was freed, then usage between
+    /// the rounds was at least what the first round reported.
     async fn is_full(
         &self,
         account: AccountId,
@@ -217,9 +218,10 @@ impl Router {
         let Some(mut closed) = close(account, epoch, look).await? else {
             return Ok(None);
         };
-        // While the groups were closing, an object may have been deleted in a group that had
-        // responded and another written in one that had not, so the responses count both. Usage can
-        // no longer grow now, so a second reading does not overestimate it.
+        // Read the usage again, because the first responses can overcount. While the groups were
+        // closing, an object may have been deleted in a group that had already responded, and
+        // another written in one that had not. Usage can no longer grow now, so a second reading
+        // does not overestimate it.
         let looks_again = minikv_base::planted!("refused-while-room-moves", false, true);
         if looks_again {
             let closed = closed.iter_mut().zip(&look.groups);
@@ -248,7 +250,7 @@ impl Router {
             Ok(ApplyResult::TryAgain(TryAgain::StaleEpoch(_))) => return Ok(None),
             Ok(ApplyResult::Refused(refusal)) => return Err(refusal.into()),
             Ok(other) => return Err(KvError::Unavailable(format!("group 0: {other}"))),
-            // The next check shows whether it was committed.
+            // The next check shows whether the allocation was committed.
             Err(KvError::Unknown(_)) => return Ok(None),
             Err(error) => return Err(error),
         }
@@ -344,8 +346,8 @@ async fn pause() {
     clock::sleep(Duration::from_millis(1 + random::below(WAIT_MS))).await;
 }
 
-/// Even if the allocation's outcome is unknown, the write that waits for it was certainly not
-/// applied.
+/// Converts `Unknown` to `Unavailable`. Even if the allocation's outcome is unknown, the write that
+/// waits for it was certainly not applied.
 fn not_written(error: KvError) -> KvError {
     match error {
         KvError::Unknown(why) => KvError::Unavailable(why),

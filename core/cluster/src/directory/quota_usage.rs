@@ -46,14 +46,14 @@ impl AccountUsageReport {
         Limit::of_row(&self.deal)
     }
 
-    /// An entry of some allocation is committed, so the cluster has the version that allocations
-    /// require.
+    /// Whether an entry of any allocation is committed. If so, the cluster has the version that
+    /// allocations require.
     fn was_ever_limited(&self) -> bool {
         let mut groups = self.groups.iter();
         self.deal.epoch > 0 || groups.any(|(_, of)| of.account.epoch > 0)
     }
 
-    /// A group is taking part in an allocation that group 0 has not decided yet.
+    /// Whether any group is taking part in an allocation that group 0 has not decided yet.
     pub(super) fn is_under_way(&self) -> bool {
         let mut groups = self.groups.iter();
         groups.any(|(_, of)| of.account.epoch > self.deal.epoch)
@@ -74,7 +74,7 @@ impl AccountUsageReport {
             false => u64::MAX,
         };
         match missing_share(&self.deal, group, account) {
-            // Excludes what the group has used since it closed.
+            // The undelivered share, minus what the group has used since it closed.
             Some(share) => QuotaAmount {
                 bytes: of(
                     self.deal.bytes.is_some(),
@@ -98,7 +98,7 @@ impl AccountUsageReport {
         used.fold(QuotaAmount::default(), plus)
     }
 
-    /// Usage has only grown since the last allocation.
+    /// Whether usage has only grown since the last allocation.
     pub(super) fn nothing_was_freed(&self) -> bool {
         let unchanged = |account: &row::Account| account.epoch == self.deal.epoch && !account.freed;
         self.groups.iter().all(|(_, of)| unchanged(&of.account))

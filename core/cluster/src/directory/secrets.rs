@@ -17,8 +17,8 @@ use crate::shard::router::Router;
 
 pub const TABLE: u8 = SharedSecret::TABLE;
 
-/// Whether a gateway is requesting rows that only nodes may read, namely any secret except the key
-/// ring.
+/// Whether a gateway's request covers rows that only nodes are allowed to read, namely any secret
+/// except the key ring.
 pub fn are_asked_for(asked: &peer::Rows) -> bool {
     let secrets = keys::opaques(TABLE);
     let keyring = keys::opaque(TABLE, SharedSecret::KEYRING.as_bytes());

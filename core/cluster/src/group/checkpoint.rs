@@ -7,8 +7,8 @@
 //! Always true:
 //! * while openraft is running, checkpoints are taken only through its snapshot trigger. Otherwise
 //!   openraft's idea of the current checkpoint would be wrong;
-//! * the log is purged only up to the newest durable checkpoint. Part of it is kept for lagging
-//!   replicas, unless space is low;
+//! * the log is purged only up to the newest durable checkpoint. Some older entries are kept for
+//!   lagging replicas, unless space is low;
 //! * commands wait when the memtables reach twice their budget, so that memory stays bounded on a
 //!   slow disk.
 //!
@@ -45,7 +45,8 @@ const PRESSURE_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay after a round that left the memtables over budget, since writes to the disk may be
 /// failing.
 const STILL_OVER_DELAY: Duration = Duration::from_millis(100);
-/// openraft learns of a checkpoint shortly after it is durable.
+/// How many times a purge is attempted. Retries are needed because openraft learns of a checkpoint
+/// only shortly after it is durable.
 const PURGE_ATTEMPTS: usize = 100;
 const PURGE_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a leader that is low on space delays a purge so that other replicas can catch up.
@@ -59,7 +60,7 @@ pub struct Backpressure {
     pauses: AtomicUsize,
 }
 
-/// New commands on this node wait until this is dropped.
+/// A guard that makes new commands on this node wait until it is dropped.
 pub struct Pause(Arc<Backpressure>);
 
 impl Drop for Pause {
@@ -109,7 +110,8 @@ impl Checkpoints {
         futures::future::join(of_groups, of_places).await;
     }
 
-    /// Large objects add few entries and rows, so they would reach none of the other limits.
+    /// Checkpoints the location index as the blob stream grows. Large objects add few entries and
+    /// rows, so they would reach none of the other limits.
     async fn bound_blob_scan(&self, job: Job) {
         let limit = self.limits.log_bytes.saturating_mul(BLOB_BYTES_FACTOR);
         loop {
@@ -161,7 +163,8 @@ impl Checkpoints {
                     > MAX_PINNED_FACTOR * self.limits.log_bytes)
     }
 
-    /// Every failure is logged, because an idle node may not try again for a long time.
+    /// Checkpoints a group. Every failure is logged, because an idle node might not try again for a
+    /// long time.
     async fn make(&self, group: &Group) -> Result<(), JobError> {
         make(group).await.map_err(|error| {
             tracing::warn!(group = %group.id, %error, "checkpoint failed");
@@ -219,7 +222,8 @@ pub async fn make(group: &Group) -> Result<(), KvError> {
     }
     let upto = match raft.status().others {
         0 => Some(replica.checkpoint_index()),
-        // The log kept for lagging replicas may be all that compaction can reclaim.
+        // Space is low, so also purge the log that is kept for lagging replicas: it may be all that
+        // compaction can reclaim.
         _ if group.log.room().is_low() && !is_kept_for_snapshot(group) => {
             let upto = replica.checkpoint_index();
             wait_for_members(group, &raft, upto).await;
@@ -238,8 +242,8 @@ pub async fn make(group: &Group) -> Result<(), KvError> {
     }
 }
 
-/// Whether a replica is receiving a snapshot and will need the log after it, and the disk still has
-/// space for that.
+/// Whether the log must be kept for a replica that is receiving a snapshot and will need the
+/// entries that follow it. False if the disk no longer has space for them.
 fn is_kept_for_snapshot(group: &Group) -> bool {
     let kept = group.replica.outgoing_snapshots.keeps_log_from();
     kept.is_some() && group.log.room().above_soft_mark()
@@ -296,7 +300,8 @@ pub(crate) async fn purge_damaged_while_stopped(group: &Group, index: u64) -> Re
 }
 
 /// Purges the log and waits for completion, because the caller may need the space. openraft purges
-/// no further than the newest checkpoint that it knows of, so this waits for that too.
+/// no further than the newest checkpoint that it knows of, so this also waits for openraft to learn
+/// of the checkpoint.
 async fn purge(group: &Group, raft: &RaftHandle, upto: u64) -> Result<(), KvError> {
     for _ in 0..PURGE_ATTEMPTS {
         let purged = group.log.log_state(group.id).purged;

@@ -4,13 +4,13 @@
 //!   node 2 reported 12:00:03 ── 5 s ago, by this node's monotonic clock ──> its clock shows 12:00:08 now, and this one 13:00:08
 //!   node 3 agrees with it ──> two of three: this clock is an hour ahead
 //! ```
-//! Entries carry their leader's time. If it is ahead, object locks expire early and lifecycle rules
-//! delete objects that are not due. So a node whose clock is off by more than a minute uses the
-//! majority's time, expires nothing, and lets other nodes lead.
+//! Entries carry their leader's time. If that time is ahead, object locks expire early and
+//! lifecycle rules delete objects that are not due. A node whose clock is off by more than a minute
+//! therefore uses the majority's time, expires nothing, and lets other nodes lead.
 //!
 //! Always true:
-//! * a clock is wrong only if a majority of the nodes agree with each other and not with it, so a
-//!   majority is never wrong;
+//! * a clock counts as wrong only if a majority of the nodes agree with each other and disagree
+//!   with that clock, so a majority never counts as wrong;
 //! * a jump of this node's clock is detected immediately, before anything uses the time, because
 //!   the other clocks are tracked against the monotonic clock.
 //!
@@ -53,7 +53,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// How far it is ahead of a clock that currently shows `now_ms`.
+    /// How far the other node's clock is ahead of a clock that currently shows `now_ms`.
     fn ahead_of(&self, now_ms: u64) -> i64 {
         let shows = self
             .wall_ms

@@ -78,7 +78,7 @@ impl ClusterState {
             data_groups: u32::from(self.data_groups),
             replicas: self.replicas.wanted as u32,
             replicas_revision: self.replicas.revision,
-            // The cache fills these in.
+            // `ClusterCache::to_wire` fills in these two fields.
             version: 0,
             now_ms: 0,
         }
@@ -157,7 +157,7 @@ impl ClusterState {
 }
 
 impl ClusterCache {
-    /// Merges in anything newer. Returns whether there was any.
+    /// Merges in whatever is newer in `heard`. Returns whether anything was newer.
     pub fn learn(&self, heard: ClusterState) -> bool {
         {
             let known = self.known.read();
@@ -186,9 +186,9 @@ impl ClusterCache {
         self.version.fetch_max(heard.0, Ordering::AcqRel);
     }
 
-    /// Whether entries may use the features of this version. If not, fall back to the current
-    /// version or reject the request. A single node then raises the version, so the features become
-    /// available shortly.
+    /// Whether entries may use the features of this version. If not, the caller must fall back to
+    /// the current version or reject the request. A single node then raises the version, so the
+    /// features become available shortly.
     pub fn may_write(&self, version: ClusterVersion) -> bool {
         if version <= self.version() {
             return true;
@@ -199,8 +199,8 @@ impl ClusterCache {
         false
     }
 
-    /// Wakes the task that raises the version again. It may have been busy with startup when
-    /// `may_write` returned false.
+    /// Sends another wakeup to the task that raises the version. The task may have been busy with
+    /// startup when `may_write` returned false.
     pub(crate) fn want_again(&self) {
         self.wanted_more.notify_one();
     }

@@ -10,13 +10,14 @@ use prost::Message;
 
 use crate::raft::types::Command;
 
-/// Votes share the stream with entries and must not wait behind larger ones.
+/// The maximum size of an entry. Votes share the stream with entries and must not wait behind
+/// anything larger.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 /// Bytes reserved for the entry's length, its time, and its session and sequence number.
 const ROOM_FOR_COMMAND: usize = 64;
 
-/// The command to propose for an entry that another node encoded, unchanged except for the time.
-/// Also returns the cluster version that it needs.
+/// Builds the command to propose for an entry that another node encoded. Only the entry's time is
+/// changed. Also returns the cluster version that the entry needs.
 pub(crate) fn of_peer(
     entry: &Bytes,
     now_ms: u64,

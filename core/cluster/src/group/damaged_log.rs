@@ -4,7 +4,7 @@
 //! * a replica that has lost its vote, its newest entries, or an entry that it has not applied
 //!   neither votes nor campaigns. It could otherwise vote twice in a term, or acknowledge different
 //!   entries than before;
-//! * it applies the entries before the damage, and can read those.
+//! * such a replica still applies the entries before the damage, and can read those.
 //!
 //! Elsewhere: repair from the other replicas (`repair::member`), or by an operator if there are no
 //! others (`node::recover`).
@@ -24,7 +24,7 @@ const READ_BYTES: usize = 1 << 20;
 /// How long a group may take to replay its log and elect a leader when its node starts.
 pub const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Why this replica must not vote or acknowledge entries, or `None` if it may.
+/// Why this replica must not vote or acknowledge entries, or `None` if it is allowed to.
 pub fn reason_not_to_vote(group: &Group) -> Option<String> {
     minikv_base::planted!("damaged-voter-votes" => return None);
     let hurt = group.log.group_damage(group.id);

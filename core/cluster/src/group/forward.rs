@@ -8,12 +8,12 @@
 //!   no leader ───────────> wait and retry
 //! ```
 //! Always true:
-//! * a command that may have been proposed is resent only with its original session and sequence.
-//!   Commands without a session are idempotent;
+//! * a command that might already have been proposed is resent only with its original session and
+//!   sequence. Commands without a session are idempotent;
 //! * an entry has the time of the leader that proposes it (`clock_skew`), not of the node that received
 //!   the request. Everything else is unchanged;
 //! * a leader proposes nothing that it cannot decode, such as a command from a newer build. Every
-//!   replica would halt on it;
+//!   replica would halt on such an entry;
 //! * nothing is proposed that needs a newer cluster version;
 //! * the leader checks that its disk has free space before it proposes.
 
@@ -48,9 +48,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The outcome of one attempt.
 enum Attempt {
     Answered(ApplyResult),
-    /// It was definitely not proposed.
+    /// The command was definitely not proposed.
     NotProposed(String),
-    /// It may have been proposed.
+    /// The command might have been proposed.
     Unknown(String),
     NoRoom(String),
 }

@@ -5,15 +5,17 @@
 //!                                                                └──> clean up: drop what the new rows do not reference
 //! ```
 //! Always true:
-//! * no row changes until the installation: reads use the old rows, and after a crash the next
-//!   start removes the files. After it, everything that the rows reference is durable on this node;
+//! * no row changes until the installation: until then, reads use the old rows, and after a crash
+//!   the next startup removes the fetched files. After the installation, everything that the rows
+//!   reference is durable on this node;
 //! * every step that can fail for lack of space, or because the leader is gone, happens before
 //!   openraft is called. Inside openraft, an I/O error would stop the group on this node;
-//! * log truncations are durable before the installation. A log whose entry differs from the rows'
-//!   at the same index could not be reopened;
-//! * the group's directory under `incoming` exists from before the first byte until the cleanup is
-//!   durable. A start that finds it repeats the cleanup;
-//! * a snapshot that openraft rejects or no longer needs is removed like one that was installed.
+//! * log truncations are durable before the installation. A log could not be reopened if it and the
+//!   rows had different entries at the same index;
+//! * the group's directory under `incoming` exists from before the first byte is received until the
+//!   cleanup is durable. If the node finds the directory at startup, it repeats the cleanup;
+//! * a snapshot that openraft rejects or no longer needs is cleaned up in the same way as one that
+//!   was installed.
 //!
 //! Elsewhere: what is fetched (`replica::snapshot_receiver`), the leader's side
 //! (`replica::snapshot_sender`), the new rows (`engine::incoming`). The chunks they reference are
@@ -97,7 +99,7 @@ pub(crate) struct Installer {
     to_clean_up: Mutex<Option<Instant>>,
     /// The replica is leaving and installs no more snapshots.
     is_closed: AtomicBool,
-    /// Unset while the node starts.
+    /// Where cleanups report their results. Unset while the node starts.
     jobs: OnceLock<Jobs>,
 }
 
@@ -153,14 +155,14 @@ struct Installation {
 
 enum Progress {
     Fetching,
-    /// openraft has the snapshot: this can be neither stopped nor repeated.
+    /// The snapshot was handed to openraft. This step can be neither stopped nor repeated.
     Installing,
     Ended(Result<peer::RaftVote, InstallError>),
 }
 
 impl Group {
     /// Starts installing a leader's snapshot, or reports the progress. The leader repeats its
-    /// message until it is done.
+    /// message until the installation is done.
     pub fn install_for_peer(
         self: &Arc<Self>,
         from: NodeId,
@@ -201,7 +203,8 @@ impl Group {
                 Progress::Fetching if same || known.term > vote.term => {
                     return Ok(peer::Installed::default());
                 }
-                // This one comes from a newer checkpoint, or a newer leader.
+                // The offered snapshot comes from a newer checkpoint or a newer leader, so it
+                // supersedes the one being fetched.
                 Progress::Fetching => {
                     known.task.abort();
                     *progress = Progress::Ended(Err(InstallError::Superseded));
@@ -229,7 +232,7 @@ impl Group {
                 return clean_up_later(&group.replica, installer);
             }
             match before {
-                // No row references any of it, so removing its files is enough.
+                // No row references the received snapshot, so removing its files is enough.
                 Progress::Fetching | Progress::Ended(_)
                     if installer.to_clean_up.lock().is_none() =>
                 {
@@ -237,7 +240,8 @@ impl Group {
                         tracing::warn!(group = %group.id, %error, "could not remove the files of a received snapshot");
                     }
                 }
-                // openraft may have begun to install it, or an earlier one is not cleaned up: the directory must stay.
+                // Keep the directory: either openraft may have begun to install the snapshot, or an
+                // earlier installation is not cleaned up yet.
                 _ => {}
             }
         };
@@ -279,16 +283,16 @@ impl Group {
         }
         let at = mark_of(&received).map_err(SnapshotError::from)?.at;
         let vote = raft.install(vote, received).await?;
-        // openraft ignores a snapshot whose entries it already knows to be committed. They must
-        // still be applied, because the leader interprets "done" that way.
+        // openraft ignores a snapshot whose entries it already knows to be committed. Still wait
+        // until they are applied, because the leader takes "done" to mean that they are.
         let index = at.map_or(0, |at| at.index);
         self.wait_until_applied(index, APPLY_TIMEOUT).await?;
         Ok(vote)
     }
 }
 
-/// Cleans up after an installation in the background, retrying until it succeeds. A later
-/// installation's cleanup covers both.
+/// Cleans up after an installation in the background, retrying until it succeeds. If another
+/// installation follows first, its cleanup covers both.
 pub(crate) fn clean_up_later(replica: &Arc<Replica>, installer: Arc<Installer>) {
     let replica = Arc::downgrade(replica);
     let installed = clock::now();

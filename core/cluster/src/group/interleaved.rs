@@ -32,7 +32,7 @@ fn read_gets_an_index_taken_after_it_arrived() {
             rounds.join(move || {
                 Box::pin(async move {
                     let index = acknowledged.load(Ordering::SeqCst);
-                    // The others confirm it.
+                    // Simulates waiting for the other replicas to confirm the index.
                     yield_now().await;
                     Ok(index)
                 })

@@ -1,11 +1,11 @@
 //! Reports to leaders on other nodes which stages and chunks this node's requests are using.
 //!
-//! A leader keeps this in memory only (`leader_memory`). Without these messages it would abandon an
-//! upload that comes through another node, and release chunks that a download there is still
-//! reading.
+//! A leader keeps this information in memory only (`leader_memory`). Without these reports it would
+//! abandon an upload that comes through another node, and release chunks that a download on another
+//! node is still reading.
 //!
 //! Always true:
-//! * a leader receives several reports within the time after which it forgets one;
+//! * reports are frequent enough that a leader receives several before an earlier one expires;
 //! * a node that drops its replica keeps reporting, because its requests in progress continue.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -27,7 +27,8 @@ const BELIEVED_INTERVALS: u32 = 3;
 const BATCH: usize = 1000;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A quarter of the time after which a leader abandons or releases something, between a second and a minute.
+/// The interval between reports: a quarter of the shorter of `abandon_after` and `release_after`,
+/// clamped to between a second and a minute.
 pub fn interval(abandon_after: Duration, release_after: Duration) -> Duration {
     let shortest = abandon_after.min(release_after) / (BELIEVED_INTERVALS + 1);
     shortest.clamp(Duration::from_secs(1), Duration::from_secs(60))

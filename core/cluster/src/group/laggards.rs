@@ -32,9 +32,9 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WaitPolicy {
     Usual,
-    /// It was late recently.
+    /// Wait only briefly, because the replica was late recently.
     Little,
-    /// Until it has stored everything that was sent.
+    /// Wait until the replica has stored everything that was sent.
     UntilStored,
 }
 
@@ -48,8 +48,8 @@ struct Member {
 struct LagState {
     members: BTreeMap<NodeId, Member>,
     looked_at: BTreeMap<GroupId, Instant>,
-    /// The lowest number of missing copies that a replica has had since it first had any, and when
-    /// that was.
+    /// For each replica, the lowest number of missing copies since it first had any, and when that
+    /// number was seen.
     fewest_missing: BTreeMap<(GroupId, NodeId), (u64, Instant)>,
 }
 
@@ -83,7 +83,8 @@ impl Laggards {
     pub(crate) fn note_late(&self, node: NodeId) {
         let mut known = self.0.lock();
         let member = known.members.entry(node).or_default();
-        // Uploads periodically wait for it again, to see whether it still lags.
+        // Do not extend a running period, so that uploads periodically wait for the node again and
+        // find out whether it still lags.
         if !is_within(LATE_FOR, member.late_at) {
             member.late_at = Some(clock::now());
         }

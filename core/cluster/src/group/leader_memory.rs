@@ -1,8 +1,8 @@
 //! State that a leader keeps in memory only: which stages are making progress, which chunks are
 //! being read, how long transactions have been undecided, and when each entry was applied.
 //!
-//! None of it is replicated. A new leader starts without it and waits: it abandons or releases
-//! nothing until it has been leader for as long as a stage or chunk must be idle. Other nodes
+//! None of this state is replicated, so a new leader starts without it. The new leader abandons or
+//! releases nothing until it has led for the full idle period of a stage or chunk. Other nodes
 //! periodically report what their requests use (`keepalive`).
 //!
 //! Always true:
@@ -19,8 +19,8 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{StageId, TxnId};
 use parking_lot::Mutex;
 
-/// A stage opened or touched in this term becomes idle after a minute at the earliest, because
-/// there is also no activity before the first byte or between the last byte and the claim.
+/// The minimum time before a stage that was opened or touched in this term counts as idle. Even a
+/// live upload shows no activity before its first byte, or between its last byte and the claim.
 const MIN_IDLE: Duration = Duration::from_secs(60);
 
 /// A leader's unreplicated state. See the module documentation.
@@ -30,7 +30,7 @@ pub struct LeaderMemory {
 
 struct Inner {
     leads_since: Instant,
-    /// The applied index at that time.
+    /// The applied index at `leads_since`.
     leads_from: u64,
     /// The term in which this replica is leader.
     term: u64,
@@ -58,12 +58,13 @@ struct Inner {
 struct RemotePins {
     /// When each pin expires. Expired pins stay until the next scan.
     until: BTreeMap<StageId, Instant>,
-    /// Calls of `pin` before the next scan: as many as the last scan kept, so that a call costs a constant amount on average.
+    /// The number of `pin` calls left before the next scan. It starts at the number of pins that
+    /// the last scan kept, so the amortized cost of a call is constant.
     calls_until_scan: usize,
 }
 
 impl RemotePins {
-    /// Returns how many pins it scanned.
+    /// Pins `stage` until `until`. Returns how many pins this call scanned.
     fn pin(&mut self, stage: StageId, now: Instant, until: Instant) -> usize {
         // Nodes may renew at different intervals: a short pin must not replace a longer one.
         let known = self.until.entry(stage).or_insert(until);
@@ -153,8 +154,8 @@ impl LeaderMemory {
         }
     }
 
-    /// Which of these sessions, given with their highest sequences, this leader has seen idle for
-    /// `idle`.
+    /// Returns the sessions that this leader has seen idle for `idle`. `seen` lists each session
+    /// with its highest sequence.
     pub(crate) fn idle_sessions(&self, seen: &[(u64, u64)], idle: Duration) -> Vec<u64> {
         let mut inner = self.inner.lock();
         let now = clock::now();
@@ -165,7 +166,8 @@ impl LeaderMemory {
             let moved = match known.remove(id) {
                 Some((before, moved)) if before == *highest => moved,
                 Some(_) => now,
-                // Opened in this term, since the last check. Its ID is the index of that entry.
+                // The session was opened in this term, since the last check. A session's ID is the
+                // index of the entry that opened it.
                 None if *id > inner.leads_from => now,
                 // Opened before this term.
                 None => since,
@@ -213,8 +215,8 @@ impl LeaderMemory {
         first.map(|(_, applied)| *applied)
     }
 
-    /// Forgets the progress of all stages except these open ones. The others were claimed through
-    /// other nodes.
+    /// Forgets the progress of all stages except those in `open` and those that this process is
+    /// writing. The others were claimed through other nodes.
     pub(crate) fn only_open(&self, open: &BTreeSet<StageId>) {
         let mut inner = self.inner.lock();
         let Inner {

@@ -80,7 +80,7 @@ pub enum MemberStatus {
     Starting,
     /// It serves reads and writes.
     Serving {
-        /// If true, reads need no confirmation.
+        /// Whether this replica is the only voter. If so, reads need no confirmation.
         single_voter: bool,
     },
     /// It is damaged, but its rows hold everything that it acknowledged. It serves reads but
@@ -111,7 +111,7 @@ pub struct Group {
     pub(crate) unresponsive: UnresponsivePeers,
     /// On the leader: what a membership change is waiting for.
     change_waits_for: Mutex<Option<String>>,
-    /// `None` if the disk had free space at the last check.
+    /// When the disk was first seen to be full. `None` if it had free space at the last check.
     full_since: Mutex<Option<Instant>>,
     floor: AtomicU64,
     /// The voters reported by the leader that asked this node to host a replica, and that leader's
@@ -159,9 +159,9 @@ impl Group {
         }
     }
 
-    /// Whether this replica may vote and campaign. A replica that its node removed earlier has
-    /// forgotten what it acknowledged. An old candidate whose membership still lists it must not
-    /// win with its vote.
+    /// Whether this replica is allowed to vote and campaign. If this node removed its replica
+    /// earlier, it has forgotten what it acknowledged. An old candidate whose membership still
+    /// lists this node must not win with this node's vote.
     pub fn may_vote(&self) -> bool {
         minikv_base::planted!("rehosted-votes-at-once", true, self.floor() == 0)
     }
@@ -184,9 +184,9 @@ impl Group {
         }
     }
 
-    /// The voters as reported by a leader, while this replica has not caught up and its own log may
-    /// list old ones. Empty if no leader has reported any since startup. `None` once this replica
-    /// has caught up.
+    /// The voters that a leader reported, for use until this replica has caught up, because its own
+    /// log might list old voters. Empty if no leader has reported any since startup. `None` once
+    /// this replica has caught up.
     pub fn voters_until_caught_up(&self) -> Option<BTreeSet<NodeId>> {
         (self.floor() > 0).then(|| self.voters_by_leader.lock().1.clone())
     }

@@ -31,8 +31,8 @@ use crate::replica::peers::{PeerError, Peers};
 
 /// A lagging replica is tried again after at most this time.
 const BEHIND_FOR: Duration = Duration::from_secs(5);
-/// A command searches all nodes for a leader once the local replica has known no usable one for
-/// this long. An election takes less time.
+/// Once the local replica has known no usable leader for this long, a command asks all nodes for
+/// the leader. An election takes less time than this.
 const LEADER_KNOWN_WITHIN: Duration = Duration::from_millis(1_500);
 /// How often a command that is waiting for the leader's response checks whether the leader has
 /// changed.
@@ -160,8 +160,8 @@ impl Group {
     }
 
     /// Whether requests on this node may have seen rows from other nodes that the local replica
-    /// does not have yet. The local replica must then not be combined with them, because data that
-    /// a row references may be missing.
+    /// does not have yet. If so, those rows must not be used together with the local replica,
+    /// because it might lack data that they reference.
     pub(crate) fn is_older_than_answers(&self) -> bool {
         let others = self.others.get();
         others.is_some_and(|others| {
@@ -218,8 +218,9 @@ impl Group {
         found.filter(|leader| *leader != self.replica.node)
     }
 
-    /// Waits for a leader's response, but only while it remains leader. A command that it may have
-    /// committed is then resent to the next leader.
+    /// Waits for a leader's response, but only while that node remains leader. After a leader
+    /// change, the command is resent to the next leader, even though the old one might have
+    /// committed it.
     pub(super) async fn while_it_leads<T>(
         &self,
         peers: &dyn Peers,

@@ -14,8 +14,8 @@
 //!   resend;
 //! * a command is proposed under one session. Another session is used only if the command was
 //!   definitely not committed under the first;
-//! * a single node sends a put or a delete once, and nothing can duplicate it. It needs no session,
-//!   which would account for half of its rows;
+//! * a single node sends a put or a delete once, and nothing can duplicate it. Such a command
+//!   therefore uses no session, which would account for half of the rows that it writes;
 //! * if the outcome cannot be determined, the error is `Unknown`, and the command is not proposed
 //!   again.
 
@@ -85,8 +85,8 @@ impl Group {
             let sent = self.send(&mut proposal, Some(&sequence), kind).await?;
             match self.settled(sent, &session)? {
                 Some(answer) => return Ok(answer),
-                // It was sent only once, after the session had ended, so it was not applied and
-                // never will be. A new session is safe.
+                // The command was sent only once, after the session had ended, so it was not
+                // applied and never will be. Retrying with a new session is safe.
                 None => drop(sequence),
             }
         }
@@ -201,10 +201,10 @@ impl Group {
         Ok(())
     }
 
-    /// Whether this node's disk, and those of a majority, have space for a command of this kind.
-    /// The leader decides: a replica whose disk is full may forward to one whose disk is not.
-    /// `Unavailable` means that another node, whose disk may have space, may become leader or
-    /// respond shortly.
+    /// Checks that this node's disk, and those of a majority, have space for a command of this
+    /// kind. The leader decides, so a replica whose disk is full can still forward to a leader that
+    /// has space. `Unavailable` means that another node, which might have space, could become
+    /// leader or respond shortly.
     pub fn check_room(&self, kind: WriteKind) -> Result<(), KvError> {
         if self.log.room().admits(kind) {
             let needs_others = kind == WriteKind::Ordinary && self.peers.is_some();
@@ -295,8 +295,8 @@ impl Group {
                     });
                 }
                 Err(RaftError::NotLeader) => {
-                    // It may have been proposed before this node stepped down. The sequence ensures
-                    // that it is applied only once.
+                    // The command may have been proposed before this node stepped down. The
+                    // sequence ensures that it is applied only once.
                     sent_before = true;
                     if clock::now() >= deadline {
                         return Err(KvError::Unknown(format!("{} has no leader here", self.id)));
@@ -371,6 +371,7 @@ impl Group {
 /// A command that received a result.
 pub(crate) struct Sent {
     pub answer: ApplyResult,
-    /// It cannot have been proposed before the attempt that returned the result.
+    /// Whether it is certain that the command was not proposed before the attempt that returned the
+    /// result.
     pub only_once: bool,
 }

@@ -5,8 +5,8 @@
 //!   rounds:   |----1----|---2-----|        round 1 serves a; b to f come while it runs, and wait for round 2
 //! ```
 //! Always true:
-//! * nothing is read until this replica has applied an entry of a term that began after its process
-//!   started. Its rows then hold everything that was committed before;
+//! * nothing is read until this replica has applied an entry from a term that began after this
+//!   process started. The replica's rows then hold everything that was committed before that entry;
 //! * with several voters, a read waits for a confirmation round (ReadIndex) that starts after the
 //!   read arrived. The leader takes its index first, then a majority confirms it. One round runs at
 //!   a time, and all reads that arrive in the meantime share the next;
@@ -76,9 +76,9 @@ pub(crate) struct Rounds {
 
 #[derive(Default)]
 struct RoundState {
-    /// Already started, so new reads cannot join it.
+    /// The round in progress. It has already started, so new reads cannot join it.
     running: Option<Round>,
-    /// It begins when the running one ends.
+    /// The next round, which begins when the running one ends.
     next: Option<Round>,
 }
 
@@ -94,7 +94,7 @@ impl Rounds {
         let rounds = Arc::downgrade(self);
         let round = async move {
             if let Some(running) = running {
-                // Its result concerns its own readers only.
+                // Ignore the running round's result, which concerns only that round's readers.
                 let _ = running.await;
             }
             if let Some(rounds) = rounds.upgrade() {

@@ -1,5 +1,5 @@
-//! Read views that a replica holds for nodes without one. They get the rows of one view, in as many
-//! responses as needed.
+//! Read views that a replica holds for nodes that have no replica. Such a node gets the rows of one
+//! view, in as many responses as needed.
 //!
 //! ```text
 //!   rows? ──────────────> a linearizable view ── all rows fit ──────────> rows
@@ -12,8 +12,8 @@
 //! * a response holds at least one requested row, so repeated requests make progress;
 //! * the ID of a view is random, so an ID from before a restart or from another node is unknown
 //!   here;
-//! * few views are held, each until it has been unused for `HOLD_FOR`, because a view prevents
-//!   files and rows from being removed.
+//! * only a few views are held, because a view prevents files and rows from being removed. Each is
+//!   dropped once it has been unused for `HOLD_FOR`.
 //!
 //! Elsewhere: the requesting side (`remote`).
 
@@ -35,7 +35,8 @@ use super::Group;
 pub const ANSWER_BYTES: usize = 1 << 20;
 /// A view is held for this long after the last request, which is as long as a request may take.
 const HOLD_FOR: Duration = Duration::from_secs(3);
-/// Beyond this many, the least recently used view is dropped and its reader starts over.
+/// The maximum number of held views. Beyond it, the least recently used view is dropped and its
+/// reader starts over.
 const MAX_HELD: usize = 64;
 
 /// Views by id.
@@ -58,7 +59,8 @@ impl HeldViews {
         let dropped = oldest.filter(|_| held.len() >= MAX_HELD);
         let dropped = dropped.and_then(|oldest| held.remove(&oldest));
         held.insert(id, Held { view, last_asked });
-        // Outside the lock: it may close files.
+        // Release the lock before dropping the evicted view, because dropping a view can close
+        // files.
         drop(held);
         drop(dropped);
         task::spawn(drop_in_time(Arc::downgrade(self), id));

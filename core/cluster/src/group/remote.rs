@@ -17,9 +17,9 @@
 //! * a read fails only if neither the local replica nor another node serves it in time. A dead node
 //!   delays it only briefly.
 //!
-//! The replica holds its view only if its response was full. Otherwise the next request fetches
-//! everything again, together with the missing rows. That fits into one message, and most reads
-//! need no second one.
+//! The replica holds its view only if its response reached the size limit. Otherwise the next
+//! request fetches everything again, together with the missing rows. The rows fetched so far fit
+//! into one message, and most reads need no second request.
 //!
 //! Elsewhere: the fetched rows (`remote_rows`), the serving replica (`read_views`), the choice of
 //! node (`other_nodes`).
@@ -146,7 +146,8 @@ impl Group {
         }
     }
 
-    /// Fetches `missing` rows from the view that is held, or those and all of `fetched` from a new one.
+    /// Fetches the `missing` rows from the held view. If that is not possible, fetches them and all
+    /// rows of `fetched` from a new view.
     fn fetch<'a>(
         &'a self,
         others: &'a OtherNodes,
@@ -183,7 +184,8 @@ impl Group {
                 }
                 let Ok(Some((node, answer))) = clock::timeout(NEXT_AFTER, asked.next()).await
                 else {
-                    // Other reads need not wait for it, either.
+                    // Route other reads away from the unresponsive nodes too, so that they do not
+                    // wait for them.
                     silent.iter().for_each(|node| others.turn_from(*node));
                     if asked.is_empty() {
                         clock::sleep(RETRY_DELAY).await;
@@ -231,7 +233,7 @@ struct Fetched {
     held_view: Option<(NodeId, u64)>,
 }
 
-/// The engine of a remote group. It returns an error, never "no such row".
+/// The engine of a remote group. Reading from it returns an error, never "no such row".
 pub struct NoLocalRows;
 
 fn not_here() -> EngineError {

@@ -28,7 +28,7 @@ const FIRST_ROWS: u32 = 64;
 #[derive(Default)]
 pub(crate) struct MissingRows {
     gets: BTreeSet<Bytes>,
-    /// How many rows of each range.
+    /// The number of rows to fetch from each range.
     scans: BTreeMap<(Bytes, Bytes), u32>,
 }
 
@@ -37,7 +37,8 @@ impl MissingRows {
         self.gets.is_empty() && self.scans.is_empty()
     }
 
-    /// The request for these rows, against a view that the replica holds or a new one (0).
+    /// The request for these rows. `view` is the ID of a view that the replica holds, or 0 for a
+    /// new view.
     pub fn to_wire(&self, view: u64) -> peer::Rows {
         let scan = |((from, to), most): (&(Bytes, Bytes), &u32)| peer::Scan {
             from: from.clone(),
@@ -68,8 +69,8 @@ struct Scan {
 }
 
 impl Scan {
-    /// Whether the fetched rows determine if there is a row at `key`, which must be before the end
-    /// of the range.
+    /// Whether the fetched rows are enough to tell if a row exists at `key`. `key` must be before
+    /// the end of the range.
     fn reaches(&self, key: &[u8]) -> bool {
         let last = self.rows.last().map(|(last, _)| last);
         self.from[..] <= *key && (self.ended || last.is_some_and(|last| key <= &last[..]))
@@ -115,8 +116,8 @@ impl RemoteRows {
         more
     }
 
-    /// Adds the response to the request for `asked`, which holds a prefix of the requested rows.
-    /// Returns false and adds nothing if the response does not match the request.
+    /// Adds the rows from the response to the request for `asked`. A response holds a prefix of the
+    /// requested rows. Returns false and adds nothing if the response does not match the request.
     pub fn take(&mut self, asked: &MissingRows, answer: peer::RowsAre) -> bool {
         let (gets, scans) = (answer.gets.len(), answer.scans.len());
         let is_too_much = gets > asked.gets.len() || scans > asked.scans.len();

@@ -13,8 +13,8 @@
 //! * a sequence is allocated once;
 //! * `lowest` never passes an open sequence, so the group forgets no result that may still be
 //!   requested;
-//! * a sequence is at most 4,096 above the lowest open one. Commands wait for that, which bounds
-//!   the number of stored results.
+//! * a sequence is at most 4,096 above the lowest open one. A command waits rather than exceed that
+//!   limit, which bounds the number of stored results.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

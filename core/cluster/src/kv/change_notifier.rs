@@ -26,8 +26,8 @@ use super::{Inner, Kv};
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Each group wakes readers at most once in this time.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
-/// A partitioned or removed replica stops applying entries without knowing it, so the other
-/// replicas are queried periodically.
+/// How often the other replicas are queried. This is needed because a partitioned or removed
+/// replica stops applying entries without knowing it.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node's watcher of the change feed.
@@ -38,8 +38,8 @@ pub struct FeedWatcher {
     is_running: Mutex<bool>,
 }
 
-/// Not a `watch` channel, which wakes its receivers in a random order and would make simulations
-/// nondeterministic.
+/// The signal that wakes readers. It is not a `watch` channel, which wakes its receivers in a
+/// random order and would make simulations nondeterministic.
 #[derive(Default)]
 struct FeedSignal {
     count: AtomicU64,
@@ -60,7 +60,8 @@ pub struct ChangeNotifier {
 }
 
 impl ChangeNotifier {
-    /// Returns when there may be new changes since this last returned, or since it was created.
+    /// Waits until there may be new changes since the previous call returned, or since the notifier
+    /// was created.
     pub async fn wait(&mut self) {
         // Register before reading the count, so that no notification is missed in between.
         let more = self.news.more.notified();
@@ -172,7 +173,7 @@ async fn look_out(kv: Weak<Inner>, id: GroupId) {
             kv.look_out.news.tell();
         }
         let more = group.replica.applies_more_than(applied);
-        // Nothing is applied locally for a remote group.
+        // Wait with a timeout, because nothing is applied locally for a remote group.
         _ = clock::timeout(LOOK_INTERVAL, more).await;
         drop(group);
         clock::sleep_until(looked_at + SHORTEST_PAUSE).await;

@@ -33,8 +33,8 @@ const KEPT: u64 = 100_000;
 
 impl Kv {
     /// A token for the current position: every change acknowledged from now on comes after it. The
-    /// groups start recording changes at the first call. Returns `Refused(Unsupported)`, naming the
-    /// command that raises the cluster version, if that version is too old.
+    /// groups start recording changes at the first call. If the cluster version is too old, returns
+    /// `Refused(Unsupported)` with the command that raises it.
     pub async fn feed_now(&self) -> Result<FeedToken, KvError> {
         let groups = self.router().data_groups()?;
         let ends = groups.iter().map(|group| self.end_of_feed(group));
@@ -59,7 +59,8 @@ impl Kv {
 
     async fn begin_feed(&self, group: &Group) -> Result<(), KvError> {
         self.router().require_version(CHANGES).await?;
-        // Not `may_write`: that would raise the version of a single node, and end its rollback window, for an optional field.
+        // Do not use `may_write` here: it would raise the version of a single node, and end its
+        // rollback window, just for an optional field.
         let record_uncovered = self.router().cluster_cache.version() >= UNCOVERED;
         keep_changes(group, record_uncovered).await
     }
@@ -107,7 +108,8 @@ impl Kv {
     }
 }
 
-/// Makes a feed that was started before cluster version 6 record what removals uncover. The cluster must have that version.
+/// Upgrades a feed that was started before cluster version 6, so that it records the older version
+/// that a removal exposes. The cluster must already have version 6.
 pub async fn upgrade_feed(group: &Group) -> Result<(), KvError> {
     if group.query_stale(read::feed_needs_upgrade).await? {
         keep_changes(group, true).await?;

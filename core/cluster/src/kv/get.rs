@@ -22,7 +22,7 @@ use crate::store::ReadItemError;
 
 impl Kv {
     /// Streams the verified bytes in `range` of a version, in bounded memory. The range must be
-    /// within `0..size`. The data that the stream has yet to read is not released while it exists.
+    /// within `0..size`. While the stream exists, the data that it has yet to read is not released.
     /// An error ends the stream, and the connection must then be reset.
     pub fn content(&self, version: &Version, range: ByteRange) -> ContentStream {
         let (kv, version) = (self.clone(), Arc::new(version.clone()));

@@ -25,7 +25,7 @@ const MAX_READS: usize = 8;
 /// share. With this margin, 90% of pages need only one round.
 const EXTRA_DEVIATIONS: f64 = 2.5;
 /// Items per request to a remote group when prefixes are rolled up. Each seek past a large prefix
-/// is a request to another node, and a read may make only a limited number of them.
+/// takes a request to another node, and the number of requests per read is limited.
 const MAX_ROLLED_UP_REMOTE: usize = 32;
 
 impl Kv {

@@ -9,8 +9,8 @@
 //!   have happened; the core never proposes it again.
 //!
 //! A `Bucket` is a copy of the bucket state that a request is planned against. If that state has
-//! changed, apply detects the stale epoch and the request is replanned here (`plan`), transparently
-//! to the gateway.
+//! changed, the state machine detects the stale epoch when it applies the entry. The request is
+//! then replanned here (`plan`), transparently to the gateway.
 
 mod change_notifier;
 pub mod changes;
@@ -138,7 +138,7 @@ impl Kv {
         self.router().create_bucket(create).await
     }
 
-    /// The bucket's state. `None` is based on a linearizable read of group 0.
+    /// The bucket's state. `None` is returned only after a linearizable read of group 0.
     pub async fn bucket(&self, name: &str) -> Result<Option<Bucket>, KvError> {
         self.router().bucket(name).await
     }
@@ -172,9 +172,9 @@ impl Kv {
     }
 
     /// Changes versioning, object lock, owner or settings. `change` is called with the current
-    /// state, and again if that changes concurrently. Changes to the ID, name, tenant, creation
-    /// time or epoch are ignored, and object lock cannot be disabled. `Refused(LockNeedsVersions)`:
-    /// a bucket with object lock must have versioning enabled.
+    /// state, and is called again if the state changes concurrently. Changes to the ID, name,
+    /// tenant, creation time or epoch are ignored, and object lock cannot be disabled. Fails with
+    /// `Refused(LockNeedsVersions)` if a bucket with object lock would not have versioning enabled.
     pub async fn change_bucket(
         &self,
         name: &str,
@@ -300,9 +300,9 @@ impl Kv {
         self.router().store_id().await
     }
 
-    /// For work that one node does for the whole cluster: `Some` on the leader of group 0, and
-    /// briefly on a former leader. Reads of group 0 return the same results as long as the number
-    /// is unchanged. Costs nothing.
+    /// The applied index of group 0, for work that one node does for the whole cluster. It is
+    /// `Some` on the leader of group 0, and briefly on a former leader. Reads of group 0 return the
+    /// same results as long as the index is unchanged. This call costs nothing.
     pub fn led_directory(&self) -> Option<u64> {
         self.router().led_directory()
     }

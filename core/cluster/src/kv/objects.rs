@@ -72,8 +72,8 @@ impl Kv {
         }
     }
 
-    /// Finds a version, which may be a delete marker (the gateway then responds with 404 or 405).
-    /// `None`: it definitely does not exist.
+    /// Finds a version, which can be a delete marker (the gateway then responds with 404 or 405).
+    /// `None` means that the version definitely does not exist.
     pub async fn head(
         &self,
         bucket: &Bucket,
@@ -258,10 +258,10 @@ impl Kv {
         }
     }
 
-    /// Copies without moving data if source and target are in the same shard, as they always are
-    /// for a copy onto itself. Otherwise returns `None`, and the gateway copies the data.
-    /// `Refused(NoSuchVersion)`: the source was deleted or replaced concurrently and must be read
-    /// again.
+    /// Copies a version without moving data, if source and target are in the same shard. They
+    /// always are when an object is copied onto itself. Otherwise returns `None`, and the gateway
+    /// copies the data. `Refused(NoSuchVersion)` means that the source was deleted or replaced
+    /// concurrently and must be read again.
     pub async fn copy_within(
         &self,
         source: &Version,
@@ -325,7 +325,8 @@ impl ContentClaim {
         Ok(claim)
     }
 
-    /// The caller must still call `check_inline`.
+    /// Creates a claim without checking the size of inline content. The caller must still call
+    /// `check_inline`.
     pub(super) fn of(content: NewContent) -> ContentClaim {
         match content {
             NewContent::Inline(payload) => ContentClaim {
@@ -368,9 +369,9 @@ impl ContentClaim {
         self.staged = Some(staged);
     }
 
-    /// Proposes the command that `make` builds from the target and content until it has a final
-    /// result. If replicas without the chunks have joined in the meantime, sends them the chunks
-    /// and claims again.
+    /// Proposes the command that `make` builds from the target and content, and retries until there
+    /// is a final result. If replicas without the chunks have joined in the meantime, sends them
+    /// the chunks and claims again.
     pub(super) async fn run(
         &mut self,
         plan: &mut CommandPlan<'_>,
@@ -421,7 +422,8 @@ impl ContentClaim {
 }
 
 pub(super) fn unexpected(done: &Done) -> KvError {
-    // Only the type: the result may hold a bucket's settings, and this text can reach a client.
+    // Report only the result's type: the result itself can hold a bucket's settings, and this text
+    // can reach a client.
     let kind = match done {
         Done::Nothing => "empty",
         Done::Written(_) => "write",

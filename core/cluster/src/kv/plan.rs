@@ -37,7 +37,7 @@ pub(super) enum CommandOutcome {
 }
 
 impl CommandOutcome {
-    /// For commands without parts, sources and chunks.
+    /// Extracts the result of a command that involves no parts, copy source or chunks.
     pub(super) fn done(self) -> Result<Done, KvError> {
         match self {
             CommandOutcome::Done(done) => Ok(done),
@@ -57,7 +57,7 @@ pub(super) struct CommandPlan<'a> {
     pub key: &'a Bytes,
     pub route: Route,
     deadline: Instant,
-    /// How many times the quota share was too small for it.
+    /// How many times the group's quota share was too small for this command.
     lacked_room: u32,
 }
 
@@ -84,7 +84,8 @@ impl<'a> CommandPlan<'a> {
         }
     }
 
-    /// Proposes the command that `make` builds from the target until it has a final result.
+    /// Proposes the command that `make` builds from the target, and retries until there is a final
+    /// result.
     pub(super) async fn run(
         &mut self,
         kind: WriteKind,
@@ -100,7 +101,8 @@ impl<'a> CommandPlan<'a> {
         }
     }
 
-    /// `None`: the obstacle has been cleared, so the caller should replan.
+    /// Converts the result of an entry to the command's outcome. `None` means that the obstacle has
+    /// been cleared, so the caller should replan.
     pub(super) async fn outcome_of(
         &mut self,
         answer: ApplyResult,
@@ -148,9 +150,10 @@ impl<'a> CommandPlan<'a> {
             TryAgain::StalePlacement => return Ok(Some(CommandOutcome::StalePlacement)),
             TryAgain::NeedsAllowance(account, needs) => {
                 self.lacked_room += 1;
-                // Allow one shortfall for the bucket and one for its tenant. More than that means
-                // another write takes one quota's share while this one obtains the other's, and the
-                // two could livelock.
+                // Allow one shortfall for the bucket's quota and one for the tenant's. More
+                // shortfalls mean that another write is taking the share of one quota while this
+                // write obtains the share of the other. Back off, because the two writes could
+                // livelock.
                 if self.lacked_room > 2 {
                     clock::sleep(Duration::from_millis(1 + random::below(MAX_YIELD_MS))).await;
                 }

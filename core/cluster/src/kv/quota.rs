@@ -136,8 +136,9 @@ impl Kv {
         .await
     }
 
-    /// A small write is charged only for its growth over the object it replaces. A large one is
-    /// initially stored alongside that object.
+    /// The quota that a write needs, allowing for the object that it replaces. A small write is
+    /// charged only for its growth over that object. A large write is charged in full, because it
+    /// is initially stored alongside that object.
     async fn more_than_there_is(
         &self,
         bucket: &Bucket,

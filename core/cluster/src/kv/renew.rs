@@ -16,14 +16,16 @@ use super::objects::unexpected;
 use super::plan::CommandPlan;
 
 impl Kv {
-    /// Sets the key to be deleted after `ttl` unless it is renewed or written first. `None`: it
-    /// never expires. The latest version keeps its identity, revision and timestamp.
+    /// Schedules the key for deletion after `ttl`, unless it is renewed or written first. If `ttl`
+    /// is `None`, the key never expires. The latest version keeps its identity, revision and
+    /// timestamp.
     ///
-    /// A key never expires earlier than `ttl` after the renewal was sent. If its group keeps its
-    /// leader, it expires a fraction of a second after that.
+    /// A key never expires earlier than `ttl` after the renewal was sent. Unless the group's leader
+    /// changes, the key expires a fraction of a second after that deadline.
     ///
-    /// `revision`: renew only this revision. `Refused(PreconditionFailed)`: the key has another
-    /// version, which `head` returns; `NoSuchKey`: the key does not exist.
+    /// If `revision` is set, only that revision is renewed. `Refused(PreconditionFailed)` means
+    /// that the key has another version, which `head` returns. `NoSuchKey` means that the key does
+    /// not exist.
     pub async fn renew(
         &self,
         bucket: &Bucket,

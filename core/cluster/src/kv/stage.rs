@@ -59,7 +59,7 @@ impl Kv {
         let NewContent::Staged(staged) = content else {
             return;
         };
-        // Otherwise the sweeper does it later.
+        // If the group is unavailable, the sweeper abandons the stage later.
         if let Ok(group) = self.router().groups.get(staged.stage.group) {
             abandon(&group, staged.run.vshard, staged.stage).await;
         }
@@ -156,7 +156,7 @@ impl StageWriter {
         self.len() == 0
     }
 
-    /// The body is complete. Returns once every frame is durable on a majority of the group's members.
+    /// Ends the body. Returns once every frame is durable on a majority of the group's members.
     pub async fn finish(self) -> Result<Staged, KvError> {
         self.stager.finish().await
     }

@@ -54,14 +54,15 @@ struct Planner<'a> {
     writes: Vec<Write>,
     /// The state of each bucket, as last read.
     facts: Mutex<BTreeMap<BucketId, Bucket>>,
-    /// Buckets and membership may have changed since they were last read.
+    /// Whether the transaction has been planned before. If so, buckets and membership may have
+    /// changed since they were last read.
     is_replanned: AtomicBool,
 }
 
 struct Write {
     bucket: BucketId,
     key: Bytes,
-    /// None: a delete.
+    /// The version and content to write, or `None` for a delete.
     put: Option<(NewVersion, Mutex<ContentClaim>)>,
 }
 
@@ -290,7 +291,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// In one group, a transaction is one entry.
+    /// Runs a transaction that involves only one group, as a single entry.
     async fn run_in(&self, group: GroupId) -> Result<AllWritten, RunError> {
         let member = self.kv.router().groups.get(group)?;
         let deadline = clock::now() + REPLAN_TIMEOUT;
@@ -355,14 +356,14 @@ fn content_in(claim: &ContentClaim, part: &mut GroupPart) -> Option<wire::NewCon
     Some(content)
 }
 
-/// Abandons an unclaimed stage. A group that has prepared the transaction holds the stage until it
-/// learns of the abort.
+/// Abandons an unclaimed stage once it is no longer held. A group that has prepared the transaction
+/// holds the stage until it learns of the abort.
 async fn abandon_once_free(group: Arc<Group>, vshard: VShard, stage: StageId) {
     for look in 0..MAX_LOOKS_AT_A_STAGE {
         match group.query(|view| read::stage(view, vshard, stage)).await {
             Ok(Some(open)) if open.held => clock::sleep(RECORD_POLL_INTERVAL * (1 << look)).await,
             Ok(Some(_)) => return abandon(&group, vshard, stage).await,
-            // The rejection has already ended it.
+            // The rejection has already ended the stage.
             Ok(None) => return group.memory.forget(stage),
             Err(error) => {
                 tracing::debug!(%error, "leaving the stage of a rejected transaction to the sweeper");

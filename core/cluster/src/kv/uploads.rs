@@ -36,8 +36,8 @@ fn ranges(numbers: &[u32]) -> Vec<row::PartRange> {
 }
 
 impl Kv {
-    /// `lock` applies to the version that Complete creates. `Refused(NoLock)`: the bucket has no
-    /// object lock.
+    /// Creates an upload. `lock` applies to the version that CompleteMultipartUpload creates. Fails
+    /// with `Refused(NoLock)` if the bucket has no object lock.
     pub async fn create_upload(
         &self,
         bucket: &Bucket,
@@ -112,7 +112,7 @@ impl Kv {
         let outcome = outcome.await;
         claim.clean_up(&plan, &outcome);
         match outcome? {
-            // The part as it was claimed. Another client may have replaced it since.
+            // Return the part as it was claimed. Another client may have replaced it since.
             Done::PartCounter(_) => Ok(Part {
                 number,
                 etag: part.etag,
@@ -188,8 +188,8 @@ impl Kv {
     }
 
     /// Whether an upload with this ID existed and has ended. No row records this: the ID itself
-    /// encodes the entry that created the upload, plus check bits. `false`: the ID was never
-    /// issued, or the upload is open under a different key than the caller expected.
+    /// encodes the entry that created the upload, plus check bits. Returns `false` if the ID was
+    /// never issued, or if the upload is open under a different key than the caller expected.
     pub async fn has_upload_ended(&self, upload: UploadId) -> Result<bool, KvError> {
         let groups = self.router().data_groups()?;
         if !groups.iter().any(|group| Some(group.id) == upload.group()) {
@@ -206,7 +206,8 @@ impl Kv {
         Ok(true)
     }
 
-    /// `Refused(NoSuchUpload)`: the upload does not exist or was completed.
+    /// Aborts an upload. Fails with `Refused(NoSuchUpload)` if the upload does not exist or was
+    /// completed.
     pub async fn abort_upload(
         &self,
         bucket: &Bucket,

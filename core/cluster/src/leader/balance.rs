@@ -27,7 +27,7 @@ pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leadership {
     pub leader: u64,
-    /// Empty: it keeps its leader.
+    /// The voters that could take over. If this is empty, the group keeps its leader.
     pub voters: BTreeSet<u64>,
 }
 
@@ -39,8 +39,8 @@ pub struct Handover {
     pub to: u64,
 }
 
-/// The transfers needed so that no group's leader leads two or more groups more than one of its
-/// voters does. `nodes` are the nodes eligible to lead.
+/// Plans transfers until, in every group, the leader leads at most one more group than any of that
+/// group's voters does. `nodes` are the nodes eligible to lead.
 pub fn plan(mut groups: BTreeMap<GroupId, Leadership>, nodes: &BTreeSet<u64>) -> Vec<Handover> {
     let mut load: BTreeMap<u64, usize> = nodes.iter().map(|node| (*node, 0)).collect();
     for group in groups.values() {

@@ -9,7 +9,7 @@
 //!   no node took over, in any case ──> retry the voter with the longest log (`raft::transfer`)
 //! ```
 //! A leader with a stalled fsync still sends heartbeats, and its followers commit its proposals.
-//! But it applies nothing and responds to no client until the disk recovers.
+//! But the leader applies nothing and responds to no client until its disk recovers.
 //!
 //! Always true: this module only requests transfers or stops heartbeats. An election decides the
 //! leader.
@@ -33,15 +33,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time allowed for the other node to win an election before this one stops its heartbeats.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(600);
 
-/// After its disk has been full for this long, a node keeps leading if no other node does.
+/// Once its disk has been full for this long, a node stops trying to transfer leadership and keeps
+/// leading.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(5);
-/// Clocks that are all adjusted at the same time appear wrong to each other until the nodes poll
-/// again.
+/// How long this node's clock must appear wrong before leadership is transferred. Clocks that are
+/// all adjusted at the same time appear wrong to each other until the nodes poll again.
 const CLOCK_WRONG_FOR: Duration = Duration::from_secs(10);
 /// Delay before a node with a wrong clock retries the transfer.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// After this long without a leader, a leader with a wrong clock is preferable: it gets the correct
-/// time from the others.
+/// After this long without a leader, a node with a wrong clock is better than no leader, because it
+/// gets the correct time from the other nodes.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a leadership transfer was requested for a group.
@@ -103,7 +104,8 @@ fn check_transferred(group: &Group, reason: Option<TransferReason>) -> Result<()
     )))
 }
 
-/// The nodes whose clocks are wrong, if this one's has been among them for a while.
+/// The nodes whose clocks are wrong, or `None` unless this node's clock has been wrong for
+/// `CLOCK_WRONG_FOR`.
 fn wrong_clocks(
     cluster_cache: &ClusterCache,
     this: NodeId,
@@ -191,7 +193,8 @@ async fn check(
     Some(TransferReason::DiskFull)
 }
 
-/// Uses a timeout, because openraft may not respond while the disk is stalled.
+/// Requests a leadership transfer to `to`. Uses a timeout, because openraft might not respond while
+/// the disk is stalled.
 async fn ask(group: &Group, raft: &RaftHandle, to: NodeId) {
     if let Ok(Err(error)) = clock::timeout(CHECK_INTERVAL, raft.request_transfer(to)).await {
         tracing::debug!(group = %group.id, %error, "leadership was not transferred");

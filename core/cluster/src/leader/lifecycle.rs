@@ -9,8 +9,8 @@
 //! changes.
 //!
 //! Always true:
-//! * nothing is decided here: an entry names the version that was seen, and apply ignores it if
-//!   that version has been replaced;
+//! * nothing is decided here: an entry names the version that the walk saw, and the state machine
+//!   ignores the entry if that version has been replaced;
 //! * every entry is idempotent, so a crash or a new leader can safely interrupt or repeat a walk;
 //! * a walk uses at most 10% of one core, by pausing in proportion to its work;
 //! * a rejected expiration is retried the next day, and a blocked one in the next round;
@@ -379,7 +379,7 @@ impl Walk<'_> {
 /// Pauses in proportion to the work.
 #[derive(Default)]
 struct Pace {
-    /// Since the last pause.
+    /// Working time since the last pause.
     worked: Duration,
 }
 

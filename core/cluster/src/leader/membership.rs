@@ -10,10 +10,10 @@
 //!   stopped;
 //! * openraft's membership follows the group's rows: it changes after `Admit`, and `Retired` is
 //!   proposed once a majority of the new members has committed the change;
-//! * `Retired` and `CancelAdmit` carry the term of the leader that observed openraft's membership,
-//!   and are ignored in a later term, because another leader may have continued the change while
+//! * `Retired` and `CancelAdmit` carry the term of the leader that observed openraft's membership.
+//!   They are ignored in a later term, because another leader may have continued the change while
 //!   they were in flight;
-//! * a single-node group gains both other members at once. It never settles at two;
+//! * a single-node group gains both other members at once. It never settles at two members;
 //! * a leader that is being removed transfers its leadership first.
 //!
 //! Elsewhere: which nodes should host a group (`shard::planner`), the effect of the entries
@@ -39,7 +39,8 @@ pub(crate) struct ObservedMembership {
     pub wanted: Option<BTreeSet<u64>>,
     /// Learners that are fully caught up, with the entry index that each confirmed.
     pub confirmed: BTreeMap<u64, u64>,
-    /// The number of each learner's last step, successful or not. Absent if it has had no step.
+    /// For each learner, the sequence number of the last step attempted for it, successful or not.
+    /// A learner without any step has no entry.
     pub turns: BTreeMap<u64, u64>,
 }
 
@@ -59,7 +60,7 @@ pub enum MembershipStep {
     /// Record this node as a learner in the group's rows, so that it receives everything claimed
     /// from now on.
     Learner(u64),
-    /// openraft sends the log to this learner.
+    /// Add this learner to openraft, which then sends it the log.
     AddLearner(u64),
     /// Ask this learner whether it is fully caught up.
     Confirm(u64),
@@ -69,9 +70,9 @@ pub enum MembershipStep {
         retire: u64,
         confirmed: u64,
     },
-    /// One of these nodes becomes the leader.
+    /// Transfer leadership to one of these nodes.
     TransferLeadership(BTreeSet<u64>),
-    /// These become openraft's voters.
+    /// Make these nodes openraft's voters.
     ChangeVoters(BTreeSet<u64>),
     /// The change is complete, and this node (0: none) is no longer a member.
     Retired(u64),
@@ -146,7 +147,7 @@ fn begin(
     admit(observed, learners, all, leaving.unwrap_or(0))
 }
 
-/// A learner was admitted, and openraft's membership has not changed yet.
+/// The next step when a learner has been admitted but openraft's membership has not changed yet.
 fn go_on(
     observed: &ObservedMembership,
     before: &BTreeSet<u64>,
@@ -186,8 +187,8 @@ fn go_on(
     MembershipStep::ChangeVoters(after.clone())
 }
 
-/// Admits the next ready learner, or takes a step toward that. `all`: admit none until all are
-/// ready.
+/// Admits the next ready learner, or takes a step toward that. If `all` is set, no learner is
+/// admitted until all are ready.
 fn admit(
     observed: &ObservedMembership,
     learners: &BTreeSet<u64>,

@@ -6,8 +6,8 @@
 //! * a step that fails or times out is decided again from the state at that time;
 //! * learner confirmations are known only to this leader and are discarded when its term ends;
 //! * before a learner is admitted, the leader checks that the directory still wants that node.
-//!   Removing a node from the cluster first inspects the members of all groups, so either it finds
-//!   the learner or the directory no longer wants the node.
+//!   Removing a node from the cluster first inspects the members of all groups, so either the
+//!   removal finds the learner, or the leader finds that the directory no longer wants the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,8 +71,8 @@ enum StepError {
 }
 
 impl StepError {
-    /// `None` if the change is only waiting. That has no deadline, and `Group::change_waits_for`
-    /// reports it.
+    /// The error to report to the background job, or `None` if the change is only waiting. Waiting
+    /// has no deadline, and `Group::change_waits_for` reports it.
     fn for_job(&self) -> Option<JobError> {
         match self {
             StepError::Raft(RaftError::NotLeader)
@@ -90,9 +90,9 @@ impl StepError {
 struct Learners {
     term: u64,
     confirmed: BTreeMap<u64, u64>,
-    /// Counts the steps for learners.
+    /// The number of steps attempted for learners so far.
     turn: u64,
-    /// The last step for each of them.
+    /// For each learner, the value of `turn` at its last step.
     turns: BTreeMap<u64, u64>,
 }
 
@@ -140,10 +140,11 @@ async fn round(
             ..Learners::default()
         };
     }
-    // After this, the rows include everything committed before this leader's term.
+    // After `confirm_read`, the rows include everything committed before this leader's term.
     group.confirm_read().await?;
     for _ in 0..MAX_STEPS {
-        // Something that this leader proposed and stopped waiting for may still be committed, and change the next step.
+        // Wait until the whole log is applied. An entry that this leader proposed and stopped
+        // waiting for can still be committed, which would change the next step.
         raft.members().await?;
         let last = group.log.log_state(group.id).last;
         let last = last.map_or(0, |at| at.index);
@@ -211,7 +212,7 @@ fn is_settled(
     Ok(strangers(&*view, &nodes)?.is_empty())
 }
 
-/// Missing copies of nodes other than these.
+/// The items of the missing-copies list that refer to nodes outside `nodes`.
 fn strangers(
     view: &dyn minikv_storage::engine::View,
     nodes: &BTreeSet<u64>,
@@ -373,8 +374,8 @@ impl Driver<'_> {
     /// Tells a node to host a replica of the group. Does nothing if it already does.
     async fn host(&self, node: u64, observed: &ObservedMembership) -> Result<(), StepError> {
         let host = peer::Host {
-            // Read after a majority confirmed this term, so it covers everything the node may have
-            // acknowledged earlier.
+            // This index is read after a majority confirmed this term, so it covers everything that
+            // the node may have acknowledged earlier.
             floor: self.group.replica.applied(),
             term: self.term,
             voters: observed.voters.iter().flatten().copied().collect(),

@@ -81,7 +81,8 @@ pub async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<JobProg
         }
     }
     if !leads_directory && let Ok(directory) = router.directory() {
-        // A new leader queries all groups first.
+        // Only the leader needs the recorded allocations. If this node becomes leader, it queries
+        // all groups first.
         directory.replica.dealt.lock().clear();
     }
     first_error.map_or(Ok(progress), Err)
@@ -155,7 +156,8 @@ async fn abandon_stages(group: &Group, limits: &SweepLimits) -> Result<(), KvErr
         let body = Body::Abandon(wire::Abandon {
             stages: stages.collect(),
         });
-        // Do this before proposing the entry: a writer that wakes up now must not continue.
+        // Mark the stages as abandoned before proposing the entry: a writer that wakes up now must
+        // not continue.
         for (_, stage) in some {
             group.memory.forget(*stage);
         }
@@ -298,9 +300,9 @@ async fn end_sessions(group: &Group, limits: &SweepLimits) -> Result<(), KvError
     Ok(())
 }
 
-/// Finishes transactions that have lost their driver: those that this group decides, and prepared
-/// parts that arrived after their transaction ended. Such a part, for example from a bucket
-/// deletion, might never be encountered by a request.
+/// Finishes transactions that have lost their driver. This covers transactions that this group
+/// decides, and prepared parts that arrived after their transaction ended. A request might never
+/// encounter such a part, for example one from a bucket deletion.
 async fn finish_transactions(router: &Arc<Router>, group: &Group) -> Result<(), KvError> {
     let view = group.read().await?;
     let records = read::txns(&*view).map_err(unreadable)?;

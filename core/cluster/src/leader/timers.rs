@@ -13,7 +13,8 @@
 //!   how much time has elapsed and restarts the count;
 //! * no timer is lost: timers are rows, and a new leader reads them all. After that it reads only
 //!   newly set timers;
-//! * a renewal wins: it creates a new timer, and a time-out of the previous one has no effect;
+//! * a renewal takes precedence over expiry: it creates a new timer, and a time-out of the previous
+//!   timer has no effect;
 //! * a group without timers costs one leadership check twice a second.
 //!
 //! Each timer uses about 50 bytes of memory here. Timers replaced by a renewal stay until they
@@ -42,8 +43,8 @@ use crate::group::cluster_cache::ClusterCache;
 
 /// The longest TTL that a leader measures with its monotonic clock.
 const LONGEST_COUNTED_MS: u64 = 86_400_000;
-/// Just after startup, a node has not compared clocks with its peers, and NTP may not have set its
-/// clock yet.
+/// How long a node must have been leader before it expires timers by the wall clock. Just after
+/// startup, a node has not compared clocks with its peers, and NTP may not have set its clock yet.
 const DATES_AFTER: Duration = Duration::from_secs(60);
 /// How often to check whether this replica has become the leader.
 const LEADS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,19 +56,20 @@ const PAGE: usize = 1_000;
 const PAUSE: Duration = Duration::from_millis(1);
 /// Entries that are proposed together: one fsync for all.
 const BATCH: usize = 16;
-/// Before a time-out is proposed again, because a transaction held the key or the outcome is unknown.
+/// Delay before a time-out is proposed again, because a transaction held the key or the outcome is
+/// unknown.
 const RETRY_DELAY_MS: u64 = 200;
-/// With fewer timers than this, obsolete ones are not searched for.
+/// The search for obsolete timers runs only if there are at least this many timers.
 const MIN_SEARCHED: usize = 1_000;
 
-/// When it is due, in milliseconds, and its name: index and ordinal.
+/// A timer's deadline in milliseconds, followed by its name (index and ordinal).
 type Due = (u64, u64, u32);
 
 /// An expired timer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct ExpiredTimer {
     name: row::TimerName,
-    /// Measured by the wall clock.
+    /// Whether the timer is measured by the wall clock.
     is_dated: bool,
 }
 
@@ -77,9 +79,9 @@ struct Timers {
     term: u64,
     /// The latest timer that was read.
     newest: Option<row::TimerName>,
-    /// By the monotonic clock.
+    /// Timers measured by the monotonic clock.
     counted: BTreeSet<Due>,
-    /// By the wall clock.
+    /// Timers measured by the wall clock.
     dated: BTreeSet<Due>,
     /// Where the search for obsolete timers resumes.
     searched: Due,
@@ -89,7 +91,7 @@ struct Timers {
 #[derive(Clone, Copy, Debug)]
 struct Now {
     counted: u64,
-    /// `None`: this node's clock is wrong.
+    /// The wall clock, or `None` if it is wrong or this node has led for less than `DATES_AFTER`.
     wall: Option<u64>,
 }
 
@@ -151,10 +153,12 @@ async fn round(
             ..Timers::default()
         };
     }
-    // In a block: a view must not outlive it while entries are proposed.
+    // The block limits the view's lifetime, because a view must not be held while entries are
+    // proposed.
     let is_behind = {
         let view = group.replica.view();
-        // After the view, so that no timer in it was set later.
+        // Read the clocks after taking the view, so that no timer in the view was set later than
+        // `now`.
         let now = Now::read(group, cluster_cache);
         timers.read(&*view, now).map_err(unreadable)?
     };
@@ -170,7 +174,8 @@ async fn round(
     })
 }
 
-/// Returns the timers whose keys may still exist, and the first error.
+/// Proposes time-outs for the expired timers. Returns the timers whose keys might still exist, and
+/// the first error.
 async fn time_out(
     group: &Group,
     due: Vec<ExpiredTimer>,

@@ -2,8 +2,8 @@
 //! member is below the soft mark.
 //!
 //! Always true: a command that needs space is not proposed while every possible majority includes a
-//! member whose disk is nearly full. It would use up that member's reserved space, and then no
-//! delete could be committed either.
+//! member whose disk is nearly full. Such a command would use up that member's reserved space, and
+//! then no delete could be committed either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -9,7 +9,7 @@ use openraft::raft::TransferLeaderError;
 
 use super::types::{RaftVote, Types};
 
-/// The variants say what a caller can do about it.
+/// An error from openraft, classified by what the caller can do about it.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RaftError {
     /// Another member leads the group, or none does.
@@ -18,7 +18,7 @@ pub enum RaftError {
     /// A majority did not confirm this node as leader.
     #[error("no leader with a majority: {0}")]
     NoQuorum(#[source] Box<LinearizableReadError<Types>>),
-    /// The awaited event may still happen.
+    /// The wait timed out. The awaited event can still happen.
     #[error("{0}")]
     Timeout(&'static str),
     /// Rejected for now, for instance because another membership change is in progress.
@@ -27,7 +27,8 @@ pub enum RaftError {
     /// The group was not given its first members.
     #[error(transparent)]
     NotInitialized(#[from] Box<InitializeError<Types>>),
-    /// Another leader was elected in the meantime. Nothing of its predecessor's snapshot was installed.
+    /// Another leader was elected in the meantime. No part of the previous leader's snapshot was
+    /// installed.
     #[error("rejected a snapshot from {from}: the current vote is {now}")]
     NewerVote { from: RaftVote, now: RaftVote },
     /// This member was asked to take over the leadership, but already knew of a newer leader.

@@ -47,7 +47,7 @@ pub struct RaftStatus {
     pub others: usize,
 }
 
-/// openraft's membership of a group, by its newest entry.
+/// A group's membership in openraft, according to the newest membership entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RaftMembers {
     /// Two sets during a joint membership change.
@@ -82,8 +82,8 @@ pub(super) struct ReplicatedGroupState {
     has_lost_entries: AtomicBool,
 }
 
-/// Replaces openraft's message, which includes all its metrics. They contain real clock times,
-/// which differ between simulated runs.
+/// Converts a wait error and replaces openraft's message, which includes all its metrics. The
+/// metrics contain real clock times, which differ between simulated runs.
 fn not_reached(error: WaitError, what: &'static str) -> RaftError {
     match error {
         WaitError::Timeout(..) => RaftError::Timeout(what),
@@ -97,8 +97,9 @@ fn config(group: GroupId, may_campaign: bool) -> Config {
         heartbeat_interval: 150,
         election_timeout_min: ELECTION_TIMEOUT.as_millis() as u64,
         election_timeout_max: ELECTION_TIMEOUT.as_millis() as u64 * 3 / 2,
-        // An old leader that still reaches some members must not keep a connected majority from electing.
-        // At least the leader's lease (600) and the election timeout (600) together.
+        // An old leader that still reaches some members must not keep a connected majority from
+        // electing a new one. This interval must be at least the leader's lease (600 ms) plus the
+        // election timeout (600 ms).
         quorum_loss_probe_interval: Some(1_500),
         // A node that was cut off comes back without forcing an election.
         enable_pre_vote: Some(true),
@@ -111,8 +112,8 @@ fn config(group: GroupId, may_campaign: bool) -> Config {
         // Checkpoints are triggered by log and memtable size, not by the number of entries
         // (`group::checkpoint`).
         snapshot_policy: SnapshotPolicy::Never,
-        // We also control the purge: up to the durable checkpoint, except for bytes kept for
-        // lagging members.
+        // We also control the purge ourselves: the log is purged up to the durable checkpoint,
+        // except for bytes kept for lagging members.
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 600_000,
         // The log of a returning member may start with old memberships in which it is the only
@@ -123,8 +124,9 @@ fn config(group: GroupId, may_campaign: bool) -> Config {
 }
 
 impl RaftHandle {
-    /// Recovers this member's Raft state from its log and its rows, and starts it. `peers`: `None` if this node is the whole
-    /// cluster. `may_campaign`: as in `set_may_lead`.
+    /// Recovers this member's Raft state from its log and its rows, and starts the member. `peers`
+    /// is `None` if this node is the whole cluster. `may_campaign` has the same meaning as in
+    /// `set_may_lead`.
     pub async fn start(
         node: NodeId,
         group: GroupId,
@@ -179,13 +181,15 @@ impl RaftHandle {
         if self.raft.is_initialized().await? {
             return Ok(());
         }
-        // Without addresses: the network knows them, and they change without an entry.
+        // Members are recorded without addresses, because the network knows the addresses and they
+        // can change without a log entry.
         let members = voters.iter().map(|node| (node.0, BasicNode::new("")));
         let members: BTreeMap<u64, BasicNode> = members.collect();
         Ok(self.raft.initialize(members).await?)
     }
 
-    /// Campaigns now instead of after an election timeout. For a single voter, which disturbs no other.
+    /// Campaigns now instead of after an election timeout. Intended for a single voter, whose
+    /// campaign disturbs no other node.
     pub async fn campaign(&self) -> Result<(), RaftError> {
         Ok(self.raft.trigger().elect(false).await?)
     }
@@ -210,14 +214,16 @@ impl RaftHandle {
         Ok(metrics.running_state?)
     }
 
-    /// Commits a command and applies it here. `NotLeader`: this node proposed nothing, or it stepped down while the command
-    /// was under way. After any other error the command may or may not have been committed.
+    /// Commits a command and applies it on this node. `NotLeader` means that this node proposed
+    /// nothing, or that it stepped down while the command was in flight. After any other error the
+    /// command may or may not have been committed.
     pub async fn write(&self, command: Command) -> Result<RaftResponse, RaftError> {
         Ok(self.raft.client_write(command).await?.data)
     }
 
-    /// ReadIndex: an index at or above everything that was committed before this call. It is taken first; then a majority
-    /// confirms this node as leader, in a round that begins after that.
+    /// ReadIndex: returns an index at or above everything that was committed before this call. The
+    /// index is taken first. A majority then confirms this node as leader, in a round that begins
+    /// after the index was taken.
     pub(crate) async fn read_index(&self) -> Result<u64, RaftError> {
         minikv_base::planted!("read-without-round" => return Ok(self.last_applied()));
         let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await?;
@@ -368,7 +374,7 @@ impl RaftHandle {
         }
     }
 
-    /// Starts replicating the log to a node. Committed when this returns.
+    /// Starts replicating the log to a node. The membership change is committed when this returns.
     pub(crate) async fn add_learner(&self, node: u64) -> Result<(), RaftError> {
         let added = self.raft.add_learner(node, BasicNode::new(""), false);
         Ok(added.await.map(drop)?)
@@ -381,8 +387,8 @@ impl RaftHandle {
         Ok(changed.await.map(drop)?)
     }
 
-    /// Makes these nodes the voters, by a joint membership change. Former voters do not stay as learners. Also ends a change
-    /// that another leader began.
+    /// Makes these nodes the voters, by a joint membership change. Former voters do not stay as
+    /// learners. Also completes a change that another leader began.
     pub(crate) async fn change_voters(&self, voters: &BTreeSet<u64>) -> Result<(), RaftError> {
         let change = ChangeMembers::ReplaceAllVoters(voters.clone());
         let changed = self.raft.change_membership(change, false);

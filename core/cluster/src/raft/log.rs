@@ -3,9 +3,10 @@
 //! Always true:
 //! * `append` only queues. Entries are readable when it returns, and are acknowledged in order, after their fsync;
 //! * a vote is on the disk before `save_vote` returns;
-//! * `entries_stream`, from which entries are applied, returns an entry only after this node has fsynced that very record.
-//!   openraft may ask earlier, because a majority of other nodes suffices to commit it. The wait is here and not in `apply`:
-//!   openraft's own test suite calls `apply` with entries that no log ever held;
+//! * `entries_stream`, which supplies the entries to apply, returns an entry only after this node
+//!   has fsynced that exact record. openraft can request it earlier, because a majority of other
+//!   nodes suffices to commit it. The wait is here and not in `apply`, because openraft's own test
+//!   suite calls `apply` with entries that no log ever held;
 //! * a read returns a bounded number of bytes, and at least one entry.
 
 use std::fmt::Debug;
@@ -92,7 +93,8 @@ impl RaftLog {
         let _ = clock::timeout(timeout, durable).await;
     }
 
-    /// Entries from `from` on, all before `to` or a prefix of about `max_bytes`.
+    /// Reads the entries from `from` up to but excluding `to`, or a prefix of them of about
+    /// `max_bytes`.
     async fn read(
         &self,
         from: u64,
@@ -173,8 +175,8 @@ impl RaftLogReader<Types> for RaftLog {
             .transpose()
     }
 
-    /// The last entry of each leader, without reading the entries: one of those in between may be damaged, and a start does not
-    /// need them.
+    /// Returns the ID of each leader's last entry. Does not read the entries: one in the range may
+    /// be damaged, and startup does not need them.
     async fn get_key_log_ids(
         &mut self,
         range: RangeInclusive<RaftLogId>,
@@ -271,11 +273,13 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
-        // No wait: what is appended next follows it in the same stream, and is acknowledged after it.
+        // Do not wait for the truncation: later appends follow it in the same stream, and are
+        // acknowledged after it.
         let after = last.map(|last| last.index);
         let dropped = self.log().truncate_after(self.group, after, Box::new(drop));
         let dropped = dropped.map_err(failed)?;
-        // Only recovery adds locations for entries that were never applied.
+        // These entries were never applied, so their payloads have locations only if recovery added
+        // them.
         for payload in dropped {
             let removed = self.store.places.remove(&LogItem::Payload(payload));
             removed.map_err(io::Error::other)?;
@@ -284,7 +288,7 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn purge(&mut self, id: RaftLogId) -> io::Result<()> {
-        // No wait: entries that reappear after a crash are harmless.
+        // Do not wait for the purge: entries that reappear after a crash are harmless.
         let purged = self.log().purge(self.group, to_log_id(&id), Box::new(drop));
         purged.map_err(failed)
     }

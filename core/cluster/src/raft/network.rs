@@ -6,8 +6,9 @@
 //! * responses arrive in request order, because each request waits for the previous response;
 //! * committed entries are also durable on the leader, unless its disk stalls: a follower's
 //!   acknowledgment counts only after the leader's fsync. This does not slow writes, because the
-//!   leader responds after its own fsync anyway. Without it, a read on the leader would wait for
-//!   the fsync of entries that the others had committed without it.
+//!   leader responds after its own fsync anyway. Without this rule, the followers could commit
+//!   entries on their own, and a read on the leader would have to wait for the leader to fsync
+//!   them.
 
 use std::future::Future;
 use std::io;
@@ -108,8 +109,8 @@ impl Connection {
         decode(answer).map_err(|error| unreachable(self.failed(error)))
     }
 
-    /// The follower has rejected an entry that it acknowledged earlier. Notifies it, and returns
-    /// the error for openraft.
+    /// Notifies a follower that it has rejected an entry that it acknowledged earlier. Returns the
+    /// error to pass to openraft.
     async fn remind(&self, vote: &RaftVote, acknowledged: &RaftLogId) -> RPCError<Types> {
         let reminder = reminder_out(vote, acknowledged, self.pace.lead());
         let response = self.ask(reminder, APPEND_TIMEOUT, appended_in).await;

@@ -12,8 +12,8 @@
 //!       └────<── appended, "mine take 210 ms" ─────────────────────┘
 //! ```
 //! Always true:
-//! * while a majority has fsyncs of up to 80 ms, the timeouts are those of `handle`. At 500 ms they
-//!   are six times as long, and never longer;
+//! * as long as a majority's fsyncs take at most 80 ms, the timeouts are those set in `handle`. At
+//!   500 ms per fsync they reach their maximum, six times as long;
 //! * a leader uses the majority's fsync time, and each follower the slower of that and its own. So
 //!   no follower times out between two heartbeats, and one slow disk does not delay the election of
 //!   another leader.
@@ -102,12 +102,13 @@ impl Pace {
         changed
     }
 
-    /// For another member: this node's fsyncs, in milliseconds.
+    /// This node's fsync time in milliseconds, as reported to other members.
     pub(crate) fn own_ms(&self) -> u32 {
         millis(self.log.usual_fsync())
     }
 
-    /// For followers, with each append: the majority's fsyncs, in milliseconds.
+    /// Records that this member leads, and returns the majority's fsync time in milliseconds, which
+    /// is sent to followers with each append.
     pub fn lead(&self) -> u32 {
         self.change(|known| {
             known.leads = true;

@@ -1,13 +1,14 @@
 //! A follower whose log has gone backwards: it lacks an entry that it acknowledged to the current leader.
 //!
-//! A node notices lost segments by itself. It cannot notice a disk that lied about an fsync, or a directory that was rolled back
-//! while its boot number stayed. The leader can.
+//! A node detects lost segments by itself. Only the leader can detect that the node's disk lied
+//! about an fsync, or that its directory was rolled back without a change of its boot number.
 //!
 //! ```text
 //!   leader: conflict at or before the acknowledged entry ──> heartbeat "you acknowledged this" ──> follower: conflict again
 //!     ──> both log it; the follower stops voting, marks its log as damaged, and is repaired (`repair::member`)
 //! ```
-//! Always true: openraft never sees such a conflict. It would panic or stop sending entries to that follower.
+//! Always true: openraft never sees such a conflict. If it did, it would panic or stop sending
+//! entries to that follower.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

@@ -64,7 +64,7 @@ impl Speed {
 }
 
 impl Slowdown {
-    /// Multiplies all durations by `factor` from now on. It must be at least 1.
+    /// Multiplies all durations by `factor` from now on. `factor` must be at least 1.
     pub fn set(&self, factor: f64) {
         let mut speed = self.0.lock();
         if speed.factor != factor {
@@ -92,7 +92,8 @@ impl Slowdown {
     fn step(&self, left: Duration) -> Duration {
         let stretched = self.stretched(left);
         match stretched > left {
-            // Rounded up: a sleep that ends early sleeps again, and time must pass meanwhile.
+            // Round up: a sleep that ends early is repeated, and time must advance on each
+            // repetition.
             true => (stretched + Duration::from_micros(1)).min(LOOK_INTERVAL),
             false => left,
         }

@@ -192,7 +192,7 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: SnapshotData) -> io::Result<()> {
         let received = match snapshot {
             SnapshotData::Received(received) => *received,
-            // Within one process.
+            // The snapshot comes from a replica in the same process.
             SnapshotData::Outgoing(outgoing) => {
                 let manifest = outgoing.export().manifest();
                 let received = snapshot_receiver::receive(&self.replica, &*outgoing, &manifest);

@@ -50,14 +50,14 @@ pub(crate) type RaftStoredMembership = StoredMembership<Committed, u64, BasicNod
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RaftResponse {
     pub answer: Option<minikv_state::apply_result::ApplyResult>,
-    /// When this node began to apply it: it was committed by then.
+    /// When this node began to apply the entry. It was committed by then.
     pub applied_from: Option<Instant>,
 }
 
 /// A command passing through openraft, encoded as in the log.
 #[derive(Clone)]
 pub struct Command {
-    /// As `state::entry` encoded it.
+    /// The command as encoded by `state::entry`.
     pub bytes: Bytes,
     /// Length of the inline payload, at the end of `bytes`.
     pub payload_len: u32,
@@ -79,7 +79,7 @@ impl fmt::Display for Command {
     }
 }
 
-/// An entry as the log keeps it.
+/// Converts an openraft entry to the form stored in the log.
 pub(crate) fn to_log(entry: RaftEntry) -> LogEntry {
     let (bytes, payload_len) = match entry.payload {
         EntryPayload::Blank => (Bytes::from_static(&[NO_COMMAND]), 0),
@@ -98,7 +98,7 @@ pub(crate) fn to_log(entry: RaftEntry) -> LogEntry {
     }
 }
 
-/// An entry as openraft wants it.
+/// Converts a stored log entry to an openraft entry.
 pub(crate) fn from_log(entry: LogEntry) -> io::Result<RaftEntry> {
     let payload = match entry.bytes.split_first() {
         Some((&NO_COMMAND, [])) => EntryPayload::Blank,
@@ -161,7 +161,8 @@ pub(crate) fn encode_vote(vote: &RaftVote) -> Bytes {
     .into()
 }
 
-/// Far more terms than lost votes and entries can have used.
+/// How many terms `vote_in_unused_term` skips: far more than any lost votes and entries can have
+/// used.
 const TERM_JUMP: u64 = 1 << 20;
 
 /// A vote of `node` for itself, in a term in which it cannot have voted before, regardless of any
@@ -177,16 +178,16 @@ pub fn vote_in_unused_term(
     Ok(encode_vote(&Vote::new(term, node.0)))
 }
 
-/// The entries that let a group without a quorum commit again: a command, followed by these voters.
-/// The order matters: if only the first reaches the disk, nothing has changed. `term` must never
-/// have had a leader.
+/// Builds the two entries that let a group without a quorum commit again: `command`, followed by a
+/// membership of `voters`. The order matters: if only the first entry reaches the disk, nothing has
+/// changed. `term` must never have had a leader.
 pub fn entries_of_survivors(
     term: u64,
     after: u64,
     command: Command,
     voters: &BTreeSet<u64>,
 ) -> io::Result<Vec<LogEntry>> {
-    // Without addresses, as at the group's first entry.
+    // The nodes have no addresses, as in the group's first entry.
     let nodes = voters.iter().map(|node| (*node, BasicNode::new("")));
     let nodes: BTreeMap<u64, BasicNode> = nodes.collect();
     let membership = Membership::new(vec![voters.clone()], nodes).map_err(invalid)?;
@@ -318,7 +319,7 @@ fn decode_membership(bytes: impl Buf) -> io::Result<RaftMembership> {
     membership_of(MembershipRow::decode(bytes).map_err(invalid)?)
 }
 
-/// A membership in the bytes that the applied mark keeps.
+/// Encodes a membership for storage in the applied mark.
 pub(crate) fn encode_stored_membership(stored: &RaftStoredMembership) -> Bytes {
     StoredMembershipRow {
         membership: Some(membership_row(stored.membership())),

@@ -3,10 +3,10 @@
 //! Always true:
 //! * a message that cannot be decoded is an error on both sides, never an empty response. Only
 //!   openraft produces a response that can count as a grant;
-//! * a heartbeat does not wait for the disk. It checks that this member follows the leader and has
-//!   the log up to an entry that it acknowledged earlier. Later entries may not be durable yet.
-//!   (openraft alone would respond after their fsync, so reads, which wait for a round of
-//!   heartbeats, would be as slow as writes.)
+//! * a heartbeat does not wait for the disk. It checks that this member follows the leader, and
+//!   that its log reaches an entry that it acknowledged earlier. Later entries might not be durable
+//!   yet. (By default, openraft would respond only after their fsync. Reads wait for a round of
+//!   heartbeats, so they would be as slow as writes.)
 
 use std::io;
 use std::pin::pin;
@@ -92,7 +92,7 @@ fn entry_in(entry: peer::LogEntry) -> io::Result<RaftEntry> {
 
 // ---- append ----
 
-/// `fsync_ms`: for `pace`.
+/// Encodes an append request. `fsync_ms` is the fsync time for the receiver's `pace`.
 pub(crate) fn append_out(request: AppendEntriesRequest<Types>, fsync_ms: u32) -> ask::What {
     ask::What::Append(peer::Append {
         fsync_ms,
@@ -306,7 +306,8 @@ impl RaftHandle {
 
     async fn transfer(&self, transfer: peer::Transfer) -> Result<reply::What, RaftError> {
         let request = transfer_in(transfer)?;
-        // It waits for the disk as long as an election takes.
+        // Use the member's slowed clock, because the call waits for the disk for up to the length
+        // of an election.
         let slowdown = self.among.as_ref().map(|among| among.pace.slowdown.clone());
         let accepted = paced(slowdown, self.raft().handle_transfer_leader(request)).await?;
         accepted.map_err(Box::new)?;
@@ -315,9 +316,9 @@ impl RaftHandle {
 
     /// Has openraft install a snapshot of the leader with this vote, and returns the vote that this member then has.
     ///
-    /// `NewerVote`: this member has voted for another leader, and nothing was installed. It must be
-    /// an error: a sender that has the newer vote by now would treat the response as a success, and
-    /// rely on rows that are not here.
+    /// Returns `NewerVote` if this member has voted for another leader, in which case nothing was
+    /// installed. This must be an error: a sender that has since adopted the newer vote would treat
+    /// a normal response as a success, and rely on rows that this member does not have.
     pub async fn install(
         &self,
         vote: peer::RaftVote,

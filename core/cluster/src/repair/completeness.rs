@@ -38,7 +38,8 @@ pub async fn for_leader(group: &Group) -> Result<peer::Confirmed, EngineError> {
         // The directory's rows reference no data, so they need no search.
         return Ok(complete(replica.applied()));
     }
-    // Data claimed before it joined is not on the list of missing copies.
+    // Data claimed before this replica joined is not on the list of missing copies, so a search is
+    // needed.
     let since = read::member_since(&*replica.view(), replica.node.0)?;
     if since == 0 {
         return Ok(lacks("the entry that made it a learner".to_owned()));

@@ -46,9 +46,10 @@ use crate::store::{ReadItemError, UncheckedItems, WriteFrameError, items_of, log
 
 /// The interval between rounds when nothing new is queued.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Missing copies that one round fetches, at most.
+/// The maximum number of missing copies that one round fetches.
 const MAX_LISTED: usize = 256;
-/// Items of the list of missing copies that one round reads, at most. Most may name other nodes.
+/// The maximum number of items that one round reads from the list of missing copies. Most of them
+/// may be for other nodes.
 const MAX_LIST_ROWS: usize = 4096;
 /// Concurrent frame fetches per chunk run.
 const CONCURRENT_FETCHES: usize = 3;
@@ -70,7 +71,7 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
         let deadline = clock::now() + CHECK_INTERVAL;
         let mut is_due = is_more_listed;
         while may_repair(&group) && searcher.go_on(&group).await {
-            // The queue does not wait for the end of a search.
+            // Process the queue without waiting for the search to end.
             is_due |= queue.changed().now_or_never().is_some() || clock::now() >= deadline;
             if is_due {
                 break;
@@ -88,7 +89,8 @@ fn may_repair(group: &Group) -> bool {
     group.peers.is_some() && !group.has_unreadable_rows()
 }
 
-/// Sets `is_more_listed` if the list of missing copies has more for this node. One repair that fails does not delay the others.
+/// Runs one round of repairs. A failed repair does not delay the others. Sets `is_more_listed` if
+/// the list of missing copies has more items for this node.
 async fn round(
     group: &Group,
     listed: &mut ListedCopies,
@@ -149,8 +151,8 @@ async fn look_at_run(group: &Group, run: &ChunkRun) -> Result<(), KvError> {
             watch,
             owed_to: None,
         }),
-        // Only a search can tell whether a row still references it. The search also finds all other
-        // missing data.
+        // Only a search can tell whether a row still references the run. The search also finds all
+        // other missing data.
         false => queue.push_everything(),
     }
     Ok(())
@@ -167,7 +169,8 @@ async fn repair_item(group: &Group, item: LogItem) -> Result<(), WriteFrameError
         if let LogItem::Payload(payload) = item
             && !queue.knows_missing_payload(payload)
         {
-            // A row referenced it when it was read. Only a search can tell whether one still does.
+            // A row referenced the payload when it was read. Only a search can tell whether a row
+            // still does.
             queue.push_everything();
         }
         return Ok(());
@@ -194,7 +197,7 @@ async fn repair_item(group: &Group, item: LogItem) -> Result<(), WriteFrameError
     note_if_repaired(group, item).await
 }
 
-/// An item counts as repaired once it has been read back.
+/// Reads the item back, and records it as repaired only if that succeeds.
 async fn note_if_repaired(group: &Group, item: LogItem) -> Result<(), WriteFrameError> {
     let store = &group.replica.store;
     match store.read_item(item).await {
@@ -257,13 +260,13 @@ async fn repair_missing(group: &Group) -> Result<(), JobError> {
     }
     let why = |one: &Missing| format!("cannot copy {} from another node", one.what);
     let error = failed.first().map(why).map(JobError::transient);
-    // Those that failed come last next time.
+    // Requeue the failed items last, so that the next round tries the others first.
     let left = missing.into_iter().chain(failed);
     left.for_each(|one| queue.return_missing(one));
     error.map_or(Ok(()), Err)
 }
 
-/// Fetches these, and returns those that are still missing.
+/// Fetches the `missing` items, and returns those that are still missing.
 pub(super) async fn fetch_all(group: &Group, missing: Vec<Missing>) -> Vec<Missing> {
     let fetched = missing.into_iter().map(|one| fetch_missing(group, one));
     let left = stream::iter(fetched).buffer_unordered(CONCURRENT_REPAIRS);
@@ -291,8 +294,8 @@ async fn fetch_missing(group: &Group, missing: Missing) -> Option<Missing> {
     }
 }
 
-/// Fetches a payload that has no local location. `watch` must predate reading the row that
-/// references it. Returns `Closed` if it was dropped.
+/// Fetches a payload that has no local location. `watch` must have begun before the row that
+/// references the payload was read. Returns `Closed` if the payload was dropped.
 async fn fetch_payload(
     group: &Group,
     payload: PayloadId,
@@ -312,8 +315,8 @@ async fn fetch_payload(
 }
 
 /// Fetches the missing frames of these chunks. With `read_all`, also reads the other frames and
-/// fetches damaged ones. `watch` must predate reading the row that references the run. Returns
-/// `Closed` if it was dropped.
+/// fetches damaged ones. `watch` must have begun before the row that references the run was read.
+/// Returns `Closed` if the run was dropped.
 async fn fetch_chunks(
     group: &Group,
     run: &ChunkRun,

@@ -14,11 +14,11 @@
 //! A replica that lost part of its log has made promises that it no longer knows of. It may have
 //! voted in a term that it has forgotten, and the leader still counts entries that it acknowledged.
 //! So before it votes or acknowledges again:
-//! * it holds everything up to the newest entry of a leader that knew of the replica's current
-//!   boot. Before that point, acknowledgments from an earlier boot might still reach the leader. A
-//!   majority without this replica confirmed that leader afterward, so no other leader was elected
-//!   with a forgotten vote;
-//! * it has voted for itself in a term in which it cannot have voted before
+//! * it must hold everything up to the newest entry of a leader that knew of the replica's current
+//!   boot. Until the leader knows of that boot, acknowledgments from an earlier boot might still
+//!   reach it. A majority that excludes this replica must confirm that leader afterward, which
+//!   proves that no other leader was elected with a forgotten vote;
+//! * it must have voted for itself in a term in which it cannot have voted before
 //!   (`vote_in_unused_term`). The leader learns of that term, steps down, and resets its count of
 //!   acknowledgments.
 //!
@@ -111,7 +111,8 @@ pub enum RepairError {
 }
 
 impl RepairError {
-    /// Most attempts fail because the group has no leader yet. A full disk needs an operator.
+    /// Classifies the error for the job runner. Most attempts fail only because the group has no
+    /// leader yet, but a full disk needs an operator.
     fn for_job(&self) -> JobError {
         match self {
             RepairError::Snapshot(SnapshotError::NoRoom { .. })
@@ -137,7 +138,7 @@ enum Fault {
 }
 
 impl Fault {
-    /// For the list of repairs in `minikv status`.
+    /// Describes the completed repair, for the list of repairs in `minikv status`.
     fn repaired(&self) -> String {
         match self {
             Fault::Log | Fault::LogWentBackwards => {
@@ -183,7 +184,8 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
 
 fn fault_of(group: &Group) -> Option<Fault> {
     match group.status() {
-        // With damaged rows it would only stop again. The repair of a damaged log replaces the rows, too.
+        // A replica with damaged rows would only stop again if restarted. If its log is damaged
+        // too, the log repair also replaces the rows.
         MemberStatus::OutOfService(_)
             if group.has_unreadable_rows() && damaged_log::reason_not_to_vote(group).is_none() =>
         {
@@ -202,7 +204,8 @@ fn fault_of(group: &Group) -> Option<Fault> {
         return Some(Fault::Rows);
     }
     let why = group.raft()?.stop_reason()?;
-    // A log that has failed ends the process. A member that would only stop again stays stopped.
+    // No repair is attempted if the log has failed, which ends the process, or if the member would
+    // only stop again.
     let stays = group.log.has_failed() || group.replica.is_stopped_for_good();
     (!stays).then_some(Fault::Stopped(why))
 }
@@ -229,7 +232,8 @@ async fn repair(group: &Arc<Group>, fault: &Fault) -> Result<(), RepairError> {
             let started = start(group).await;
             installed.and(started)
         }
-        // Without a snapshot, because nothing is lost. Two such members would wait for each other to lead.
+        // Restart without a snapshot, because nothing is lost. If a snapshot were required, two
+        // members in this state would wait for each other to lead.
         Fault::Log | Fault::Stopped(_) => {
             stop(group).await;
             let damaged = damaged_entries(group).await;
@@ -248,8 +252,8 @@ async fn repair(group: &Arc<Group>, fault: &Fault) -> Result<(), RepairError> {
     }
 }
 
-/// Whether one of these entries is not applied. `applied` is the last one that is. `None`: not even the first entry, whose
-/// index is 0.
+/// Whether any of the `damaged` entries is not applied yet. `applied` is the index of the last
+/// applied entry, or `None` if not even entry 0 is applied.
 fn is_any_unapplied(damaged: &[u64], applied: Option<u64>) -> bool {
     damaged.iter().any(|index| Some(*index) > applied)
 }
@@ -280,7 +284,8 @@ async fn repair_log(group: &Arc<Group>) -> Result<(), RepairError> {
     start(group).await
 }
 
-/// A leader whose rows are damaged lets another node lead, and then gets a snapshot from it.
+/// If this node leads, transfers the leadership, so that it can get a snapshot from the new leader
+/// to replace its damaged rows.
 async fn give_leadership_away(group: &Group) {
     let Some(raft) = group.raft() else { return };
     if !raft.status().leads {
@@ -362,7 +367,7 @@ pub async fn stop(group: &Group) {
     if let Some(raft) = raft {
         raft.stop().await;
     }
-    // It may still be about to apply an entry.
+    // The old state machine may still be about to apply an entry.
     group.replica.new_driver();
 }
 
@@ -397,8 +402,8 @@ async fn install(
         };
         let mut removed = Ok(());
         until_written(|ack| {
-            // Remove them at once. Otherwise a checkpoint of the location index could be marked
-            // complete while it contains them.
+            // Remove the locations of the truncated payloads at once. Otherwise a checkpoint of the
+            // location index could be marked complete while it contains them.
             let mut dropped = log
                 .truncate_after(id, before, ack)?
                 .into_iter()
@@ -458,7 +463,7 @@ async fn damaged_entries(group: &Group) -> Vec<u64> {
     }
 }
 
-/// Queues something for the log and waits until it is written.
+/// Calls `queue` to submit a write to the log, and waits until that write completes.
 pub async fn until_written(
     queue: impl FnOnce(Ack) -> Result<(), LogError>,
 ) -> Result<(), LogError> {
@@ -497,7 +502,8 @@ impl Group {
         Ok(offer)
     }
 
-    /// Waits until a majority has confirmed this leader after this call, and it has applied everything up to `last`.
+    /// Waits until a majority has confirmed this leader since the call began, and the leader has
+    /// applied everything up to `last`.
     async fn confirm_leader(&self, raft: &RaftHandle, last: u64) -> Result<(), RepairError> {
         let index = clock::timeout(CONFIRM_TIMEOUT, raft.read_index()).await;
         let index =

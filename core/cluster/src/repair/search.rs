@@ -34,7 +34,7 @@ use crate::store::LocalStore;
 use crate::store::repair_queue::{Missing, ReferencedData};
 use crate::store::search::Search;
 
-/// Rows that are scanned without yielding.
+/// The maximum number of rows scanned without yielding.
 const MAX_ROWS: usize = 1024;
 /// Missing items that are fetched before the search continues. A row references at most a few.
 const MAX_MISSING: usize = 64;
@@ -51,7 +51,7 @@ pub(super) struct Searcher {
 struct Pass {
     search: Arc<Search>,
     began: Instant,
-    /// Snapshots that were installed before it began.
+    /// The number of snapshots installed before the search began.
     installs: u64,
     /// The shards left to scan, starting with the current one.
     vshards: VecDeque<VShard>,
@@ -62,7 +62,8 @@ struct Pass {
 struct Position {
     view: Arc<dyn View>,
     next: Bytes,
-    /// A row has lost a reference since the view was taken. Another row may have it now.
+    /// Whether a row has lost a reference since the view was taken. The reference may have moved to
+    /// another row.
     has_changed: bool,
 }
 
@@ -75,7 +76,7 @@ struct MissingReference {
 struct Page {
     rows: usize,
     missing: Vec<MissingReference>,
-    /// `None`: these were the last rows.
+    /// The key at which the scan resumes, or `None` if these were the last rows.
     next: Option<Bytes>,
 }
 
@@ -127,7 +128,8 @@ impl Searcher {
 impl Pass {
     fn begin(replica: &Replica) -> Result<Pass, EngineError> {
         let installs = replica.installs();
-        // Before the rows are read: they belong to this entry or a later one.
+        // Read the applied index before the rows, so that the rows reflect this entry or a later
+        // one.
         let applied = replica.applied();
         let owned = read::vshards(&*replica.view())?;
         Ok(Pass {
@@ -241,8 +243,9 @@ fn is_missing(
     Ok(!missing.iter().all(is_listed))
 }
 
-/// Starts watching the findings, so that later drops are noticed, and keeps those that their rows
-/// still reference. Also returns how many are no longer referenced by their rows.
+/// Starts watching the data in `found`, so that later drops are noticed, and keeps the items that
+/// their rows still reference. Also returns the number of items that their rows no longer
+/// reference.
 async fn still_named(
     replica: &Replica,
     vshard: VShard,

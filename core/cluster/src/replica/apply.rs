@@ -162,8 +162,9 @@ impl<'a> Round<'a> {
             index: id.index,
             term: id.term,
         };
-        // Record it even if this entry was rejected and dropped its own payload: recovery records
-        // the location of every payload in the log, and only a recorded location can be removed.
+        // Record the payload's location even if this entry was rejected and dropped its own
+        // payload. Recovery records the location of every payload in the log, and only a recorded
+        // location can be removed.
         if !frame.payload.is_empty() {
             self.replica.store.record_payload(payload)?;
         }
@@ -212,7 +213,8 @@ impl<'a> Round<'a> {
             replica.dealt.lock().extend(self.dealt);
         }
         if !self.dropped.is_empty() {
-            // Must happen after their rows are gone, and before their locations can be removed.
+            // Mark the data as dropped after its rows are gone, and before its locations can be
+            // removed.
             watches.mark_dropped(&self.dropped);
             let now = clock::now();
             let mut queue = replica.to_forget.lock();

@@ -69,7 +69,7 @@ impl Growth {
 #[derive(Debug, Default)]
 pub(super) struct CheckpointState {
     begun: u64,
-    /// Includes failed ones.
+    /// The number of checkpoints that have ended, including failed ones.
     ended: u64,
     made: u64,
     last_error: Option<String>,

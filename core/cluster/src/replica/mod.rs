@@ -8,10 +8,10 @@
 //! Always true:
 //! * the applied mark and the changes of its entries become visible together;
 //! * a payload's location is recorded before a row that references it is visible;
-//! * a location is removed a few seconds after the last row that references it, because a reader
-//!   may have just read that row. It is always removed before a checkpoint that lacks the row:
-//!   otherwise the log scan after a crash would record the location again, and its segment would
-//!   never be freed.
+//! * a location is removed a few seconds after the last row that references it is deleted, because
+//!   a reader may have just read that row. It is always removed before a checkpoint that lacks the
+//!   row. Otherwise the log scan after a crash would record the location again, and its segment
+//!   would never be freed.
 //!
 //! Belongs here: everything that concerns only this node's replica, and the trait through which it
 //! reaches the others (`peers`).
@@ -117,7 +117,7 @@ pub struct Replica {
     pub snapshot_dir: SnapshotDir,
     installs: AtomicU64,
     mark: Mutex<AppliedMark>,
-    /// Index of `mark`, without a lock.
+    /// The index of `mark`, readable without a lock.
     applied: AtomicU64,
     applied_entries: AtomicU64,
     /// Notified when `applied` moves.
@@ -137,7 +137,7 @@ pub struct Replica {
     pub timer_set: Notify,
     /// Why this replica has stopped applying entries.
     stop_reason: Mutex<Option<EntryError>>,
-    /// Whether `stop_reason` holds one, without a lock.
+    /// Whether `stop_reason` is set. Readable without a lock.
     is_stopped: AtomicBool,
     /// Number of the state machine that may apply entries: the newest one.
     driver: Mutex<u64>,
@@ -202,7 +202,7 @@ impl Replica {
         self.applied.load(Ordering::Acquire)
     }
 
-    /// Returns once something has been applied since `index`.
+    /// Waits until the applied index has moved past `index`.
     pub(crate) async fn applies_more_than(&self, index: u64) {
         loop {
             let mut moved = std::pin::pin!(self.applied_more.notified());
@@ -220,7 +220,8 @@ impl Replica {
         loop {
             let applied = self.engine.applied();
             let digest = self.engine.digest();
-            // The mark only moves forward. If it is the same before and after, the digest belongs to it.
+            // The mark only moves forward. If it is the same before and after reading the digest,
+            // the digest belongs to that mark.
             if self.engine.applied() == applied {
                 let mark = AppliedMark::decode(applied.as_ref()).unwrap_or_default();
                 return (mark.at.map_or(0, |at| at.index), digest);
@@ -275,15 +276,16 @@ impl Replica {
         self.is_stopped.store(false, Ordering::Release);
     }
 
-    /// Returns the number of a new state machine, the only one that may apply from now on. An
-    /// earlier one may still be about to apply an entry.
+    /// Returns the number of a new state machine, which is the only one allowed to apply entries
+    /// from now on. This fences an earlier one that is still about to apply an entry.
     pub(crate) fn new_driver(&self) -> u64 {
         let mut driver = self.driver.lock();
         *driver += 1;
         *driver
     }
 
-    /// To be held while a round of entries is applied. `None`: there is a newer state machine.
+    /// Returns the guard to hold while applying a round of entries, or `None` if a newer state
+    /// machine exists.
     pub(crate) fn drive(&self, number: u64) -> Option<MutexGuard<'_, u64>> {
         let driver = self.driver.lock();
         (*driver == number).then_some(driver)
@@ -297,8 +299,8 @@ impl Replica {
         self.forget_until(Some(due))
     }
 
-    /// When `forget_due` will have removed everything that is dropped now. `None` if it already
-    /// has.
+    /// The time by which `forget_due` will have removed the locations of all data dropped so far.
+    /// `None` if it already has.
     pub fn all_forgotten_at(&self) -> Option<Instant> {
         let queue = self.to_forget.lock();
         queue.back().map(|(at, _)| *at + FORGET_AFTER)
@@ -332,7 +334,8 @@ impl Replica {
             }
             self.repair_queue.forget(one);
             queue.pop_front();
-            // Apply needs this lock, and must not wait for a bulk release to be forgotten.
+            // Yield the lock: applying entries needs it, and must not wait until all locations of a
+            // bulk release are removed.
             MutexGuard::bump(&mut queue);
         }
         Ok(())
@@ -374,15 +377,16 @@ impl Replica {
         // Stages whose frames are arriving may have ended in the new rows, and chunks that those
         // rows reference may be missing here.
         self.stage_watches.mark_all_dropped();
-        // First, so that a search that begins after it reads the new rows.
+        // Count the installation first, so that a search that begins afterward reads the new rows.
         self.installs.fetch_add(1, Ordering::AcqRel);
         self.searches.forget();
         self.repair_queue.push_everything();
         Ok(())
     }
 
-    /// Entries that the snapshot skipped are never applied here, so nothing would ever drop their
-    /// payloads. A start that finds them in the log must not record their locations.
+    /// Voids the payloads of entries that the snapshot skipped, so that startup does not record
+    /// their locations when it finds them in the log. Those entries are never applied here, so
+    /// nothing else would drop their payloads.
     fn void_skipped(&self, skipped: RangeInclusive<u64>) -> Result<(), EngineError> {
         let (log, places) = (&self.store.log, &self.store.places);
         let state = log.log_state(self.id);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use minikv_base::ids::{GroupId, PayloadId};
 
-/// Indexes in one block, a bit each.
+/// The number of indexes in one block, at one bit each.
 const BLOCK: u64 = 256;
 
 /// Blocks by group, term and index.

@@ -70,7 +70,7 @@ impl Peers for NoPeers {
 pub(crate) struct UnresponsivePeers(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl UnresponsivePeers {
-    /// Moves them to the end; the others keep their order.
+    /// Moves the unresponsive nodes to the end of `nodes`. The others keep their order.
     pub(crate) fn put_last(&self, nodes: &mut [NodeId]) {
         let mut unresponsive = self.0.lock();
         unresponsive.retain(|_, since| since.elapsed() < ASK_LAST_FOR);

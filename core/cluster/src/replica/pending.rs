@@ -1,4 +1,5 @@
-//! The rows of a round: the engine's, with the changes of entries that are applied but not written yet.
+//! The rows seen during a round: the engine's rows, overlaid with the changes of entries that are
+//! applied but not yet written.
 //!
 //! Several entries are written to the engine together, and each must see the changes of those before it.
 

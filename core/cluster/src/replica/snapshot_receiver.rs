@@ -2,12 +2,12 @@
 //!
 //! Always true:
 //! * `receive` changes no row: the files stay in a separate directory until openraft installs them;
-//! * it keeps no list of all payloads in memory. A payload of an entry beyond this replica's log
-//!   gets its location as it arrives. If the snapshot is never installed, applying that entry
-//!   replaces the location, or the cleanup after a later snapshot removes it;
+//! * `receive` keeps no list of all payloads in memory. For an entry beyond this replica's log, the
+//!   payload's location is recorded as the payload arrives. If the snapshot is never installed,
+//!   applying that entry replaces the location, or the cleanup after a later snapshot removes it;
 //! * when `receive` returns, the files are durable here, and so are all payloads that their rows
 //!   reference and this replica lacked;
-//! * the directory is removed last. A start that finds it repeats the cleanup.
+//! * the receive directory is removed last. If startup finds it, the cleanup is repeated.
 //!
 //! Elsewhere: when a snapshot is fetched and installed (`group::install`), the sending side (`snapshot_sender`).
 
@@ -72,7 +72,8 @@ pub async fn receive(
     let above = dir.parent().unwrap_or(dir);
     disk.create_dir_all(above)?;
     let free = disk.space(above)?.free;
-    // Every file twice, and as much again for the payloads and for other writers.
+    // Require three times the checkpoint's size: two copies of every file, plus a margin for the
+    // payloads and for other writers.
     if free < 3 * bytes {
         return Err(SnapshotError::NoRoom { free, bytes });
     }
@@ -155,8 +156,8 @@ async fn fetch_payloads(
                         .damage
                         .note_missing(item, format!("{item}: at its leader: {what}"));
                 }
-                // A later entry dropped it, and no read is served here before that entry is
-                // applied.
+                // A later entry dropped the payload, and this replica serves no read before it has
+                // applied that entry.
                 None => {}
             }
         }
@@ -230,8 +231,8 @@ pub async fn clean_up(replica: &Replica) -> io::Result<()> {
             _ => Err(error),
         };
     }
-    // Take this before reading the rows: data written up to this index is either referenced by
-    // these rows or by none.
+    // Read the applied index before the rows. Data written up to this index is then either
+    // referenced by these rows or not referenced at all.
     let upto = replica.applied();
     forget_unnamed(replica, upto).map_err(io::Error::other)?;
     let recorded = replica.store.checkpoint_places().await;

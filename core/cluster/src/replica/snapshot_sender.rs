@@ -54,7 +54,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The log after a checkpoint is retained for this long after the last message from its receiver.
 const KEEP_LOG_FOR: Duration = Duration::from_secs(10);
 
-/// Maps each index from which the log is retained to the end of its retention.
+/// Maps each index from which the log is retained to the time when that retention expires.
 type KeptLog = Arc<Mutex<BTreeMap<u64, Instant>>>;
 
 /// Why a snapshot was not sent or not received. Nothing of it was installed; the leader offers its newest checkpoint again.
@@ -94,7 +94,7 @@ pub struct OutgoingSnapshot {
     group: GroupId,
     export: Export,
     store: Arc<LocalStore>,
-    /// Its last entry.
+    /// The index of the checkpoint's last entry.
     index: u64,
     kept_log: KeptLog,
     last_asked: Mutex<Instant>,
@@ -134,9 +134,9 @@ impl OutgoingSnapshots {
         snapshot
     }
 
-    /// The log after this entry must be retained, because a replica is fetching that checkpoint or
-    /// has just installed it. Otherwise a large group under steady writes would purge the log
-    /// before a snapshot arrives, and send snapshots forever.
+    /// Returns the index after which the log must be retained, because a replica is fetching the
+    /// checkpoint at that index or has just installed it. Otherwise a large group under steady
+    /// writes would purge the log before a snapshot arrives, and send snapshots forever.
     pub(crate) fn keeps_log_from(&self) -> Option<u64> {
         let now = clock::now();
         let mut kept_log = self.kept_log.lock();
@@ -175,13 +175,13 @@ impl OutgoingSnapshot {
         &self.export
     }
 
-    /// Whole blocks of a file.
+    /// Reads a piece of a checkpoint file, in whole blocks.
     pub async fn piece(&self, file: usize, at: u64) -> Result<Bytes, EngineError> {
         let export = self.export.clone();
         task::blocking(move || export.read(file, at, PIECE_BYTES)).await
     }
 
-    /// The first of these payloads, as many as fit into a message.
+    /// Reads the named payloads in order, as many as fit into a message.
     pub async fn payloads(
         &self,
         names: &[peer::PayloadName],
@@ -225,7 +225,7 @@ impl OutgoingSnapshot {
         }
     }
 
-    /// The message that offers it to a member.
+    /// Builds the message that offers this snapshot to a member.
     pub fn offer(&self, vote: peer::RaftVote) -> peer::Install {
         peer::Install {
             vote: Some(vote),
@@ -274,14 +274,14 @@ impl OutgoingSnapshot {
 /// Where the pieces of a checkpoint come from.
 pub trait SnapshotSource: Send + Sync {
     fn piece(&self, file: usize, at: u64) -> BoxFuture<'_, Result<Bytes, SnapshotError>>;
-    /// The first of these payloads, at least one.
+    /// Fetches a prefix of the named payloads, at least one.
     fn payloads(
         &self,
         names: Vec<peer::PayloadName>,
     ) -> BoxFuture<'_, Result<Vec<peer::Payload>, SnapshotError>>;
 }
 
-/// Within one process.
+/// Serves a snapshot to a receiver in the same process.
 impl SnapshotSource for OutgoingSnapshot {
     fn piece(&self, file: usize, at: u64) -> BoxFuture<'_, Result<Bytes, SnapshotError>> {
         Box::pin(async move { Ok(self.piece(file, at).await?) })

@@ -24,7 +24,7 @@ use super::min_cost_flow::Flow;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Candidate {
     pub node: u64,
-    /// Nodes of a zone may fail together.
+    /// The node's zone. Nodes in the same zone can fail together.
     pub zone: String,
     /// Its share of the copies, relative to the others. 0 counts as 1.
     pub weight: u32,
@@ -32,7 +32,7 @@ pub(super) struct Candidate {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct GroupReplicas {
-    /// At most the number of candidates.
+    /// The replica count, which is at most the number of candidates.
     pub copies: usize,
     /// The nodes that currently have a replica.
     pub held: Vec<u64>,

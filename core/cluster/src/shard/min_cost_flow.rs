@@ -8,7 +8,8 @@
 //!
 //! Always true: after each unit, no other way to send as many would cost less.
 
-/// Compared lexicographically: no saving in a later component makes up for an earlier one.
+/// A cost, compared lexicographically: no saving in a later component makes up for a higher cost in
+/// an earlier one.
 pub(super) type Cost = [i64; 3];
 
 /// An edge with a capacity of one unit.
@@ -32,7 +33,7 @@ impl Flow {
         self.vertices - 1
     }
 
-    /// Returns its number. Parallel edges take a unit each.
+    /// Adds an edge and returns its number. Parallel edges carry one unit each.
     pub(super) fn edge(&mut self, from: usize, to: usize, cost: Cost) -> usize {
         self.edges.push(Edge {
             from,

@@ -46,7 +46,7 @@ fn seat_of(node: &row::Node) -> u64 {
 /// The new placement of each group that has to change.
 pub fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
     let nodes: Vec<&row::Node> = known.nodes.values().filter(|node| may_hold(node)).collect();
-    // The node itself, or the one that replaces it.
+    // Maps a node to the node that now holds its slots: either itself or its replacement.
     let holder = |id: &u64| {
         let seat = known.nodes.get(id).map(seat_of)?;
         let holder = nodes.iter().find(|node| seat_of(node) == seat)?;
@@ -84,7 +84,7 @@ pub fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
     changes
 }
 
-/// Plans once, and writes the changes into the directory. For the leader of group 0.
+/// Plans once, and writes the changes into the directory. Called on the leader of group 0.
 pub async fn update_placements(router: &Router) -> Result<(), KvError> {
     let directory = router.directory()?;
     let view = directory.read().await?;

@@ -72,7 +72,7 @@ impl WaitingWrites {
             let _dealing = queue.dealing.lock().await;
             match heard.try_recv() {
                 Ok(answer) => return answer,
-                // The request that ran the allocation for this one was canceled.
+                // The request that was running the allocation on behalf of this write was canceled.
                 Err(TryRecvError::Closed) => continue,
                 Err(TryRecvError::Empty) => {}
             }

@@ -30,7 +30,7 @@ pub struct DamageNotes {
 
 struct SegmentNote {
     what: String,
-    /// It may have held items that the location index does not know.
+    /// Whether the segment may have held items that are not in the location index.
     has_unindexed_items: bool,
 }
 

@@ -54,9 +54,9 @@ pub struct LocalStore {
     pub log: Arc<Log>,
     pub places: LocationIndex,
     pub damage: DamageNotes,
-    /// All groups on this node. The locations of entries that they have not applied are not
-    /// recorded yet. Weak, because the groups hold this store, and a cycle would keep a stopped
-    /// node from being freed.
+    /// All groups on this node, tracked because the locations of their unapplied entries are not
+    /// recorded yet. The references are weak: the groups hold this store, and a cycle would keep a
+    /// stopped node from being freed.
     groups: RwLock<Vec<Weak<dyn AppliedIndex>>>,
     /// Items that recovery found in the log and that have not yet been checked against their
     /// group's state.
@@ -65,8 +65,8 @@ pub struct LocalStore {
     pub(super) arriving: AtomicUsize,
 }
 
-/// Items that recovery found in the log and that may be unreferenced, because a crash may have
-/// occurred after they were written and before they were removed from the index.
+/// Items that recovery found in the log and that might be unreferenced. A crash can occur after an
+/// item is written and before it is removed from the index.
 #[derive(Default)]
 pub struct UncheckedItems {
     /// Stages with frames.
@@ -279,8 +279,8 @@ impl LocalStore {
         }
     }
 
-    /// The returned hold keeps the index from claiming to be complete up to this position until the
-    /// location is recorded.
+    /// Writes an item to the log and returns its location. The returned hold keeps the index from
+    /// claiming to be complete up to this position until the location is recorded.
     async fn write_item(
         &self,
         item: LogItem,

@@ -68,7 +68,7 @@ impl fmt::Display for ReferencedData {
 #[derive(Debug)]
 pub(crate) struct Missing {
     pub what: ReferencedData,
-    /// Began before a row that references the data was read.
+    /// A watch that began before a row that references the data was read.
     pub watch: StageWatch,
     /// The search that found the data missing and is waiting for it.
     pub owed_to: Option<Arc<Search>>,
@@ -102,7 +102,7 @@ struct Inner {
 }
 
 impl RepairQueue {
-    /// The group has peers: runs and items are queued from now on.
+    /// Starts queuing runs and items. Call when the group has peers.
     pub(crate) fn enable(&self) {
         self.inner.lock().enabled = true;
     }
@@ -123,10 +123,10 @@ impl RepairQueue {
         self.added.notify_one();
     }
 
-    /// A reader could not read all of this run.
+    /// Queues a run that a reader could not read completely.
     pub(crate) fn push_damaged_run(&self, run: ChunkRun) {
         let mut inner = self.inner.lock();
-        // Every reader of a damaged run adds it.
+        // Skip duplicates, because every reader of a damaged run reports it.
         if !inner.enabled || inner.doubtful.contains(&run) {
             return;
         }
@@ -150,8 +150,8 @@ impl RepairQueue {
             false => inner.everything = true,
         }
         drop(inner);
-        // Two replicas with the same damaged item request it from each other, and would otherwise
-        // wake each other forever.
+        // Notify only for a new item. Two replicas with the same damaged item request it from each
+        // other, and would otherwise wake each other forever.
         if !is_known {
             self.added.notify_one();
         }

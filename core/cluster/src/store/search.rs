@@ -6,8 +6,8 @@
 //! another search.
 //!
 //! Always true: a finished search with nothing outstanding proves completeness as of the entry at
-//! which it began. It also covers all later entries, except for the list of missing copies, which
-//! has an item for every chunk that this node has not acknowledged.
+//! which it began. It also covers all later entries, except for the chunks on the list of missing
+//! copies. That list has an item for every chunk that this node has not acknowledged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -20,10 +20,10 @@ pub struct Searches(Mutex<SearchResults>);
 
 #[derive(Debug, Default)]
 struct SearchResults {
-    /// The result of an earlier search than `newest`.
+    /// The entry as of which a search before `newest` found the replica complete.
     complete_at: Option<u64>,
     newest: Option<Arc<Search>>,
-    /// The copy was complete when the node last shut down.
+    /// Whether the replica was complete when the node last shut down.
     was_complete: bool,
 }
 
@@ -70,8 +70,8 @@ impl Searches {
         search
     }
 
-    /// The replica was complete at the last shutdown, so it needs no search. A request from the
-    /// leader still starts a new one.
+    /// Records that the replica was complete at the last shutdown, so it needs no search. A request
+    /// from the leader still starts a new one.
     pub fn assume_complete(&self) {
         self.0.lock().was_complete = true;
     }

@@ -1,10 +1,10 @@
 //! Detects that a stage ended, or a payload was dropped, while its data was being written to this
 //! node.
 //!
-//! Data is accepted after a check of the state. Entries continue to be applied while it becomes
-//! durable, and one of them may abandon the stage or release its run. Its locations are then
-//! removed, once. A location recorded after that would never be removed, and its segment would
-//! never be deleted.
+//! Data is accepted after a check of the state. Entries continue to be applied while the data
+//! becomes durable, and one of them may abandon the stage or release its run. The stage's locations
+//! are then removed, but only once. A location recorded after that would never be removed, and its
+//! segment would never be deleted.
 //!
 //! ```text
 //!   watch ── state: is the stage open? ── write, fsync ── record the location, unless the stage was dropped
@@ -13,8 +13,9 @@
 //! Always true:
 //! * a location is either recorded before its stage or payload is marked as dropped, and then
 //!   removed with the others, or never recorded;
-//! * a snapshot ends the watches that began before it, and no others. The data that its rows
-//!   reference must be fetched, even if an earlier attempt to fetch it is still watched.
+//! * installing a snapshot ends the watches that began before it, and no others. Data that the
+//!   snapshot's rows reference must be fetched, even if an earlier attempt to fetch it still holds
+//!   a watch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -83,8 +83,8 @@ pub enum TxnOutcome {
     Committed,
     /// Aborted, because this group rejected it.
     Refused(GroupId, Refusal),
-    /// Aborted, with no intents left. Wait for these transactions, push these bucket states, then
-    /// retry with the original age.
+    /// Aborted, with no intents left. The caller waits for the transactions in `blocked_by`, pushes
+    /// the bucket states in `facts_behind`, and then retries with the original age.
     Retry {
         /// Older transactions, and the groups where they blocked this one.
         blocked_by: Vec<(GroupId, TxnRef)>,
@@ -95,13 +95,13 @@ pub enum TxnOutcome {
     NoRoom(String),
     /// Aborted, because this group did not respond.
     Unreachable(GroupId),
-    /// It may or may not be committed. Any request that encounters its intents finds out; it is
-    /// never run again.
+    /// The transaction may or may not be committed, and is never run again. Any request that
+    /// encounters its intents determines the outcome.
     Unknown,
 }
 
 impl TxnOutcome {
-    /// Nothing to wait for.
+    /// A `Retry` outcome with nothing to wait for.
     fn retry() -> TxnOutcome {
         TxnOutcome::Retry {
             blocked_by: Vec::new(),
@@ -114,7 +114,7 @@ impl TxnOutcome {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reaction {
     pub steps: Vec<CoordinatorStep>,
-    /// Set exactly once. Later steps only clean up.
+    /// The transaction's outcome, set in exactly one reaction. Later steps only clean up.
     pub outcome: Option<TxnOutcome>,
 }
 
@@ -144,8 +144,8 @@ enum Phase {
 }
 
 impl Coordinator {
-    /// The coordinator's group is included even if it is not a participant, because it stores the
-    /// record.
+    /// Starts a transaction and returns its first steps. They include the coordinator's group even
+    /// if it is not a participant, because it stores the record.
     pub fn begin(txn: TxnRef) -> (Coordinator, Vec<CoordinatorStep>) {
         let others = txn
             .participants
@@ -298,7 +298,8 @@ impl Coordinator {
         }
     }
 
-    /// The coordinator's group finishes its own part in the entry that decides.
+    /// Whether `group` needs a `Finish` step. The coordinator's group does not, because it finishes
+    /// its own part in the entry that records the decision.
     fn needs_finish(&self, group: GroupId) -> bool {
         group != self.txn.id.coordinator
     }

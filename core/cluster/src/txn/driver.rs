@@ -4,7 +4,7 @@
 //! Always true:
 //! * A transaction runs in its own task, so a client that disconnects cannot leave it half done.
 //! * The task continues after the response: it sends the decision to the participants, then drops
-//!   the record. The sweeper of the coordinator's group completes any work that it cannot.
+//!   the record. The sweeper of the coordinator's group completes any work that the task cannot.
 //!
 //! Elsewhere: how other requests handle its intents (`resolver`).
 
@@ -33,7 +33,8 @@ use crate::shard::router::Router;
 
 /// A transaction that other ones keep blocking gives up after this many attempts.
 const MAX_ATTEMPTS: u32 = 12;
-/// How often the driver sends the decision to a participant before it leaves that to the sweeper.
+/// How many times the driver sends the decision to a participant before it leaves that to the
+/// sweeper.
 const MAX_FINISH_ATTEMPTS: u32 = 3;
 
 /// One group's part, and the bytes that travel with its entry.
@@ -105,7 +106,7 @@ where
                 blocked_by,
                 facts_behind,
             } => {
-                // It holds no intents any more, so it may wait.
+                // This transaction no longer holds any intents, so it is allowed to wait.
                 for (group, txn) in blocked_by {
                     let group = router.groups.get(group)?;
                     resolver::resolve_after_wait(router, &group, &txn).await?;
@@ -305,8 +306,8 @@ impl TxnAttempt {
         self.voted(group, self.with_room(group, answer).await)
     }
 
-    /// `None` means that it may have been committed. Any request that encounters the intents finds
-    /// out.
+    /// Proposes the commit and returns the record's state. `None` means that the outcome is
+    /// unknown; any request that encounters the intents determines it.
     async fn commit(&self) -> Option<TxnState> {
         let body = Body::Commit(wire::Commit {
             txn: Some(txn_name(self.txn.id)),

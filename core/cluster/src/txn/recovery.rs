@@ -36,8 +36,8 @@ pub enum RecoveryStep {
     Finish { committed: bool },
 }
 
-/// For a writer or sweeper. `may_wait` means that it holds no intents itself and has not yet timed
-/// out.
+/// Decides the next step for a writer or sweeper. `may_wait` means that the caller holds no intents
+/// itself and has not yet timed out.
 pub fn next_step(known: ObservedTxn, may_wait: bool) -> RecoveryStep {
     match known {
         ObservedTxn::Record(TxnState::Committed) => RecoveryStep::Finish { committed: true },

@@ -5,8 +5,8 @@
 //!   read the record in the coordinator's group ──> wait, or write the abort ──> apply the decision to the intent
 //! ```
 //! Always true:
-//! * Only a caller that holds no intents waits for a decision, for up to `DECISION_TIMEOUT`. Then
-//!   the abort is recorded.
+//! * Only a caller that holds no intents waits for a decision. If none arrives within
+//!   `DECISION_TIMEOUT`, an abort is recorded.
 //! * Any caller can finish a decided transaction, any number of times.
 //!
 //! Elsewhere: which step comes next (`recovery`, a pure function).
@@ -31,7 +31,7 @@ use crate::shard::router::Router;
 /// How long a writer that encounters an intent waits for the decision before it aborts the
 /// transaction.
 pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often it polls the record while waiting.
+/// How often a waiting writer polls the record.
 pub(crate) const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // ---- blocking intents ----

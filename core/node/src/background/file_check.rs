@@ -32,12 +32,14 @@ use crate::Node;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum time between checks, per segment. Listing a segment takes a few microseconds.
 const REST_PER_SEGMENT: Duration = Duration::from_micros(500);
-/// Headers that a periodic check reads. With 75,000 segments, all are read within an hour of the start.
+/// The number of segment headers that a periodic check reads. With 75,000 segments, all are read
+/// within an hour of startup.
 const HEADERS_PER_CHECK: usize = 1000;
 /// How long `status` waits for a check. It must respond even on a stalled disk.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Files in the data directory itself that are never removed once they exist, and what to do if one is.
+/// Files at the top level of the data directory that are never removed once they exist, each with
+/// what to do if it goes missing.
 const PERMANENT_FILES: [(&str, &str); 10] = [
     ("identity", RESTART),
     ("identity.twin", RESTART),
@@ -57,7 +59,8 @@ const RESTORE: &str = "restore it from a copy before the next restart";
 pub(crate) struct FileChecks {
     /// No check is due before then.
     next_pass_at: Mutex<Option<Instant>>,
-    /// Callers that wait for the next check. Only the job runs one for them, so a stalled disk blocks one thread.
+    /// Callers that wait for the next check. Only the background job runs checks for them, so a
+    /// stalled disk blocks just one thread.
     waiting: Mutex<Vec<oneshot::Sender<()>>>,
     wake: Arc<Notify>,
     /// The permanent files that this process has seen, and those of them that are gone.
@@ -93,7 +96,7 @@ impl FileChecks {
 /// Checks the files for as long as the node runs.
 pub(super) async fn run(weak: Weak<Node>, job: Job) {
     while let Some(node) = weak.upgrade() {
-        // Dropping them ends their wait.
+        // Dropping the senders wakes the callers of `refresh`.
         let waiting = std::mem::take(&mut *node.file_checks.waiting.lock());
         if node.file_checks.is_due() {
             let checked = node.check_files(HEADERS_PER_CHECK).await;

@@ -32,7 +32,7 @@ impl Node {
         result.map_err(unreadable)
     }
 
-    /// Whether rows are damaged in both copies. Then no segment is emptied or deleted.
+    /// Whether any rows are damaged in both copies. If so, no segment is emptied or deleted.
     pub(crate) fn has_unreadable_rows(&self) -> bool {
         let places = self.store.places.damage();
         self.router

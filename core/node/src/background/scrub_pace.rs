@@ -11,7 +11,7 @@ use std::time::Duration;
 const BUSY_SHARE: f64 = 0.9;
 /// A late pass may read this many times faster than the period requires.
 const CATCH_UP_FACTOR: f64 = 4.0;
-/// A late pass may always read this fast.
+/// The rate, in bytes per second, at which a late pass is always allowed to read.
 const MIN_CATCH_UP_RATE: f64 = (32 << 20) as f64;
 /// The longest single wait, because clocks jump and stores grow.
 const MAX_WAIT: Duration = Duration::from_secs(3600);

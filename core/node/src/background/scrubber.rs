@@ -8,8 +8,8 @@
 //!   entries of each group's log that are not purged yet              a checkpoint is made, and the log purges them
 //!   every payload and frame that has a location                      fetched from a peer and rewritten (`repair::copies`)
 //! ```
-//! Without it, copies that are never read would decay one by one, and the loss would be noticed
-//! only with the last copy. One pass takes `Limits::scrub_every`.
+//! Without the scrubber, copies that are never read would decay one by one, and the loss would be
+//! noticed only when the last copy is gone. One pass takes `Limits::scrub_every`.
 //!
 //! Always true:
 //! * the scrubber only reads and reports. It reads from the device, bypassing the page cache;
@@ -50,7 +50,8 @@ use crate::mirrored_file::{MirroredFile, MirroredRead};
 const STEP_BYTES: u64 = 1 << 20;
 /// Items per lookup in the location index.
 const ITEMS_PER_PAGE: usize = 64;
-/// Progress is saved after a minute, or after this share of a longer period.
+/// Progress is saved once a minute, or `SAVES_PER_PERIOD` times per scrub period if that is less
+/// often.
 const MIN_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 const SAVES_PER_PERIOD: u32 = 200;
 /// Delay after a read that fails temporarily.
@@ -143,7 +144,8 @@ struct Pass {
     progress: Progress,
     /// When this process resumed the pass, and the pass's age at that time.
     continued: (Instant, Duration),
-    /// Not saved: a store has few SSTables, and they change.
+    /// The position within the SSTables. It is not saved, because a store has few SSTables and they
+    /// change.
     run: ScrubPosition,
     saved: Instant,
     /// The approximate total in bytes.
@@ -152,7 +154,7 @@ struct Pass {
     found: u64,
     /// The damage found, with reasons; at most `MAX_NAMED`.
     damaged: BTreeMap<ScrubFinding, String>,
-    /// Everything was read. The next pass begins when the period is over.
+    /// Whether this pass has read everything. The next pass begins when the period is over.
     is_over: bool,
 }
 
@@ -320,7 +322,8 @@ impl Node {
         if pass.found == 0 && !lost && self.router.groups.all().all(whole) {
             self.store.note_all_intact();
         }
-        // Referenced data that never got a location on this node was not covered by any read.
+        // Request a search, because the pass cannot detect referenced data that never got a
+        // location on this node.
         let groups = self.router.groups.data();
         groups.for_each(|group| group.replica.repair_queue.push_everything());
         let mut counts = self.scrubber.counts.lock();

@@ -24,7 +24,7 @@ use crate::Node;
 
 /// The time between rounds.
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
-/// Items that are in the repair queues at a time. A queue holds twice as many.
+/// The maximum number of lost items in the repair queues at a time. A queue can hold twice as many.
 const BATCH: usize = 2048;
 /// A batch that makes no progress for this long is left to the next pass.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,16 +41,16 @@ pub(super) struct SegmentRepair {
 }
 
 struct Pass {
-    /// The losses when it began.
+    /// The losses that were known when the pass began.
     faults: Faults,
     began: Instant,
-    /// The last item that it has listed.
+    /// The last item that the pass has listed.
     cursor: Option<LogItem>,
     batch: Vec<(LogItem, LogLocation)>,
     progress_at: Instant,
     /// Segments with items that were not repaired.
     unrepaired: BTreeSet<SegmentId>,
-    /// Set when it has reached the end of the index.
+    /// When the next pass is due. Set once this pass has reached the end of the index.
     next_pass_at: Option<Instant>,
 }
 
@@ -71,13 +71,13 @@ impl Pass {
         }
     }
 
-    /// Whether it has ended, and another one is due for these losses.
+    /// Whether this pass has ended, and another one is due for these losses.
     fn is_outdated(&self, faults: &Faults) -> bool {
         let is_new = |(id, fault)| self.faults.get(id) != Some(fault);
         (self.next_pass_at).is_some_and(|until| clock::now() >= until || faults.iter().any(is_new))
     }
 
-    /// Whether it has shown that this fault affects no remaining item.
+    /// Whether this pass has shown that `fault` affects no remaining item.
     fn has_cleared(&self, id: SegmentId, fault: &SegmentFault) -> bool {
         self.next_pass_at.is_some()
             && self.faults.get(&id) == Some(fault)
@@ -146,8 +146,9 @@ impl Node {
         Ok(())
     }
 
-    /// After a crash, the index may still list an item that no row needs and no other replica has.
-    /// That would keep the loss reported.
+    /// Queues these items to be checked against the rows, and dropped if unreferenced. After a
+    /// crash, the index may still list an item that no row needs and no other replica has. Such an
+    /// item would keep the loss reported.
     fn forget_if_unreferenced(&self, items: &[(LogItem, LogLocation)]) {
         let mut unchecked = UncheckedItems::default();
         for (item, _) in items {
@@ -213,7 +214,8 @@ impl Node {
             && (groups.data()).all(|group| group.replica.searches.is_settled())
     }
 
-    /// A running group has applied the entries that were in a lost segment. A checkpoint keeps the next start from needing them.
+    /// Purges the entries that were in a lost segment from each running group's log. A running
+    /// group has already applied them, and a checkpoint keeps the next startup from needing them.
     pub(super) async fn purge_lost_entries(&self) -> Result<(), KvError> {
         for group in self.router.groups.all() {
             if group.raft().is_some()

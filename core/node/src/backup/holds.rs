@@ -33,14 +33,15 @@ use parking_lot::Mutex;
 
 use crate::cluster::hosting::GroupHost;
 
-/// Shorter than the time that a command waits for its leader.
+/// The longest time that a backup pauses commands. Shorter than the time that a command waits for
+/// its leader.
 pub(super) const MAX_PAUSE: Duration = Duration::from_secs(3);
 pub(super) const HOLD_FOR: Duration = Duration::from_secs(300);
 /// Timeout for a replica to show that it is up to date.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Beyond this many backups, the least recently used one is ended.
 const MAX_HELD: usize = 4;
-/// A response ends with the row or item that reaches this length.
+/// The target size of a response. The row or item that reaches it is the last one included.
 const ANSWER_BYTES: usize = 1 << 20;
 
 /// Keyed by backup ID.
@@ -102,7 +103,8 @@ impl Holds {
         hold.held.clone()
     }
 
-    /// Ends the pause, and the backup too if it has expired. `None`: the backup has ended.
+    /// Ends the pause, and returns the time until the backup expires. Ends the backup if it has
+    /// expired. Returns `None` if the backup has ended.
     fn time_left(&self, id: u64) -> Option<Duration> {
         let mut holds = self.0.lock();
         let hold = holds.get_mut(&id)?;
@@ -170,7 +172,8 @@ async fn now(group: &Group) -> Result<(GroupAt, Box<dyn View>), KvError> {
     let engine = &group.replica.engine;
     loop {
         let (applied, view, digest) = (engine.applied(), engine.view(), engine.digest());
-        // The mark only moves forward. If it is the same before and after, view and digest belong to it.
+        // The mark only moves forward. If it is the same before and after reading the view and the
+        // digest, both belong to that mark.
         if engine.applied() != applied {
             continue;
         }

@@ -32,7 +32,8 @@ pub fn spaces_of(group: GroupId, data_groups: u16) -> Vec<u16> {
         .collect()
 }
 
-/// Excludes data in open stages and on the free list, which is never read after a restore.
+/// The payloads and frames that a row needs. Excludes data in open stages and on the free list,
+/// which is never read after a restore.
 pub fn needed_by(row: &Row) -> Result<Vec<BackupItemRef>, EngineError> {
     let mut needed = Vec::new();
     for stored in read::contents_of_row(&row.key, row.row.clone())? {

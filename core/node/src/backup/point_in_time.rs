@@ -131,7 +131,7 @@ impl Node {
         }
     }
 
-    /// This node comes first, because data that it holds need not cross the network.
+    /// All nodes, starting with this one, because data that it holds need not cross the network.
     fn all_nodes(&self) -> Vec<NodeId> {
         let this = self.identity.node;
         let others = self.host.peers.iter().flat_map(|peers| peers.nodes());
@@ -139,7 +139,8 @@ impl Node {
         std::iter::once(this).chain(others).collect()
     }
 
-    /// A node that misses the message ends its pause and its hold on a timeout.
+    /// Sends a message to `nodes` and only logs failures. A node that misses the message ends its
+    /// pause and its hold after a timeout.
     async fn tell(&self, nodes: Vec<NodeId>, id: u64, what: What) {
         let told = nodes.into_iter();
         let told = told.map(|node| self.ask_for_backup(node, id, what.clone()));

@@ -132,7 +132,8 @@ impl Claim {
     }
 }
 
-/// The entries in `dir`, each with whether it is a directory.
+/// The entries in `dir`, each with whether it is a directory. Excludes the lock, the marker and
+/// `lost+found`.
 fn files_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
     let stays = [LOCK, MARKER, "lost+found"];
     let all = disk.list(dir)?.into_iter();
@@ -141,7 +142,7 @@ fn files_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
 }
 
 impl Restore {
-    /// `groups`: all of them, ascending.
+    /// Begins a restore. `groups` must list all groups, in ascending order.
     pub async fn begin(
         env: Env,
         options: NodeOptions,
@@ -277,7 +278,7 @@ impl Restore {
         }
     }
 
-    /// Makes the directory a store. After an error it is empty again.
+    /// Turns the directory into a usable store. After an error, the directory is empty again.
     pub async fn finish(mut self) -> Result<(), RestoreError> {
         if let Err(error) = self.make_durable().await {
             self.abandon().await;

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use minikv_base::ids::NodeId;
 use minikv_proto::peer;
 
-/// A DNS name has at most 253 characters; with brackets and a port.
+/// The maximum address length: a DNS name of 253 characters, plus brackets and a port.
 const MAX_ADDRESS: usize = 261;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct AnnouncedAddress {
-    /// 0: not announced by the node itself.
+    /// The boot in which the node announced this address, or 0 if it did not announce it itself.
     in_boot: u64,
     address: String,
 }

@@ -45,11 +45,12 @@ use crate::mirrored_file::{Body, MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvBK";
-/// A peer fsyncs four times before it responds.
+/// The timeout for a peer's response. The peer fsyncs four times before it responds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay after a request that got no response or no confirmation.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The request is repeated after a confirmation, because the peer may learn of other boots later.
+/// The interval at which the request is repeated after a confirmation, because the peer may learn
+/// of other boots later.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Body of the file `boots`.
@@ -112,7 +113,7 @@ pub(crate) struct BootExchange {
     recovered: Mutex<Recovered>,
     confirmations: Mutex<Confirmations>,
     exclusion: Arc<Exclusion>,
-    /// The file is changed by one task at a time.
+    /// Ensures that only one task at a time writes the file.
     writing: tokio::sync::Mutex<()>,
     jobs: Jobs,
 }
@@ -447,7 +448,8 @@ impl BootExchange {
         self.keep(theirs, |all, _| all.learn_all(&addresses)).await
     }
 
-    /// Merges these into the known state. Durable on return.
+    /// Merges `boots` into the known boots, and applies `change` to the addresses and the recovery
+    /// state. Durable on return.
     async fn keep(
         &self,
         boots: KnownBoots,
@@ -485,7 +487,7 @@ impl BootExchange {
         table_to_wire(&self.known.lock())
     }
 
-    /// Confirms a peer's boot, or names the newer one.
+    /// Confirms a peer's boot, or responds with the conflicting boot that this node knows.
     pub(crate) async fn answer(
         &self,
         from: NodeId,
@@ -529,8 +531,8 @@ impl BootExchange {
         })
     }
 
-    /// Processes a peer's response. `Some`: the peer did not confirm, and knows this other boot of
-    /// the node.
+    /// Processes a peer's response. If the peer did not confirm this boot, returns the other boot
+    /// of this node that the peer knows.
     async fn take_answer(
         &self,
         from: NodeId,
@@ -592,7 +594,7 @@ impl BootExchange {
             report_exchange(&job, known.as_ref().err());
             match known {
                 Ok(None) => clock::sleep(REPEAT_INTERVAL).await,
-                // The next request states that this boot came after that one.
+                // The next request states that this node's current boot came after `known`.
                 Ok(Some(known)) if after != Some(known) => after = Some(known),
                 Ok(Some(_)) => clock::sleep(RETRY_DELAY).await,
                 Err(error) => {

@@ -71,7 +71,7 @@ struct IdentityRow {
 
 pub(crate) struct OpenedIdentity {
     pub identity: Identity,
-    /// The directory was empty.
+    /// Whether the directory was empty.
     pub is_new: bool,
     /// The fault in the copy that was rewritten, if any.
     pub repaired: Option<String>,
@@ -116,7 +116,7 @@ pub(crate) async fn open(
                 });
             }
             let [body] = &bodies[..] else {
-                // The identity never changes: two different copies come from two nodes.
+                // The identity never changes, so copies that differ must come from different nodes.
                 return Err(StartError::damaged(
                     dir,
                     "identity",
@@ -166,11 +166,11 @@ pub struct StoredNode {
     /// The cluster ID. A standalone node has one too.
     pub cluster: u128,
     pub node: u64,
-    /// Excludes group 0.
+    /// The number of data groups, excluding group 0.
     pub data_groups: u16,
     /// True if it joined the cluster, false if it founded it.
     pub joined: bool,
-    /// It has been in contact with another node.
+    /// Whether the node has ever been in contact with another node.
     pub has_peers: bool,
     /// The `HOST:PORT` that it last announced to its peers. Empty if it announced none.
     pub address: String,
@@ -199,8 +199,8 @@ pub fn stored_node(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredNode>, St
     }))
 }
 
-/// If two copies differ only in format, a crash occurred before the second was raised. The newer
-/// one wins.
+/// Merges copies that differ only in format, keeping the newer one, and returns whether there were
+/// any. Such copies mean that a crash occurred before the format of the second was raised.
 fn of_newest_format(mut bodies: Vec<Body>) -> (Vec<Body>, bool) {
     bodies.sort_by_key(|body| std::cmp::Reverse(body.format));
     let read = bodies.len();

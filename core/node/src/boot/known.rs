@@ -35,12 +35,14 @@ pub(crate) struct KnownBoots(BTreeMap<NodeId, Boot>);
 pub(crate) enum BootVerdict {
     /// The boot is the known one, or came after it.
     Accepted,
-    /// This boot is known, and nothing proves that the other one came after it.
+    /// The boot is rejected: nothing proves that it came after `known`, the node's latest known
+    /// boot.
     Refused { known: Boot },
 }
 
 impl KnownBoots {
-    /// `after`: the earlier boot that the node claims to follow.
+    /// Decides whether to accept a node's boot. `after` is the earlier boot that the node claims to
+    /// follow.
     pub(crate) fn judge(&self, node: NodeId, boot: Boot, after: Option<Boot>) -> BootVerdict {
         let Some(known) = self.0.get(&node).copied() else {
             return BootVerdict::Accepted;

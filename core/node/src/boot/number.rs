@@ -36,7 +36,7 @@ pub(crate) struct Boot {
 /// The number of earlier boots that the file keeps. A peer rejects a node if the latest boot it
 /// knows is not among them.
 const MAX_EARLIER_BOOTS: usize = 2_000;
-/// A full disk shortens the history, but not below this.
+/// The minimum number of earlier boots that the file keeps when a full disk shortens the history.
 const MIN_EARLIER_BOOTS: usize = 24;
 
 /// This start, and the earlier ones of this disk.
@@ -48,7 +48,7 @@ pub(crate) struct BootHistory {
 }
 
 impl BootHistory {
-    /// Whether this is a start of this disk.
+    /// Whether `boot` is the current or an earlier boot of this disk.
     pub(crate) fn contains(&self, boot: Boot) -> bool {
         if boot.number == self.boot.number {
             return boot == self.boot;
@@ -130,7 +130,8 @@ pub(crate) async fn raise(
     let is_full = |written: &io::Result<()>| written.as_ref().is_err_and(mirrored_file::is_full);
     let mut written = file.write(disk, FORMAT, &row.encode_to_vec()).await;
     if is_full(&written) && row.earlier.len() >= 16 * (MIN_EARLIER_BOOTS + 2) {
-        // The file needs another block. Without the two oldest starts it is shorter than before, even if the number got longer.
+        // The file needs another block, but the disk is full. Dropping the two oldest boots makes
+        // the file shorter than before, even if the boot number got longer.
         row.earlier.truncate(row.earlier.len() - 2 * 16);
         written = file.write(disk, FORMAT, &row.encode_to_vec()).await;
     }

@@ -17,7 +17,7 @@ pub(crate) struct Recovered {
     /// The number of recoveries so far.
     pub incarnation: u64,
     pub survivors: BTreeSet<NodeId>,
-    /// Nodes that joined later have ids from here on.
+    /// The lowest ID of any node that joins after the recovery.
     pub next_node: u64,
 }
 
@@ -54,7 +54,7 @@ impl Recovered {
         })
     }
 
-    /// `None`: no recovery has occurred.
+    /// Returns `None` if no recovery has occurred.
     pub(crate) fn to_wire(&self) -> Option<peer::Recovered> {
         (self.incarnation > 0).then(|| peer::Recovered {
             incarnation: self.incarnation,

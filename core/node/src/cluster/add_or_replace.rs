@@ -33,7 +33,7 @@ impl Node {
         self.identity.data_groups
     }
 
-    /// If a joining machine's clock is wrong, the milliseconds by which it is ahead of the
+    /// If a joining machine's clock is wrong, returns how many milliseconds it is ahead of the
     /// majority's clocks. `ahead_ms` is its offset from this node's clock.
     pub fn clock_error_of(&self, ahead_ms: i64) -> Option<i64> {
         let known = &self.router.cluster_cache;

@@ -90,7 +90,8 @@ async fn follow(
     });
     transport.introduce_to(others.iter().copied());
     let is_turn = round % ROUNDS_PER_QUESTION == ROUNDS_PER_QUESTION - 1;
-    // A node that does not know the groups yet cannot serve, so it does not wait for the same dead peer again.
+    // A node that does not know the groups yet cannot serve, so it tries a different peer in every
+    // round instead of waiting for the same dead one.
     let knows_groups = cluster_cache.with(|known| known.data_groups > 0);
     let turn = if knows_groups {
         round / ROUNDS_PER_QUESTION

@@ -23,7 +23,7 @@ pub(crate) enum HostError {
     UnknownGroup(GroupId),
     #[error("node {0} was removed from the cluster")]
     NodeRemoved(u64),
-    /// The request came from an earlier leader, and this node has acknowledged entries since.
+    /// The request came from an earlier leader, and this node has since acknowledged newer entries.
     #[error("{0}: the request is older than entries that this node has acknowledged")]
     Outdated(GroupId),
     #[error("this node is a member of {0}")]

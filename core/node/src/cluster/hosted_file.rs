@@ -96,7 +96,7 @@ impl HostedGroups {
         matches!(self.0.get(&group), Some(Hosting::Hosted { .. }))
     }
 
-    /// `None`: there is no such file.
+    /// Reads the `hosted` file. Returns `None` if it does not exist.
     pub(crate) async fn read(
         disk: &dyn Disk,
         dir: &Path,
@@ -124,7 +124,7 @@ impl HostedGroups {
         }
     }
 
-    /// Durable when it returns.
+    /// Writes the `hosted` file. Durable on return.
     pub(crate) async fn write(&self, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
         let file = MirroredFile::new(dir, "hosted", MAGIC);
         file.write(disk, FORMAT, &self.encode()).await

@@ -88,11 +88,11 @@ pub(crate) struct GroupHost {
     pub listed: tokio::sync::Mutex<HostedGroups>,
     /// The tasks that work for each group.
     pub tasks: Mutex<BTreeMap<GroupId, Vec<JoinHandle<()>>>>,
-    /// The node is stopping, so no more replicas are added or removed.
+    /// Set when the node is stopping. No replicas are added or removed after that.
     pub closed: AtomicBool,
     /// Held by an operator's `recover`, so that only one recovery runs at a time.
     pub recovering: tokio::sync::Mutex<()>,
-    /// For backups.
+    /// The state that this node holds for backups.
     pub holds: Arc<Holds>,
 }
 
@@ -214,7 +214,7 @@ impl GroupHost {
         }
         let acknowledged = match listed.0.get(&id).cloned() {
             Some(Hosting::Leaving { vote, acknowledged }) => {
-                // Durable before anything is deleted, as in `delete_data`.
+                // Make the `hosted` file durable before deleting anything, as in `delete_data`.
                 self.write(&listed).await?;
                 group_data::delete(&self.storage, &self.options.data_dir, id, vote).await?;
                 acknowledged
@@ -226,7 +226,8 @@ impl GroupHost {
         };
         // Every committed entry that this node acknowledged must be at or below the floor. That
         // holds if the request comes from a leader of a later term, or has at least the same index
-        // in the same term. An earlier leader retries if it still leads.
+        // in the same term. Otherwise the request is rejected, and its sender retries if it still
+        // leads.
         let floor = asked.floor;
         let asked = LogEnd {
             term: asked.term,
@@ -341,7 +342,8 @@ impl GroupHost {
             }
         }
         self.stop_tasks(id);
-        // Do this before its Raft stops, so that in-flight requests continue through other nodes.
+        // Mark the group as remote before its Raft stops, so that in-flight requests continue
+        // through other nodes.
         group.set_remote();
         let raft = group.raft();
         group.set_raft(None);
@@ -353,7 +355,7 @@ impl GroupHost {
         group.replica.stage_watches.close();
         let log = self.storage.log.log_state(id);
         let vote = match damaged_log::reason_not_to_vote(group) {
-            // It may have voted in a term that the damaged log no longer shows.
+            // The replica may have voted in a term that the damaged log no longer shows.
             Some(_) => vote_in_unused_term(log.vote, log.last, self.node()),
             None => Ok(log.vote.unwrap_or_default()),
         };
@@ -457,7 +459,7 @@ impl GroupHost {
     }
 }
 
-/// Weak, because the node owns the transport, which holds this.
+/// Implemented on a weak reference, because the node owns the transport, which holds this service.
 impl NodeService for Weak<GroupHost> {
     fn backup(&self, asked: BackupAsk) -> BoxFuture<'_, Result<BackupAnswer, HostError>> {
         let host = self.upgrade();
@@ -471,7 +473,7 @@ impl NodeService for Weak<GroupHost> {
         let host = self.upgrade();
         Box::pin(async move {
             let host = host.ok_or(HostError::Stopping)?;
-            // On a thread of its own, because it opens files.
+            // Run on a dedicated thread, because hosting a group opens files.
             let hosted = async move { host.host_group(group, asked).await };
             task::spawn_thread("host", hosted).await?
         })
@@ -558,7 +560,8 @@ async fn follow_terms(group: Arc<Group>) {
                 known = term;
             }
         }
-        // Its Raft has stopped. After a repair it starts again, and leads in another term.
+        // The replica's Raft has stopped. It restarts after a repair, and can then lead in another
+        // term.
         clock::sleep(RAFT_STOPPED_DELAY).await;
     }
 }

@@ -31,10 +31,11 @@ use crate::Presence;
 use crate::boot::identity::Identity;
 use crate::exclusion::Exclusion;
 
-/// An admission takes three entries.
+/// The timeout for a join request. An admission takes three log entries.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The node's row may change between reading and writing it.
+/// The maximum number of attempts to update the node's row, which may change between the read and
+/// the write.
 const MAX_TRIES: usize = 8;
 
 /// The directory row that this node requests.

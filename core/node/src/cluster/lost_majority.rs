@@ -42,7 +42,7 @@ pub struct RecoveredGroup {
     pub group: u16,
     /// The survivor with the most advanced log.
     pub node: u64,
-    /// All survivors that have it.
+    /// All survivors that have a replica of the group.
     pub members: Vec<u64>,
     /// All writes up to this Unix time in milliseconds are preserved. Writes that the lost nodes
     /// acknowledged later are lost. `None`: unknown.

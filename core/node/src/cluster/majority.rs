@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// An election takes about a second, and clients notice no more than that.
+/// How long a node stays ready without reaching a majority. An election takes about a second, and
+/// clients notice no more than that.
 const READY_WITHOUT: Duration = Duration::from_secs(5);
 
 /// When group 0 was last read.
@@ -29,7 +30,7 @@ impl Majority {
         })
     }
 
-    /// Reads at an interval until dropped.
+    /// Reads group 0 periodically, until the future is dropped.
     pub(crate) async fn watch(self: Arc<Self>, router: Arc<Router>) {
         let job = router.jobs.register("majority-check");
         loop {
@@ -40,7 +41,8 @@ impl Majority {
                     *self.last_seen.lock() = clock::now();
                     job.succeeded();
                 }
-                // Having no majority is a result of the check, which `check` reports.
+                // A missing majority is not a failure of the job. It is a result, which `check`
+                // reports.
                 Ok(Err(KvError::Unavailable(_))) | Err(_) => job.succeeded(),
                 Ok(Err(error)) => job.failed(error),
             }
@@ -48,7 +50,7 @@ impl Majority {
         }
     }
 
-    /// The error says how long there has been no majority.
+    /// Fails if this node is not ready. The error says how long there has been no majority.
     pub(crate) fn check(&self) -> Result<(), String> {
         let without = clock::now() - *self.last_seen.lock();
         match without > READY_WITHOUT {

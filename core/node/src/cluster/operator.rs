@@ -25,7 +25,8 @@ use super::lost_majority::list;
 use super::upgrade;
 use crate::Node;
 
-/// The node's row may change between reading and writing it.
+/// The maximum number of attempts to update the node's row, which may change between the read and
+/// the write.
 const MAX_TRIES: usize = 16;
 
 /// A node as recorded in the directory.
@@ -33,7 +34,7 @@ const MAX_TRIES: usize = 16;
 pub struct ClusterNode {
     pub id: u64,
     pub state: NodeState,
-    /// May be empty.
+    /// The node's zone, which can be empty.
     pub zone: String,
     /// Share of the groups that the node takes, relative to the others.
     pub weight: u32,
@@ -77,9 +78,9 @@ pub enum ClusterError {
         "only {left} active nodes would remain, but groups need {needed}; let another node join first, or, if this one is permanently lost, remove it by force"
     )]
     TooFew {
-        /// Active nodes without this one.
+        /// The number of active nodes, excluding this one.
         left: usize,
-        /// Members of a group.
+        /// The number of members that a group needs.
         needed: usize,
     },
     /// Not all nodes run the newest build.
@@ -108,7 +109,7 @@ pub enum ClusterError {
     NoVersion { node: u64, why: String },
     #[error("the replica count must be 3 or 5, not {0}")]
     NoReplicas(usize),
-    /// Copies are not deleted.
+    /// The replica count cannot be reduced, because existing copies are never deleted.
     #[error(
         "cannot reduce the replica count to {wanted}: groups already have {has} copies, and minikv does not delete any"
     )]

@@ -5,8 +5,9 @@
 //!   every node, in parallel: a report ──┴──> for each group, the most recent member's view
 //! ```
 //! Always true:
-//! * any node or gateway can make it, whichever groups it hosts;
-//! * nodes that are down delay it by one timeout, however many they are. Without a majority it uses the cached directory;
+//! * any node or gateway can build the overview, whichever groups it hosts;
+//! * nodes that are down delay the overview by one timeout in total. Without a majority, it uses
+//!   the cached directory;
 //! * a node is shown without groups only if no group names it as a member.
 //!
 //! Elsewhere: the reports (`report`).
@@ -30,10 +31,11 @@ use super::report::{self, Response};
 use super::{ClusterNode, VersionStatus};
 use crate::Node;
 
-/// How much longer group 0 may take once the reports show no quorum. They can be wrong if this node is cut off from some others.
+/// How much longer to wait for group 0 once the reports show no quorum. The reports can be wrong if
+/// this node is cut off from some of the others.
 const LAST_CHANCE: Duration = Duration::from_millis(500);
 
-/// By node.
+/// The response of each node, by node ID.
 type Responses = BTreeMap<u64, Response>;
 
 #[derive(Clone, Debug)]
@@ -61,11 +63,11 @@ pub struct NodeOverview {
 
 #[derive(Clone, Copy, Debug)]
 pub struct DiskOverview {
-    /// `None`: the file system did not say.
+    /// The disk's space, or `None` if the file system did not report it.
     pub space: Option<Space>,
-    /// The node rejects new data.
+    /// Whether the disk is so full that the node rejects new data.
     pub full: bool,
-    /// Its fsyncs do not finish.
+    /// Whether the disk's fsyncs are not completing.
     pub stalled: bool,
 }
 
@@ -73,13 +75,14 @@ pub struct DiskOverview {
 pub struct GroupOverview {
     pub id: u16,
     pub planned: Vec<u64>,
-    /// A leader that is down is still named until the others have elected a new one, unless too few are up for that.
+    /// The group's leader. A leader that is down is still shown until the others have elected a new
+    /// one, unless too few of them are up for an election.
     pub leader: Option<u64>,
-    /// Empty: no member responded.
+    /// The group's members and their roles. Empty if no member responded.
     pub members: BTreeMap<u64, MemberRole>,
-    /// A majority of its voters is up and serves it.
+    /// Whether a majority of the voters is up and serving the group.
     pub quorum: bool,
-    /// The voters are exactly the planned nodes.
+    /// Whether the voters are exactly the planned nodes.
     pub settled: bool,
     /// Runs of chunks that each node still has to fetch.
     pub missing_copies: BTreeMap<u64, u64>,
@@ -91,7 +94,8 @@ pub struct GroupOverview {
 }
 
 impl Node {
-    /// Fails only if this node has neither a majority nor a copy of the directory.
+    /// Builds an overview of the cluster. Fails only if this node has neither a majority nor a copy
+    /// of the directory.
     pub fn overview(&self) -> BoxFuture<'_, Result<Overview, KvError>> {
         Box::pin(async move {
             let cached = self.router.cluster_cache.known();
@@ -102,7 +106,7 @@ impl Node {
                 Err(error) if cached.placements.is_empty() => return Err(error),
                 Err(_) => (cached, None),
             };
-            // Nodes that have joined since the cache was updated.
+            // Also query the nodes that have joined since the cache was updated.
             self.request_reports(&known, &mut responses).await;
             let groups = known.placements.keys();
             let groups = groups.map(|id| self.group_overview(*id, &known, &responses));
@@ -118,8 +122,8 @@ impl Node {
         })
     }
 
-    /// Reads both concurrently, and stops waiting for group 0 when the reports show that it has no
-    /// quorum.
+    /// Reads the directory and the reports concurrently, and stops waiting for group 0 when the
+    /// reports show that it has no quorum.
     async fn read_directory_and_reports(
         &self,
         cached: &ClusterState,
@@ -203,7 +207,8 @@ fn report_of_rows(members: Vec<row::Member>, missing: BTreeMap<u64, u64>) -> Mem
     }
 }
 
-/// `rows`: a linearizable read of the group, which takes precedence over the reports.
+/// Combines the reports on one group. `rows` comes from a linearizable read of the group, and takes
+/// precedence over the reports.
 fn summarize_group(
     id: GroupId,
     known: &ClusterState,
@@ -218,7 +223,8 @@ fn summarize_group(
         ))
     });
     let reports: BTreeMap<u64, &MemberReport> = reports.collect();
-    // A deposed leader, or a member that was removed, may not know it yet. Its term or its log is behind.
+    // A deposed leader or a removed member might not know its status yet. It can be recognized
+    // because its term or its log is behind.
     let with_leader = reports.values().filter(|report| report.leader != 0);
     let leader = with_leader
         .max_by_key(|report| report.term)
@@ -284,7 +290,7 @@ fn summarize_node(
 ) -> NodeOverview {
     let is_member = |group: &&GroupOverview| {
         if group.members.is_empty() {
-            // Nothing is known of this group, and a draining node must not look empty because of that.
+            // The group's members are unknown. A draining node must not look empty because of that.
             group.planned.contains(&planned.id) || planned.state == NodeState::Draining
         } else {
             group.members.contains_key(&planned.id)

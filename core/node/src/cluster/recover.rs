@@ -48,11 +48,12 @@ use crate::Node;
 use crate::boot::exchange::BootExchange;
 use crate::boot::recovered::Recovered;
 
-/// A live node responds to this request immediately.
+/// The timeout for probing a lost node. A live node responds immediately.
 const LOST_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// A survivor probes the lost nodes before it responds.
+/// The timeout for a survivor's response to a survey. The survivor first probes the lost nodes.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(4);
-/// For the other survivors of a group to vote, and for the first entry to be committed.
+/// The time allowed for the other survivors of a group to vote, and for the first entry to be
+/// committed.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(20);
 const GO_ON_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -75,8 +76,8 @@ impl Node {
         all.filter(|node| *node != self.id()).collect()
     }
 
-    /// Permanently declares these nodes lost, provided that this still produces the given
-    /// incarnation (`plan_recovery`). Returns when the cluster is serving again.
+    /// Permanently declares these nodes lost, provided that a fresh plan still has the
+    /// `incarnation` returned by `plan_recovery`. Returns when the cluster is serving again.
     pub fn give_up_nodes<'a>(
         &'a self,
         lost: &'a [u64],
@@ -137,7 +138,7 @@ async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, R
         let known = said.values().flat_map(|survey| &survey.nodes).copied();
         let known: BTreeSet<u64> = known.collect();
         let ever = host.router.cluster_cache.known().nodes;
-        // An earlier attempt may have declared it lost.
+        // An earlier attempt may already have declared a listed node lost.
         let refused = |node: &u64| boots(host).is_ok_and(|boots| boots.refuses(NodeId(*node)));
         let is_known =
             |node: &u64| known.contains(node) || ever.contains_key(node) || refused(node);
@@ -352,14 +353,16 @@ fn take_over_with(group: u16, entry: wire::GiveUpNodes) -> peer::TakeOver {
     }
 }
 
-/// Group 0 still has a majority, or has it again: an earlier attempt got that far.
+/// Removes the lost nodes from the directory and updates the placements. Used when group 0 still
+/// has a majority, or an earlier attempt has restored it.
 async fn change_directory(host: &Arc<GroupHost>, plan: &RecoveryPlan) -> Result<(), HostError> {
     let failed = |error: super::ClusterError| HostError::NotRecovered(error.to_string());
     for node in &plan.lost {
         let removed = change_state(&host.router, *node, NodeState::Gone, true).await;
         removed.map_err(failed)?;
     }
-    // Only as far as recovery needs: the survivors may be in the middle of a rolling upgrade.
+    // Raise the version only as far as recovery needs: the survivors may be in the middle of a
+    // rolling upgrade.
     let needed = needed_by(&Body::GiveUpNodes(wire::GiveUpNodes::default()));
     upgrade::raise(host, Some(needed)).await.map_err(failed)?;
     let directory = host.router.directory()?;
@@ -434,7 +437,7 @@ async fn take_over(
     left: &BTreeSet<u64>,
 ) -> Result<(), HostError> {
     if is_majority(&voters(group), left) {
-        // An earlier attempt took it over. Its members elect a leader by themselves.
+        // An earlier attempt took the group over. Its members elect a leader by themselves.
         return Ok(());
     }
     member::stop(group).await;

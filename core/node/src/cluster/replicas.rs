@@ -14,7 +14,8 @@ use minikv_state::apply_result::{ApplyResult, TryAgain};
 use super::operator::ClusterError;
 use crate::Node;
 
-/// The row may change between reading and writing it.
+/// The maximum number of attempts to update the row, which may change between the read and the
+/// write.
 const MAX_TRIES: usize = 16;
 
 /// Applies the server's startup setting, if it is the only node.

@@ -28,7 +28,7 @@ pub(super) enum Response {
     Report(peer::NodeReport),
     /// The node is up but sends no report. Only the term and the leader of its groups are known.
     Partial(Vec<peer::MemberReport>),
-    /// With the reason.
+    /// The node is down, for the given reason.
     Down(String),
 }
 
@@ -135,7 +135,8 @@ pub(super) async fn request(host: &GroupHost, node: NodeId) -> Response {
     }
 }
 
-/// Uses only requests that every build supports, including from a gateway.
+/// Asks a node for the leaders of its groups. Uses only requests that every build supports,
+/// including from a gateway.
 async fn request_leaders(
     peers: &dyn Peers,
     node: NodeId,

@@ -46,14 +46,15 @@ use crate::Node;
 use crate::boot::identity;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// A node writes to its disk four times before it responds.
+/// The timeout for a node's response. The node writes to its disk four times before it responds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The rollback window for the older build.
 const MAY_RETURN_MS: u64 = 24 * 3600 * 1000;
 /// How long a new cluster waits for all its founders to report their versions.
 const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(10);
 const FOUNDERS_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The row may change between reading and writing it, and nodes may join.
+/// The maximum number of attempts. The row may change between the read and the write, and nodes may
+/// join.
 const MAX_TRIES: usize = 16;
 
 /// The cluster version, and the upgrade that is pending.
@@ -67,7 +68,7 @@ pub struct VersionStatus {
 }
 
 impl VersionStatus {
-    /// `row`: `None` if it could not be read.
+    /// Builds the status from the version row. `row` is `None` if it could not be read.
     pub(super) fn of(host: &GroupHost, row: Option<&VersionRow>) -> VersionStatus {
         let cached = host.router.cluster_cache.version();
         let current = row.map_or(cached, |row| row.version().max(cached));
@@ -94,12 +95,12 @@ impl Node {
 #[derive(Clone, PartialEq, Debug)]
 enum Step {
     Nothing,
-    /// Record since when all nodes have supported this version.
+    /// Record the time since which all nodes have supported this version.
     Note(row::ClusterVersion),
     Raise,
 }
 
-/// `newest`: the newest version that all nodes support.
+/// Decides the next automatic step. `newest` is the newest version that all nodes support.
 fn next_step(known: &VersionRow, newest: ClusterVersion, now_ms: u64) -> Step {
     let row = &known.row;
     let readable = match newest > known.version() {
@@ -198,7 +199,7 @@ pub(super) async fn set_initial_version(
     let known = host.router.directory()?.query(VersionRow::read).await?;
     let row = row::ClusterVersion {
         version: version.0,
-        // An older founder would drop the field when it rewrites the row.
+        // A founder with an older build would drop the `initial` field when it rewrites the row.
         initial: if version >= ORIGINS { version.0 } else { 0 },
         ..row::ClusterVersion::default()
     };
@@ -222,8 +223,8 @@ async fn look(host: &Arc<GroupHost>) -> Result<(), ClusterError> {
     let (known, nodes) = read(host).await?;
     cache.learn_version(known.version());
     if nodes == [host.identity.node] {
-        // No further than needed: every step locks out another build that the operator may want to
-        // roll back to.
+        // Raise the version no further than needed: every step locks out another build that the
+        // operator may want to roll back to.
         let wanted = cache.wanted_version();
         if wanted > known.version() {
             raise(host, Some(wanted)).await?;
@@ -239,7 +240,8 @@ async fn look(host: &Arc<GroupHost>) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// Raises the version as far as all nodes can read, but not above `limit`. Returns it.
+/// Raises the version to the newest one that all nodes can read, but not above `limit`. Returns the
+/// resulting version.
 pub(crate) fn raise(
     host: &Arc<GroupHost>,
     limit: Option<ClusterVersion>,
@@ -343,7 +345,7 @@ pub(crate) async fn keep(
     let newest = host.options.newest_version;
     if version > ClusterVersion::FIRST && version <= newest {
         let host = host.clone();
-        // On a thread of its own, because it writes files.
+        // Run on a dedicated thread, because this writes files.
         let kept = task::spawn_thread("version", async move {
             // Small files are written by one task at a time.
             let _alone = host.listed.lock().await;
@@ -354,7 +356,8 @@ pub(crate) async fn keep(
     Ok(newest)
 }
 
-/// A node that has an ID but is not running yet is checked when it joins.
+/// Whether an upgrade queries this node. A node that has an ID but is not running yet is instead
+/// checked when it joins.
 fn is_asked(node: &row::Node) -> bool {
     matches!(node_state(node), NodeState::Active | NodeState::Draining)
 }
@@ -371,7 +374,7 @@ async fn read(host: &Arc<GroupHost>) -> Result<(VersionRow, Vec<NodeId>), KvErro
     read.await
 }
 
-/// False: the row has changed meanwhile.
+/// Writes the version row. Returns `false` if the row has changed since `revision`.
 async fn write(host: &GroupHost, row: row::ClusterVersion, revision: u64) -> Result<bool, KvError> {
     let body = Body::PutOpaque(wire::PutOpaque {
         table: u32::from(TABLE),
@@ -386,8 +389,8 @@ async fn write(host: &GroupHost, row: row::ClusterVersion, revision: u64) -> Res
     }
 }
 
-/// The newest version that a node supports. `keep`: see the function with that name; 0 only
-/// queries.
+/// The newest version that a node supports. If `keep` is not 0, the node also locks out builds that
+/// do not support that version (see the function `keep`).
 async fn version_of(
     host: &Arc<GroupHost>,
     node: NodeId,
@@ -454,7 +457,7 @@ fn too_old(
     }
 }
 
-/// The newest version that all of them read.
+/// The newest version that all of `nodes` can read.
 async fn newest_of_all(
     host: &Arc<GroupHost>,
     nodes: &[NodeId],

@@ -30,7 +30,7 @@ use super::{DamageReport, MAX_REPORTED, Phase, UpkeepProgress};
 use crate::Node;
 use crate::background::ScrubFinding;
 
-/// Rows that are scanned without yielding.
+/// The maximum number of rows scanned without yielding.
 const MAX_ROWS: usize = 1024;
 
 /// Something that is damaged or missing.
@@ -81,7 +81,7 @@ struct Suspect {
 struct Page {
     objects: u64,
     suspects: Vec<Suspect>,
-    /// `None`: these were the last rows.
+    /// Where the scan continues; `None` if these were the last rows.
     next: Option<Bytes>,
 }
 
@@ -274,7 +274,8 @@ impl Node {
         Ok(())
     }
 
-    /// Checks again, because the object may have been overwritten or deleted during the lookup.
+    /// Checks a suspect row again, because the object may have been overwritten or deleted during
+    /// the lookup.
     async fn confirm(
         &self,
         group: &Group,
@@ -315,7 +316,7 @@ impl Node {
         }))
     }
 
-    /// BUCKET/KEY
+    /// The object's name, as `BUCKET/KEY`.
     async fn name_of(&self, bucket: BucketId, key: &[u8]) -> String {
         let key = String::from_utf8_lossy(key);
         match self.router.bucket_by_id(bucket).await {
@@ -471,7 +472,7 @@ fn faults(
     items: &BTreeMap<LogItem, String>,
 ) -> Result<Option<String>, EngineError> {
     let (mut first, mut more) = (None, 0);
-    // Chunks that are being fetched; read only if something is missing.
+    // The chunks that are being fetched. This list is loaded only if an item is missing.
     let mut awaited = None;
     for item in items_of_named(named) {
         let what = match (items.get(&item), store.locate(&item)?) {

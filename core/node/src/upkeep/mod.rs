@@ -63,7 +63,7 @@ pub struct UpkeepReport {
     pub objects: u64,
     /// Bytes that were read and checked.
     pub read_bytes: u64,
-    /// At most `MAX_REPORTED`.
+    /// The findings, at most `MAX_REPORTED` of them.
     pub damage: Vec<DamageReport>,
     /// The number of findings that are not in `damage`.
     pub more_damage: u64,
@@ -83,7 +83,7 @@ pub struct DamageReport {
     pub what: String,
     /// Bucket and key of the affected object.
     pub object: Option<String>,
-    /// It is intact again or no longer needed.
+    /// Whether the data is intact again or no longer needed.
     pub repaired: bool,
     /// What to do about it, if it could not be repaired.
     pub fix: Option<String>,
@@ -131,7 +131,7 @@ impl Node {
         }
         let begun = UpkeepReport {
             running: !self.stopping.load(Ordering::Acquire),
-            // Replaced when the operation runs to its end.
+            // This error is replaced if the operation runs to completion.
             error: Some(INTERRUPTED.to_owned()),
             ..UpkeepReport::default()
         };

@@ -25,7 +25,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 impl Node {
     pub(super) async fn repair(&self, run: &UpkeepProgress) -> Result<(), KvError> {
         let inspected = self.inspect(run, true).await?;
-        // Referenced data that this node lacks is fetched after a search of all rows.
+        // If referenced data is missing here, queue a scan of all rows, which fetches it.
         let missing =
             |found: &DamageFinding| matches!(found.subject, DamageSubject::Content { .. });
         if inspected.found.iter().any(missing) {

@@ -1,5 +1,5 @@
-//! The disk state after a crash: everything written after a process kill, but only data that
-//! reached the device after a power cut.
+//! The disk state after a crash. A process kill keeps everything that was written; a power cut
+//! keeps only the data that reached the device.
 //!
 //! Unsynced changes form a list: each page as it was after each write, file lengths, and directory
 //! changes. A power cut keeps any subset of it, selected by a [`PowerCut`].
@@ -37,8 +37,8 @@ pub enum Fate {
     /// It did not reach the device.
     Dropped,
     Kept,
-    /// Only these sectors of 512 bytes of a page reached the device; bit 0 is the first. Lengths and names are kept
-    /// if any bit is set.
+    /// Only these 512-byte sectors of a page reached the device; bit 0 is the first sector. A
+    /// change of a length or a name is kept if any bit is set.
     Sectors(u8),
 }
 
@@ -51,7 +51,8 @@ pub enum PowerCut {
     Prefix(usize),
     /// All but this one.
     AllBut(usize),
-    /// All before the page, the first `keep` bytes of it (rounded down to sectors), and none after it.
+    /// Keeps all changes before `page` and the first `keep` bytes of that page (rounded down to
+    /// sectors). Drops all later changes.
     Torn {
         page: usize,
         keep: usize,
@@ -113,7 +114,7 @@ pub(super) fn standard_cuts(unsynced: &[Unsynced]) -> Vec<PowerCut> {
     let mut cuts = vec![PowerCut::None];
     cuts.extend((1..=count).map(PowerCut::Prefix));
     if count > 1 {
-        // All but the last is a prefix.
+        // Skip the last change: keeping all but the last is already covered as a prefix.
         cuts.extend((0..count - 1).map(PowerCut::AllBut));
     }
     for (page, _) in unsynced

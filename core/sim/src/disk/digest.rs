@@ -62,7 +62,7 @@ fn hash_content(content: &SimFileContent, hasher: &mut Xxh3) {
     (content.len(), content.reserved()).hash(hasher);
     for (number, page) in content.written() {
         match page.digest() {
-            // Reads like a page never written.
+            // Skip a page of zeros, because it reads like a page that was never written.
             0 => {}
             digest => (number, digest).hash(hasher),
         }

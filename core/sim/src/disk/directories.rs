@@ -24,7 +24,8 @@ pub(super) const ROOT: u64 = 0;
 #[derive(Clone, Default)]
 pub(super) struct Tree {
     dirs: BTreeMap<u64, Arc<BTreeMap<OsString, Node>>>,
-    /// Cached until an entry changes. Every write needs it to compute disk usage.
+    /// The set of reachable nodes, cached until an entry changes. Every write needs it to compute
+    /// disk usage.
     reachable: OnceLock<Arc<BTreeSet<Node>>>,
 }
 
@@ -39,9 +40,9 @@ pub(super) struct DirLink {
 /// One change to directory entries.
 #[derive(Clone, Debug)]
 pub(super) struct DirChange {
-    /// Removed if it still has this node.
+    /// The entry to remove, if its name still refers to this node.
     pub(super) remove: Option<DirLink>,
-    /// Replaces an existing name.
+    /// The entry to add. It replaces an existing entry of the same name.
     pub(super) add: Option<DirLink>,
     /// A description.
     pub(super) what: String,
@@ -70,7 +71,7 @@ impl DirChange {
         self.places().map(|place| Node::Dir(place.dir))
     }
 
-    /// The nodes it moves.
+    /// The nodes that this change links or unlinks.
     pub(super) fn nodes(&self) -> impl Iterator<Item = Node> {
         self.places().map(|place| place.node)
     }

@@ -32,10 +32,10 @@ pub enum OpKind {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Op {
-    /// From 0.
+    /// The operation's number, counted from 0.
     pub number: u64,
     pub kind: OpKind,
-    /// For a rename the new path.
+    /// The path that the operation acts on. For a rename, this is the new path.
     pub path: Arc<Path>,
     /// Offset of a read or write; the new length for `Allocate` and `SetLen`; else 0.
     pub at: u64,
@@ -80,7 +80,7 @@ pub(super) struct FaultPlan {
     next: Vec<(OpKind, Option<String>, Fault)>,
     rates: Vec<(OpKind, u32, Fault)>,
     pub(super) latency: Latency,
-    /// If 0, writes take only their latency.
+    /// The write rate limit. If 0, writes take only their latency.
     pub(super) bytes_per_second: u32,
 }
 
@@ -177,7 +177,7 @@ pub(super) fn first_bytes(parts: &[Bytes], count: u64) -> Vec<Bytes> {
     taken
 }
 
-/// A write with one bit wrong.
+/// Returns the bytes of a write with one bit flipped.
 pub(super) fn flipped(parts: &[Bytes], byte: u64, bit: u8) -> Vec<Bytes> {
     let mut whole = parts.concat();
     if let Some(byte) = usize::try_from(byte)

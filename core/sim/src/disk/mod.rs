@@ -56,7 +56,7 @@ use rustix::io::Errno;
 use state::State;
 use tokio::sync::Notify;
 
-/// More than any test writes.
+/// The default capacity, which is more than any test writes.
 const CAPACITY: u64 = 1 << 40;
 
 /// A simulated disk. Clones are the same disk.
@@ -156,7 +156,7 @@ impl SimDisk {
         Env::alone(Arc::new(self.clone()))
     }
 
-    /// In bytes.
+    /// Sets the disk's capacity, in bytes.
     pub fn set_capacity(&self, capacity: u64) {
         self.shared.inner.lock().state.capacity = capacity;
     }
@@ -179,7 +179,7 @@ impl SimDisk {
         self.shared.inner.lock().count_reads = count;
     }
 
-    /// Whether the page cache is empty for `try_read_at`, which then always returns `None`.
+    /// Sets whether `try_read_at` sees an empty page cache, in which case it always returns `None`.
     pub fn set_cold(&self, cold: bool) {
         self.shared.inner.lock().cold = cold;
     }
@@ -303,7 +303,8 @@ impl SimDisk {
     async fn wait_until(&self, done: impl Fn(&Inner) -> bool) {
         loop {
             let mut changed = std::pin::pin!(self.shared.changed.notified());
-            // Before the check, so that a change right after it is not missed.
+            // Register for the notification before the check, so that a change right after the
+            // check is not missed.
             changed.as_mut().enable();
             if done(&self.shared.inner.lock()) {
                 return;
@@ -321,7 +322,8 @@ impl SimDisk {
         inner.recorded = record.then(|| inner.recorded.take().unwrap_or_default());
     }
 
-    /// The disk right before the operation with this number, if that was recorded, and after a process kill.
+    /// The disk as a process kill right before this operation would have left it. `None` if that
+    /// state was not recorded.
     pub fn state_before(&self, op: u64) -> Option<SimDisk> {
         let inner = self.shared.inner.lock();
         let state = inner.recorded.as_ref()?.get(&op)?.after_kill();
@@ -339,8 +341,9 @@ impl SimDisk {
         self.shared.inner.lock().state.unsynced()
     }
 
-    /// A standard set of power cuts for the changes that are not durable now. They keep nothing, each prefix up to
-    /// all, all but one, or a prefix with its last page torn after 512, 2048 or 3584 bytes.
+    /// A standard set of power cuts for the changes that are not durable now. Each cut keeps one of
+    /// the following: nothing, a prefix of the changes (up to all of them), all changes but one, or
+    /// a prefix whose last page is torn after 512, 2048 or 3584 bytes.
     pub fn power_cuts(&self) -> Vec<PowerCut> {
         crash::standard_cuts(&self.power_cut_choices())
     }

@@ -30,7 +30,8 @@ struct Begun {
     delay: Duration,
     /// The disk crashes during this write, after this many pages.
     crash_after: Option<usize>,
-    /// Earlier changes precede this mark.
+    /// The position in the sequence of changes when the operation began. A sync covers only the
+    /// changes before it.
     mark: u64,
 }
 
@@ -64,7 +65,7 @@ impl Inner {
     }
 }
 
-/// For reads that are not counted.
+/// The operation number of reads that are not counted.
 const UNNUMBERED: u64 = u64::MAX;
 
 /// An operation without offset and length. It gets its number later.
@@ -83,7 +84,7 @@ impl SimDisk {
     fn begin(&self, op: Op) -> io::Result<Begun> {
         let numbered = self.shared.inner.lock().number(op);
         let (op, crash_after) = numbered.inspect_err(|_| self.shared.changed.notify_waiters())?;
-        // Taken out while it runs, so that operations of the hook do not call it.
+        // Take the hook out while it runs, so that its own operations do not call it again.
         let hook = if op.number == UNNUMBERED {
             None
         } else {
@@ -302,7 +303,7 @@ struct SimFile {
     disk: SimDisk,
     file: u64,
     writable: bool,
-    /// Writes fill their last block with zeros, as direct writes do.
+    /// Whether writes pad their last block with zeros, as direct writes do.
     appends: AtomicBool,
 }
 

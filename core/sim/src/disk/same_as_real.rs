@@ -37,7 +37,7 @@ impl Side {
         self.root.join(name)
     }
 
-    /// Draws an operation and runs it. Both sides draw the same ones.
+    /// Picks a random operation and runs it. Both sides pick the same operations.
     fn step(&mut self, rng: &mut SmallRng) -> String {
         let mut name =
             || ["a", "b", "dir/a", "dir/b", "dir", "other", "other/deep"][rng.random_range(0..7)];
@@ -117,7 +117,8 @@ impl Side {
     }
 }
 
-/// Recovery is tested on the simulated disk only. If that behaves unlike Linux, those tests prove nothing.
+/// Recovery is tested only on the simulated disk. If the simulated disk behaves unlike Linux, those
+/// tests prove nothing.
 #[test]
 fn simulated_and_real_disk_give_the_same_results() {
     for seed in 0..60 {
@@ -145,7 +146,7 @@ fn simulated_and_real_disk_give_the_same_results() {
         let everything = sim.all(&sim.root);
         assert_eq!(everything, real.all(&real.root), "seed {seed}");
 
-        // A power cut that keeps everything leaves exactly this.
+        // A power cut that keeps all changes must leave the same files and contents.
         let after = sim_disk.after_power_cut(&PowerCut::All);
         let after = Side {
             disk: Arc::new(after),

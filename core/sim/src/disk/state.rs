@@ -37,7 +37,7 @@ pub(super) struct State {
 pub(super) struct Inode {
     pub(super) cached: SimFileContent,
     pub(super) durable: SimFileContent,
-    /// The last path.
+    /// The file's most recent path.
     pub(super) label: Arc<Path>,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Inode {
 #[derive(Clone)]
 pub(super) struct Pending {
     pub(super) sequence: u64,
-    /// Its sync failed, so no later sync makes it durable.
+    /// Whether this change's sync failed. If so, no later sync makes it durable.
     pub(super) lost: bool,
     pub(super) what: PendingKind,
 }
@@ -209,7 +209,7 @@ impl State {
     }
 
     pub(super) fn check_rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        // Both parents first, as in Linux: the order decides which error is returned.
+        // Resolve both parents first, as Linux does: the order decides which error is returned.
         self.cached.resolve_parent(from)?;
         let (dir, name) = self.cached.resolve_parent(to)?;
         let node = self.cached.resolve(from)?;

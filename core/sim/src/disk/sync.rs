@@ -25,7 +25,8 @@ impl State {
             .filter_map(|pending| pending.what.page())
             .collect();
         self.pending = rest;
-        // A page that was written again reaches the device as a whole, with the bytes that an earlier sync had lost.
+        // A page that was written again reaches the device as a whole, including the bytes that an
+        // earlier failed sync had lost.
         let saved = |pending: &Pending| {
             pending
                 .what

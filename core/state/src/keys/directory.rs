@@ -136,7 +136,7 @@ pub fn placements() -> KeyRange {
     Key::new(SPACE, PLACEMENT, 0).range()
 }
 
-/// The group of a `claim` row.
+/// The group of a `placement` row.
 pub fn parse_placement(row_key: &[u8]) -> Option<GroupId> {
     let kind = Key::new(SPACE, PLACEMENT, 0).0;
     let group = row_key.strip_prefix(kind.as_slice())?.try_into().ok()?;
@@ -169,7 +169,7 @@ pub fn deals() -> KeyRange {
     Key::new(SPACE, DEAL, 0).range()
 }
 
-/// The account of a `quota_allocation` row.
+/// The account of a `deal` row (a quota allocation).
 pub fn parse_deal(row_key: &[u8]) -> Option<AccountId> {
     let kind = Key::new(SPACE, DEAL, 0).0;
     let (kind, id) = row_key.strip_prefix(kind.as_slice())?.split_first()?;

@@ -225,7 +225,7 @@ pub fn timers() -> KeyRange {
     Key::new(SPACE, TIMER, 0).range()
 }
 
-/// Index and ordinal of a `ttl` row.
+/// Index and ordinal of a `timer` row.
 pub fn parse_timer(row_key: &[u8]) -> Option<(u64, u32)> {
     parse_item(group_fields(row_key, TIMER)?)
 }

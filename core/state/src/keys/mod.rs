@@ -78,7 +78,8 @@ impl Key {
         self
     }
 
-    /// An object key without its end, as a prefix of all keys that start with it.
+    /// Appends an object key without its terminator, so that the result is a prefix of all keys
+    /// that start with it.
     fn open_key(mut self, key: &[u8]) -> Key {
         for &byte in key {
             self.0.push(byte);

@@ -74,7 +74,8 @@ pub fn changes(
     let Some((feed, end)) = feed(view)? else {
         return Ok(FeedRead::Behind);
     };
-    // A reader that started before the group existed has seen nothing of any incarnation.
+    // A reader that started before the group existed has seen no changes, so its incarnation cannot
+    // be outdated.
     let is_new = from == FeedPosition::default();
     if from.index < feed.whole_from || (from.incarnation < end.incarnation && !is_new) {
         return Ok(FeedRead::TooOld);

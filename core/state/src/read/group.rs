@@ -27,7 +27,7 @@ pub struct OwnedVshard {
     pub vshard: VShard,
     /// Its epoch in the map.
     pub epoch: u64,
-    /// It is about to move, so no command applies.
+    /// Whether the shard is about to move. If so, no command is applied to it.
     pub frozen: bool,
 }
 
@@ -44,7 +44,7 @@ pub fn vshards(view: &dyn View) -> Result<Vec<OwnedVshard>, EngineError> {
     rows(view, keys::vshards(), owned).collect()
 }
 
-/// `None`: the group does not own it.
+/// Looks up a shard. `None` if the group does not own it.
 pub fn vshard(view: &dyn View, vshard: VShard) -> Result<Option<OwnedVshard>, EngineError> {
     let row: Option<row::Vshard> = row(view, &keys::vshard(vshard))?;
     Ok(row.map(|row| OwnedVshard {
@@ -93,13 +93,13 @@ fn missing_copies_of_row(key: &Bytes, short: row::Short) -> Option<(StageId, u32
     Some((stage, first, short))
 }
 
-/// How many items of that list name a node.
+/// The number of items in the list of missing copies that name this node.
 pub fn missing_count(view: &dyn View, node: u64) -> Result<u64, EngineError> {
     let row: Option<row::ShortOf> = row(view, &keys::missing_count(node))?;
     Ok(row.map_or(0, |row| row.items))
 }
 
-/// How many items of that list name each node.
+/// For each node, the number of items in the list of missing copies that name it.
 pub fn missing_copies_by_node(view: &dyn View) -> Result<BTreeMap<u64, u64>, EngineError> {
     let counted = rows(view, keys::missing_counts(), |key, row: row::ShortOf| {
         Some((keys::parse_missing_count(key)?, row.items))
@@ -107,7 +107,7 @@ pub fn missing_copies_by_node(view: &dyn View) -> Result<BTreeMap<u64, u64>, Eng
     counted.collect()
 }
 
-/// The items of that list for one stage.
+/// The items in the list of missing copies for one stage.
 pub fn missing_copies_of_stage(
     view: &dyn View,
     stage: StageId,
@@ -116,7 +116,7 @@ pub fn missing_copies_of_stage(
     rows(view, range, missing_copies_of_row)
 }
 
-/// The chunks of this stage that the list names for a node.
+/// The chunks of this stage that a node lacks, according to the list of missing copies.
 pub fn chunks_missing_on(
     view: &dyn View,
     stage: StageId,
@@ -138,7 +138,8 @@ pub fn has_missing_copies(view: &dyn View, stage: StageId) -> Result<bool, Engin
     Ok(first.transpose()?.is_some())
 }
 
-/// One that has `ended` counts as unknown: its results are being deleted.
+/// Reads a session. A session that has `ended` counts as unknown, because its results are being
+/// deleted.
 pub fn session(view: &dyn View, id: u64) -> Result<Option<row::Session>, EngineError> {
     row(view, &keys::session(id))
 }
@@ -150,7 +151,8 @@ pub fn sessions(view: &dyn View) -> Result<Vec<(u64, row::Session)>, EngineError
     .collect()
 }
 
-/// The timers that were set after this one (`None`: all), in that order.
+/// The timers that were set after `after` (`None`: all timers), in the order in which they were
+/// set.
 pub fn timers_after(
     view: &dyn View,
     after: Option<row::TimerName>,
@@ -178,7 +180,7 @@ pub struct BucketFacts {
     pub tenant: TenantId,
     /// Raised by every change.
     pub epoch: u64,
-    /// It was deleted.
+    /// Whether the bucket was deleted.
     pub gone: bool,
     pub versioning: Versioning,
 }
@@ -324,7 +326,7 @@ pub fn txns(view: &dyn View) -> Result<Vec<TxnRecord>, EngineError> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PreparedPart {
     pub txn: TxnRef,
-    /// By the clock of the leader at that time.
+    /// When the part was prepared, by the clock of the leader at that time.
     pub prepared_ms: u64,
 }
 

@@ -41,7 +41,8 @@ pub struct LifecyclePage {
     pub held: usize,
 }
 
-/// Calls `show` with the sequence and the version, for all keys that start with `prefix`, from where the last page ended.
+/// Calls `show` with the sequence number and the version, for each version of the keys that start
+/// with `prefix`. Continues where the previous page ended.
 pub fn lifecycle_page(
     view: &dyn View,
     vshard: VShard,
@@ -102,7 +103,8 @@ pub fn lifecycle_page(
             keys::parse_current(&row_key).ok_or_else(|| damaged(&row_key, "key of an object"))?;
         let current: row::Current = decode(&row_key, found)?;
         let own = keys::olders_of_key(vshard, bucket, &key);
-        // Older rows before this key belong to one without a newest version: a transaction is about to finish there.
+        // Skip older rows that sort before this key. They belong to a key without a newest version,
+        // on which a transaction is about to finish.
         while next_key(&mut olders)?.is_some_and(|older| *older < own.from) {
             rows += 1;
             olders.next();
@@ -142,9 +144,9 @@ pub fn lifecycle_page(
 
 /// Shows the older versions of a key, newer ones first.
 struct OlderVersions {
-    /// When the next version became noncurrent.
+    /// When the next version to be shown became noncurrent.
     since_ms: u64,
-    /// Versions with content between the next one and the newest.
+    /// The number of versions with content between the next version to be shown and the newest.
     newer: u32,
 }
 
@@ -205,7 +207,8 @@ fn next_key(
     }
 }
 
-/// Open uploads of keys that start with `prefix`: key, name and time of creation. At most `max`, after this one.
+/// Up to `max` open uploads of keys that start with `prefix`, continuing after the given upload.
+/// Returns the key, name and creation time of each.
 pub fn lifecycle_uploads(
     view: &dyn View,
     vshard: VShard,

@@ -34,7 +34,8 @@ use super::keys::KeyRange;
 use super::write_set::{damaged, decode};
 
 /// The states of the transactions whose intents a reader has found, as fetched by `txn::resolver`.
-/// A transaction without a record is not included: it is resolved, and the reader reads again.
+/// A transaction without a record is not included: that transaction is resolved instead, and the
+/// read is repeated.
 pub type Decisions = BTreeMap<TxnId, TxnState>;
 
 /// The result of reading data that a transaction may be about to change.
@@ -49,12 +50,14 @@ fn row<M: Message + Default>(view: &dyn View, key: &Bytes) -> Result<Option<M>, 
     view.get(key)?.map(|row| decode(key, row)).transpose()
 }
 
-/// For a value parsed from a row: if it is malformed, the row is damaged.
+/// Converts the result of parsing a value from a row. A malformed value means that the row is
+/// damaged.
 fn sound<T>(key: &[u8], parsed: Result<T, Malformed>) -> Result<T, EngineError> {
     parsed.map_err(|malformed| damaged(key, malformed.0))
 }
 
-/// The rows of a range. One that `make` cannot use is damaged.
+/// The rows of a range, converted by `make`. A row that `make` cannot convert is reported as
+/// damaged.
 fn rows<'a, M: Message + Default, T: 'a>(
     view: &'a dyn View,
     range: KeyRange,

@@ -12,7 +12,7 @@ use crate::intent::{TxnRef, TxnState};
 use crate::keys;
 use crate::ttl::ttl_of_row;
 
-/// `ttl_ms` is the TTL of the key's newest version.
+/// Converts a version's row. `ttl_ms` is the TTL of the key's newest version.
 pub(crate) fn version_of_row(
     vshard: VShard,
     bucket: BucketId,

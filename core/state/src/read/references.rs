@@ -18,7 +18,7 @@ pub struct OpenStage {
     pub principal: Bytes,
     /// Bytes charged while it is open.
     pub reserved: u64,
-    /// A prepared transaction holds it.
+    /// Whether a prepared transaction holds the stage.
     pub held: bool,
 }
 
@@ -32,7 +32,7 @@ fn stage_of_row(vshard: VShard, id: StageId, stage: row::Stage) -> OpenStage {
     }
 }
 
-/// `None`: it is not open.
+/// Looks up a stage. `None` if it is not open.
 pub fn stage(
     view: &dyn View,
     vshard: VShard,
@@ -55,9 +55,9 @@ pub fn stages(
 pub struct FreeItem {
     /// Log index of the entry that freed it.
     pub index: u64,
-    /// Counts the items that this entry freed.
+    /// The item's position among those that the same entry freed.
     pub ordinal: u32,
-    /// By the wall clock of the leader at that time.
+    /// When the item was freed, by the wall clock of the leader at that time.
     pub freed_ms: u64,
     pub content: Content,
 }
@@ -141,7 +141,7 @@ pub fn references_of_vshard(
     Ok(())
 }
 
-/// The same for all shards of a group, in one scan.
+/// Like `references_of_vshard`, for all shards of a group in one scan.
 pub fn references_of_all_vshards(
     view: &dyn View,
     visit: &mut dyn FnMut(Reference),
@@ -149,7 +149,8 @@ pub fn references_of_all_vshards(
     let [first, last] = [0, u8::MAX].map(|vshard| keys::all_of_vshard(VShard(vshard)));
     for found in view.scan(&first.from, &last.to) {
         let (key, row) = found?;
-        // The second byte of the space, which every key in this range has.
+        // The shard is the second byte of the key's space prefix, which every key in this range
+        // has.
         references_of_row(VShard(key[1]), &key, row, visit)?;
     }
     Ok(())

@@ -14,11 +14,11 @@ use crate::write_set::{damaged, decode};
 /// An upload, open or completed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UploadState {
-    /// As listings show it. Without metadata once it is completed.
+    /// The upload as listings show it. A completed upload has no metadata.
     pub upload: Upload,
     /// Raised by every part.
     pub counter: u64,
-    /// If set, repeating Complete returns the same result.
+    /// Whether the upload is completed. If so, repeating Complete returns the same result.
     pub is_completed: bool,
 }
 
@@ -177,7 +177,7 @@ pub fn part_contents(
     Ok(found)
 }
 
-/// All parts of a completed upload that its object has, in order.
+/// The parts of a completed upload that belong to its object, in order.
 pub fn parts_of_version(
     view: &dyn View,
     vshard: VShard,

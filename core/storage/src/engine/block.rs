@@ -21,9 +21,9 @@ const MAGIC: u32 = u32::from_le_bytes(*b"mkr1");
 /// The first byte after the checksum.
 const CHECKED_FROM: usize = 8;
 
-/// Identifies an SSTable and is never reused. The number alone can be: after a crash that precedes
-/// the manifest update, the next SSTable gets the same number while blocks of the first may still
-/// be on disk.
+/// Identifies an SSTable and is never reused. The number alone can be reused: after a crash that
+/// precedes the manifest update, the next SSTable gets the same number while blocks of the earlier
+/// one may still be on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RunId {
     /// Increases within a store.

@@ -1,7 +1,7 @@
 //! The block cache: bounded, and shared by all stores of a node.
 //!
-//! Every lookup needs filter and index blocks, so SSTables hold these themselves (`pin`) while
-//! capacity allows. They take about two bytes per row.
+//! Every lookup needs filter and index blocks, so each SSTable pins its own in memory (`pin`) while
+//! capacity allows. These blocks take about two bytes per row.
 //!
 //! Always true:
 //! * the cache never holds more bytes than its capacity, and the same limit applies to pinned
@@ -126,7 +126,7 @@ pub struct CacheStats {
 }
 
 impl BlockCache {
-    /// `capacity`: in bytes.
+    /// Creates a cache that holds up to `capacity` bytes.
     pub fn new(capacity: usize) -> BlockCache {
         BlockCache {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
@@ -139,7 +139,8 @@ impl BlockCache {
         }
     }
 
-    /// Whether an SSTable may pin `bytes` more bytes. They count until `unpin`.
+    /// Tries to reserve `bytes` for an SSTable's pinned blocks, and returns whether they fit. They
+    /// count toward the limit until `unpin`.
     pub fn pin(&self, bytes: usize) -> bool {
         let fits = |pinned: usize| (pinned + bytes <= self.max_pinned).then_some(pinned + bytes);
         self.pinned

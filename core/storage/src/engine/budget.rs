@@ -15,7 +15,7 @@ pub struct OverlayBudget {
 }
 
 impl OverlayBudget {
-    /// `limit`: in bytes.
+    /// Creates a budget of `limit` bytes.
     pub fn new(limit: usize) -> Arc<OverlayBudget> {
         Arc::new(OverlayBudget {
             limit,
@@ -49,7 +49,7 @@ impl OverlayBudget {
     }
 }
 
-/// The bytes of one memtable. They count until this is dropped.
+/// The bytes of one memtable. They count against the budget until this value is dropped.
 pub struct BudgetShare {
     budget: Arc<OverlayBudget>,
     held: AtomicUsize,

@@ -16,7 +16,7 @@ pub struct DamagedFile {
     pub file: String,
     /// The first damage that was found.
     pub what: String,
-    /// The mirror copy has intact versions of the damaged blocks, so nothing is lost.
+    /// Whether the mirror copy has intact versions of the damaged blocks, so that nothing is lost.
     pub repairable: bool,
 }
 
@@ -28,7 +28,7 @@ pub struct RepairedFile {
     pub what: String,
 }
 
-/// Readers record the damage they find here.
+/// The damaged and repaired files of a store. Readers add any damage that they find.
 #[derive(Default)]
 pub struct DamageList {
     damaged: Mutex<BTreeMap<String, DamagedFile>>,
@@ -53,7 +53,7 @@ impl DamageList {
         }
     }
 
-    /// Sorted by name.
+    /// All damaged files, sorted by name.
     pub fn all(&self) -> Vec<DamagedFile> {
         self.damaged.lock().values().cloned().collect()
     }

@@ -12,8 +12,8 @@
 //! Always true:
 //! * a layer enters the table only after the manifest covers its rows, and leaves the memtable only
 //!   when all of it is in the table;
-//! * a reader never sees a layer in the table that is newer than the reader: a layer's rows stay in
-//!   the memtable until every earlier view and scan has ended;
+//! * a reader never sees a layer in the table that is newer than the reader's view: a layer's rows
+//!   stay in the memtable until every earlier view and scan has ended;
 //! * a checkpoint captures a single point in time, as in `native`.
 //!
 //! Elsewhere: the readers' view (`database_view`), whether a table is usable at startup (`table`),
@@ -68,7 +68,7 @@ struct Inner<D> {
     state: RwLock<State<D>>,
     budget: BudgetShare,
     merger: Arc<Merger>,
-    /// One batch or freeze at a time.
+    /// Serializes batches and freezes.
     writing: Mutex<()>,
     /// Serializes checkpoints and installs. Holds the number of the newest durable freeze.
     covered: tokio::sync::Mutex<u64>,
@@ -76,7 +76,8 @@ struct Inner<D> {
 
 struct State<D> {
     overlay: Overlay,
-    /// An error if an install could not create the table. Reads return it until the next start has created one.
+    /// The database table, or an error if an install could not create it. Reads return that error
+    /// until the next start creates a table.
     table: Result<Arc<DatabaseTable<D>>, EngineError>,
     /// Every view and scan holds the epoch in which it began. Each freeze ends an epoch.
     read_epoch: Arc<()>,
@@ -239,8 +240,9 @@ impl<D: Database> Inner<D> {
         Ok(self.store.set().info())
     }
 
-    /// Before a checkpoint adds an SSTable, an up-to-date table records the names of the current,
-    /// merged SSTables. After a crash, only the new SSTable then has to be loaded.
+    /// If the table is up to date, records the names of the current, merged SSTables in it. This
+    /// runs before a checkpoint adds an SSTable, so that after a crash only the new SSTable has to
+    /// be loaded.
     fn follow_merges(&self, covered: u64) -> Result<(), EngineError> {
         let (waiting, table) = {
             let state = self.state.read();

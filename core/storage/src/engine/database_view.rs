@@ -21,7 +21,7 @@ const MAX_PAGE: usize = 512;
 pub(super) struct DatabaseView<D> {
     pub overlay: Overlay,
     pub table: Result<Arc<DatabaseTable<D>>, EngineError>,
-    /// Keeps later rows out of the table.
+    /// Keeps later rows out of the table while this view exists.
     pub read_epoch: Arc<()>,
 }
 

@@ -15,8 +15,8 @@ use super::{EngineError, View};
 /// Rows up to this size, which is most of them, are copied to the stack and hashed in one call.
 const ON_STACK: usize = 1024;
 
-/// xxh3-128 (seed 0) of the key's length (u32 LE), key and row. Without the length, bytes could move from row to key
-/// unnoticed.
+/// xxh3-128 (seed 0) of the key's length (u32 LE), the key and the row. Without the length, moving
+/// bytes from the row to the key would not change the hash.
 pub fn row_hash(key: &[u8], row: &[u8]) -> u128 {
     let key_len = (key.len() as u32).to_le_bytes();
     let parts: [&[u8]; 3] = [&key_len, key, row];

@@ -58,7 +58,8 @@ pub fn build(keys: &[KeyHash]) -> Vec<u8> {
     body
 }
 
-/// Whether the key may have been added. With a filter that this version cannot read, every key passes.
+/// Whether the key might have been added. If this version cannot read the filter, returns true for
+/// every key.
 pub fn may_hold(body: &Bytes, key: KeyHash) -> bool {
     let Some(&[kind, probes, 0, 0, a, b, c, d]) = body.first_chunk::<HEAD>() else {
         return true;

@@ -40,8 +40,8 @@ pub struct ReceivedCheckpoint {
 }
 
 impl IncomingCheckpoint {
-    /// `dir` must be on the engine's disk and used for nothing else. Existing files in it are
-    /// removed.
+    /// Starts receiving a checkpoint into `dir`, which must be on the engine's disk and used for
+    /// nothing else. Existing files in it are removed.
     pub async fn begin(
         disk: Arc<dyn Disk>,
         dir: PathBuf,
@@ -158,7 +158,7 @@ impl ReceivedCheckpoint {
         self.manifest.applied.as_ref()
     }
 
-    /// Its rows, before it is installed.
+    /// The checkpoint's rows, readable before it is installed.
     pub fn rows(&self) -> Export {
         let open = |meta: &super::run::RunMeta| {
             Arc::new(Run::open(
@@ -198,7 +198,8 @@ async fn copy(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(), E
 }
 
 impl RunStore {
-    /// Moves the files into the store and switches to them. `publish` as in [`RunStore::switch`].
+    /// Moves the files into the store and switches to them. For `publish`, see
+    /// [`RunStore::switch`].
     pub(super) async fn install(
         &self,
         prepared: ReceivedCheckpoint,

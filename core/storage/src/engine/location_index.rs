@@ -12,8 +12,8 @@
 //! Always true:
 //! * a segment's live bytes and items match the rows that reference it, even if something is
 //!   inserted or removed twice;
-//! * a checkpoint includes every change made before its call, and declares the index complete only
-//!   as far as a caller already did;
+//! * a checkpoint includes every change made before its call, and marks the index as complete only
+//!   up to a position that a caller has declared complete;
 //! * a location changes only from the expected value (`replace_if`), so a dropped item stays
 //!   dropped;
 //! * an item dropped before a checkpoint stays dropped when recovery finds it in the log
@@ -48,10 +48,10 @@ use crate::log::{Cause, CompleteUpTo, Liveness, LogItem, LogLocation, Stream};
 const ROW_COST: usize = 72;
 /// Memory per void location.
 const VOID_COST: usize = 24;
-/// A large stage is removed in steps of this many frames, so that inserts do not wait long. It is
-/// small in tests so that they take several steps.
+/// A large stage is removed in steps of this many frames, so that inserts do not wait long. The
+/// value is small in tests, so that their removals take several steps.
 const FRAMES_PER_STEP: usize = if cfg!(test) { 5 } else { 256 };
-/// Shorter records count as this long, because recovery's work also grows with the number of
+/// The minimum size that a record counts as, because recovery's work also grows with the number of
 /// records.
 const MIN_RECORD_COST: u64 = 4 << 10;
 /// `wait_for_blob_bytes` wakes up once per this many bytes instead of for every frame.
@@ -70,9 +70,9 @@ pub(super) struct Inner {
     pub(super) table: RwLock<LocationIndexState>,
     budget: BudgetShare,
     merger: Arc<Merger>,
-    /// One change at a time, because a change reads the old row before it writes the new one.
+    /// Serializes changes, because a change reads the old row before it writes the new one.
     changing: Mutex<()>,
-    /// One checkpoint at a time. Holds the number of changes that are durable.
+    /// Serializes checkpoints. Holds the number of changes that are durable.
     covered: tokio::sync::Mutex<u64>,
     /// Notified when `LocationIndexState::new_blob_bytes` passes a multiple of `BLOB_BYTES_STEP`.
     blob_grown: Notify,
@@ -115,7 +115,7 @@ impl LocationIndexState {
 }
 
 impl LocationIndex {
-    /// Opens the newest checkpoint. Blocks on a real disk: call it on an env thread.
+    /// Opens the newest checkpoint. This blocks on a real disk, so call it on an env thread.
     pub async fn open(
         options: StoreOptions,
         budget: Arc<OverlayBudget>,
@@ -163,7 +163,7 @@ impl LocationIndex {
         }
     }
 
-    /// Returns the item's previous location.
+    /// Sets an item's location, and returns its previous one.
     pub fn insert(
         &self,
         item: &LogItem,
@@ -186,7 +186,7 @@ impl LocationIndex {
         self.insert(item, place).map(|before| before.is_none())
     }
 
-    /// Returns the item's previous location.
+    /// Removes an item, and returns its previous location.
     pub fn remove(&self, item: &LogItem) -> Result<Option<LogLocation>, EngineError> {
         let _guard = self.0.changing.lock();
         self.0.set(LocationKey::of(item), None)
@@ -361,8 +361,9 @@ impl LocationIndex {
     }
 
     /// Moves the complete point back after damage has truncated the log before that point. New
-    /// records will be written there, and every later recovery would skip them if the index still
-    /// claimed to be complete. Durable on return; call it before anything is appended.
+    /// records will be written in the truncated range, and every later recovery would skip them if
+    /// the index still claimed to be complete there. The change is durable on return. Call this
+    /// before anything is appended.
     pub fn rewind(&self, ends: CompleteUpTo) -> BoxFuture<'static, Result<(), EngineError>> {
         let mut table = self.0.table.write();
         if !table.ledger.knows_behind(ends) && !table.durable.knows_behind(ends) {
@@ -393,7 +394,8 @@ impl LocationIndex {
         )
     }
 
-    /// Waits until recovery would scan about `bytes` of the blob stream. For one caller at a time.
+    /// Waits until a recovery would have to scan about `bytes` of the blob stream. Only one caller
+    /// may wait at a time.
     pub async fn wait_for_blob_bytes(&self, bytes: u64) {
         while self.0.table.read().new_blob_bytes < bytes.max(1) {
             self.0.blob_grown.notified().await;
@@ -477,7 +479,7 @@ impl Inner {
         }
     }
 
-    /// The caller holds `changing`.
+    /// Sets or removes a location. The caller must hold `changing`.
     fn set(
         &self,
         key: LocationKey,
@@ -525,7 +527,7 @@ impl Inner {
         let merged: Arc<LocationRows> = match &layers[..] {
             [] => Arc::default(),
             [only] => only.clone(),
-            // The previous checkpoint failed.
+            // There are several frozen layers, because the previous checkpoint failed.
             several => Arc::new(
                 several
                     .iter()

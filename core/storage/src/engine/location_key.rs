@@ -17,7 +17,7 @@ const FRAME: u8 = 2;
 const PAYLOAD_LEN: usize = 19;
 const FRAME_LEN: usize = 24;
 
-/// A key without an allocation; unused bytes are zero.
+/// A key stored inline, without a heap allocation. Unused bytes are zero.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct LocationKey([u8; FRAME_LEN]);
 

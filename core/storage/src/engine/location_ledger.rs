@@ -139,16 +139,16 @@ impl LocationLedger {
             || self.void.iter().any(|place| is_behind(place, ends))
     }
 
-    /// The streams lost everything past these positions, and new records will be written there.
-    /// Locations past them are no longer void, because another record may be stored at the same
-    /// position.
+    /// Rewinds the ledger after the streams have lost everything past these positions. New records
+    /// will be written there, so locations past these positions are no longer void: another record
+    /// may be stored at the same position.
     pub fn rewind(&mut self, ends: CompleteUpTo) {
         self.complete.meta = self.complete.meta.min(ends.meta);
         self.complete.blob = self.complete.blob.min(ends.blob);
         self.void.retain(|place| !is_behind(place, ends));
     }
 
-    /// An upper bound.
+    /// An upper bound on the size of the encoded ledger.
     pub(super) fn encoded_len(&self) -> usize {
         HEAD + self.live.len() * ROW + 4 + self.void.len() * VOID_ROW
     }

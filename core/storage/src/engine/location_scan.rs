@@ -62,14 +62,15 @@ impl Inner {
         }
     }
 
-    /// The first page of a range, including dropped rows, and its last key if more rows may follow.
-    /// Pages are short so that the index is locked only briefly.
+    /// Returns the first page of a range, including dropped rows, and the page's last key if more
+    /// rows may follow. Pages are short so that the index is locked only briefly.
     fn page(
         &self,
         from: Bound<LocationKey>,
         to: &[u8],
     ) -> Result<(Page, Option<LocationKey>), EngineError> {
-        // Read the memtable before the SSTables, because a checkpoint moves rows in that direction.
+        // Read the memtable before the SSTables, because a checkpoint moves rows from the memtable
+        // to the SSTables.
         let (mut newer, mut last) = (LocationRows::new(), None::<LocationKey>);
         {
             let table = self.table.read();

@@ -29,7 +29,7 @@ pub const CURRENT: &str = "CURRENT";
 const MANIFEST_MAGIC: &[u8; 8] = b"mkvmanif";
 const CURRENT_MAGIC: &[u8; 8] = b"mkvcurnt";
 const CURRENT_LEN: usize = 32;
-/// The length of an absent applied mark.
+/// The length value that marks an applied mark as absent.
 const NONE: u32 = u32::MAX;
 
 /// What a store holds. A store of one kind never opens files of the other.
@@ -61,7 +61,7 @@ pub struct EngineManifest {
     pub applied: Option<Bytes>,
     /// See the module `digest`.
     pub digest: u128,
-    /// For the location index: its `PlaceLedger`.
+    /// For the location index: its encoded `LocationLedger`.
     pub extra: Bytes,
     /// Newest first.
     pub runs: Vec<RunMeta>,
@@ -178,7 +178,7 @@ impl EngineManifest {
     }
 }
 
-/// Checks the magic number, checksum and format version at the start of both files.
+/// Checks the magic number, checksum and format version at the start of a manifest or of CURRENT.
 fn check(file: &str, bytes: &[u8], magic: &[u8; 8], at_least: usize) -> Result<(), EngineError> {
     if bytes.len() < at_least {
         return Err(damaged(file, format!("truncated to {} bytes", bytes.len())));

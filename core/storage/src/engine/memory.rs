@@ -67,7 +67,7 @@ fn load(set: &RunSet) -> Result<State, EngineError> {
 }
 
 impl Memory {
-    /// Loads the newest checkpoint. Blocks on a real disk: call it on an env thread.
+    /// Loads the newest checkpoint. This blocks on a real disk, so call it on an env thread.
     pub async fn open(options: StoreOptions) -> Result<Memory, EngineError> {
         let store = RunStore::open(options, StoreKind::Rows).await?;
         let state = RwLock::new(load(&store.set())?);
@@ -220,8 +220,8 @@ impl Engine for Memory {
         self.0.state.read().digest
     }
 
-    /// A checkpoint frees no memory here. The bytes changed since the last one determine when the
-    /// next is due.
+    /// Returns the bytes changed since the last checkpoint, which determine when the next one is
+    /// due. In this engine, a checkpoint frees no memory.
     fn overlay_bytes(&self) -> usize {
         self.0.state.read().changed
     }

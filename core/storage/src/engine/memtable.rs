@@ -1,5 +1,5 @@
-//! The memtable: rows written since the last checkpoint. One tree receives new batches, on top of
-//! frozen trees that a checkpoint writes out.
+//! The memtable: rows written since the last checkpoint. One tree receives new batches. Below it
+//! are frozen trees, which a checkpoint writes out.
 //!
 //! Always true:
 //! * a frozen layer never changes, and is dropped once a durable checkpoint holds it;
@@ -21,7 +21,7 @@ pub struct Layer {
     pub tree: Tree,
 }
 
-/// Cloning is cheap and yields a point-in-time view.
+/// The memtable. Cloning it is cheap and yields a point-in-time view.
 #[derive(Clone, Default)]
 pub struct Overlay {
     pub newest: Tree,

@@ -32,13 +32,14 @@ use super::run_writer::RowSource;
 const RUNS_PER_MERGE: usize = 4;
 /// The maximum number of SSTables in a store, regardless of their sizes.
 const MAX_RUNS: usize = 8;
-/// Smaller SSTables count as this size: each costs a lookup but is nearly free to rewrite.
+/// The minimum size that an SSTable counts as. Each smaller one still costs a lookup, but is nearly
+/// free to rewrite.
 const MIN_SIZE: u64 = 256 << 10;
 
 #[derive(Clone, Copy, Debug)]
 pub struct RunSize {
     pub len: u64,
-    /// Without tombstones.
+    /// The number of rows, excluding tombstones.
     pub rows: u64,
     pub tombstones: u64,
 }
@@ -88,8 +89,8 @@ fn choose_by_size(runs: &[RunSize]) -> Option<Range<usize>> {
 /// Like `choose`, but merges only among the first `idle` SSTables, into at most `space` bytes.
 fn choose_within(runs: &[RunSize], idle: usize, space: u64) -> Option<Range<usize>> {
     (0..=idle).rev().find_map(|count| {
-        // Tombstones are dropped only if the oldest SSTable is included, so their number is no
-        // reason to merge here.
+        // Tombstones are dropped only if the oldest SSTable is included. If it cannot be, ignore
+        // the tombstone count and choose by size.
         let range = if count == runs.len() {
             choose(runs)
         } else {
@@ -123,7 +124,7 @@ pub fn merged(inputs: &[Arc<Run>], tombstones: bool) -> Result<MergeIterator, En
 }
 
 impl RunStore {
-    /// Runs one merge if one is due, and returns whether one was.
+    /// Runs one merge if one is due. Returns whether a merge was due.
     pub async fn merge_once(&self, bytes_per_second: u64) -> Result<bool, EngineError> {
         self.merge_next(RateLimit::new(bytes_per_second)).await
     }

@@ -47,8 +47,8 @@ impl MergeSource {
         }
     }
 
-    /// An SSTable's row shares the memory of its block. A tree's row is copied, so that it does not
-    /// keep the writer's nodes alive.
+    /// The current row as owned bytes. An SSTable's row shares the memory of its block. A tree's
+    /// row is copied, so that it does not keep the writer's nodes alive.
     fn owned_row(&self) -> Option<Bytes> {
         match self {
             MergeSource::Tree(cursor) => cursor
@@ -82,7 +82,7 @@ pub struct MergeIterator {
     sources: Vec<MergeSource>,
     /// The sources that are positioned on a row, sorted by key and then by age.
     order: Vec<usize>,
-    /// The first key after the range; empty: to the end.
+    /// The exclusive end of the range. Empty means no upper bound.
     to: Vec<u8>,
     tombstones: bool,
     state: State,
@@ -96,7 +96,8 @@ enum State {
 }
 
 impl MergeIterator {
-    /// `sources`: newest first, each on its first row. Without `tombstones`, deleted keys are left out.
+    /// `sources` must be ordered newest first, each positioned on its first row. If `tombstones` is
+    /// false, deleted keys are left out.
     pub fn new(sources: Vec<MergeSource>, to: &[u8], tombstones: bool) -> MergeIterator {
         let mut order: Vec<usize> = (0..sources.len())
             .filter(|at| sources[*at].on_row())

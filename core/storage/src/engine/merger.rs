@@ -28,14 +28,15 @@ const MAX_CREDIT: Duration = Duration::from_millis(100);
 /// Limits writers to a number of bytes per second.
 pub struct RateLimit {
     bytes_per_second: u64,
-    /// The time at which the bytes written so far by all writers are within the limit.
+    /// The earliest time by which the rate limit allows all bytes that the writers have written so
+    /// far.
     due: Arc<Mutex<Instant>>,
     /// Bytes of this writer that are counted in `due`.
     counted: u64,
 }
 
 impl RateLimit {
-    /// 0: no limit.
+    /// Creates a rate limit. 0 means no limit.
     pub fn new(bytes_per_second: u64) -> RateLimit {
         RateLimit {
             bytes_per_second,
@@ -110,7 +111,8 @@ impl Merger {
         self.wake.notify_one();
     }
 
-    /// Merges until it is closed. Blocks on a real disk: run it on an env thread.
+    /// Runs merges until the merger is closed. This blocks on a real disk, so run it on an env
+    /// thread.
     pub async fn run(self: Arc<Self>) {
         self.run_as_job(Jobs::default()).await;
     }
@@ -136,8 +138,8 @@ impl Merger {
         running.count().await;
     }
 
-    /// After an error, the next checkpoint queues the store again. Until then, reads touch more
-    /// SSTables.
+    /// Runs the next merge of a store. After an error, the next checkpoint queues the store again.
+    /// Until then, reads touch more SSTables.
     async fn merge(&self, store: Arc<RunStore>, limit: RateLimit, failures: &Failures) {
         let merged = store.merge_next(limit).await;
         failures.report(&store, merged.as_ref().err());

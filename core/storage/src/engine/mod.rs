@@ -154,8 +154,8 @@ pub struct EngineBatch {
     pub changes: Vec<(Bytes, Option<Bytes>)>,
     /// The applied mark (opaque to the engine) after this batch; `None` leaves it unchanged.
     pub applied: Option<Bytes>,
-    /// The change of the digest (`digest::delta`), if the caller knows the old rows anyway. `None`: the engine reads
-    /// them.
+    /// The change of the digest (`digest::delta`), if the caller already knows the old rows. If
+    /// `None`, the engine reads the old rows itself.
     pub digest_delta: Option<u128>,
 }
 
@@ -175,11 +175,11 @@ pub struct CheckpointInfo {
 /// Work that must succeed after a checkpoint's state is captured and before the checkpoint may
 /// become durable.
 ///
-/// A group passes the checkpoint of the location index here. Suppose the state at applied index A
-/// became durable before the removal of the locations that entries up to A dropped. Recovery's log
-/// scan would record such a location again, the entry that drops it would never be replayed, and
-/// the location would pin its segment forever. So locations are dropped before the state's next
-/// checkpoint is captured.
+/// A group passes the checkpoint of the location index here. Otherwise the state at applied index A
+/// could become durable while the removal of a location that an entry up to A dropped is not.
+/// Recovery's log scan would record that location again, the entry that drops it would never be
+/// replayed, and the location would pin its segment forever. Locations are therefore dropped before
+/// the state's next checkpoint is captured.
 pub type BeforeDurable = Box<dyn FnOnce() -> BoxFuture<'static, Result<(), EngineError>> + Send>;
 
 /// One group's rows. Reads through the engine see the newest batch; `view` returns a point-in-time
@@ -187,8 +187,8 @@ pub type BeforeDurable = Box<dyn FnOnce() -> BoxFuture<'static, Result<(), Engin
 pub trait Engine: View + 'static {
     /// A view of the current rows. Cheap, and does not block writers.
     fn view(&self) -> Box<dyn View>;
-    /// Applies a batch atomically. It becomes durable with the next checkpoint; until then the log has it. One caller
-    /// at a time.
+    /// Applies a batch atomically. The batch becomes durable with the next checkpoint; until then,
+    /// the log holds it. Only one caller may write at a time.
     fn write(&self, batch: EngineBatch) -> Result<(), EngineError>;
     /// The mark of the newest batch that carried one.
     fn applied(&self) -> Option<Bytes>;
@@ -226,7 +226,8 @@ pub trait Engine: View + 'static {
     fn repair(&self) -> BoxFuture<'static, Result<Vec<RepairedFile>, EngineError>>;
     /// Verifies the next SSTable block in every copy. Returns the bytes read, or `None` at the end.
     fn scrub_next(&self, position: &mut ScrubPosition) -> Option<u64>;
-    /// Records checkpoint files that were deleted or truncated, without reading them.
+    /// Checks for checkpoint files that were deleted or truncated, and records them as damaged.
+    /// Does not read the files.
     fn check_files(&self) {}
 }
 

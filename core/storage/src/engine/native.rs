@@ -5,8 +5,8 @@
 //! * readers check the memtable before the SSTables, and a checkpoint publishes its SSTable before
 //!   it frees the layer, so a row is always in one of the two;
 //! * a checkpoint holds the rows, mark and digest as of its call;
-//! * checkpoints become durable in the order in which they were captured; one that a later one
-//!   covers is not written.
+//! * checkpoints become durable in the order in which they were captured. A checkpoint is not
+//!   written if a later one already covers it.
 //!
 //! Elsewhere: files (`run_store`), when a checkpoint is due (`group`), merging (`merge::Merger`).
 
@@ -42,14 +42,15 @@ struct Inner {
     overlay: RwLock<Overlay>,
     budget: BudgetShare,
     merger: Arc<Merger>,
-    /// One batch or freeze at a time, so that a batch can read old rows before it locks out readers.
+    /// Serializes batches and freezes, so that a batch can read old rows before it locks out
+    /// readers.
     writing: Mutex<()>,
     /// Serializes checkpoints and installs. Holds the number of the newest durable freeze.
     covered: tokio::sync::Mutex<u64>,
 }
 
 impl Native {
-    /// Opens the newest checkpoint. Blocks on a real disk: call it on an env thread.
+    /// Opens the newest checkpoint. This blocks on a real disk, so call it on an env thread.
     pub async fn open(
         options: StoreOptions,
         budget: Arc<OverlayBudget>,
@@ -78,8 +79,8 @@ impl Native {
 }
 
 impl Inner {
-    /// Hashes of the rows that the changes replace, in their order. 0 for keys of the newest tree: inserting there
-    /// returns the old row.
+    /// The hashes of the rows that the batch replaces, in the order of its changes. The hash is 0
+    /// for keys in the newest tree, because inserting there returns the old row.
     fn old_hashes(&self, batch: &EngineBatch) -> Result<Vec<u128>, EngineError> {
         let mut hashes = vec![0; batch.changes.len()];
         let mut unknown = Vec::new();
@@ -206,8 +207,8 @@ impl Inner {
         let publish = |slot: &RwLock<Arc<RunSet>>, set: Arc<RunSet>| {
             let _guard = self.writing.lock();
             let mut overlay = self.overlay.write();
-            // Checkpoints captured before the install must not overwrite the new rows' mark with
-            // their old one.
+            // A checkpoint that was captured before the install must not overwrite the installed
+            // rows' mark with its older mark.
             *covered = overlay.moments;
             minikv_base::planted!("install-keeps-old-overlay" => return keep_old_overlay(&mut overlay, slot, set));
             let new = Overlay {

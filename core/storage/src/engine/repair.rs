@@ -63,7 +63,7 @@ impl RunStore {
     /// Records files that were deleted or truncated. A deleted SSTable is still open, so it can be
     /// repaired without its mirror copy.
     pub fn check_files(&self) {
-        // A switch is in progress, which adds and removes files.
+        // Skip the check if a switch is in progress, because it adds and removes files.
         let Ok(_guard) = self.switch.try_lock() else {
             return;
         };
@@ -91,7 +91,7 @@ impl RunStore {
 
     /// Checks every copy of the current manifest and of CURRENT.
     fn scrub_manifest(&self) {
-        // A switch is in progress and rewrites all of them.
+        // Skip the check if a switch is in progress, because it rewrites all of these files.
         let Ok(_guard) = self.switch.try_lock() else {
             return;
         };

@@ -20,9 +20,9 @@ use super::run_writer::RowSource;
 #[derive(Default)]
 pub(super) struct RewriteLock {
     lock: RwLock<()>,
-    /// Each caller that waits in `lock` holds a clone.
+    /// Counts the callers waiting in `lock`: each holds a clone of this `Arc`.
     waiting: Arc<()>,
-    /// The newest input of each merge in progress.
+    /// The newest input SSTable of each merge in progress.
     claimed: Mutex<BTreeSet<RunId>>,
 }
 
@@ -51,8 +51,8 @@ pub(super) struct MergeClaim<'a> {
 }
 
 impl MergeClaim<'_> {
-    /// Claims the SSTables that `choose` picks. `choose` receives the number of SSTables that are
-    /// newer than those of all other merges.
+    /// Claims the SSTables that `choose` picks. `choose` receives the number of available SSTables:
+    /// those newer than the inputs of all other merges.
     pub(super) fn take(
         &mut self,
         runs: &[Arc<Run>],

@@ -1,8 +1,8 @@
 //! RocksDB as a table. Requires the `rocksdb` feature.
 //!
-//! Always true: its memtables reach the disk in the order in which they were filled, so the mark
-//! never survives without the rows before it. Its write-ahead log is disabled, because the node's
-//! log has every change.
+//! Always true: RocksDB's memtables reach the disk in the order in which they were filled, so the
+//! table's mark never survives a crash without the rows written before it. RocksDB's write-ahead
+//! log is disabled, because the node's log has every change.
 //!
 //! RocksDB does its own I/O on the real disk. It and `sled_table` are the only code that bypasses
 //! `env`, so it is never simulated.

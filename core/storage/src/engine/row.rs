@@ -14,7 +14,8 @@ const WORD: usize = 4;
 pub struct MemtableRow(Arc<[u8]>);
 
 impl MemtableRow {
-    /// `value`: `None` for a tombstone. `scratch` saves an allocation when it is reused.
+    /// Creates a row, or a tombstone if `value` is `None`. Reusing `scratch` across calls saves an
+    /// allocation.
     pub fn new(key: &[u8], value: Option<&[u8]>, scratch: &mut Vec<u8>) -> MemtableRow {
         assert!(
             key.len() < TOMBSTONE as usize,

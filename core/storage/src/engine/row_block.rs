@@ -198,9 +198,9 @@ impl RowBlock {
         Ok(low)
     }
 
-    /// The first entry not less than `key`, and whether it equals `key`. It does not reconstruct
-    /// keys: it tracks how many bytes of `key` the previous entry matched and compares that with
-    /// how many bytes the next entry shares.
+    /// Returns the first entry not less than `key`, and whether it equals `key`. The search does
+    /// not reconstruct keys. Instead, it tracks how many bytes of `key` the previous entry matched,
+    /// and compares that count with the next entry's shared prefix length.
     fn lower_bound(&self, key: &[u8]) -> Result<Option<(bool, Entry)>, BadBlock> {
         if self.restarts == 0 {
             return Ok(None);
@@ -211,10 +211,10 @@ impl RowBlock {
             let entry = self.entry(at)?;
             at = entry.next;
             match entry.shared.cmp(&matched) {
-                // It differs from `key` at the same byte as the previous entry, which was less than
-                // `key`.
+                // This entry differs from `key` at the same byte as the previous entry, so it is
+                // also less than `key`.
                 std::cmp::Ordering::Greater => continue,
-                // It exceeds the previous entry within the bytes that matched `key`, so it is
+                // This entry exceeds the previous one within the bytes that matched `key`, so it is
                 // greater than `key`.
                 std::cmp::Ordering::Less => return Ok(Some((false, entry))),
                 std::cmp::Ordering::Equal => {}

@@ -32,7 +32,7 @@ pub const FORMAT: u32 = 1;
 /// Length of a footer's body. The last bytes are zero, reserved for later versions.
 pub const FOOTER_BODY: usize = 88;
 pub const FOOTER_LEN: usize = HEADER + FOOTER_BODY;
-/// A header that claims a greater length is damaged.
+/// The maximum block length. A header that claims a greater length is damaged.
 const MAX_BLOCK_LEN: usize = 1 << 30;
 
 /// A way to read a file: through the page cache, or from the device.
@@ -48,7 +48,7 @@ pub struct RunMeta {
     pub len: u64,
     /// CRC-64/NVME of the whole file.
     pub crc64: u64,
-    /// Without tombstones.
+    /// The number of rows, excluding tombstones.
     pub rows: u64,
     pub tombstones: u64,
     /// The smallest key.

@@ -22,7 +22,7 @@ pub struct RunCursor {
 
 impl RunCursor {
     /// A cursor that is not on any row yet. With `keep`, the blocks it reads stay in the cache.
-    /// Merges do not set it, because their blocks would evict all others.
+    /// Merges do not set `keep`, because their blocks would evict all others.
     pub fn new(run: Arc<Run>, keep: bool) -> RunCursor {
         RunCursor {
             run,
@@ -53,7 +53,8 @@ impl RunCursor {
         Ok(())
     }
 
-    /// Like `seek`, from a row less than `key`. Usually stays within the same data or index block.
+    /// Like `seek`, but the cursor must be on a row less than `key`. Usually stays within the same
+    /// data or index block.
     pub fn skip_to(&mut self, key: &[u8]) -> Result<(), EngineError> {
         let run = self.run.clone();
         // An index entry's key is at least every key of its block, and less than every key of the

@@ -80,7 +80,7 @@ impl RunSet {
     }
 }
 
-/// A scan that failed to start.
+/// Returns a scan that yields only `error`, for a scan that failed to start.
 pub(super) fn failed(error: EngineError) -> RowIter<'static> {
     Box::new(std::iter::once(Err(error)))
 }

@@ -8,9 +8,9 @@
 //! * no file of a failed switch is removed or overwritten, because its manifest may have reached
 //!   the disk and be current.
 //!
-//! With `twins`, every SSTable, manifest and CURRENT has a mirror copy, because a group with a
-//! single voter has no peer to fetch from. Reads use either copy, and `repair` replaces a damaged
-//! one.
+//! With `twins`, every SSTable, manifest and CURRENT file has a mirror copy, because a group with a
+//! single voter has no peer to fetch them from. Reads use either copy, and `repair` replaces a
+//! damaged one.
 //!
 //! Every `async` function here blocks on a real disk, so call it on an env thread.
 //! Elsewhere: opening (`store_open`), file formats (`manifest`, `run_writer`), when to merge
@@ -40,16 +40,16 @@ use super::run_writer::{RowSource, RunWriter};
 /// What to do if the directory is absent or empty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum IfMissing {
-    /// The store may be new.
+    /// Create the store, because it may be new.
     Create,
-    /// The store existed before, so its absence is damage.
+    /// Fail: the store existed before, so its absence is damage.
     Fail,
 }
 
 #[derive(Clone)]
 pub struct StoreOptions {
     pub disk: Arc<dyn Disk>,
-    /// Nothing else may be stored there.
+    /// The store's directory. Nothing else may be stored in it.
     pub dir: PathBuf,
     /// Whether every file has a mirror copy.
     pub twins: bool,
@@ -79,7 +79,7 @@ impl std::ops::AddAssign for BytesWritten {
 pub(super) struct Switch {
     /// The highest generation of any switch, failed ones included.
     pub(super) attempted: u64,
-    /// Files of failed switches. The next successful one removes them.
+    /// Files left by failed switches. The next successful switch removes them.
     leftovers: Vec<String>,
 }
 
@@ -146,8 +146,8 @@ impl RunStore {
         self.set.read().clone()
     }
 
-    /// Damaged files of the current set. Damage that a reader of an earlier set finds in a removed
-    /// SSTable is omitted: it cannot be repaired, and no data is lost.
+    /// Damaged files of the current set. Omits damage that a reader of an earlier set found in an
+    /// SSTable that has since been removed, because it cannot be repaired and loses no data.
     pub fn damage(&self) -> Vec<DamagedFile> {
         let mut damaged = self.damage_list.all();
         if !damaged.is_empty() {
@@ -360,7 +360,7 @@ impl RunStore {
     }
 }
 
-/// CURRENT before it is renamed.
+/// The temporary name of a new CURRENT file, before it is renamed.
 pub(super) const CURRENT_NEW: &str = "CURRENT.new";
 
 pub(super) fn current_name(twin: bool) -> String {

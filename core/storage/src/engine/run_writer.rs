@@ -27,9 +27,9 @@ use super::row::shared_prefix;
 use super::row_block::{RowsBuilder, put_varint};
 use super::run::{FOOTER_BODY, FORMAT, RunMeta};
 
-/// Data blocks are closed at this length. Longer blocks would shrink the index, but a listing takes
-/// a few rows from each of 256 positions in every SSTable and would mostly read rows that it does
-/// not need.
+/// Data blocks are closed at this length. Longer blocks would shrink the index, but would make
+/// listings read mostly rows that they do not need: a listing takes only a few rows from each of
+/// 256 positions in every SSTable.
 pub const BLOCK_TARGET: usize = 4 << 10;
 /// Index blocks are closed at this length.
 const INDEX_TARGET: usize = 8 << 10;
@@ -56,8 +56,8 @@ pub struct RunWriter {
     index: RowsBuilder,
     root: RowsBuilder,
     hashes: Vec<KeyHash>,
-    /// Last key and location of the newest data block. Its index entry needs a key less than the
-    /// next block's first.
+    /// Last key and location of the newest data block. Its index entry is still pending, because
+    /// the entry's key must be less than the next block's first key.
     open_entry: Option<(Vec<u8>, u64, usize)>,
     pending: Vec<Bytes>,
     pending_bytes: usize,
@@ -86,7 +86,7 @@ fn between<'a>(last: &'a [u8], next: &'a [u8]) -> &'a [u8] {
 }
 
 impl RunWriter {
-    /// `copies`: new, empty files.
+    /// Creates a writer. `copies` must be new, empty files.
     pub fn new(id: RunId, copies: Vec<Arc<dyn File>>) -> RunWriter {
         RunWriter {
             id,
@@ -134,7 +134,7 @@ impl RunWriter {
         self.offset
     }
 
-    /// Whether there are enough blocks for a write.
+    /// Whether enough blocks are buffered to call `drain`.
     pub fn wants_drain(&self) -> bool {
         self.pending_bytes >= WRITE_BYTES
     }

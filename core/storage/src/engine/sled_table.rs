@@ -1,7 +1,7 @@
 //! sled 0.34 as a table: a log-structured B-tree in pure Rust.
 //!
-//! Always true: a restart recovers a gapless prefix of what sled logged, so the mark never survives
-//! without the rows before it.
+//! Always true: a restart recovers a gapless prefix of what sled logged, so the table's mark never
+//! survives a crash without the rows written before it.
 //!
 //! sled does its own I/O on the real disk. It and `rocksdb_table` are the only code that bypasses
 //! `env`, so it is never simulated.

@@ -5,8 +5,9 @@
 //! * nothing is written or removed until the current manifest has been read and its directory entry
 //!   is durable;
 //! * no file that this manifest lists is removed;
-//! * a copy of CURRENT that a crash left outdated is updated before the files it references are
-//!   removed, unless the write fails. Otherwise it would be useless if the other copy were damaged.
+//! * if a crash left one copy of CURRENT outdated, that copy is updated before the files it
+//!   references are removed (unless the write fails). Otherwise it could not stand in for the other
+//!   copy if that were damaged.
 
 use std::io;
 use std::path::Path;
@@ -101,8 +102,8 @@ impl RunStore {
                 // cache. A power cut would undo it, and the previous manifest's files would be
                 // needed. So make it durable before removing any file.
                 store.sync_dir().await?;
-                // The older generation is removed even if this fails, because no later start may
-                // serve older data than this one.
+                // Update the outdated copy of CURRENT. The older generation is removed even if the
+                // update fails, because a later start must never serve older data than this one.
                 if let Some(name) = behind
                     && let Err(error) = store.write_current(&name, &current.encode()).await
                 {
@@ -136,9 +137,9 @@ impl RunStore {
             return Ok(());
         };
         let synced = self.disk.sync_dir(parent).await;
-        // Repeating the fsync would not recover what this one lost, so the next attempt must create
-        // the directory again. A directory that has files stays: it was durable before they were
-        // written.
+        // Retrying a failed fsync would not recover what it lost, so remove the directory and let
+        // the next attempt create it again. A directory that contains files is not removed: it was
+        // durable before they were written.
         if synced.is_err()
             && let Err(error) = self.disk.remove(&self.dir)
         {
@@ -194,8 +195,8 @@ impl RunStore {
                 }
             }
         }
-        // A crash may have occurred between the two renames of a switch. Its manifest is complete,
-        // so the newer copy wins.
+        // A crash may have occurred between the two renames of a switch. That switch's manifest is
+        // complete, so the newer copy of CURRENT wins.
         let newest = intact.iter().rev().max_by_key(|(_, copy)| copy.generation);
         let Some(&(_, current)) = newest else {
             return Err(fault.unwrap_or_else(|| damaged(CURRENT, "cannot be read")));

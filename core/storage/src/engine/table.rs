@@ -29,10 +29,11 @@ use super::run_writer::RowSource;
 /// A key and its row; `None` removes it.
 pub type DatabaseChange = (Vec<u8>, Option<Vec<u8>>);
 
-/// A sorted map on the real disk. It may lose everything at any time, but never returns wrong data.
+/// A sorted map on the real disk. It is allowed to lose all its data at any time, but must never
+/// return wrong data.
 pub trait Database: Send + Sync + Sized + 'static {
     type Error: std::error::Error + Send + Sync + 'static;
-    /// For messages.
+    /// The database's name, for use in messages.
     const NAME: &'static str;
     /// Opens the database in a directory, or creates it.
     fn open(dir: &Path, cache_bytes: usize) -> Result<Self, Self::Error>;
@@ -190,7 +191,8 @@ impl<D: Database> DatabaseTable<D> {
         Ok(table)
     }
 
-    /// Loads the rows that the set has and the table lacks. After a crash the next start does it again.
+    /// Loads the rows that the set has and the table lacks. If a crash interrupts the load, the
+    /// next start repeats it.
     pub fn load(&self, rows: &mut dyn RowSource, set: &RunSet) -> Result<(), EngineError> {
         let mut holds = self.holds.lock();
         let loading = names(set);

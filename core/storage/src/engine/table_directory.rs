@@ -26,7 +26,7 @@ fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
 fn io_error(database: &DatabaseOptions) -> impl FnOnce(io::Error) -> EngineError + Copy {
     let step = super::run_store::io_error;
     let dir: &Path = &database.dir;
-    // `Copy`, because several steps of one function use it.
+    // The closure is `Copy`, because callers use it for several steps.
     move |cause| step(format!("use {}", dir.display()))(cause)
 }
 
@@ -38,7 +38,7 @@ pub(super) fn open<D: Database>(
     let failed = io_error(database);
     let mut found = numbers(&database.dir).map_err(failed)?;
     let newest = found.pop();
-    // Replaced by an install.
+    // Remove the older tables, which an install has replaced.
     for old in found {
         std::fs::remove_dir_all(database.dir.join(old.to_string())).map_err(failed)?;
     }

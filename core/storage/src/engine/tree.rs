@@ -20,7 +20,8 @@ use super::row::{MemtableRow, shared_prefix};
 
 /// The maximum number of rows in a leaf and of children of an inner node.
 const FANOUT: usize = 64;
-/// Memory of a leaf. Its arrays are allocated at full length, so that the sum is exact.
+/// Memory cost of a leaf. Its arrays are allocated at full length, so that memory accounting is
+/// exact.
 const LEAF_COST: usize = FANOUT * (8 + 16) + 128;
 const INNER_COST: usize = FANOUT * (8 + 16 + 8) + 128;
 
@@ -77,7 +78,8 @@ impl Node {
         self.children.is_empty()
     }
 
-    /// `Ok`: where `key` is; `Err`: where it would be inserted.
+    /// Returns `Ok` with the position of `key`, or `Err` with the position at which it would be
+    /// inserted.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let (skip, count) = (self.skip, self.rows.len());
         if count == 0 {
@@ -165,7 +167,7 @@ impl Node {
     }
 }
 
-/// A clone is a view that never changes.
+/// A copy-on-write B+ tree. A clone is a snapshot that later writes to the original do not affect.
 #[derive(Clone)]
 pub struct Tree {
     root: Arc<Node>,
@@ -212,7 +214,7 @@ impl Tree {
         node.find(key).ok().map(|at| &node.rows[at])
     }
 
-    /// Returns the row or tombstone that this one replaces.
+    /// Inserts a row. Returns the row or tombstone that it replaces, if any.
     pub fn insert(&mut self, row: MemtableRow) -> Option<MemtableRow> {
         let cost = row.cost();
         let inserted = Self::insert_below(&mut self.root, row);
@@ -255,7 +257,8 @@ impl Tree {
         } else {
             let at = node.child_of(row.key());
             if at == 0 && row.key() < node.rows[0].key() {
-                // Lower the bound, too, or a later split of this child would put keys out of order.
+                // Also decrease the first child's lower bound, or a later split of that child would
+                // put keys out of order.
                 node.rows[0] = row.clone();
                 node.rebuild_heads();
             }
@@ -303,7 +306,8 @@ impl Tree {
             return node.find(key).ok().map(|at| (node.take(at), 0));
         }
         let at = node.child_of(key);
-        // Before the removal: an inner node without children would look like a leaf.
+        // Determine the cost before the removal, because an inner node without children would look
+        // like a leaf.
         let cost = if node.children[at].is_leaf() {
             LEAF_COST
         } else {
@@ -366,7 +370,8 @@ impl TreeCursor {
             self.at = self.leaf.find(key).unwrap_or_else(|at| at);
             return;
         }
-        // The path of a cursor on a row begins at the root. Without a path the tree is one leaf, which ends here.
+        // While the cursor is on a row, its path begins at the root. An empty path means that the
+        // tree is a single leaf, so no rows remain.
         match self.path.first() {
             Some((root, _)) => *self = seek(root.clone(), key),
             None => self.at = self.leaf.rows.len(),

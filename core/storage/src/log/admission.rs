@@ -5,14 +5,14 @@
 //! heartbeats. Instead, a caller that proposes a command or writes chunk frames first takes a
 //! permit for the bytes and holds it until they are settled.
 //!
-//! Commands from this node's callers have a separate window, because another node may lead their
-//! group. If they used the log's permits, two saturated nodes waiting for each other's log would
-//! deadlock.
+//! Commands from this node's callers have a separate admission window, because another node may
+//! lead their group. If they used the log's permits, two saturated nodes waiting for each other's
+//! log would deadlock.
 //!
 //! Free space is checked before a write is proposed, because openraft shuts down a Raft instance on
-//! its first I/O error. Above the *soft mark* all writes are admitted. Below it, only votes and
-//! writes that free space are. They use the reserved space (ballast): one segment per stream and
-//! one memtable budget, all allocated in advance.
+//! its first I/O error. While free space is above the *soft mark*, all writes are admitted. Below
+//! it, only votes and space-freeing writes are admitted. These use the reserved space (ballast):
+//! one segment per stream and one memtable budget, all allocated in advance.
 //!
 //! Always true:
 //! * ordinary writes resume only once all reserved space has been restored;
@@ -36,10 +36,10 @@ pub struct Permit {
 type Window = (Arc<Semaphore>, u32);
 
 pub(super) struct LogAdmission {
-    /// Bytes that are queued.
+    /// The window for queued bytes of each stream.
     streams: [Window; 2],
-    /// Bytes of commands whose local callers are waiting for a result, regardless of which node
-    /// leads.
+    /// The window for commands whose local callers are waiting for a result, regardless of which
+    /// node leads.
     commands: Window,
 }
 
@@ -98,11 +98,11 @@ pub struct LogSpace {
     /// Free space required for ordinary writes: two segments of the maximum length and two memtable
     /// budgets.
     pub soft_mark: u64,
-    /// All reserved space is allocated.
+    /// Whether all reserved space is allocated.
     pub ballast_whole: bool,
     /// Space left for meta records in reserved segments, excluding the part kept for votes.
     pub meta_left: u64,
-    /// Left for frames in reserved segments.
+    /// Space left for frames in reserved segments.
     pub blob_left: u64,
 }
 
@@ -112,8 +112,8 @@ impl LogSpace {
         self.ballast_whole && self.free >= self.soft_mark
     }
 
-    /// Free bytes beyond twice the soft mark. Compaction keeps garbage below this, so that it
-    /// starts before writes are rejected.
+    /// Free bytes beyond twice the soft mark. Compaction keeps the amount of garbage below this
+    /// figure, so compaction starts before writes are rejected.
     pub fn spare(&self) -> u64 {
         if self.ballast_whole {
             self.free.saturating_sub(2 * self.soft_mark)
@@ -122,7 +122,7 @@ impl LogSpace {
         }
     }
 
-    /// Whether the disk is full or nearly so. Nothing optional is kept then.
+    /// Whether the disk is full or nearly full. If so, no optional data is kept.
     pub fn is_low(&self) -> bool {
         self.spare() == 0
     }
@@ -132,9 +132,9 @@ impl LogSpace {
         self.ballast_whole && self.free >= self.soft_mark + 2 * bytes
     }
 
-    /// Whether compaction can move `bytes`, which are then stored twice. Free space is split
-    /// between blob and meta segments. If the disk filled up during the move, the move would wait
-    /// for space that only compaction can free.
+    /// Whether there is enough space for compaction to move `bytes`, which are then stored twice.
+    /// Only half of the free space counts, because blob and meta segments share it. If the disk
+    /// filled up during the move, the move would wait for space that only compaction can free.
     pub fn takes_moved(&self, bytes: u64) -> bool {
         bytes <= self.blob_left + self.free / 2
     }

@@ -48,7 +48,7 @@ pub(super) struct BatchHeader {
     pub durable_end: Position,
     pub incarnation: u32,
     pub count: u32,
-    /// From the start of the header to the end of the last record.
+    /// Length from the start of the header to the end of the last record.
     pub length: u32,
     table_crc: u32,
 }
@@ -85,7 +85,7 @@ pub(super) struct BatchRow {
 }
 
 impl BatchRow {
-    /// The record's subject. For a truncation it lacks `keep`.
+    /// The record's subject. For a truncation, `keep` is always `None`.
     pub(super) fn subject(&self) -> Option<RecordSubject> {
         RecordSubject::of(&Fields {
             kind: self.kind,
@@ -216,7 +216,8 @@ impl BatchHeader {
         self.position.plus(self.length)
     }
 
-    /// The rows in these bytes, if they are the table of this batch.
+    /// Decodes `bytes` as this batch's table. Returns `None` if the length or checksum does not
+    /// match.
     pub(super) fn table(&self, bytes: &[u8]) -> Option<Vec<BatchRow>> {
         let whole = bytes.len() == ROW * self.count as usize && crc32c(bytes) == self.table_crc;
         whole.then(|| bytes.chunks_exact(ROW).map(BatchRow::decode).collect())
@@ -233,9 +234,9 @@ pub(super) const EMPTY: usize = HEADER;
 
 /// A batch ready to be written.
 pub(super) struct EncodedBatch {
-    /// For one vectored write.
+    /// The buffers to pass to one vectored write.
     pub parts: Vec<Bytes>,
-    /// Sum of the parts.
+    /// Total length of the parts.
     pub length: u32,
     /// The position of each record.
     pub positions: Vec<Position>,
@@ -294,7 +295,7 @@ pub(super) fn lay_out<'a>(
     let mut parts = Vec::with_capacity(2 * outside.len() + 1);
     let mut done = 0;
     for (at, part) in outside {
-        // Empty when two long parts follow each other.
+        // Skip the slice if it is empty, which happens when two long parts are adjacent.
         if at > done {
             parts.push(small.slice(done..at));
         }

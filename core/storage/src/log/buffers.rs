@@ -17,7 +17,7 @@ pub(super) struct Buffers(Arc<Mutex<Vec<Vec<u8>>>>);
 pub(super) struct Buffer {
     memory: Vec<u8>,
     len: usize,
-    /// The pool that it returns to after its last reader.
+    /// The pool that this buffer returns to when its last reader drops it.
     home: Option<Buffers>,
 }
 

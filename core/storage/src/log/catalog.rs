@@ -28,7 +28,7 @@ use super::segment::{Segment, is_out_of_resources, usable_length};
 pub(super) struct SegmentFile {
     /// The file's length when it was last seen.
     pub length: u64,
-    /// Its header was read and compared with the file.
+    /// Whether the segment's header has been read and compared with the file.
     pub checked: bool,
     pub fault: Option<SegmentFault>,
 }
@@ -200,7 +200,7 @@ impl Catalog {
             file,
         });
         let mut inner = self.inner.write();
-        // It may have been deleted, or opened by another reader, in the meantime.
+        // In the meantime, the segment may have been deleted, or opened by another reader.
         if let Some(entry) = inner.streams[stream.at()].get_mut(&number)
             && entry.open.is_none()
         {
@@ -218,7 +218,7 @@ impl Catalog {
         Some(inner.streams[stream.at()].get(&number)?.file.clone())
     }
 
-    /// `None`: no known fault. A segment that compaction has deleted counts as missing.
+    /// The segment's known fault, if any. A segment that compaction has deleted counts as missing.
     pub(super) fn fault(&self, stream: Stream, number: u32) -> Option<SegmentFault> {
         let file = self.file(stream, number);
         file.map_or(Some(SegmentFault::Missing), |file| file.fault)

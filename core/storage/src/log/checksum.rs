@@ -10,9 +10,9 @@ pub(super) fn crc32c(bytes: &[u8]) -> u32 {
 /// Marks every batch and record written since the log was opened. It is secret, and changes each
 /// time the log is opened.
 ///
-/// It is secret because recovery searches for headers among user data, and a client must not be
-/// able to upload bytes that look like one. It changes because old bytes remain readable beyond a
-/// truncated tail.
+/// The stamp is secret because recovery searches for headers among user data, and a client must not
+/// be able to upload bytes that look like a header. The stamp changes because old bytes remain
+/// readable beyond a truncated tail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Stamp(pub u64);
 

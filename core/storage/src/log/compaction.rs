@@ -53,11 +53,11 @@ pub trait Liveness: Send + Sync {
 pub struct SegmentInfo {
     pub stream: Stream,
     pub number: u32,
-    /// The length of the file.
+    /// The length of the segment file.
     pub length: u32,
-    /// The current segment of its stream, or a spare.
+    /// Whether this is its stream's current segment or a spare.
     pub open: bool,
-    /// A group needs records in it.
+    /// Whether a group still needs records in this segment.
     pub needed: bool,
 }
 
@@ -127,8 +127,8 @@ fn is_deletable(shared: &Shared, stream: Stream, number: u32) -> bool {
     !info.open && !info.needed
 }
 
-/// See `Log::victims`. The live items must also leave space for one more record, because that much
-/// can remain unused at the end of any segment.
+/// See `Log::victims`. A segment qualifies only if its live items leave space for one more record,
+/// because up to one record's length can remain unused at the end of any segment.
 pub(super) fn victims(
     shared: &Shared,
     live: &dyn Liveness,
@@ -178,7 +178,7 @@ pub(super) async fn empty(
                     bytes += payload.len();
                     step.push((item, place, payload));
                 }
-                // It was moved or dropped meanwhile.
+                // The item was moved or dropped in the meantime.
                 Err(ReadError::Gone) => {}
                 Err(ReadError::Unavailable(why)) => {
                     return Err(LogError::io(format!("reading {place}"), &*why));

@@ -15,7 +15,7 @@ use super::loss::LostSegment;
 /// The scope of a damaged region.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DamageScope {
-    /// Nothing: the information is also in other records, or is no longer needed.
+    /// Nothing is affected: the information is also in other records, or is no longer needed.
     Nobody,
     /// This node's copy of an item.
     Item(LogItem),
@@ -32,7 +32,7 @@ pub enum DamageScope {
     Vote(GroupId),
     /// A group's latest entries are uncertain.
     Tail(GroupId),
-    /// Any group of this node, unless a later standing record has its state.
+    /// Any group on this node may be affected, unless a later standing record has its state.
     AllGroups,
 }
 
@@ -46,7 +46,7 @@ pub struct Damage {
 }
 
 impl Damage {
-    /// Damage to a segment file that cost no records.
+    /// Describes damage to a segment file that did not lose any records.
     pub(super) fn of_file(stream: Stream, number: u32, what: impl Into<String>) -> Damage {
         Damage {
             stream,

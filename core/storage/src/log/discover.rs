@@ -46,7 +46,8 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<LogDirListing, LogErro
     Ok(listing)
 }
 
-/// The id of a log without a manifest, from the newest intact segment header. A log without segments gets a new one.
+/// Determines the ID of a log that has no manifest, from the newest intact segment header. A log
+/// without segments gets a new ID.
 pub(super) fn log_id(
     disk: &dyn Disk,
     dir: &Path,
@@ -153,7 +154,8 @@ pub(super) fn open_segment(
             }
             (header.length, file_length < u64::from(header.length))
         }
-        // Without a header, only a length that no segment can have reveals a truncation.
+        // Without a valid header, a truncation can be detected only if the file's length is
+        // impossible for a segment.
         HeaderPage::Bad => {
             let length = usable_length(file_length);
             let is_possible = length > FIRST_BATCH && u64::from(length) == file_length;
@@ -184,8 +186,8 @@ pub(super) async fn repair_header(segment: &Segment, log_id: u64) -> Result<Dama
     Ok(Damage::of_file(segment.stream, segment.number, what))
 }
 
-/// Returns `at`, which is the start of a batch, or the first batch after it if its segment no
-/// longer exists.
+/// Returns `at`, which must be the start of a batch. If its segment no longer exists, returns the
+/// first batch after it.
 pub(super) fn first_batch_from(segments: &FileLengths, at: Position) -> Position {
     let wanted = at.max(Position::new(1, FIRST_BATCH));
     match segments.range(wanted.segment()..).next() {
@@ -211,8 +213,8 @@ pub(super) fn meta_start(
         let here = Position::new(*number, FIRST_BATCH);
         let segment = log_dir.open(Stream::Meta, *number)?.segment;
         match standing_at_start(log_dir, &segment)? {
-            // A spare segment, or its first batch is damaged. An earlier segment's standing records
-            // give an earlier start, which is also correct.
+            // The segment is a spare, or its first batch is damaged. Try an earlier segment: its
+            // standing records give an earlier start, which is also correct.
             None => continue,
             Some(Err(())) => break,
             Some(Ok(set)) => {

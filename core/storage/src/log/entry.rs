@@ -11,18 +11,18 @@ pub struct LogEntry {
     pub bytes: Bytes,
     /// Length of the inline payload, at the end of `bytes`.
     pub payload_len: u32,
-    /// The payload fails verification, so the entry must not be sent to another replica. Only
-    /// possible with `EntryPart::Head`.
+    /// Whether the payload fails verification. If so, the entry must not be sent to another
+    /// replica. Can be set only when reading with `EntryPart::Head`.
     pub payload_damaged: bool,
 }
 
 /// The part of an entry that must pass verification for a given reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EntryPart {
-    /// To send the entry to another replica.
+    /// The whole entry, as needed to send it to another replica.
     Whole,
-    /// To apply the entry. Apply does not read the payload, so a damaged payload affects one object
-    /// rather than the whole group.
+    /// Only the head, as needed to apply the entry. Apply does not read the payload, so a damaged
+    /// payload affects one object rather than the whole group.
     Head,
 }
 

@@ -8,7 +8,7 @@ use minikv_base::ids::GroupId;
 
 use super::loss::LostSegment;
 
-/// Cloneable, because one failed fsync fails every waiting caller.
+/// An error from the log. It is cloneable, because one failed fsync fails every waiting caller.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LogError {
     /// A write or fsync failed, so the state of unacknowledged data is unknown. The process must
@@ -62,7 +62,7 @@ pub enum LogError {
     Newer { place: Arc<str>, what: Arc<str> },
 }
 
-/// Names the first few.
+/// Describes lost segments, naming only the first few.
 fn describe_lost(segments: &[LostSegment]) -> String {
     const NAMED: usize = 3;
     let mut parts: Vec<String> = segments

@@ -49,7 +49,7 @@ impl Log {
         let mut checked = checked.map_err(|_| LogError::Closed)??;
         let is_suspect = |stream| self.shared.stream(stream).suspect.load(Ordering::Acquire) > 0;
         if Stream::ALL.into_iter().any(is_suspect) {
-            // A writer checks its file on every fsync request.
+            // Request an fsync, which makes each writer check its segment file.
             self.sync().await?;
         }
         checked.damage.append(&mut self.shared.unreported.lock());
@@ -131,7 +131,8 @@ async fn check(shared: Arc<Shared>, max_headers: usize) -> Result<FileCheck, Log
     if shared.stopping() {
         return Err(LogError::Closed);
     }
-    // Before the listing, so that a segment that is created during the check does not look deleted.
+    // Read the catalog before listing the directory, so that a segment created during the check
+    // does not look deleted.
     let known = Stream::ALL.map(|stream| shared.segments.files(stream));
     let listed = discover::list(&*shared.disk, &shared.dir)?.segments;
     let mut result = FileCheck::default();
@@ -226,7 +227,7 @@ pub(super) async fn restore(
     Ok(copy)
 }
 
-/// Returns damage that does not make the segment count as lost.
+/// Checks a segment's header. Returns damage only if it does not make the segment count as lost.
 async fn check_header(shared: &Shared, stream: Stream, number: u32) -> Option<Damage> {
     let (fault, damage) = match open_and_inspect(shared, stream, number, Open::ReadWrite) {
         Ok(inspected) => match inspected.truncated_to {
@@ -243,7 +244,8 @@ async fn check_header(shared: &Shared, stream: Stream, number: u32) -> Option<Da
         }
         Err(OpenError::Io { cause, .. }) if is_out_of_resources(&cause) => return None,
         Err(OpenError::Foreign { what, .. }) => {
-            // It stays unchecked and is closed, because the right file has the same length.
+            // Close the segment and leave it unchecked, because the correct file has the same
+            // length and only its header would show that it was restored.
             let mut file = shared.segments.file(stream, number)?;
             file.fault = Some(SegmentFault::Overwritten(what.into()));
             shared.segments.insert_closed(stream, number, file);

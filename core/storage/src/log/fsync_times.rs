@@ -1,8 +1,8 @@
 //! Tracks fsync latency over the last minute. Cluster timeouts are derived from it.
 //!
-//! Always true: the slowest 5% are ignored, as is any fsync over two seconds, however few samples
-//! there are. Such a disk is stalled rather than slow, and the node is unhealthy until it recovers.
-//! One stall must not change the timeouts for a minute.
+//! Always true: the slowest 5% of fsyncs are ignored. So is any fsync over two seconds, however few
+//! samples there are: such a disk is stalled rather than slow, and the node is unhealthy until it
+//! recovers. One stall must not change the timeouts for a whole minute.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,7 +11,8 @@ use std::time::Duration;
 use minikv_base::env::clock::Instant;
 use parking_lot::Mutex;
 
-/// Two for each doubling of the duration, from microseconds to seconds.
+/// The number of histogram buckets: two for each doubling of the duration, from microseconds to
+/// seconds.
 const BUCKETS: usize = 48;
 /// The number of intervals in a window.
 const INTERVALS: usize = 6;

@@ -61,7 +61,7 @@ pub(super) enum EntrySource {
     OnDisk(OnDisk),
 }
 
-/// Entries from `from` on, up to the next span, were proposed by this leader.
+/// A run of entries proposed by one leader, from index `from` up to the next span.
 #[derive(Clone, Copy, Debug)]
 struct LeaderSpan {
     from: u64,
@@ -147,7 +147,7 @@ impl GroupLog {
         }
     }
 
-    /// Indexes of the entries that are here.
+    /// Indexes of the entries in this log.
     pub(super) fn range(&self) -> Range<u64> {
         self.first..self.first + self.slots.len() as u64
     }
@@ -172,7 +172,7 @@ impl GroupLog {
         found
     }
 
-    /// Id of the entry at `index`, or of the purge point if it is there.
+    /// ID of the entry at `index`, or of the purge point if it is at that index.
     pub(super) fn id(&self, index: u64) -> Option<LogId> {
         if let Some(purged) = self.purged
             && purged.index == index
@@ -337,11 +337,12 @@ impl GroupLog {
         }
     }
 
-    /// The writer has written the entries from `first` on, queued under `ticket`, to these positions.
+    /// Records the positions at which the writer wrote the entries queued under `ticket`, starting
+    /// at index `first`.
     pub(super) fn placed(&mut self, first: u64, ticket: u64, positions: &[Position]) {
         for (index, position) in (first..).zip(positions) {
             let Some(at) = self.cached_at(index) else {
-                // Truncated or purged meanwhile.
+                // The entry was truncated or purged in the meantime.
                 continue;
             };
             if self.cached[at].ticket == ticket {
@@ -357,7 +358,7 @@ impl GroupLog {
             .checked_sub(usize::try_from(from_end).ok()?)
     }
 
-    /// The ticket to wait for until the entry is durable; 0 if it is already.
+    /// The ticket that settles when the entry is durable, or 0 if it is already durable.
     pub(super) fn ticket(&self, index: u64) -> Option<u64> {
         self.slot(index)?;
         Some(self.cached_at(index).map_or(0, |at| self.cached[at].ticket))
@@ -378,7 +379,8 @@ impl GroupLog {
         Some(bytes)
     }
 
-    /// The entries of `range` that are here: about `max_bytes`, but at least one.
+    /// Returns the entries of `range` that this log has: about `max_bytes` of them, but at least
+    /// one.
     pub(super) fn sources(&self, range: Range<u64>, max_bytes: usize) -> Vec<EntrySource> {
         let mut sources = Vec::new();
         let mut bytes = 0;
@@ -481,7 +483,7 @@ impl GroupLog {
         self.damaged_payloads.retain(|index| *index > id.index);
     }
 
-    /// The group has left this node.
+    /// Resets the log after the group has left this node.
     pub(super) fn clear(&mut self) {
         *self = GroupLog {
             last_ticket: self.last_ticket,

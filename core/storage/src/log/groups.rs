@@ -167,7 +167,7 @@ impl Log {
 
     /// Declares the group's log repaired in its current state: other replicas have supplied the
     /// lost data, or the operator has accepted the loss. Purge or truncate damaged entries first,
-    /// because they stay damaged.
+    /// because this call does not clear their damage.
     pub fn declare_repaired(&self, group: GroupId, ack: Ack) -> Result<(), LogError> {
         self.declare(group, false, ack)
     }
@@ -208,7 +208,7 @@ impl Log {
         self.shared.find(group)?.with(|log| log.committed)
     }
 
-    /// Id of the entry at `index`, or of the purge point if it is there.
+    /// ID of the entry at `index`, or of the purge point if it is at that index.
     pub fn entry_id(&self, group: GroupId, index: u64) -> Option<LogId> {
         self.shared.find(group)?.with(|log| log.id(index))
     }
@@ -229,8 +229,9 @@ impl Log {
             .map_or(0, |cell| cell.with(|log| log.appended))
     }
 
-    /// The entries of `range` that are here, in order: a prefix of about `max_bytes`, but at least one. Empty if none
-    /// are here. An entry that cannot be read ends the prefix. It is an error only if it is the first.
+    /// Returns the entries of `range` that this node has, in order: a prefix of about `max_bytes`,
+    /// but at least one entry if there are any. An unreadable entry ends the prefix, and causes an
+    /// error only if it is the first.
     pub async fn entries(
         &self,
         group: GroupId,
@@ -257,8 +258,8 @@ impl Log {
         Ok(entries)
     }
 
-    /// Resolves when the entry that is now at `index` is durable. It waits for its record, so a later entry at the
-    /// same index does not count.
+    /// Resolves when the entry that is now at `index` is durable. The wait is for that specific
+    /// record, so a later entry at the same index does not satisfy it.
     pub fn wait_durable_entry(
         &self,
         group: GroupId,

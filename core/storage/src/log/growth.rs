@@ -19,9 +19,9 @@ pub(super) struct SegmentLengths {
 const SHARE: u64 = 8;
 
 impl SegmentLengths {
-    /// Length of the next segment of either stream. `there`: the lengths of both streams' existing
-    /// segments, excluding spares. Lengths double, so that spares rarely need to be replaced by
-    /// longer ones.
+    /// Length of the next segment of either stream. `there` yields the lengths of both streams'
+    /// existing segments, excluding spares. Lengths grow by doubling, so that spares rarely need to
+    /// be replaced by longer ones.
     pub(super) fn next(&self, there: impl Iterator<Item = u32>) -> u32 {
         let (mut bytes, mut before) = (0, 0);
         for length in there {

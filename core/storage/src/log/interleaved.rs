@@ -49,7 +49,7 @@ fn job(ticket: u64, name: &'static str, number: u64, acks: &Acks) -> Job {
     }
 }
 
-/// The writer without a disk. After `rounds` it fails.
+/// Simulates the writer without a disk. Fails after `rounds` rounds.
 fn write(queue: &Queue, settled: &Watermark, rounds: usize) {
     for _ in 0..rounds {
         if let Ready::Closed = block_on(queue.ready()) {

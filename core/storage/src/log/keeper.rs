@@ -45,7 +45,7 @@ async fn work(shared: &Shared) {
             shared.fail(error);
             return;
         }
-        // A notification that came meanwhile is not lost.
+        // A notification that arrived before this wait is not lost.
         let _ = clock::timeout(
             shared.options.space_check_interval,
             shared.wake_keeper.notified(),
@@ -137,13 +137,15 @@ async fn lengthen_spare(shared: &Shared, stream: Stream, length: u32) -> Result<
     }
 }
 
-/// A segment's state is unknown after such a failure, so the log stops.
+/// Builds the error for a failed segment creation. The segment's state is then unknown, so the
+/// error stops the log.
 fn not_made(shared: &Shared, header: SegmentHeader, error: io::Error) -> LogError {
     let path = shared.dir.join(Segment::name(header.stream, header.number));
     LogError::Failed(io_error("creating", &path, error).to_string().into())
 }
 
-/// `false`: the disk is too full for all of it, or a checkpoint uses it.
+/// Reserves the memtable budget. Returns `false` if the disk is too full for all of it, or if a
+/// checkpoint is using it.
 fn reserve_overlay(shared: &Shared) -> Result<bool, LogError> {
     reserved_space::reserve(shared).map_err(|error| {
         let error = io_error("reserving", &shared.dir.join(BALLAST), error);
@@ -154,7 +156,7 @@ fn reserve_overlay(shared: &Shared) -> Result<bool, LogError> {
 /// Bytes left in the reserved segments of a stream: the current one and the spare.
 pub(super) fn left_in(shared: &Shared, stream: Stream) -> u64 {
     let state = shared.stream(stream);
-    // Read the spare first: the writer counts it as its own before taking it.
+    // Read the spare before `left`, because the writer adds the spare to `left` before taking it.
     let spare = state.spare.peek(|spare| spare.map(|spare| spare.length));
     let left = u64::from(state.left.load(Ordering::Acquire)) + u64::from(spare.unwrap_or(0));
     match stream {

@@ -1,9 +1,10 @@
-//! The state of each group's log at the writer's position. *Standing records* are built from it.
-//! They start every meta segment, so that older segments are needed only for unpurged entries.
+//! The state of each group's log at the writer's position. *Standing records* are built from this
+//! state. Every meta segment begins with them, so that older segments are needed only for unpurged
+//! entries.
 //!
-//! A group's in-memory log (`group_log`) runs ahead of the writer. A standing record must not, or
-//! it would refer to entries that a crash could still lose. The writer therefore keeps its own
-//! ledger, in stream order.
+//! A group's in-memory log (`group_log`) runs ahead of the writer. A standing record must not run
+//! ahead, or it would refer to entries that a crash could still lose. The writer therefore keeps
+//! its own ledger, in stream order.
 //!
 //! Always true:
 //! * a standing record holds exactly the state that replaying the stream up to it produces;
@@ -35,7 +36,8 @@ pub(super) struct Standing {
     pub last: Option<LogId>,
     /// Index of the oldest unpurged entry. Only valid with `last`.
     pub first: u64,
-    /// A batch at or before the record of that entry. Only valid with `last`.
+    /// The start of a batch at or before the record of the oldest unpurged entry. Only valid with
+    /// `last`.
     pub start: Position,
     pub vote_lost: bool,
     pub tail_lost: bool,
@@ -67,7 +69,8 @@ impl Standing {
         out.freeze()
     }
 
-    /// The checksum was verified before, so `None` means another version.
+    /// Decodes the head of a standing record. Its checksum has already been verified, so `None`
+    /// means that another version wrote it.
     pub(super) fn decode(head: &Bytes) -> Option<Standing> {
         let fixed = head.get(..FIXED)?;
         let flags = fixed[0];
@@ -165,7 +168,7 @@ impl Ledger {
         }
     }
 
-    /// No group needs a record before this position. `None`: every entry is purged.
+    /// The position before which no group needs a record. `None` if every entry is purged.
     pub(super) fn floor(&self) -> Option<Position> {
         let unpurged = self
             .groups

@@ -82,11 +82,11 @@ pub(super) struct Evidence<'a> {
     pub scanned: &'a BTreeMap<u32, ScannedSegment>,
     /// Where the valid records end.
     pub end: Position,
-    /// Bytes other than zeros follow the end.
+    /// Whether non-zero bytes follow `end`.
     pub torn: bool,
-    /// Compaction has deleted no segment from this one on.
+    /// The first needed segment. Compaction has deleted neither it nor any later segment.
     pub needed_from: u32,
-    /// This segment had a durable batch. 0: unknown.
+    /// The newest segment known to have had a durable batch, or 0 if unknown.
     pub newest: u32,
     /// Losses up to this segment were handled by an earlier recovery.
     pub accounted: u32,
@@ -96,8 +96,8 @@ pub(super) struct Evidence<'a> {
 pub(super) struct Losses {
     /// Ascending.
     pub segments: Vec<LostSegment>,
-    /// The stream's tail is lost and may have extended to this segment. No later record describes
-    /// its contents.
+    /// If the stream's tail is lost, the last segment that it may have reached. No later record
+    /// describes the tail's contents.
     pub tail: Option<u32>,
 }
 

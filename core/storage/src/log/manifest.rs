@@ -30,7 +30,7 @@ use super::shared::Shared;
 const MAGIC: [u8; 8] = *b"MINIKVLM";
 const VERSION: u8 = 1;
 const LENGTH: usize = 44;
-/// Includes the file system's overhead for a new file.
+/// Space needed for one copy of the manifest, including the file system's overhead for a new file.
 const SPACE_FOR_A_COPY: u64 = 64 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,8 +40,9 @@ pub(super) struct LogManifest {
     pub newest: [u32; 2],
     /// The standing records already account for the loss of any meta segment up to this one.
     pub accounted: u32,
-    /// First and last blob segment of the latest loss that occurred before their items were
-    /// indexed. Every startup scans those that exist, in case they were restored. 0: none.
+    /// First and last blob segment of the latest loss that occurred before the segments' items were
+    /// indexed, or 0 if there was none. Every startup scans the existing segments in this range, in
+    /// case they were restored.
     pub unindexed: [u32; 2],
 }
 
@@ -100,7 +101,8 @@ impl LogManifest {
         })
     }
 
-    /// The copies differ after a crash between their writes. Every number only grows, so the higher one is right.
+    /// Merges two copies, which can differ after a crash between their writes. Every number only
+    /// grows, so the higher value is correct.
     fn merge(self, other: LogManifest) -> LogManifest {
         LogManifest {
             log_id: self.log_id,
@@ -151,7 +153,8 @@ impl LogManifest {
             }
         }
         match (manifest, unreadable) {
-            // The read may succeed later, and the manifest may then reveal a loss.
+            // Fail rather than continue without a manifest: a later read may succeed and reveal a
+            // loss.
             (None, Some(error)) => return Err(error),
             // A missing copy of the first manifest is the normal result of a crash during its creation.
             (Some(manifest), _) if manifest.newest.iter().any(|newest| *newest > 1) => {
@@ -171,8 +174,9 @@ impl LogManifest {
             .await
     }
 
-    /// `free_space` is called if the disk is full, which affects only a new copy or a copy-on-write
-    /// file system. Its result is held until the copy is written. `None`: it freed nothing.
+    /// Writes both copies. If the disk is full, which affects only a new copy or a copy-on-write
+    /// file system, calls `free_space` and holds its result until the copy is written. `free_space`
+    /// returns `None` if it freed nothing.
     async fn write_with<Loan>(
         &self,
         disk: &dyn Disk,
@@ -252,7 +256,7 @@ async fn create_copy(disk: &dyn Disk, path: &Path, bytes: &Bytes) -> io::Result<
 pub(super) struct OpenManifest(Mutex<LogManifest>);
 
 impl OpenManifest {
-    /// `manifest` is durable.
+    /// `manifest` must already be durable.
     pub(super) fn new(manifest: LogManifest) -> OpenManifest {
         OpenManifest(Mutex::new(manifest))
     }

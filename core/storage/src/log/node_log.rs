@@ -51,7 +51,8 @@ pub struct Frame {
     pub bytes: Bytes,
 }
 
-/// `close` writes what is queued and ends the tasks. Dropping the log ends them as a process kill would.
+/// An open log. `close` writes what is queued and stops the background tasks. Dropping the log
+/// stops them abruptly, as a process kill would.
 pub struct Log {
     pub(super) shared: Arc<Shared>,
     /// `None` once the log is closed.
@@ -162,7 +163,7 @@ impl Log {
             let writer = Writer::new(Arc::clone(&shared), segment, offset, sequence, ledger);
             task::spawn_thread(name, writer.run())
         });
-        // Must precede the first write, which would be rejected without reserved space.
+        // Reserve space before the first write, which would otherwise be rejected.
         let maintained = keeper::maintain(&shared).await;
         let keeper = task::spawn_thread("log-keeper", keeper::run(Arc::clone(&shared)));
         let log = Log {
@@ -229,8 +230,9 @@ impl Log {
         compaction::append_items(&self.shared, drafts)
     }
 
-    /// Writes payloads of entries that are not in this node's log, because they came with another
-    /// replica's checkpoint or replace damaged ones. Returns the same as `append_frames`.
+    /// Writes the payloads of entries that are not in this node's log. Such payloads either came
+    /// with another replica's checkpoint or replace damaged ones. Returns the same as
+    /// `append_frames`.
     pub async fn append_payloads(
         &self,
         payloads: Vec<(PayloadId, Bytes)>,
@@ -271,7 +273,7 @@ impl Log {
         self.shared.stream(stream).durable_end()
     }
 
-    /// The positions up to which the location index is complete. It has the payloads of each
+    /// The positions up to which the location index is complete. The index has the payloads of each
     /// group's applied entries, and all items whose holds were dropped. Call this before starting a
     /// checkpoint of the index.
     pub fn complete_up_to(&self, applied: &[(GroupId, Option<u64>)]) -> CompleteUpTo {
@@ -342,9 +344,9 @@ impl Log {
         self.shared.admission.admit_command(bytes).await
     }
 
-    /// Free disk space as of the last check, and current space in the reserved segments. A burst of
-    /// deletes can exhaust those between checks, and votes would then wait for space that nothing
-    /// can free.
+    /// Free disk space as of the last check, and the space left in the reserved segments right now.
+    /// The latter must be current: a burst of deletes can exhaust the segments between checks, and
+    /// votes would then wait for space that nothing can free.
     pub fn room(&self) -> LogSpace {
         let room = *self.shared.room.lock();
         LogSpace {
@@ -449,7 +451,7 @@ impl Log {
 
 #[cfg(test)]
 impl Log {
-    /// A segment, as a reader keeps it open.
+    /// Returns an open segment, like the one that a reader holds.
     pub(super) fn shared_segment(
         &self,
         stream: Stream,

@@ -40,7 +40,8 @@ pub struct LogOptions {
     pub first_segment_bytes: u32,
     /// Length of the longest segments; `None`: min(256 MiB, capacity of the file system / 64), at least 4 MiB.
     pub segment_bytes: Option<u32>,
-    /// The longest batch of the meta stream, so that a vote never waits long for the batch before.
+    /// Maximum batch size of the meta stream. It is limited so that a vote never waits long for the
+    /// preceding batch.
     pub meta_batch_bytes: usize,
     /// The longest batch of the blob stream.
     pub blob_batch_bytes: usize,
@@ -59,10 +60,10 @@ pub struct LogOptions {
     /// Bytes of chunk frames in flight before `admit` makes callers wait.
     pub blob_queue_bytes: u32,
     pub space_check_interval: Duration,
-    /// Sealed segments that are kept open for reading.
+    /// The number of sealed segments that are kept open for reading.
     pub open_segments: usize,
-    /// Groups that may have written to the log. If its end is lost, they are marked as damaged even if no remaining record names
-    /// them.
+    /// Groups that may have written to the log. If the end of the log is lost, they are marked as
+    /// damaged even if no remaining record names them.
     pub groups: Vec<GroupId>,
     pub if_records_lost: IfRecordsLost,
 }
@@ -109,15 +110,15 @@ impl LogOptions {
         }
     }
 
-    /// The memtable budget on a file system of this capacity. On a small one, two budgets must not
-    /// take up most of the space.
+    /// The memtable budget on a file system of this capacity. It is reduced on a small file system,
+    /// so that two budgets do not take up most of the space.
     pub(super) fn fitting_overlay(&self, capacity: u64) -> u64 {
         self.overlay_budget.min(capacity / 64)
     }
 
-    /// Bytes of frames that may be queued on a file system of this capacity. They are admitted
-    /// above the soft mark and must fit below it, or they would use the space that deletes and
-    /// compaction need.
+    /// Bytes of frames that may be queued on a file system of this capacity. Frames are admitted
+    /// while free space is above the soft mark, so all queued frames must fit in the space below
+    /// that mark. Otherwise they would use the space that deletes and compaction need.
     pub(super) fn fitting_blob_queue(&self, capacity: u64) -> u32 {
         let fitting = u32::try_from(capacity / 32).unwrap_or(u32::MAX);
         self.blob_queue_bytes.min(fitting.max(4 << 20))

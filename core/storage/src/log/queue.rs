@@ -31,7 +31,7 @@ use super::shared::{Cell, WrittenItems};
 pub type Ack = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 pub(super) struct Job {
-    /// 0: a vote that overtakes.
+    /// The job's ticket, or 0 for a vote that overtakes other jobs.
     pub ticket: u64,
     pub drafts: Vec<Draft>,
     /// Fsync regardless of the policy.
@@ -137,8 +137,8 @@ impl Queue {
         Ok(ticket)
     }
 
-    /// Moves waiting jobs to the end of `to`, in the order in which they will be written: all of them, or enough for
-    /// `bytes`. A vote can still overtake those that stay.
+    /// Moves waiting jobs to the end of `to`, in write order, until none are left or they total
+    /// `bytes`. A vote can still overtake the jobs that remain queued.
     pub(super) fn take(&self, bytes: usize, to: &mut VecDeque<Job>) {
         let mut inner = self.inner.lock();
         let mut taken = 0;

@@ -110,7 +110,7 @@ pub(super) async fn matches_checksum(
     Some(header.payload_len as usize == bytes.len() && crc32c(bytes) == header.payload_crc)
 }
 
-/// The payload in these bytes, if they are the record of `item` at `location`.
+/// Returns the payload if `bytes` are the record of `item` at `place`.
 fn verify(bytes: Bytes, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
     minikv_base::planted!("misdirected-read-not-noticed" => return verify_without_address(bytes, place));
     let damaged = |what: &str| ReadError::Damaged(format!("{item} at {place}: {what}").into());
@@ -224,8 +224,8 @@ async fn meta_segment(
     opened.map_err(|error| LogError::io(format!("opening the log at {at}"), error))
 }
 
-/// Reads entries of a group, up to the first one that cannot be read. That is an error only if it is the very first.
-/// `wanted`: ascending.
+/// Reads entries of a group, stopping at the first unreadable one. Returns an error only if the
+/// very first entry is unreadable. `wanted` must be in ascending order.
 pub(super) async fn entries(
     shared: &Arc<Shared>,
     group: GroupId,

@@ -49,9 +49,9 @@ use super::shared::BatchStarts;
 use super::writer::standing_set;
 
 pub(super) struct RecoveredLog {
-    /// Already durable.
+    /// The manifest, which is already durable.
     pub manifest: LogManifest,
-    /// Without the spares.
+    /// The segments, excluding the spares.
     pub segments: Vec<(Stream, u32, SegmentFile)>,
     /// Blob segments that are still lost, and whose items only a later start can index.
     pub unindexed: BTreeSet<u32>,
@@ -163,7 +163,8 @@ pub(super) async fn recover(
         scanned: meta.end.scanned + blob.end.scanned,
     };
     if stored.manifest.is_none() && !meta_files.is_empty() {
-        // From here on a crash may leave gaps from which nothing can be inferred.
+        // Write the manifest now: from here on, a crash may leave gaps between segments, and the
+        // manifest could no longer be inferred from the files.
         manifest.write(disk, dir).await?;
     }
     for draft in drafts {
@@ -178,7 +179,8 @@ pub(super) async fn recover(
     ];
     manifest.newest = tails.each_ref().map(|tail| tail.segment.number);
     manifest.accounted = last_lost.unwrap_or(manifest.accounted);
-    // Even if it is unchanged: after a process kill it may only be in the page cache.
+    // Write the manifest even if it is unchanged, because after a process kill it may exist only in
+    // the page cache.
     manifest.write(disk, dir).await?;
 
     items.extend(replayed.items);
@@ -195,8 +197,9 @@ pub(super) async fn recover(
     })
 }
 
-/// The manifest of a log that has none. The highest segment of a stream is normally its spare, which is created only after the one
-/// before it. So if that one is absent, and was not being renamed, it is lost.
+/// Infers the manifest of a log that has none. A stream's highest segment is normally its spare,
+/// which is created only after its predecessor. If the predecessor is absent and was not being
+/// renamed, it is therefore lost.
 fn infer_manifest(dir: &Path, listing: &LogDirListing, log_id: u64) -> LogManifest {
     let lost_before_spare = |stream: Stream| {
         let files = &listing.segments[stream.at()];
@@ -299,7 +302,8 @@ fn scan_unindexed(
     Ok((items, still_lost))
 }
 
-/// When the location index was written, a durable batch began at `complete`.
+/// Whether the stream ends too early: a durable batch began at `complete` when the location index
+/// was written, so the stream must extend past it.
 fn ends_before(end: &ScanEnd, complete: Position) -> bool {
     complete > Position::ZERO && end.position <= complete
 }
@@ -314,9 +318,10 @@ fn replay(
     complete: Position,
 ) -> Result<(ScanEnd, ReplayResult), LogError> {
     let mut earlier: Vec<u32> = match stream {
-        // Group state requires a full replay.
+        // Fall back to the oldest segment, because group state requires a full replay.
         Stream::Meta => files.keys().take(1).copied().collect(),
-        // Any batch gives the incarnation, and the whole stream may be terabytes.
+        // Go back one segment at a time, because any batch gives the incarnation and the whole
+        // stream may be terabytes.
         Stream::Blob => files
             .range(..start.segment())
             .map(|(number, _)| *number)
@@ -353,8 +358,8 @@ fn oldest_segment_with_entries(replayed: &ReplayResult, files: &FileLengths, end
         if log.position(first).is_some() || has_unknown_records {
             return Some(found);
         }
-        // The first entries were not found, so they were in the last gap before the others, or in
-        // earlier gaps.
+        // The group's first entries were not found, so they were in missing segments: the last one
+        // before the entries that were found, or earlier ones.
         let gap = (1..found).rfind(|number| !files.contains_key(number));
         Some(gap.unwrap_or(found))
     };

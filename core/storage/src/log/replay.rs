@@ -54,7 +54,7 @@ pub(super) struct Replay {
     damage: Vec<Damage>,
     batch_starts: BatchStarts,
     standing_set: Option<StandingSet>,
-    /// Before this, records of any group may be lost.
+    /// Records of any group may have been lost before this position.
     unknown_to: Position,
 }
 
@@ -243,7 +243,7 @@ impl Replay {
         }
         if let Some(next) = replayed.log.next() {
             if id.index < next {
-                // A truncation before it is lost.
+                // The record of an earlier truncation was lost, so truncate here.
                 replayed.truncate(id.index);
             }
             for index in next..id.index {
@@ -278,7 +278,7 @@ impl Replay {
 
     fn bad_standing(&mut self, group: GroupId, at: Position) {
         let scope = match self.groups.contains_key(&group) {
-            // Its content was replayed.
+            // The replay already has the group's state from earlier records.
             true => DamageScope::Nobody,
             false => {
                 let log = &mut self.group(group).log;
@@ -334,7 +334,7 @@ impl Replay {
             index: row.index,
         };
         let Some(subject) = row.subject() else {
-            // No program writes such a kind.
+            // No version of minikv writes this kind of record.
             return self.unknown(at, at.plus(row.length));
         };
         match subject {

@@ -23,7 +23,8 @@ use super::shared::Shared;
 
 pub(super) const BALLAST: &str = "ballast";
 const BLOCK: u64 = 4096;
-/// XFS can fail to create a file while still reporting some free space.
+/// Extra free space to allow for, because XFS can fail to create a file while still reporting some
+/// free space.
 const FILE_SYSTEM_MARGIN: u64 = 1 << 20;
 
 #[derive(Default)]
@@ -36,7 +37,8 @@ struct State {
     lent: u64,
 }
 
-/// While this lives, space that the ballast freed for a checkpoint is not reserved again.
+/// A loan of reserved space to a checkpoint. The freed space is not reserved again until the loan
+/// is dropped.
 pub struct OverlayLoan {
     shared: Arc<Shared>,
     bytes: u64,
@@ -52,7 +54,7 @@ impl Drop for OverlayLoan {
 /// Frees up to `bytes` for a checkpoint, as far as the reserved space allows. `None`: the disk has
 /// enough space for any checkpoint.
 pub(super) fn lend(shared: &Arc<Shared>, bytes: u64) -> io::Result<Option<OverlayLoan>> {
-    // For SSTables and their mirror copies.
+    // Twice the budget, to cover SSTables and their mirror copies.
     let largest = 2 * shared.options.overlay_budget;
     let free = shared.disk.space(&shared.dir)?.free;
     if free >= largest {
@@ -115,7 +117,8 @@ fn extend(file: &dyn File, budget: u64, free: u64) -> io::Result<u64> {
     while more > 0 {
         match file.allocate(len + more) {
             Ok(()) => return Ok(len + more),
-            // The file system needs some of the free space itself, or another program was faster.
+            // The file system needs some of the free space itself, or another program took the
+            // space first.
             Err(error) if is_full(&error) => file.set_len(len)?,
             Err(error) => return Err(error),
         }

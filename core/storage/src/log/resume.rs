@@ -43,7 +43,8 @@ pub(super) struct Tail {
     pub spare: Option<Arc<Segment>>,
 }
 
-/// Updates `files` with the segments that it creates and removes. The spare is not among them afterwards.
+/// Prepares a scanned stream for new batches. Updates `files` with the segments that it creates and
+/// removes. Afterward, `files` does not include the spare.
 pub(super) async fn resume(
     log_dir: &LogDir<'_>,
     files: &mut FileLengths,
@@ -131,7 +132,8 @@ pub(super) async fn resume(
     })
 }
 
-/// Repairs the scanned files whose damage cost no records: headers, and truncation of bytes that were never used.
+/// Repairs file damage that lost no records: damaged headers, and truncations that removed only
+/// unused bytes.
 async fn repair_files(
     log_dir: &LogDir<'_>,
     files: &mut FileLengths,
@@ -189,7 +191,8 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
         }
         let io = |error: std::io::Error| io_error("rewriting", &segment.path, error);
         let file = &*segment.file;
-        // A truncation may have removed only zeros of the last record, which then still verifies.
+        // A truncation may have removed only trailing zeros of the last record, in which case the
+        // record still passes verification.
         if file.len().map_err(io)? < u64::from(stop.offset()) {
             file.set_len(u64::from(stop.offset())).map_err(io)?;
         }
@@ -203,7 +206,7 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
 }
 
 /// Makes the directory entries of the unused segments from `first` on durable. The process that
-/// created them may have exited before it fsynced the directory, or because that fsync failed.
+/// created them may have exited before fsyncing the directory, or its fsync may have failed.
 /// Another fsync would not recover what a failed one lost, so each file is renamed to a draft and
 /// back. A crash in between leaves a draft, which the next startup removes.
 async fn name_unused_again(
@@ -216,7 +219,8 @@ async fn name_unused_again(
         let (path, draft) = (&segment.path, Segment::draft(&segment.path));
         let io = |error: std::io::Error| io_error("renaming", path, error);
         match disk.rename(path, &draft) {
-            // XFS needs free space to rename. It shuts down after a failed fsync, so there the fsync below is enough.
+            // XFS needs free space to rename a file. Skipping the rename is safe there: XFS shuts
+            // down after a failed fsync, so the fsync below is enough.
             Err(error) if super::segment::is_full(&error) => continue,
             renamed => renamed.map_err(io)?,
         }
@@ -240,7 +244,8 @@ async fn write(
         .write_at(&batch.parts, u64::from(at.offset()))
         .await
         .map_err(io)?;
-    // This fsync would also cover the tail if both are in the same segment.
+    // The planted bug must skip this fsync too, because it would cover the tail if the tail and
+    // this batch are in the same segment.
     minikv_base::planted!("recovered-tail-not-fsynced" => return Ok(()));
     segment.file.sync_data().await.map_err(io)
 }
@@ -263,8 +268,8 @@ async fn next_segment(
     };
     let mut made = Segment::create(log_dir.disk, log_dir.dir, header).await;
     if let Err(CreateError::Full(_)) = made {
-        // Use the reserved space; the keeper restores it later. Without any, the second attempt
-        // fails.
+        // Free the reserved space and retry; the keeper restores it later. If there is no reserved
+        // space, the retry fails.
         let _ = log_dir.disk.remove(&log_dir.dir.join(BALLAST));
         header.length = log_dir.lengths.first;
         made = Segment::create(log_dir.disk, log_dir.dir, header).await;

@@ -4,8 +4,8 @@
 //! this log's stamps, which users cannot know.
 //!
 //! Always true:
-//! * a segment ends only where no valid batch follows anywhere in the rest of it, because batches
-//!   after a damaged region of any length were acknowledged;
+//! * a segment ends only where no valid batch follows anywhere in the rest of it. A damaged region
+//!   can have any length, and the batches after it were acknowledged;
 //! * if only a batch header is damaged, all its records are found.
 
 use super::batch::{self, BatchHeader};
@@ -29,7 +29,8 @@ impl Scan<'_> {
         while let Some(candidate) = window.find(from, batch::could_be_a_batch)? {
             if let Some(bytes) = window.get(candidate, batch::HEADER)? {
                 let position = Position::new(segment.number, candidate);
-                // A future version does not count here: at a position where no batch is expected, it may be anything.
+                // Ignore headers that claim a newer version: no batch is expected at this position,
+                // so the bytes could be anything.
                 if let Ok(header) = BatchHeader::decode(bytes, self.stream, position, self.log_id)
                     && self.continues(&header, segment)
                 {
@@ -41,7 +42,8 @@ impl Scan<'_> {
         Ok(None)
     }
 
-    /// Between `from` and the batch `next`, batch headers are damaged. Finds the valid records there.
+    /// Finds the valid records between `from` and the batch `next`, a range in which the batch
+    /// headers are damaged.
     pub(super) fn resync(
         &mut self,
         window: &mut Window<'_>,

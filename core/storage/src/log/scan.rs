@@ -39,7 +39,7 @@ pub(super) enum ScanEvent {
     /// A record with a valid header.
     Record {
         header: RecordHeader,
-        /// For votes and standing records only.
+        /// The record's head. It is returned only for votes and standing records.
         head: Bytes,
         head_good: bool,
         /// Always `true` before D in the blob stream, where payloads are not read.
@@ -86,19 +86,19 @@ pub(super) struct ScanEnd {
     pub position: Position,
     /// D: everything before it was fsynced before the crash.
     pub durable_end: Position,
-    /// The last segment with batches is sealed.
+    /// Whether the last segment with batches is sealed.
     pub sealed: bool,
     /// Number of the last valid batch.
     pub number: u64,
     /// Incarnation of the last valid batch.
     pub incarnation: u32,
-    /// Non-zero bytes follow the end.
+    /// Whether non-zero bytes follow the end.
     pub torn: bool,
     /// Bytes that were read.
     pub scanned: u64,
-    /// There was at least one valid batch.
+    /// Whether there was at least one valid batch.
     pub any: bool,
-    /// Where the batches of each segment end, the last one at `position`.
+    /// Where the batches of each segment end. The last element is `position`.
     pub ends: Vec<Position>,
     /// Every segment from the start of the scan on.
     pub segments: BTreeMap<u32, ScannedSegment>,
@@ -127,7 +127,7 @@ pub(super) struct Scan<'a> {
 struct Stop {
     offset: u32,
     sealed: bool,
-    /// Non-zero bytes follow it.
+    /// Whether non-zero bytes follow `offset`.
     rest: bool,
 }
 
@@ -165,7 +165,7 @@ impl<'a> Scan<'a> {
         // Bytes after a segment's last batch matter only if a later segment was written to.
         let mut gap: Option<(Position, Position)> = None;
         for (number, _) in self.files.range(start.segment()..) {
-            // One at a time, because there may be more than the process can keep open.
+            // Open one segment at a time, because there may be more than the process can keep open.
             let inspected = self.log_dir.open(self.stream, *number)?;
             let segment = &inspected.segment;
             let first = match *number == start.segment() {
@@ -232,7 +232,8 @@ impl<'a> Scan<'a> {
                 }));
             };
             if let Some((from, to)) = gap.take() {
-                // A later segment is in use, so the one before had been complete.
+                // A later segment is in use, so the previous one was fully written and its
+                // unreadable remainder is damage.
                 self.hold(ScanEvent::Unknown { from, to })?;
             }
             if header.position != here {
@@ -322,7 +323,8 @@ impl<'a> Scan<'a> {
             .map_err(io)?;
         let table = bytes.and_then(|bytes| header.table(bytes));
         if table.is_none() {
-            // Before the batch itself, so that a torn tail loses the whole batch.
+            // Hold this event before the batch's own event, so that if this is the torn tail, the
+            // whole batch is dropped.
             self.hold(ScanEvent::Harmless {
                 at: header.position,
                 what: "the table of a batch",
@@ -359,7 +361,7 @@ impl<'a> Scan<'a> {
                 && newer.incarnation > header.incarnation
                 && newer.position != end
             {
-                // It was cut here, too, and the batch at the cut is damaged.
+                // An earlier recovery cut this batch too, but the new batch at the cut is damaged.
                 self.resync(window, at, newer)?;
                 return Ok(newer.position.offset());
             }
@@ -477,7 +479,8 @@ impl<'a> Scan<'a> {
         })
     }
 
-    /// Verifies the payload of a record of the blob stream, which the scan has not read. `open`: the segment of the last call.
+    /// Verifies the payload of a blob stream record, which the scan skipped. `open` caches the
+    /// segment that the previous call opened.
     fn verifies(
         &mut self,
         found: &ScanEvent,

@@ -65,8 +65,8 @@ impl Log {
         seen
     }
 
-    /// Whether `bytes` have the checksum that the record at `location` states for `item`. `None`: that header is
-    /// damaged, too.
+    /// Whether `bytes` match the checksum that the record header at `place` stores for `item`.
+    /// Returns `None` if that header is damaged too.
     pub async fn matches_checksum(
         &self,
         place: LogLocation,

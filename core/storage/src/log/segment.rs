@@ -281,7 +281,7 @@ pub(super) fn is_out_of_resources(error: &io::Error) -> bool {
     matches!(errno, Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
 }
 
-/// The length of a segment whose file has this length.
+/// The usable length of a segment file: `file_length`, rounded down to a multiple of 4096.
 pub(super) fn usable_length(file_length: u64) -> u32 {
     u32::try_from(file_length).unwrap_or(u32::MAX) / 4096 * 4096
 }

@@ -65,7 +65,7 @@ impl Cell {
     }
 }
 
-/// Positions of some batches, where a later recovery can begin to read.
+/// A sparse list of batch positions at which a later recovery can begin to read.
 #[derive(Debug)]
 pub(super) struct BatchStarts {
     spacing: u32,
@@ -151,7 +151,7 @@ impl std::fmt::Debug for Hold {
 pub struct WrittenItems {
     /// In the order of the items.
     pub places: Vec<LogLocation>,
-    /// Drop it once the locations are recorded. `None`: nothing was written.
+    /// Drop this hold once the locations are recorded. `None` if nothing was written.
     pub hold: Option<Hold>,
 }
 
@@ -211,7 +211,7 @@ impl StreamState {
         self.busy_since.store(now.nanos(), Ordering::Release);
     }
 
-    /// A write with its fsync, or an fsync alone.
+    /// Records the duration of an fsync, or of a write together with its fsync.
     pub(super) fn synced(&self, took: Duration) {
         self.counters.synced(took);
         self.fsync_times.note(took);
@@ -228,12 +228,14 @@ impl StreamState {
         }
     }
 
-    /// Everything before this position is durable, and all its items are recorded. It is the start of a batch.
+    /// Returns the start of a batch before which everything is durable and every item's location is
+    /// recorded.
     pub(super) fn complete_up_to(&self) -> Position {
-        // The start of a durable batch, not the end, because recovery must find a batch there.
+        // Return the start of a durable batch rather than the durable end, because recovery must
+        // find a batch there.
         let last_byte = Position(self.durable_end().0.saturating_sub(1));
-        // After the durable end was read. A hold is taken before its batch becomes durable, so everything before that
-        // end is either held now or recorded.
+        // Read the holds only after reading the durable end. A hold is taken before its batch
+        // becomes durable, so everything before that end is either held now or already recorded.
         let held = self.holds.lock().held.values().min().copied();
         let at = held.map_or(last_byte, |held| held.min(last_byte));
         self.batch_starts.lock().at_or_before(at)
@@ -260,11 +262,12 @@ pub(super) struct Shared {
     pub groups: RwLock<BTreeMap<GroupId, Arc<Cell>>>,
     /// Bytes of entries in memory, over all groups.
     pub cached: Arc<AtomicUsize>,
-    /// Meta segments before the one of this position are not needed for votes, truncations or unpurged entries.
+    /// Meta segments before the one that contains this position are not needed for votes,
+    /// truncations or unpurged entries.
     pub floor: AtomicU64,
     pub admission: LogAdmission,
     pub room: Mutex<LogSpace>,
-    /// Some of the reserved space could not be allocated.
+    /// Whether some of the reserved space could not be allocated.
     pub ballast_short: AtomicBool,
     pub ballast: Ballast,
     pub wake_keeper: Notify,
@@ -393,7 +396,7 @@ impl Shared {
         self.wake_keeper.notify_one();
     }
 
-    /// Call this only when no writer needs another segment.
+    /// Stops the keeper. Call this only when no writer needs another segment.
     pub(super) fn stop_keeper(&self) {
         self.stopping.store(true, Ordering::Release);
         self.wake_keeper.notify_one();

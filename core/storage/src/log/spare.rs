@@ -16,7 +16,7 @@ pub(super) struct Spare<T> {
     next: Mutex<Option<Arc<T>>>,
     /// Number of the segment that the writer writes to. Changes under the lock of `next`.
     current: AtomicU32,
-    /// The keeper has tried to create the spare, and the disk was full.
+    /// Set when the keeper failed to create the spare because the disk was full.
     no_room: AtomicBool,
     changed: Notify,
 }
@@ -53,8 +53,8 @@ impl<T> Spare<T> {
         }
     }
 
-    /// Withdraws the spare if `is_unfit`, so that a better one can replace it. The writer waits
-    /// until then.
+    /// Withdraws the spare if `is_unfit` returns true, so that a better one can replace it. The
+    /// writer waits for the replacement.
     pub(super) fn withdraw(&self, is_unfit: impl FnOnce(&T) -> bool) -> Option<Arc<T>> {
         let mut next = self.next.lock();
         match next.as_deref().is_some_and(is_unfit) {

@@ -5,9 +5,9 @@
 //!   neighbors;
 //! * a search skips space that was never written, if the file system can report it. Any unwritten
 //!   space that a search does read enters the page cache, and the file system then reports it as
-//!   written. Every search therefore reads up to the same boundaries. If each read one byte further
-//!   than the last, every startup would read more of the preallocated space, up to the whole
-//!   segment.
+//!   written. All searches therefore stop at the same boundaries. If each search read one byte
+//!   further than the previous one, every startup would read more of the preallocated space,
+//!   eventually the whole segment.
 
 use std::io;
 
@@ -99,8 +99,8 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// The first multiple of 8 at or after `from` where `is_it` accepts the next 8 bytes. It must
-    /// not accept zeros.
+    /// The first multiple of 8 at or after `from` where `is_it` accepts the next 8 bytes. `is_it`
+    /// must not accept all zeros.
     pub(super) fn find(&mut self, from: u32, is_it: fn(&[u8]) -> bool) -> io::Result<Option<u32>> {
         const STEP: usize = 256 << 10;
         let mut at = (from as usize).next_multiple_of(8);

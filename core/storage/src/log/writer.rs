@@ -52,14 +52,14 @@ pub(super) struct Writer {
     shared: Arc<Shared>,
     stream: Stream,
     segment: Arc<Segment>,
-    /// The manifest names this segment.
+    /// Whether the manifest already names the current segment.
     in_manifest: bool,
     /// The offset of the next batch.
     offset: u32,
     sequence: BatchSequence,
     ledger: Ledger,
     backlog: VecDeque<Pending>,
-    /// Something was written since the last fsync.
+    /// Whether anything was written since the last fsync.
     unsynced: bool,
     synced_at: Instant,
     /// The time of an fsync that no later batch header has recorded yet.
@@ -74,7 +74,8 @@ enum Next {
 }
 
 impl Writer {
-    /// Everything before `offset` of `segment` is durable.
+    /// Creates a writer that appends to `segment` at `offset`. Everything before `offset` must be
+    /// durable.
     pub(super) fn new(
         shared: Arc<Shared>,
         segment: Arc<Segment>,
@@ -195,7 +196,8 @@ impl Writer {
             job,
         }));
         if !self.first_fits() {
-            // Before the seal, so that this segment stays open for what still fits.
+            // Wait for a spare before sealing, so that on a full disk this segment stays open for
+            // records that still fit.
             if self.stream == Stream::Blob {
                 match self.wait_for_spare().await {
                     Err(LogError::Full) => {
@@ -293,7 +295,8 @@ impl Writer {
             let mut count = 0;
             for draft in &mut pending.job.drafts[from..] {
                 if let RecordSubject::Standing { group } = draft.subject {
-                    // From `declare_repaired` or `declare_tail_lost`. The rest of the record is known only now.
+                    // This record comes from `declare_repaired` or `declare_tail_lost`. Its other
+                    // fields are known only now, so fill them in.
                     let tail_lost = Standing::decode(&draft.head).is_some_and(|it| it.tail_lost);
                     *draft = standing(&self.ledger, group, Some(tail_lost));
                 }
@@ -385,7 +388,8 @@ impl Writer {
         Ok(())
     }
 
-    /// An fsync of a deleted file succeeds, but its bytes are gone when the process ends.
+    /// Restores the current segment's file if it was deleted or truncated. An fsync of a deleted
+    /// file succeeds, but its bytes are lost when the process exits.
     async fn restore_if_lost(&mut self) -> Result<(), LogError> {
         let suspect = &self.shared.stream(self.stream).suspect;
         if suspect.swap(0, Ordering::AcqRel) == self.segment.number
@@ -403,7 +407,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Everything written so far is durable.
+    /// Records that everything written so far is durable.
     fn synced(&mut self) {
         self.unsynced = false;
         self.synced_at = clock::now();
@@ -502,8 +506,8 @@ impl Writer {
         }
     }
 
-    /// Waits for a spare. `Full`: the keeper found no space for one, and this stream does not wait
-    /// for space.
+    /// Waits for a spare. Fails with `Full` if the keeper found no space for one and this stream
+    /// does not wait for space.
     async fn wait_for_spare(&mut self) -> Result<(), LogError> {
         let state = self.shared.stream(self.stream);
         let is_there = || state.spare.peek(|spare| spare.is_some());
@@ -635,7 +639,8 @@ fn places(stream: Stream, drafts: &[Draft], positions: &[Position]) -> Vec<super
         .collect()
 }
 
-/// After this error, the state of the stream's tail is unknown.
+/// Builds the fatal error for a failed write or fsync, after which the state of the stream's tail
+/// is unknown.
 fn write_failed(step: &str, segment: &Segment, cause: std::io::Error) -> LogError {
     fatal(io_error(step, &segment.path, cause))
 }

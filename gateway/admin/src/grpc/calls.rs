@@ -18,7 +18,8 @@ use crate::http::kv::call_record::KvKeyRecord;
 /// The largest value that fits in a message. Writes of larger values are rejected by the message
 /// size limit.
 const MAX_VALUE: u64 = 16 << 20;
-/// Total value size of a multi-key read. With 1000 key names, the message is 4 MiB.
+/// Maximum total size of the values in a multi-key read. It leaves space for 1000 key names in a 4
+/// MiB message.
 const MAX_READ: u64 = 11 << 18;
 
 type Done<T> = Result<T, KvErrorResponse>;

@@ -11,7 +11,7 @@ use prost::{DecodeError, Message};
 use tonic::Status;
 use tonic::codec::{DecodeBuf, Decoder};
 
-/// A batch has at most 1000 writes.
+/// Maximum number of fields in a message. For comparison, a batch has at most 1000 writes.
 const MAX_FIELDS: usize = 10_000;
 
 pub struct FieldLimitDecoder<M>(PhantomData<M>);

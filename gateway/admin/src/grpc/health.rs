@@ -19,7 +19,7 @@ use crate::http::health::{Probes, is_ready};
 const NAMES: [&str; 2] = ["", "minikv.kv.v1.KeyValue"];
 /// How often readiness is polled for `Watch` clients.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Limited because watchers are unauthenticated.
+/// Maximum number of concurrent watchers. A limit is needed because watchers are unauthenticated.
 const MAX_WATCHERS: usize = 1_000;
 
 pub struct Readiness {

@@ -123,7 +123,7 @@ impl Gate {
         self.tls
     }
 
-    /// The error is an S3 error code and a message.
+    /// Checks a request's credentials and permissions. The error is an S3 error code and a message.
     async fn check(
         &self,
         parts: &Parts,
@@ -364,7 +364,7 @@ pub async fn admit(gate: &Gate, request: Request) -> Result<Request, Response> {
     }
 }
 
-/// In seconds since 1970.
+/// The current time, in seconds since 1970.
 pub(super) fn now() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -372,7 +372,8 @@ pub(super) fn now() -> u64 {
         .as_secs()
 }
 
-/// For `/metrics`.
+/// Access check for `/metrics`. Unless metrics are public, a request must be local, have a metrics
+/// token, or pass `signed`.
 pub async fn local_or_signed(
     state: State<Arc<HttpState>>,
     request: Request,

@@ -30,7 +30,7 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// `path`: the pattern that matched.
+    /// The permission that a route requires. `path` is the route pattern that matched.
     pub(super) fn of(method: &Method, path: &str) -> Permission {
         let found = routes::ROUTES.iter().find(|route| {
             route.path == path && (route.method == method || route.permission == Permission::AnyKey)
@@ -46,7 +46,7 @@ impl Permission {
     }
 }
 
-/// `route`: the pattern that matched.
+/// The policy action that a route requires, if any. `route` is the pattern that matched.
 pub fn of_route(method: &Method, route: &str) -> Option<Action> {
     Permission::of(method, route).action()
 }

@@ -54,7 +54,8 @@ pub async fn verify(State(state): State<Arc<HttpState>>) -> Response {
     }
 }
 
-/// Wraps the signature check, so that denied requests are recorded too.
+/// Middleware that records requests in the audit trail. It wraps the signature check, so that
+/// denied requests are recorded too.
 pub async fn record(State(state): State<Arc<HttpState>>, request: Request, next: Next) -> Response {
     let Some(audit) = &state.audit else {
         return next.run(request).await;

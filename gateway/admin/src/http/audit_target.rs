@@ -29,7 +29,8 @@ use super::{HttpState, refusal};
 const MAX_NAME_BYTES: usize = 128;
 const MAX_POLICIES: usize = 32;
 
-/// An extension of the request and, once resolved, of its response.
+/// What an admin call affects. Stored as an extension of the request and, once resolved, of its
+/// response.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AuditTarget {
     pub bucket: String,
@@ -42,7 +43,8 @@ fn name(text: &str) -> String {
 }
 
 impl AuditTarget {
-    /// `route` is the pattern that matched. Parts that cannot be decoded name nothing; the handler rejects them.
+    /// Extracts the target from a URI. `route` is the pattern that matched. Parts that cannot be
+    /// decoded are ignored here; the handler rejects them.
     fn of_uri(route: &str, uri: &Uri) -> AuditTarget {
         let mut target = AuditTarget::default();
         let affected = &mut target.affected;
@@ -76,8 +78,8 @@ impl AuditTarget {
         target
     }
 
-    /// For a call that creates a tenant, user or key. These calls take their names only from the
-    /// body.
+    /// Extracts the target of a call that creates a tenant, user or key. These calls take their
+    /// names only from the body.
     fn of_body(route: &str, body: &[u8]) -> AuditTarget {
         // The handler rejects a body that is not JSON.
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -93,7 +95,8 @@ impl AuditTarget {
             affected.policies = policies.map(name).collect();
         } else if route == KEYS {
             affected.user = field("user");
-            // Until the key exists, this could be a secret in the wrong field.
+            // Record only the beginning: until the key exists, this value could be a secret entered
+            // in the wrong field.
             let chosen = body["access_key"].as_str().map(beginning);
             affected.access_key = chosen.unwrap_or_default();
         }
@@ -103,7 +106,8 @@ impl AuditTarget {
         }
     }
 
-    /// Reads what a request names, and returns the request with that as an extension.
+    /// Extracts a request's audit target and attaches it to the request as an extension. Returns
+    /// both.
     pub async fn read(request: Request) -> (Request, AuditTarget) {
         let route = route_of(&request);
         let (mut parts, mut body) = request.into_parts();
@@ -114,7 +118,7 @@ impl AuditTarget {
                     target = AuditTarget::of_body(&route, &bytes);
                     Body::from(bytes)
                 }
-                // `access` gets the same error, and reports it.
+                // Pass the read error on to `access`, which reports it.
                 Err(error) => Body::from_stream(futures::stream::iter([Err::<Vec<u8>, _>(error)])),
             };
         }
@@ -128,7 +132,8 @@ fn route_of(request: &Request) -> String {
     route.map_or("", MatchedPath::as_str).to_owned()
 }
 
-/// Runs between the permission check and the handler: after a key is deleted, its owner can no longer be looked up.
+/// Completes the audit target. It runs after the permission check but before the handler, because a
+/// key's owner cannot be looked up once the key is deleted.
 pub async fn resolve(
     State(state): State<Arc<HttpState>>,
     request: Request,
@@ -197,7 +202,7 @@ async fn note_created_key(response: Response, affected: &mut Affected) -> Respon
     };
     match serde_json::from_slice::<Created>(&body) {
         Ok(created) => affected.access_key = created.access_key,
-        // The parser's message could quote the secret.
+        // Omit the parser's message, because it could quote the secret.
         Err(_) => tracing::warn!("an audit record lacks the id of a new access key"),
     }
     Response::from_parts(parts, Body::from(body))

@@ -72,7 +72,8 @@ pub async fn begin(State(state): State<Arc<HttpState>>) -> Response {
         index: at.index,
         digest: hex(&at.digest),
     });
-    // Read after the snapshot: keys are only ever added, so the ring has every key in use.
+    // Read the key ring after the snapshot. Keys are only ever added, so the ring then has every
+    // key that the snapshot uses.
     let ring = state.operations.ring();
     answer(&BackupBegun {
         id: moment.id.to_string(),

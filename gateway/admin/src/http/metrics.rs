@@ -328,8 +328,8 @@ impl Metrics {
     }
 
     pub fn notifications(&self, targets: &[Delivered]) {
-        // A removed target must not keep its last lag. The lock hides the gap from concurrent
-        // scrapes.
+        // Clear the lag gauges, so that a removed target does not keep its last value. The lock
+        // keeps concurrent scrapes from seeing them before they are refilled.
         let _registry = self.registry.lock();
         self.notifications.lag.clear();
         for told in targets {

@@ -19,7 +19,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 #[derive(Clone, Debug)]
 pub struct Reading {
-    /// As reported by `/readyz`.
+    /// Whether the node is ready, as reported by `/readyz`.
     pub ready: bool,
     pub status: NodeStatus,
     pub metrics: NodeMetrics,
@@ -62,7 +62,8 @@ struct Removed {
     what: &'static str,
 }
 
-/// The label is not called `job`, because Prometheus sets that one itself.
+/// The label of a background job. It is not called `job`, because Prometheus sets that label
+/// itself.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct OfJob {
     name: &'static str,

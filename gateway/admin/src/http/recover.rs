@@ -1,6 +1,6 @@
-//! `/admin/v1/cluster/recover?lost=2,3`: GET shows the effect of giving up these nodes, and POST
-//! does it. POST must specify the incarnation that GET returned, so that an operator confirms only
-//! a plan they have seen.
+//! `/admin/v1/cluster/recover?lost=2,3`: GET shows the effect of declaring these nodes permanently
+//! lost, and POST performs the recovery. POST must specify the incarnation that GET returned, so
+//! that an operator confirms only a plan they have seen.
 //!
 //! A node without a majority serves this route too (`serve::cluster::waiting`).
 //!

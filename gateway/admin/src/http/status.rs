@@ -133,7 +133,7 @@ impl Status {
         Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_version: None,
-            // As text: JavaScript and jq round numbers above 2^53.
+            // Send the ID as text, because JavaScript and jq round numbers above 2^53.
             node: format!("{:016x}", node.node_id),
             boot: node.boot,
             uptime_seconds,

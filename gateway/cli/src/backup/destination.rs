@@ -181,7 +181,8 @@ fn delete(path: &Path) -> io::Result<()> {
     if_there(fs::remove_file(path))?;
     let dir = parent(path);
     if !parent(dir).ends_with(super::manifest::DATA) {
-        // A manifest must not reappear after its files have been deleted.
+        // Fsync the directory, so that a deleted manifest cannot reappear after its files have been
+        // deleted.
         return File::open(dir)?.sync_all();
     }
     match if_there(fs::remove_dir(dir)) {

@@ -153,7 +153,7 @@ pub fn file(folder: &str, name: &str) -> String {
     format!("{folder}/{name}{ENDING}")
 }
 
-/// Oldest first.
+/// The names of the backups in `folder`, oldest first.
 pub async fn names(
     place: &BackupDestination,
     folder: &'static str,

@@ -86,7 +86,7 @@ pub async fn run(args: BackupArgs, output: Output) -> Result<(), Failure> {
     }
     let taken = take::run(CliClient::admin(target)?, &place, args.full, output).await?;
     let backup = &taken.manifest;
-    // Older backups may contain the data that this one is missing.
+    // Do not prune if this backup is missing data, because older backups may still contain it.
     let keep = args.keep.filter(|_| backup.lost() == 0);
     let pruned = prune::run(&place, backup, keep, output).await;
     let deleted = pruned.as_deref().unwrap_or_default();

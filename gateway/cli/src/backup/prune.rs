@@ -3,9 +3,9 @@
 //! ```text
 //!   list files ── delete manifests ── stop if another backup runs ── read manifests ── delete unreferenced files
 //! ```
-//! This order needs no lock. A backup that begins after the check uses only files of the remaining
-//! manifests, and its own files are not on the list. A backup that ended before the check already
-//! has its manifest.
+//! This order needs no lock. A backup that begins after the check for running backups reuses only
+//! files of the remaining manifests, and its new files are not in the listing. A backup that ended
+//! before the check already has its manifest.
 //!
 //! Always true: no file is deleted while any manifest is unreadable, and backups of other stores
 //! are never deleted.

@@ -30,8 +30,8 @@ fn changed_on_its_way() -> Failure {
 impl BackupSource {
     pub async fn begin(client: CliClient) -> Result<BackupSource, Failure> {
         let begun = client.send_json(call(Method::POST)).await?;
-        // Switch retry policy only now: each attempt to begin pauses writes, so that request must
-        // not be retried for long.
+        // Switch to the retry policy for transfers only now. Each attempt to begin a backup pauses
+        // writes, so that request must not be retried for long.
         let client = client.for_transfers()?;
         Ok(BackupSource { client, begun })
     }

@@ -23,7 +23,8 @@ use super::take::{EarlierBackups, RunningBackup};
 use crate::exit::{Exit, Failure};
 
 const PACK_BYTES: usize = 16 << 20;
-/// A page ends with the row that brings its items to this number.
+/// Target number of items per page. A page ends with the row that brings its item count to this
+/// number.
 const PAGE_ITEMS: usize = 4096;
 /// Maximum item names per request. The server returns as many items as fill a MiB.
 const NAMES_ASKED: usize = 1024;

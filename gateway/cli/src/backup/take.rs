@@ -1,11 +1,11 @@
 //! Takes one backup, from fixing its point in time to writing its manifest.
 //!
 //! Always true:
-//! * its unfinished manifest exists from before it reads earlier backups until the finished
-//!   manifest exists. This keeps `prune` from deleting files that it needs, and lets the next
-//!   backup resume where this one stopped;
-//! * it is finished only if its rows match the groups' digests and every file that it references
-//!   exists.
+//! * the backup writes an unfinished manifest before it reads earlier backups, and keeps it until
+//!   the finished manifest exists. This keeps `prune` from deleting files that the backup needs,
+//!   and lets the next backup resume where this one stopped;
+//! * the backup is finished only if its rows match the groups' digests and every file that it
+//!   references exists.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;

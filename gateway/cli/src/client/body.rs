@@ -52,7 +52,7 @@ impl CallBody {
         }
     }
 
-    /// Whether it can be sent again.
+    /// Whether the body can be sent again.
     pub fn is_repeatable(&self) -> bool {
         !matches!(self, CallBody::Answer { .. })
     }
@@ -69,7 +69,8 @@ impl CallBody {
         self.len() == 0
     }
 
-    /// For `x-amz-checksum-crc64nvme`, which the server checks before it stores anything.
+    /// Computes the value of `x-amz-checksum-crc64nvme`, which the server checks before it stores
+    /// anything.
     pub async fn crc64nvme(&self) -> io::Result<String> {
         let content = self.clone();
         let sum = tokio::task::spawn_blocking(move || {

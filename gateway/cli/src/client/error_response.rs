@@ -100,7 +100,7 @@ impl ServerErrorResponse {
         refusal
     }
 
-    /// `server` is the address that returned the error.
+    /// Converts the response to a `Failure`. `server` is the address that returned the error.
     pub fn failure(&self, side: Side, server: &str, keys: Option<&ClientCredentials>) -> Failure {
         let exit = match self.status.as_u16() {
             404 => Exit::NotFound,

@@ -53,14 +53,15 @@ pub struct CliClient {
 }
 
 impl CliClient {
-    /// For the S3 port. Fails without keys.
+    /// Creates a client for the S3 port. Fails without keys.
     pub fn new(target: ServerConnection) -> Result<CliClient, Failure> {
         let keys = target.keys()?.clone();
         let endpoint = target.s3.clone();
         Ok(CliClient::direct(target, endpoint, Some(keys)))
     }
 
-    /// For the S3 port of another store, with the retry policy for transfers and the proxies of the environment. Fails without keys.
+    /// Creates a client for the S3 port of another store. It uses the retry policy for transfers
+    /// and the proxies set in the environment. Fails without keys.
     pub fn other(side: Side, target: ServerConnection) -> Result<CliClient, Failure> {
         let keys = target.keys()?.clone();
         let endpoint = target.s3.clone();
@@ -68,14 +69,14 @@ impl CliClient {
         CliClient::with(side, target, endpoint, Some(keys), proxies).for_transfers()
     }
 
-    /// For signed requests to the HTTP port. Fails without keys.
+    /// Creates a client for signed requests to the HTTP port. Fails without keys.
     pub fn admin(target: ServerConnection) -> Result<CliClient, Failure> {
         let endpoint = target.http()?.clone();
         let keys = target.keys()?.clone();
         Ok(CliClient::direct(target, endpoint, Some(keys)))
     }
 
-    /// For the health probes on the HTTP port, which need no signature.
+    /// Creates a client for the health probes on the HTTP port, which need no signature.
     pub fn unsigned(target: ServerConnection) -> Result<CliClient, Failure> {
         let endpoint = target.http()?.clone();
         Ok(CliClient::direct(target, endpoint, None))
@@ -128,7 +129,8 @@ impl CliClient {
         Ok(self)
     }
 
-    /// For a caller that repeats an operation after a failure with `Failure::retry`.
+    /// Returns the backoff to use when the caller retries an operation whose failure has
+    /// `Failure::retry` set.
     pub fn backoff(&self) -> Backoff {
         self.store.policy().backoff()
     }
@@ -201,7 +203,7 @@ impl CliClient {
         data.map_err(|error| self.failure(&error.into(), false))
     }
 
-    /// Sends the request once. Any status is a response.
+    /// Sends the request once, and returns the response even if it has an error status.
     pub async fn try_once(&self, call: &ClientCall) -> Result<(StatusCode, Bytes), Failure> {
         let response = self.store.try_once(call.request()?).await;
         let (status, answer) = response.map_err(|error| self.not_sent(&error))?;
@@ -213,7 +215,7 @@ impl CliClient {
         self.connection_failed(&chain(cause))
     }
 
-    /// Whether the server's certificate will have expired after this time.
+    /// Whether the server's certificate expires within `ahead` from now.
     pub async fn certificate_ends_within(&self, ahead: Duration) -> Result<bool, Failure> {
         let later = connections(&self.endpoint, &self.trust, ahead, Proxies::default());
         match later.connect().await {
@@ -243,7 +245,8 @@ impl CliClient {
             ),
         };
         if !was_retried {
-            // The store has recorded where a region redirect leads, but could not send the body again.
+            // After a region redirect, the store client has recorded the new location but could not
+            // resend the body, so the caller must retry.
             let is_redirected = error.status().is_some_and(|status| status.is_redirection());
             failure.retry = error
                 .transient()
@@ -271,7 +274,7 @@ impl CliClient {
             SendError::Tls(_, cause) => self.not_trusted(cause),
             SendError::Broken(why) => self.connection_failed(why),
             SendError::Stalled(_) => self.connection_failed(&error.to_string()),
-            // `Trust` knows which flag named the file.
+            // Get the error from `Trust`, which knows the flag that named the file.
             SendError::Trust(why) => self
                 .trust
                 .connector()
@@ -292,7 +295,8 @@ impl CliClient {
         Failure::new(Exit::Unavailable, what)
     }
 
-    /// Not `Exit::Unavailable`: another attempt would fail too.
+    /// The error for an untrusted certificate. It is not `Exit::Unavailable`, because a retry would
+    /// fail too.
     fn not_trusted(&self, cause: &std::io::Error) -> Failure {
         let failure = Failure::new(
             Exit::Failure,

@@ -5,8 +5,9 @@
 //!   AWS_CA_BUNDLE        those CAs; without it, the CAs of this machine
 //!   data directory       in addition: the CA of `--tls auto`, and the certificate in the file of --tls-cert
 //! ```
-//! With the last one, `minikv health` works inside a container whose certificate names only the public host: a command that
-//! can read the data directory knows the server's certificate, and needs no CA.
+//! Trusting the certificates from the data directory lets `minikv health` work inside a container
+//! whose certificate names only the public host. A command that can read the data directory knows
+//! the server's certificate, and needs no CA.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,11 +20,11 @@ use crate::exit::{Exit, Failure, chain};
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Trust {
-    /// These CAs instead of the machine's.
+    /// A file of CAs to trust instead of the system CAs.
     pub ca_cert: Option<PathBuf>,
-    /// The CA of `--tls auto`, of a server on this machine.
+    /// The CA that a server on this machine uses with `--tls auto`.
     pub own_ca: Option<PathBuf>,
-    /// The file of `--tls-cert`, of a server on this machine.
+    /// The certificate file that a server on this machine was given with `--tls-cert`.
     pub server_cert: Option<PathBuf>,
 }
 

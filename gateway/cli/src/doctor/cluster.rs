@@ -12,7 +12,8 @@ use crate::exit::{Exit, Failure};
 const NAME: &str = "cluster";
 const DETAILS: &str = "minikv cluster status";
 
-/// Finds nothing for a single node, or with keys that may not read the status.
+/// Checks the cluster. Reports nothing for a single node, or if the keys are not allowed to read
+/// the status.
 pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     let Ok(client) = CliClient::admin(target.clone()) else {
         return Vec::new();
@@ -21,7 +22,8 @@ pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     match client.send_json(call).await {
         Ok(status) => findings(&status),
         Err(failure) => match failure.code.as_deref() {
-            // Without a code there was no response, which the check of the server reports.
+            // A failure without a code means that there was no response. The server check reports
+            // that.
             None if failure.exit == Exit::Unavailable => Vec::new(),
             Some("NotInCluster") => Vec::new(),
             _ if failure.exit == Exit::Denied => Vec::new(),

@@ -14,11 +14,12 @@ use crate::status::size;
 
 /// A store needs about this much space for its own use.
 const LITTLE_ROOM: u64 = 1 << 30;
-/// Thousands of clients have a connection each, and the log has files of its own.
+/// Recommended minimum for the open file limit. Each of thousands of clients needs a connection,
+/// and the log needs files too.
 const ENOUGH_FILES: u64 = 8_192;
 const MOST_FSYNCS: usize = 200;
 const MOST_TIME: Duration = Duration::from_secs(1);
-/// One write of an object waits for about one fsync.
+/// The threshold for a slow fsync. Each object write waits for about one fsync.
 const SLOW_FSYNC: Duration = Duration::from_millis(20);
 
 const BTRFS: u64 = 0x9123_683E;
@@ -97,7 +98,8 @@ fn room(dir: &Path) -> Finding {
     }
 }
 
-/// `None` if the directory cannot be inspected, which `room` reports.
+/// The magic number of the directory's file system. Returns `None` if the directory cannot be
+/// inspected; `room` reports that error.
 fn file_system(dir: &Path) -> Option<u64> {
     Some(rustix::fs::statfs(dir).ok()?.f_type as u64 & 0xFFFF_FFFF)
 }

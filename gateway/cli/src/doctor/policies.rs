@@ -10,7 +10,8 @@ use crate::client::{CliClient, ClientCall};
 use crate::connection::ServerConnection;
 use crate::exit::Failure;
 
-/// Reports nothing if the key may not list policies or the server is unreachable, which other checks report.
+/// Checks the stored policies. Reports nothing if the key is not allowed to list them or the server
+/// is unreachable, which other checks report.
 pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     let listed: Result<Policies, Failure> = async {
         let call = ClientCall::new(Method::GET).path("/admin/v1/policies");

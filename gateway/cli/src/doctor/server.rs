@@ -96,7 +96,8 @@ fn clocks(ours: u64, theirs: u64) -> Finding {
     }
 }
 
-/// Only root may read this. Reports nothing for other users.
+/// Reports damaged data. Only root can read this information, so nothing is reported for other
+/// users.
 async fn damage(target: &ServerConnection) -> Vec<Finding> {
     let Ok(client) = CliClient::admin(target.clone()) else {
         return Vec::new();

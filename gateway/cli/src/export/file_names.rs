@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use minikv_model::object::etag::hex;
 use sha2::{Digest, Sha256};
 
-/// In bytes. Common file systems allow 255, and a file has a longer name while it is being written.
+/// Maximum length of a file name, in bytes. Common file systems allow 255, but a file has a longer
+/// name while it is being written.
 const MAX_NAME: usize = 230;
 
 /// The name of a file or directory for a part of a key.

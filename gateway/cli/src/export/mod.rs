@@ -201,7 +201,7 @@ async fn write(
         fs::rename(&part, file_names::make_place(dir, &path)?)
     };
     if let Err(cause) = moved() {
-        // The failure itself is reported to the user.
+        // Best-effort cleanup. The original failure is the one to report.
         let _ = fs::remove_file(&part);
         return Err(cannot(cause));
     }

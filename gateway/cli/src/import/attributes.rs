@@ -76,13 +76,15 @@ pub struct Retention {
     pub until_ms: u64,
 }
 
-/// An outer `None` means that the attribute is unknown.
+/// The tags, retention and legal hold of a version. An outer `None` means that the attribute is
+/// unknown.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Attributes {
     pub tags: Option<TagSet>,
     /// An expired retention counts as no retention.
     pub retention: Option<Option<Retention>>,
-    /// The inner `None`: a hold was never set. `Some(false)`: it was released.
+    /// The legal hold. An inner `None` means that a hold was never set, and `Some(false)` that it
+    /// was released.
     pub hold: Option<Option<bool>>,
 }
 
@@ -153,7 +155,8 @@ pub fn tag_set(tagging: &Element) -> TagSet {
 pub struct SourceAttributes<'a> {
     source: &'a CliClient,
     report: &'a Report,
-    /// Indexed by `Attribute`: whether the bucket may have it. If not, it is never requested.
+    /// Whether the bucket can have each attribute, indexed by `Attribute`. An attribute that it
+    /// cannot have is never requested.
     possible: [Cell<bool>; 3],
 }
 
@@ -166,7 +169,8 @@ impl<'a> SourceAttributes<'a> {
         }
     }
 
-    /// `version` makes a call for the version, and `head` has its headers.
+    /// Reads the attributes of one version. `version` builds a request for that version, and `head`
+    /// holds its headers.
     pub async fn read(
         &self,
         key: &str,
@@ -208,7 +212,8 @@ impl<'a> SourceAttributes<'a> {
         Ok(found)
     }
 
-    /// An empty element if the version has no such attribute. `None`: access is denied.
+    /// Requests one attribute. Returns an empty element if the version does not have it, and `None`
+    /// if access is denied.
     async fn get(
         &self,
         attribute: Attribute,

@@ -50,17 +50,20 @@ pub fn pairs<'a>(source: &'a [Version], here: &'a [Version]) -> Vec<(&'a Version
 pub struct Compared {
     /// Whether both have the same content, as far as ETag and date show.
     pub is_copy: bool,
-    /// It lacks the `mtime` that an import adds or copies, so something else wrote it.
+    /// Whether the destination version lacks the `mtime` that an import adds or copies, which means
+    /// that another client wrote it.
     pub is_foreign: bool,
     pub headers_differ: bool,
     /// Whether the source was written again after it was copied.
     pub is_outdated: bool,
-    /// It has the date of a later write, which has since been deleted at the source.
+    /// Whether the destination version has the date of a later write, which has since been deleted
+    /// at the source.
     pub is_of_later_write: bool,
 }
 
 impl Compared {
-    /// Each version comes with the response to its HEAD.
+    /// Compares a source version with its copy. Each is passed with the headers of its HEAD
+    /// response.
     pub fn new(
         (version, theirs): (&Version, &HeaderMap),
         (copy, ours): (&Version, &HeaderMap),
@@ -132,14 +135,15 @@ pub enum Update {
     Hold(bool),
     Retention {
         to: Option<Retention>,
-        /// It needs permission to bypass governance.
+        /// Whether the update weakens the retention, which requires permission to bypass
+        /// governance.
         weakens: bool,
     },
 }
 
 impl Update {
-    /// The updates that make `ours` equal to `theirs`, each with whether it may undo a change made
-    /// at the destination.
+    /// The updates that make `ours` equal to `theirs`. Each is paired with a flag that is set if
+    /// the update might undo a change made at the destination.
     pub fn all(theirs: Attributes, ours: &Attributes) -> Vec<(Update, bool)> {
         let mut updates = Vec::new();
         if let Some(tags) = theirs

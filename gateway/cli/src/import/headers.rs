@@ -54,7 +54,7 @@ pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
         let Some(short) = name.as_str().strip_prefix("x-amz-meta-") else {
             continue;
         };
-        // The copy is an independent object.
+        // Omit the replica marker, because the copy is an independent object.
         if short == replica::NAME {
             continue;
         }
@@ -143,7 +143,7 @@ pub fn has_opaque_etag(headers: &HeaderMap) -> bool {
         || headers.contains_key(CUSTOMER_KEY)
 }
 
-/// `1700000000.123`.
+/// Formats a time in milliseconds as fractional seconds, such as `1700000000.123`.
 fn mtime(ms: u64) -> String {
     match (ms / 1_000, ms % 1_000) {
         (seconds, 0) => seconds.to_string(),

@@ -21,7 +21,8 @@ struct Layout {
     sizes: Vec<u64>,
     /// The number of parts, from the ETag.
     count: u64,
-    /// Bytes that no known part covers. `None`: the parts cover too many.
+    /// The number of bytes that no known part covers. `None` if the parts add up to more than the
+    /// object's size.
     missing: Option<u64>,
 }
 
@@ -43,7 +44,9 @@ impl Layout {
         (self.sizes.len() as u64) < self.count && self.missing.is_some_and(|missing| missing > 0)
     }
 
-    /// Some stores respond with 416 for an empty part, which only the last one can be.
+    /// Returns all part sizes if the layout is complete. One missing size is taken to be an empty
+    /// last part: some stores respond with 416 for an empty part, and only the last part can be
+    /// empty.
     fn complete(&self) -> Option<Vec<u64>> {
         let empty = self.count.checked_sub(self.sizes.len() as u64)?;
         let sizes = self.sizes.iter().copied().chain((empty == 1).then_some(0));
@@ -52,7 +55,7 @@ impl Layout {
 }
 
 impl Transfer<'_> {
-    /// `None`: the source does not reveal them.
+    /// Returns the sizes of the object's parts, or `None` if the source does not reveal them.
     pub async fn part_sizes(
         &self,
         place: ImportedVersion<'_>,

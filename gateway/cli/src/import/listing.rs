@@ -54,7 +54,7 @@ pub struct BucketListing<'a> {
     pub client: &'a CliClient,
     pub bucket: &'a str,
     pub prefix: &'a str,
-    /// Some stores cannot list versions. Their objects are listed instead.
+    /// Whether to list versions. Some stores cannot, so their objects are listed instead.
     pub has_versions: bool,
 }
 
@@ -168,7 +168,7 @@ struct CycleDetector {
 }
 
 impl CycleDetector {
-    /// Takes the first line of each page.
+    /// Whether the listing has looped. Call it with the first entry of each page.
     fn closes(&mut self, first: &(String, Version)) -> bool {
         let first = (first.0.clone(), first.1.id.clone());
         if self.remembered.as_ref() == Some(&first) {
@@ -275,7 +275,8 @@ impl<'a> VersionLookup<'a> {
             next = page.next;
             let last = match (&next, self.keys.last_key_value()) {
                 (None, _) => None,
-                // The key is complete when another one follows, which may itself have more versions on the next page.
+                // The key's versions are complete once a later key appears. Drop the last key,
+                // which may have more versions on the next page.
                 (Some(_), Some((last, _))) if last.as_str() > key => {
                     self.keys.pop_last();
                     let last = self.keys.last_key_value().map(|(last, _)| last.as_str());

@@ -185,7 +185,8 @@ impl Import<'_> {
         };
         let prepared = buckets.prepare(report).await?;
         self.objects(&buckets, &prepared, report).await?;
-        // With --no-settings, a key that can only list and read is enough, unless the bucket is known to lock its objects.
+        // With --no-settings, an access key with only list and read permissions is enough, unless
+        // the bucket is known to use object lock.
         let is_lock = |attribute| attribute != Attribute::Tags && prepared.has_lock();
         report.name_unreadable(|attribute| buckets.with_settings || is_lock(attribute));
         buckets.finish(&prepared, report).await
@@ -328,14 +329,14 @@ impl OneBucket<'_> {
         match *counted {
             None => {
                 add(&report.present, first.min(here.len()) as u64);
-                // Expired or deleted at the destination, or rejected in an earlier import. They
-                // cannot be inserted before newer versions.
+                // These older versions expired or were deleted at the destination, or were rejected
+                // in an earlier import. They cannot be inserted before newer versions.
                 add(
                     &report.older_missing,
                     first.saturating_sub(here.len()) as u64,
                 );
             }
-            // Written by the previous attempt, whose response was lost.
+            // These versions were written by the previous attempt, whose response was lost.
             Some(counted) => add(&report.copied, first.saturating_sub(counted) as u64),
         }
         let first = first.max(counted.unwrap_or_default());
@@ -366,7 +367,8 @@ impl OneBucket<'_> {
                 Err(failure) if is_transient(&failure) || failure.exit == Exit::Precondition => {
                     return Err(failure);
                 }
-                // The versions after it are still worth copying.
+                // Report the failure and continue, because the later versions are still worth
+                // copying.
                 Err(mut failure) if all > 1 => {
                     failure.what = format!("version {}: {}", version.id, failure.what);
                     report.failure(&key.name, failure);

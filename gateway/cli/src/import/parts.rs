@@ -73,7 +73,7 @@ enum ImportPartSplit {
 }
 
 impl ImportPartSplit {
-    /// For an object whose parts are unknown, or cannot be used.
+    /// Chooses a split for an object whose parts are unknown or cannot be used.
     fn guess(seen: &SourceObjectInfo, way: EtagStrategy) -> ImportPartSplit {
         let told = parts_of(&seen.etag)
             .filter(|count| way != EtagStrategy::OwnParts && *count <= seen.bytes);
@@ -94,7 +94,7 @@ impl ImportPartSplit {
         }
     }
 
-    /// The bytes of each part. An empty object has one part.
+    /// The byte range of each part. An empty object has one part.
     fn ranges(&self, total: u64) -> Vec<Range<u64>> {
         let sizes = match self {
             ImportPartSplit::Sizes(sizes) => sizes.clone(),
@@ -176,7 +176,8 @@ impl Transfer<'_> {
         };
         let done = self.send_parts(place, &upload, current).await;
         if done.is_err() {
-            // The failure itself is reported. The server removes old uploads by itself.
+            // Best-effort cleanup: report the original failure. The server removes old uploads
+            // automatically.
             let _ = self.here.send(abort(self.into, place.key, &id)).await;
         }
         self.uploads.0.borrow_mut().remove(&open);

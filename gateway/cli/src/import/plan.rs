@@ -18,7 +18,7 @@ use super::listing::Version;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ImportPlan {
     Complete,
-    /// Copy the source's versions from this one on, counted from the oldest.
+    /// Copy the source's versions starting at this index, counted from the oldest.
     CopyFrom(usize),
     /// The newest version at the destination does not match the source's history, so `by_date`
     /// decides. `found` is the number of source versions, from the oldest, that the destination
@@ -75,7 +75,7 @@ fn is_same(one: &Version, other: &Version) -> bool {
 pub struct Dated {
     /// `x-amz-meta-mtime`, in milliseconds since 1970.
     pub mtime_ms: Option<u64>,
-    /// The ETag says nothing about the bytes (SSE-KMS, SSE-C).
+    /// Whether the ETag is unrelated to the content (SSE-KMS, SSE-C).
     pub is_opaque: bool,
 }
 
@@ -83,11 +83,13 @@ pub struct Dated {
 pub enum ByDate {
     Complete,
     CopyFrom(usize),
-    /// It was written at the destination, by another client or after the source's newest version.
+    /// Keep the destination's newest version. It was written by another client, or after the
+    /// source's newest version.
     Keep,
 }
 
-/// `newest` are the heads of the newest versions at the source and here.
+/// Decides by date what to copy. `newest` holds the HEAD results for the newest version at the
+/// source and at the destination.
 pub fn by_date(
     source: &[Version],
     here: &[Version],

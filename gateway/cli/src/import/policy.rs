@@ -1,4 +1,4 @@
-//! Bucket policies as other stores return them. Pure.
+//! Normalizes and compares the bucket policies that other stores return. No I/O.
 //!
 //! MinIO does not return the document that was put. It writes `ID` for `Id`, turns single values into lists, and lists actions and
 //! resources in another order each time.

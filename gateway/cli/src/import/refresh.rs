@@ -33,13 +33,14 @@ pub struct Refresh<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Outcome {
     Done,
-    /// Metadata cannot be changed in place.
+    /// The version must be copied again, because metadata cannot be changed in place.
     CopyAgain,
 }
 
 impl Refresh<'_> {
-    /// Compares the last of the `present` oldest versions, if its copy is the newest version here. Returns how many versions remain
-    /// present: one fewer if it must be copied again.
+    /// Compares the newest already copied version with its copy, if that copy is the destination's
+    /// newest version. `present` is the number of source versions, counted from the oldest, that
+    /// were already copied. Returns `present`, or one less if the version must be copied again.
     pub async fn newest(
         &self,
         key: &Key,
@@ -56,8 +57,9 @@ impl Refresh<'_> {
         })
     }
 
-    /// Compares those of the `present` oldest versions that `newest` does not. `is_replaced`: it found that the newest version here is
-    /// outdated.
+    /// Compares the already copied versions that `newest` does not cover. `present` is the number
+    /// of copied versions, counted from the oldest. `is_replaced` is true if `newest` found the
+    /// destination's newest version to be outdated.
     pub async fn older(
         &self,
         key: &Key,
@@ -76,7 +78,8 @@ impl Refresh<'_> {
             .await
     }
 
-    /// A failure that concerns only this version is reported, and does not stop the others.
+    /// Calls `compare`. A failure that affects only this version is reported, and does not stop the
+    /// other versions.
     async fn reported(
         &self,
         key: &str,
@@ -203,7 +206,7 @@ fn newest_pair<'a>(
         .then_some((version, copy))
 }
 
-/// `None`: the version was deleted after it was listed.
+/// Sends a HEAD request. Returns `None` if the version was deleted after it was listed.
 async fn head(client: &CliClient, call: ClientCall) -> Result<Option<HeaderMap>, Failure> {
     match client.send(call).await {
         Ok((headers, _)) => Ok(Some(headers)),

@@ -50,7 +50,7 @@ pub struct NotCopied {
     /// Keys that were changed at the destination and are left unchanged.
     kept: Cell<u64>,
     failed: Cell<u64>,
-    /// Kinds of things that the source's access key may not read.
+    /// The number of kinds of data that the source's access key is not allowed to read.
     denied: Cell<u64>,
     /// Name and reason for the first items.
     named: RefCell<Vec<(String, String)>>,
@@ -159,7 +159,7 @@ impl Report {
         Arc::new(move |bytes| bar.inc(bytes))
     }
 
-    /// After each key.
+    /// Updates the progress bar. Called after each key.
     pub fn show_progress(&self) {
         if !self.bar.is_hidden() {
             let (copied, present) = (self.copied.get(), self.present.get());
@@ -187,7 +187,8 @@ impl Report {
         self.warnings.borrow_mut().push(text);
     }
 
-    /// Something that the source's access key may not read. Unless it `is_required`, this is only a warning.
+    /// Reports something that the source's access key is not allowed to read. This is only a
+    /// warning unless `is_required` is set.
     pub fn denied(&self, name: &str, why: String, is_required: bool) {
         if is_required {
             let what = format!("{name} of bucket {}", self.bucket);

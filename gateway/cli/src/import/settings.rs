@@ -104,13 +104,13 @@ pub struct Prepared {
     /// Whether the source bucket has, or ever had, versioning. If not, it is listed without
     /// versions, which every store supports.
     pub source_has_versions: bool,
-    /// `false` only in a dry run.
+    /// Whether the destination bucket exists. `false` only in a dry run.
     pub exists: bool,
     lock: Option<Bytes>,
-    /// Also true if the source's access key may not read the lock configuration of a versioned
-    /// bucket.
+    /// Whether the source bucket might use object lock. This includes a versioned bucket whose lock
+    /// configuration the source's access key is not allowed to read.
     pub may_have_lock: bool,
-    /// To be restored after the last object.
+    /// The versioning state to restore after the last object is copied.
     at_the_end: Versioning,
 }
 
@@ -140,7 +140,7 @@ impl Buckets<'_> {
             Err(failure) => return Err(at_source(failure)),
         };
         let (lock, may_have_lock) = match get(self.source, self.from, LOCK.1).await {
-            // Object lock needs versioning.
+            // Object lock requires versioning, so this unversioned bucket cannot have it.
             Err(failure) if is_denied(&failure) && wanted == Versioning::Off && !is_inferred => {
                 (None, false)
             }
@@ -178,7 +178,8 @@ impl Buckets<'_> {
             Some(here) => here,
         };
         if wanted == Versioning::Suspended && at_the_end == Versioning::Enabled {
-            // It was enabled either deliberately or by an interrupted import.
+            // Versioning at the destination was enabled either deliberately or by an interrupted
+            // import.
             report.setting(
                 "suspended versioning",
                 "versioning is enabled at the destination",
@@ -201,7 +202,9 @@ impl Buckets<'_> {
         })
     }
 
-    /// For an access key without `s3:GetBucketVersioning`: lists until a version has an id. Suspended versioning looks like enabled.
+    /// Infers the versioning state for an access key without `s3:GetBucketVersioning`, by listing
+    /// until a version has an ID. Suspended versioning is indistinguishable from enabled
+    /// versioning.
     async fn infer_versioning(&self, report: &Report) -> Result<Versioning, Failure> {
         let listing = |has_versions| BucketListing {
             client: self.source,
@@ -231,7 +234,8 @@ impl Buckets<'_> {
                     );
                 }
                 Err(failure) if is_denied(&failure) => {
-                    // A key that may not list objects either fails here, before a bucket is created.
+                    // If the access key cannot list objects either, fail here, before a bucket is
+                    // created.
                     listing(false).keys().next().await?;
                     let why = "access denied; the source's access key needs s3:ListBucketVersions";
                     report.denied("older versions", why.to_owned(), self.with_settings);
@@ -294,7 +298,7 @@ impl Buckets<'_> {
             if let Some(rules) = self.at_source(LIFECYCLE, report).await? {
                 self.copy(LIFECYCLE, rules, report).await?;
             }
-            // Last, because the policy may deny writes.
+            // Copy the policy last, because it might deny writes.
             match self.at_source(POLICY, report).await? {
                 Some(_) if self.from != self.into => {
                     let why = format!(
@@ -455,7 +459,7 @@ pub fn with_document(call: ClientCall, document: Bytes) -> ClientCall {
         .content(CallBody::Bytes(document), None)
 }
 
-/// The access key is valid, but lacks a permission.
+/// Whether the failure means that the access key is valid but lacks a permission.
 pub fn is_denied(failure: &Failure) -> bool {
     failure.exit == Exit::Denied && failure.fix.is_none()
 }
@@ -478,7 +482,8 @@ fn parsed(document: &[u8]) -> Option<Element> {
     std::str::from_utf8(document).ok().and_then(Element::parse)
 }
 
-/// For some settings, an empty document means that they are not set. A policy is JSON, not XML.
+/// Whether the document has any content. For some settings, an empty document means that they are
+/// not set. A policy is JSON, not XML.
 fn says_something(document: &[u8]) -> bool {
     match parsed(document) {
         Some(root) => !root.children.is_empty(),

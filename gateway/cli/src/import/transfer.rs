@@ -127,8 +127,9 @@ impl Transfer<'_> {
     ) -> Result<Copied, Failure> {
         let place = ImportedVersion { key, version };
         if version.is_marker {
-            // A repeated delete would add a second marker, and a marker over an object newly
-            // written at the destination would hide it.
+            // Send the delete only once, because a retry would add a second marker. Also check the
+            // current object, because a marker would hide one that was just written at the
+            // destination.
             let call = ClientCall::new(Method::DELETE)
                 .bucket(self.into)
                 .key(key)
@@ -215,7 +216,7 @@ impl Transfer<'_> {
             .filter(|_| way == EtagStrategy::SameEtag && !headers::has_opaque_etag(&head));
         let md5 = match of_etag {
             None if !has_checksum => {
-                // An unread response would time out in the meantime.
+                // Close the response, because it would time out unread while the MD5 is computed.
                 drop(body);
                 let same = call.header("if-match", format!("\"{}\"", seen.etag));
                 let md5 = self.md5(same.clone()).await?;
@@ -251,7 +252,7 @@ impl Transfer<'_> {
         Ok(digest.finalize().into())
     }
 
-    /// Headers of the write that stores an object with these headers.
+    /// Builds the headers of the destination write from the object's headers at the source.
     pub async fn headers(
         &self,
         place: ImportedVersion<'_>,
@@ -263,7 +264,7 @@ impl Transfer<'_> {
         Ok(wanted)
     }
 
-    /// Tags and lock of the version with these headers.
+    /// Reads the tags and lock of a version. `source` holds its headers at the source.
     pub async fn attributes(
         &self,
         place: ImportedVersion<'_>,

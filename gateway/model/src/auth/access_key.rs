@@ -6,8 +6,8 @@
 //! ```
 //! Always true:
 //! * a secret is never printed, and leaves this file only as a signature or a derived key;
-//! * a fixed key takes precedence over a cached one. The operator who writes the config file can
-//!   always get in, and their key cannot be taken over by creating another with the same name.
+//! * a fixed key takes precedence over a cached one, so the operator who writes the config file
+//!   always has access, and their key cannot be taken over by creating another with the same name.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -44,8 +44,8 @@ pub struct AccessKey {
 
 struct Secret {
     text: SecretString,
-    /// The last derived signing key. It changes once a day, and deriving it costs a tenth of a
-    /// small request.
+    /// The last derived signing key. It changes once a day, and deriving it costs a tenth as much
+    /// as serving a small request.
     derived: Mutex<Option<(SigningScope, SigningKey)>>,
     /// Whether it has signed a request since the last `KeyStore::take_used`.
     is_used: AtomicBool,
@@ -160,7 +160,7 @@ impl AccessKey {
         signer.presign(method, uri, &request.headers, expires, now)
     }
 
-    /// For bodies that the holder encrypts with its secret.
+    /// Derives the key for bodies that the holder encrypts with its secret.
     pub fn body_key(&self, derivation: Derivation, salt: &[u8; 32]) -> BodyKey {
         derivation.derive(self.secret.text.expose_secret(), salt)
     }

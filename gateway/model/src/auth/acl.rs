@@ -54,7 +54,7 @@ pub fn asks_object(action: Action) -> bool {
         )
 }
 
-/// The object's owner, if it governs this action and differs from the bucket's owner.
+/// The object's owner, if that owner governs this action and is not the bucket's owner.
 pub fn other_owner<'a>(
     rules: &BucketRules,
     object: Option<&'a ObjectAcl>,

@@ -11,7 +11,7 @@ use super::principal::Principal;
 use super::signature_v4::{STREAMING_UNSIGNED_TRAILER, UNSIGNED_PAYLOAD};
 use crate::object::etag::unhex;
 
-/// Only for a request without any signature.
+/// Admits a request as anonymous. Call this only for a request without any signature.
 pub fn admit(headers: &HeaderMap) -> Result<Proof, AuthError> {
     let word = headers.get("x-amz-content-sha256");
     let word = word.map_or(Ok(UNSIGNED_PAYLOAD), |word| word.to_str());

@@ -34,7 +34,7 @@ const ALGORITHM: &str = "HS256";
 pub enum Audience {
     /// The HTTP port, from any bearer.
     Port,
-    /// The console's part of that port, which reassembles the token from its two halves.
+    /// The console's endpoints on the HTTP port, which reassemble the token from its two halves.
     Console,
 }
 
@@ -131,7 +131,7 @@ pub fn make(
     format!("{signed}.{}", BASE64URL.encode(signature))
 }
 
-/// In constant time.
+/// Verifies the signature in constant time.
 pub(super) fn is_signed(secret_key: &str, signed: &[u8], signature: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret_key.as_bytes());
     hmac::verify(&key, signed, signature).is_ok()

@@ -14,7 +14,7 @@ pub type BodyKey = Zeroizing<[u8; 32]>;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Derivation {
     Argon2id,
-    /// In builds for FIPS 140.
+    /// Used by FIPS 140 builds.
     Pbkdf2,
 }
 

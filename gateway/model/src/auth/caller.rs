@@ -84,13 +84,14 @@ pub struct ClientAddress(pub IpAddr);
 /// How a request arrived, as a request extension.
 #[derive(Clone, Copy, Debug)]
 pub struct Transport {
-    /// What a trusted proxy reports about the client's connection.
+    /// Whether the client's connection uses TLS, as reported by a trusted proxy.
     pub forwarded_tls: Option<bool>,
     pub tls_version: Option<&'static str>,
 }
 
 impl Transport {
-    /// `RequestFacts::tls` and `tls_version`. `port_has_tls`: whether the port itself uses TLS.
+    /// Returns the values for `RequestFacts::tls` and `tls_version`. `port_has_tls` is whether the
+    /// port itself uses TLS.
     pub fn of(extensions: &http::Extensions, port_has_tls: bool) -> (bool, Option<&'static str>) {
         match extensions.get::<Transport>() {
             Some(known) => (
@@ -103,8 +104,8 @@ impl Transport {
 }
 
 impl RequestFacts {
-    /// For the server's internal writes. They count as TLS, because they never leave the cluster
-    /// unprotected and many policies deny insecure transport.
+    /// The attributes of the server's internal writes. These writes count as using TLS, because
+    /// they never leave the cluster unprotected and many policies deny insecure transport.
     pub fn of_server(region: Arc<str>, now: u64) -> RequestFacts {
         RequestFacts {
             headers: HeaderMap::new(),

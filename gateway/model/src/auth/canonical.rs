@@ -118,7 +118,7 @@ pub struct CanonicalRequest<'a> {
 }
 
 impl CanonicalRequest<'_> {
-    /// `None`: a signed header is missing.
+    /// The text of the canonical request, or `None` if a signed header is missing.
     pub fn text(&self) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(512);
         for line in [self.method.as_str(), self.path, self.query] {

@@ -59,7 +59,7 @@ pub enum ClaimError {
     Header(String),
     #[error("{0}")]
     Query(String),
-    /// A URL with a part of a Version 2 signature.
+    /// A URL with an incomplete or malformed Version 2 signature.
     #[error("{0}")]
     QueryV2(String),
     #[error("AWS authentication requires a valid Date or x-amz-date header")]
@@ -74,7 +74,7 @@ fn query_error(why: impl Into<String>) -> ClaimError {
     ClaimError::Query(why.into())
 }
 
-/// Query parameters of a signature, lower-case.
+/// Whether a lowercase query parameter name is part of a signature.
 fn is_query_auth(name: &str) -> bool {
     [
         "x-amz-algorithm",
@@ -86,7 +86,8 @@ fn is_query_auth(name: &str) -> bool {
     .any(|auth| name.eq_ignore_ascii_case(auth))
 }
 
-/// Proxies send an empty `Authorization` header along with a presigned URL.
+/// Whether the header value is not blank. Proxies send an empty `Authorization` header along with a
+/// presigned URL.
 fn says_something(value: &HeaderValue) -> bool {
     !value.as_bytes().trim_ascii().is_empty()
 }

@@ -28,9 +28,10 @@ pub struct ObjectContext<'a> {
     pub new: Option<&'a Tags>,
     /// The tags of the requested version. `None` if they were not looked up.
     pub of_object: Option<&'a Tags>,
-    /// Owner and ACL of that version, or the owner of the one that the call writes.
+    /// The owner and ACL of the requested version, or the owner of the version that the call
+    /// writes.
     pub acl: Option<&'a ObjectAcl>,
-    /// The call sets a public ACL.
+    /// Whether the call sets a public ACL.
     pub opens: bool,
 }
 
@@ -135,7 +136,8 @@ impl CallFacts<'_> {
         one(left.div_ceil(86_400).to_string())
     }
 
-    /// `BUCKET/KEY`, and the same with `?versionId=` if the source names a version.
+    /// The copy source as `BUCKET/KEY`. If the source names a version, the form with `?versionId=`
+    /// is returned too.
     fn copy_source(&self) -> Values<'_> {
         let header = self.header("x-amz-copy-source")?;
         let path = header.split_once("?versionId=").map(|(path, _)| path);

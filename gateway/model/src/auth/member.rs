@@ -1,5 +1,5 @@
-//! A directory user and its access key, as of when the request's key was read, and their
-//! permissions.
+//! A directory user, its access key and their permissions, as they were when the request's key was
+//! read.
 //!
 //! ```text
 //!                            in its own tenant                        in another one

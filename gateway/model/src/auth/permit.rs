@@ -63,7 +63,8 @@ impl BucketRules {
         self.ownership.is_some_and(Ownership::has_acls)
     }
 
-    /// Whether the bucket's policy is public and, for that reason, grants nothing to other tenants.
+    /// Whether the bucket's policy is public and `RestrictPublicBuckets` is set. If so, the policy
+    /// grants nothing to other tenants.
     pub(super) fn blocks_public(&self) -> bool {
         let restricts = self
             .block
@@ -144,7 +145,8 @@ pub fn note_refusal(action: Action, reason: &Reason) {
 }
 
 impl Reason {
-    /// Omits the contents of the bucket's policy, which only those who may read it should see.
+    /// Describes the reason for a denial. The text omits the contents of the bucket's policy, which
+    /// only callers with permission to read it should see.
     fn of_refusal(&self) -> String {
         let words = match self {
             Reason::UserPolicy(name, number) => {

@@ -63,7 +63,7 @@ pub struct Length {
 }
 
 impl PostPolicy {
-    /// From the form's field: base64 of JSON.
+    /// Parses the form's policy field, which is base64-encoded JSON.
     pub fn read(base64: &str) -> Result<PostPolicy, PostPolicyError> {
         let plain: String = base64.split_ascii_whitespace().collect();
         let json = BASE64
@@ -171,7 +171,8 @@ fn failed(kind: &str, field: &str, value: &str) -> PostPolicyError {
     PostPolicyError::Failed(serde_json::json!([kind, format!("${field}"), value]).to_string())
 }
 
-/// A Content-Type with commas is a list, and each type must start with the value.
+/// Whether `value` starts with `with`. A Content-Type with commas is a list, and every type in it
+/// must have the prefix.
 fn starts(field: &str, value: &str, with: &str) -> bool {
     if field == "content-type" && value.contains(',') {
         value.split(',').all(|one| one.trim().starts_with(with))

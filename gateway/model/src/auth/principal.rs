@@ -161,8 +161,9 @@ impl Principal {
         self.key_ends_ms().into_iter().chain(session).min()
     }
 
-    /// The latest expiry for keys that it creates. Temporary credentials must leave nothing behind
-    /// that outlasts them. Console sessions are exempt, because they belong to the key's holder.
+    /// The latest expiry allowed for keys that this principal creates. Temporary credentials must
+    /// not create anything that outlasts them. Console sessions are exempt, because they belong to
+    /// the key's holder.
     pub fn grants_until_ms(&self) -> Option<u64> {
         let session = self.session.as_ref();
         match session.is_some_and(|session| session.of_console) {

@@ -1,5 +1,5 @@
-//! The buckets of a request: which tenant owns its main bucket, and which have an access log.
-//! Authorization records this when it resolves them, so that no extra lookup is needed.
+//! The buckets of a request: which tenant owns the main bucket, and which buckets have an access
+//! log. Authorization records this when it resolves the buckets, so that no extra lookup is needed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -44,7 +44,7 @@ impl RequestBuckets {
         }
     }
 
-    /// `tenant` owns the bucket. `request_buckets` is set if it has an access log.
+    /// Records a resolved bucket. `tenant` owns it, and `logged` is set if it has an access log.
     pub fn add(&self, name: &str, tenant: TenantId, logged: Option<&Arc<LoggedBucket>>) {
         // A request resolves its buckets sequentially.
         let count = self.count.load(Ordering::Relaxed);

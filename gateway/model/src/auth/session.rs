@@ -1,5 +1,5 @@
-//! Temporary credentials (STS): an access key, secret and token that are valid for a few hours,
-//! derived from a long-term access key, their parent.
+//! Temporary credentials (STS): an access key, secret and token that are valid for a few hours.
+//! They are derived from a long-term access key, called their parent.
 //!
 //! ```text
 //!   key       derived from a master key of the ring, bound to the parent's access key and secret
@@ -57,8 +57,8 @@ pub struct Session {
     pub role: Option<String>,
     /// Policies that restrict the parent's permissions. Every one of them must allow an action.
     pub policies: Vec<Policy>,
-    /// A console session. Its holder has presented the secret, so anything they create lasts as if
-    /// they had signed the request.
+    /// Whether this is a console session. Its holder has presented the secret, so anything they
+    /// create lasts as long as if they had signed the request.
     pub of_console: bool,
 }
 
@@ -158,7 +158,8 @@ impl SessionKey {
     }
 }
 
-/// A body is never empty, so a token's tag never equals a secret.
+/// Builds the HMAC input for a token's tag or, with an empty `body`, for a secret. A token's body
+/// is never empty, so its tag never equals a secret.
 fn signed(access_key: &str, body: &[u8]) -> Vec<u8> {
     let len = (access_key.len() as u64).to_le_bytes();
     [&len[..], access_key.as_bytes(), body].concat()
@@ -224,7 +225,7 @@ pub fn open(
     let (master, rest) = bytes.split_first_chunk::<ID_BYTES>().ok_or_else(invalid)?;
     let (tag, text) = rest.split_at_checked(MAC_BYTES).ok_or_else(invalid)?;
     let master = ring.master(MasterKeyId(*master)).ok_or_else(invalid)?;
-    // The body identifies the key that verifies it. Nothing else in it is trusted until then.
+    // The body names the key that verifies it. Trust nothing else in the body until it is verified.
     let body: Body = serde_json::from_slice(text).map_err(|_| invalid())?;
     let parent = parent(&body.parent);
     let parent = parent.ok_or_else(|| AuthError::UnknownKey(access_key.to_owned()))?;

@@ -8,7 +8,7 @@ use super::users::is_access_key;
 use super::{Config, IpNetwork, ListenAddr, TlsMode};
 use crate::object::origin::is_address;
 
-/// Applies to non-loopback addresses.
+/// Minimum length of a secret key when the server listens on a non-loopback address.
 const MIN_SECRET_LEN: usize = 8;
 
 /// Secrets that attackers try first.
@@ -239,8 +239,8 @@ fn tls(config: &Config) -> Result<(), ConfigError> {
             missing: "cert",
         }),
         (TlsMode::Files, Some(cert), Some(key)) => {
-            // MINIKV_TLS_CERT_FILE sounds like the certificate file, but it names a file that
-            // contains the path.
+            // Catch PEM content in place of a path. `MINIKV_TLS_CERT_FILE` looks as if it names the
+            // certificate file, but it names a file that contains the certificate's path.
             for (setting, path) in [("tls-cert", cert), ("tls-key", key)] {
                 if path.to_string_lossy().contains("-----BEGIN") {
                     return Err(ConfigError::PemForPath { setting });
@@ -262,8 +262,8 @@ pub fn root_credentials(
     strong_enough(config, "root credentials", access_key, secret_key)
 }
 
-/// `whose` identifies a user by number, never by access key, because a weak secret is often the
-/// same as the key.
+/// Rejects weak credentials if any listen address is not loopback. `whose` identifies a user by
+/// number, never by access key, because a weak secret is often the same as the key.
 fn strong_enough(
     config: &Config,
     whose: &str,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::environment::SettingOrigin;
 
-/// Ends the process with exit code 78.
+/// A configuration error. It ends the process with exit code 78.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read the config file {path}: {cause}")]
@@ -45,7 +45,7 @@ pub enum ConfigError {
     },
     #[error("both {variable} and {variable}_FILE are set; unset one of them")]
     BothForms {
-        /// Without `_FILE`.
+        /// The variable's name, without the `_FILE` suffix.
         variable: String,
     },
     #[error("root-{given}-key is set without root-{missing}-key; set both or neither")]
@@ -147,7 +147,7 @@ pub enum ConfigError {
         "{from} specifies {what} ({drives}), but minikv stores its data in one directory on this machine; specify it with --data-dir DIR"
     )]
     Drives {
-        /// The variable, or the command line.
+        /// Where the drives were specified: a variable, or the command line.
         from: String,
         drives: String,
         what: String,

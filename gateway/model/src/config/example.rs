@@ -20,7 +20,8 @@ const HEAD: &str = "\
 # To read a variable from a file, set NAME_FILE to the path of the file.
 ";
 
-/// Placed at the end of the file, because in TOML the keys that follow a table belong to it.
+/// The example `[[users]]` block. It is placed at the end of the file, because in TOML the keys
+/// that follow a table belong to that table.
 const USER: &str = "\
 #[[users]]
 #access-key = \"ALICESKEY\"

@@ -1,7 +1,7 @@
 //! Expands `~` in paths that no shell has processed: those in files, variables and `--flag=~/x`.
 //!
-//! Always true: a path whose literal form already holds data is left as it is, so an existing store or key ring in a
-//! directory named `~` is never replaced by an empty one.
+//! Always true: a path is not expanded if its literal form already holds data. An existing store or
+//! key ring in a directory named `~` is therefore never replaced by an empty one.
 
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
@@ -66,7 +66,8 @@ fn split(path: &Path) -> Option<(&str, &Path)> {
     (first.starts_with('~') || HOME.contains(&first)).then_some((first, components.as_path()))
 }
 
-/// Whether the path is a file or a non-empty directory. A path that cannot be read may hold data, so it counts.
+/// Whether the path is a file or a non-empty directory. An unreadable path also counts, because it
+/// might hold data.
 fn holds_data(path: &Path) -> bool {
     match std::fs::read_dir(path) {
         Ok(mut entries) => entries.next().is_some(),

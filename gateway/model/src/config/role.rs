@@ -1,8 +1,8 @@
 //! Checks the settings against the server's role: some do not apply to a gateway.
 //!
-//! Always true: a gateway never writes to disk, regardless of the settings. A storage flag is
-//! rejected; a storage setting from a shared config file or an image's environment produces a
-//! warning.
+//! Always true: a gateway never writes to disk, regardless of the settings. A storage setting is
+//! rejected if it is passed as a flag. It only produces a warning if it comes from a shared config
+//! file or an image's environment.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ pub struct Setting {
     /// Key in the file, such as `s3-addr` or `limits.connections`.
     pub path: &'static str,
     pub docs: Vec<&'static str>,
-    /// As TOML.
+    /// The default value, as TOML.
     pub default: Option<toml::Value>,
 }
 
@@ -39,7 +39,7 @@ impl Setting {
         self.path.ends_with("secret-key") || self.path == "join" || self.is_list_of_tables()
     }
 
-    /// `s3-addr` is `MINIKV_S3_ADDR`.
+    /// The setting's environment variable, such as `MINIKV_S3_ADDR` for `s3-addr`.
     pub fn variable(&self) -> String {
         format!(
             "MINIKV_{}",

@@ -52,7 +52,7 @@ pub struct LoadedConfig {
     pub telemetry: Telemetry,
     /// The origin of every setting that does not use its default.
     pub origins: BTreeMap<&'static str, SettingOrigin>,
-    /// For example, variables that look like typos.
+    /// Warnings, for example about variables that look like typos.
     pub warnings: Vec<String>,
 }
 
@@ -199,7 +199,8 @@ fn given_data_dir(flag: Option<&Path>, environment: &Environment) -> Result<Path
     Ok(default_data_dir(environment).map_or_else(|| Config::default().data_dir, PathBuf::from))
 }
 
-/// systemd may pass several directories, separated by colons; ours is the first.
+/// The default data directory under systemd, which can pass several directories separated by
+/// colons. minikv uses the first.
 fn default_data_dir(environment: &Environment) -> Option<String> {
     let directories = environment.get("STATE_DIRECTORY")?;
     directories.split(':').next().map(str::to_owned)
@@ -248,7 +249,8 @@ fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, SettingOrigin)
     Ok(layer)
 }
 
-/// Includes the line number, but not the line's text, which may contain a secret.
+/// Describes a TOML error with its line number. The line's text is omitted, because it might
+/// contain a secret.
 fn in_words(error: &toml::de::Error, text: &str) -> String {
     let line = error.span().and_then(|span| text.get(..span.start));
     match line {
@@ -306,8 +308,8 @@ fn meant(setting: &Setting, value: Value, origin: &SettingOrigin) -> Result<Valu
     match (value, &setting.default) {
         (value, _) if setting.is_list_of_tables() => Ok(value),
         (Value::String(text), _) => typed(setting, &text, origin),
-        // Do not convert to a string: `0x1f` or `1_000` has already lost its spelling, and may be a
-        // secret.
+        // Reject the value instead of converting it to a string. Parsing has already lost the
+        // original spelling of `0x1f` or `1_000`, and the value might be a secret.
         (
             Value::Integer(_) | Value::Float(_) | Value::Boolean(_) | Value::Datetime(_),
             None | Some(Value::String(_)),

@@ -1,9 +1,9 @@
 //! Trace export settings: `otlp-endpoint` and the standard OpenTelemetry variables.
 //!
 //! Always true:
-//! * an invalid OpenTelemetry variable produces a warning and can disable tracing. It may be meant
-//!   for every program on the machine, so it must not prevent startup. An invalid `otlp-endpoint`
-//!   is an error;
+//! * an invalid OpenTelemetry variable produces a warning and can disable tracing. It must not
+//!   prevent startup, because it might be meant for every program on the machine. An invalid
+//!   `otlp-endpoint` is an error;
 //! * messages never include a header or URL, because these can contain tokens.
 //!
 //! Elsewhere: what is sent (`trace`).

@@ -8,7 +8,8 @@ use zeroize::Zeroizing;
 
 use crate::object::text::{self, Syntax};
 
-/// The text may contain secrets, so it is zeroed on drop. A decoding error names the line.
+/// Reads and decodes a file. The text is zeroed on drop, because it might contain secrets. A
+/// decoding error names the line.
 pub fn read(path: &Path, syntax: Syntax) -> io::Result<Zeroizing<String>> {
     let bytes = Zeroizing::new(std::fs::read(path)?);
     match text::read(&bytes, syntax) {

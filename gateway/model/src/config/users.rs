@@ -86,7 +86,8 @@ pub fn are_text(file: &Table) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The error identifies the user by its 1-based number, and never contains a secret.
+/// Validates the users. The error identifies the user by its 1-based number, and never contains a
+/// secret.
 pub fn check(users: &[User], root: Option<&str>) -> Result<(), (usize, String)> {
     let mut keys: BTreeMap<&str, usize> = BTreeMap::new();
     let mut owners: BTreeMap<String, (String, &str)> = BTreeMap::new();

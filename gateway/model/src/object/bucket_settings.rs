@@ -27,12 +27,12 @@ pub struct BucketSettings {
     /// `BlockedEncryptionTypes`: whether new objects with SSE-C are rejected. `None`: it was not set.
     pub blocks_customer_keys: Option<bool>,
     pub public_access_block: Option<PublicAccessBlock>,
-    /// The ownership controls were deleted. Every new bucket has them.
+    /// Whether the ownership controls were deleted. Every new bucket has them.
     pub no_ownership_controls: bool,
     pub lifecycle: Option<Lifecycle>,
-    /// For new objects.
+    /// The compression codec for new objects.
     pub compression: Option<Codec>,
-    /// The JSON text as submitted. It was valid at that time.
+    /// The bucket policy's JSON text, as submitted. It was valid at that time.
     pub policy: Option<String>,
     pub logging: Option<BucketLogging>,
     /// `None` if ACLs were never enabled, in which case no object has one.
@@ -78,7 +78,8 @@ mod wire {
         pub compression: u32,
         #[prost(string, optional, tag = "22")]
         pub policy: Option<String>,
-        /// A bit for each kind of public access that is blocked, when that is not all four.
+        /// One bit for each kind of public access that is blocked. Used only if not all four kinds
+        /// are blocked.
         #[prost(uint32, optional, tag = "23")]
         pub public_access_block: Option<u32>,
         #[prost(message, optional, tag = "26")]

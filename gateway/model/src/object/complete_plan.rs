@@ -108,18 +108,18 @@ pub enum CompleteError {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CompletePlan {
-    /// With `-N`.
+    /// The object's ETag, including the `-N` suffix.
     pub etag: String,
     /// The size that clients see.
     pub size: u64,
     /// After compression and encryption.
     pub stored: u64,
-    /// Uses the upload's algorithm and type. `None` if a part lacks such a checksum, as parts
-    /// copied by older versions do.
+    /// The object's checksum, in the upload's algorithm and type. `None` if a part lacks such a
+    /// checksum, which is the case for parts copied by older versions.
     pub checksum: Option<Checksum>,
     /// The part numbers, in ascending order.
     pub numbers: Vec<u32>,
-    /// Whether a part is compressed.
+    /// Whether any part is compressed.
     pub packed: bool,
 }
 
@@ -143,7 +143,8 @@ pub fn check_order(listed: &[ListedPart]) -> Result<(), CompleteError> {
     Ok(())
 }
 
-/// `stored` is sorted by number and may have parts that are not in the list.
+/// Validates the client's list against the stored parts and computes the resulting object. `stored`
+/// is sorted by number and can contain parts that are not in the list.
 pub fn complete(
     listed: &[ListedPart],
     stored: &[StoredPart],

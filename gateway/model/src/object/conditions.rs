@@ -73,7 +73,7 @@ impl EtagList {
         self.any || self.tags.iter().any(|tag| tag.value == etag)
     }
 
-    /// The `If-Match` of a write, for the core: without weak ETags.
+    /// The ETags that the core checks for a write's `If-Match`. Weak ETags are omitted.
     pub fn strong_values(self) -> Vec<String> {
         if self.any {
             return vec!["*".to_owned()];
@@ -85,7 +85,7 @@ impl EtagList {
             .collect()
     }
 
-    /// The `If-None-Match` of a write, for the core.
+    /// The ETags that the core checks for a write's `If-None-Match`.
     pub fn values(self) -> Vec<String> {
         if self.any {
             return vec!["*".to_owned()];
@@ -160,7 +160,8 @@ impl ReadConditions {
         *self == ReadConditions::default()
     }
 
-    /// Dates on the wire have whole seconds, so the version's date is rounded down.
+    /// Evaluates the conditions against a version. HTTP dates have whole seconds, so the version's
+    /// date is rounded down.
     pub fn check(&self, etag: &str, modified_ms: u64) -> ConditionResult {
         let modified = modified_ms / 1_000;
         let unchanged = match (&self.if_match, self.if_unmodified_since) {

@@ -50,10 +50,10 @@ pub enum CopyError {
 
 /// The record of the new version.
 ///
-/// `same_object`: source and target are the same key, and no version was specified. The source's
-/// checksum stays valid, because the bytes are the same. `guarded`: the request specifies
-/// encryption, which counts as a change, as labels do; the caller sets the encryption itself.
-/// Labels are never copied, as in S3.
+/// `same_object` means that source and target are the same key and no version was specified.
+/// `guarded` means that the request specifies encryption, which the caller sets itself. Specifying
+/// encryption or labels counts as a change to the object. Labels are never copied from the source,
+/// as in S3. The source's checksum stays valid, because the bytes are the same.
 pub fn record_of_copy(
     source: ObjectRecord,
     source_size: u64,

@@ -111,13 +111,13 @@ impl CorsRule {
             && self.origins.iter().any(|pattern| fits(pattern, origin))
     }
 
-    /// Whether it allows every origin. Browsers must not send credentials then.
+    /// Whether the rule allows every origin. If so, browsers must not send credentials.
     pub fn is_for_everybody(&self) -> bool {
         self.origins.iter().any(|origin| origin == "*")
     }
 }
 
-/// `pattern` has at most one `*`.
+/// Whether `text` matches `pattern`, which has at most one `*`.
 fn fits(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,

@@ -37,7 +37,7 @@ fn fields(seconds: u64) -> [u32; 6] {
     ]
 }
 
-/// Seconds since 1970. `None`: the date or time does not exist, or is earlier.
+/// Converts to seconds since 1970. Returns `None` if the date or time is invalid or before 1970.
 fn unix(year: i32, month: u8, day: u8, [hour, minute, second]: [u8; 3]) -> Option<u64> {
     let date = Date::from_calendar_date(year, Month::try_from(month).ok()?, day).ok()?;
     let at = date.with_hms(hour, minute, second).ok()?;
@@ -78,7 +78,8 @@ pub fn parse_http_date(text: &str) -> Option<u64> {
     parse_fixdate(text).or_else(|| parse_fixdate(&as_fixdate(text)?))
 }
 
-/// From `Sunday, 06-Nov-94 08:49:37 GMT` and `Sun Nov  6 08:49:37 1994`.
+/// Converts the forms `Sunday, 06-Nov-94 08:49:37 GMT` and `Sun Nov  6 08:49:37 1994` to the
+/// standard HTTP date format.
 fn as_fixdate(text: &str) -> Option<String> {
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
     match words[..] {
@@ -171,7 +172,7 @@ pub fn rfc3339(ms: u64) -> String {
     out
 }
 
-/// Appends it to `out`.
+/// Like `rfc3339`, but appends to `out`.
 pub fn write_rfc3339(out: &mut String, ms: u64) {
     let [year, month, day, hour, minute, second] = fields(ms / 1_000);
     digits(out, year, 4);

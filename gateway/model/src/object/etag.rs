@@ -1,7 +1,8 @@
 //! ETags: they identify the content of a version.
 //!
-//! Always true: an ETag is kept without quotes; a single-part object has the hex MD5 of its bytes, a multipart object
-//! the hex MD5 of its parts' MD5s with `-N`. Only `s3/` adds and removes quotes.
+//! Always true: an ETag is stored without quotes, and only `s3/` adds and removes them. A
+//! single-part object's ETag is the hex MD5 of its bytes. A multipart object's is the hex MD5 of
+//! its parts' MD5s, followed by `-N`.
 
 use md5::{Digest, Md5};
 
@@ -35,7 +36,7 @@ pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
     Some(out)
 }
 
-/// The ETag of a multipart object: MD5 over the binary MD5s of its parts, then their number.
+/// The ETag of a multipart object: the MD5 of its parts' binary MD5s, followed by the part count.
 /// `None` if a part's ETag is not an MD5.
 pub fn multipart_etag<'a>(parts: impl ExactSizeIterator<Item = &'a str>) -> Option<String> {
     let count = parts.len();
@@ -46,12 +47,12 @@ pub fn multipart_etag<'a>(parts: impl ExactSizeIterator<Item = &'a str>) -> Opti
     Some(format!("{}-{count}", hex(&digest.finalize())))
 }
 
-/// With quotes, as headers and XML carry it.
+/// Quotes an ETag for use in headers and XML.
 pub fn quoted(etag: &str) -> String {
     format!("\"{etag}\"")
 }
 
-/// Removes quotes, if there are any: clients send ETags of parts with and without.
+/// Removes any quotes. Clients send part ETags both with and without them.
 pub fn unquoted(etag: &str) -> &str {
     let etag = etag.trim();
     etag.strip_prefix('"')

@@ -46,7 +46,8 @@ impl RequestedRange {
     }
 }
 
-/// Digits only. A number beyond `u64` is past the end of every object.
+/// Parses a number that consists only of digits. A number that overflows `u64` is treated as past
+/// the end of every object.
 fn number(text: &str) -> Option<u64> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return None;
@@ -83,7 +84,7 @@ pub enum GetError {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GetPlan {
     pub range: Range<u64>,
-    /// Status 206, with `Content-Range`.
+    /// Whether the response has status 206 and a `Content-Range`.
     pub partial: bool,
     /// Whether the whole object is sent. Its checksum is sent only in that case.
     pub whole: bool,

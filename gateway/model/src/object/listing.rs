@@ -14,7 +14,7 @@ const URL_NAME: &AsciiSet = &COMPONENT.add(b'~').remove(b'*').remove(b'/');
 /// S3's largest page.
 pub const MAX_PAGE: u32 = 1_000;
 
-/// S3 caps sizes at 1000, and rejects negative ones.
+/// The page size of a listing. S3 caps it at 1000 and rejects negative values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PageSize {
     /// The size reported in the response.
@@ -24,7 +24,8 @@ pub struct PageSize {
 }
 
 impl PageSize {
-    /// From `max-keys`, `max-parts` or `max-uploads`. `None`: negative.
+    /// Takes the value of `max-keys`, `max-parts` or `max-uploads`. Returns `None` if it is
+    /// negative.
     pub fn new(asked: Option<i32>) -> Option<PageSize> {
         let asked = u32::try_from(asked.unwrap_or(MAX_PAGE as i32)).ok()?;
         Some(PageSize {

@@ -12,7 +12,7 @@ pub enum LockError {
     /// The bucket has no object lock.
     #[error("Bucket is missing Object Lock Configuration")]
     NoLock,
-    /// The same, for a call that reads the bucket's configuration.
+    /// Like `NoLock`, for a call that reads the bucket's configuration.
     #[error("Object Lock configuration does not exist for this bucket")]
     NotConfigured,
     /// The version never had a retention, or a legal hold.

@@ -56,7 +56,8 @@ impl UserMetadata {
             .map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// With names as MinIO writes them in listings and events: `X-Amz-Meta-Camera-Model`.
+    /// Iterates over the entries, with names as MinIO writes them in listings and events:
+    /// `X-Amz-Meta-Camera-Model`.
     pub fn by_minio_name(&self) -> impl Iterator<Item = (String, &str)> {
         self.iter().map(|(name, value)| {
             let mut written = "X-Amz-Meta-".to_owned();

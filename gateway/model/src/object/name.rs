@@ -11,8 +11,8 @@ pub const MAX_KEY_BYTES: usize = 1024;
 /// Bucket names that would collide with paths of minikv or MinIO on the S3 port.
 const RESERVED_BUCKETS: [&str; 2] = ["minio", "minikv"];
 
-/// The bucket of keys without a bucket (`minikv put KEY`). S3 requires three characters, so no other bucket can have such a
-/// short name.
+/// The bucket used when a key is given without one (`minikv put KEY`). S3 requires at least three
+/// characters, so no other bucket can have such a short name.
 pub const KV_BUCKET: &str = "kv";
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

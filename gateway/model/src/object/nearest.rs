@@ -1,6 +1,6 @@
 //! "Did you mean …?": finds the known name nearest to a mistyped one.
 
-/// `None` when even the nearest name is too different to be what was meant.
+/// Returns the known name nearest to `typed`, or `None` if even that one is too different.
 pub fn nearest<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     // Underscores and capitals are the most common mistakes, so they cost nothing.
     let plain = |s: &str| s.to_ascii_lowercase().replace('_', "-");

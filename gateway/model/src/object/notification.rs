@@ -153,7 +153,7 @@ impl NotificationRule {
         }
     }
 
-    /// Whether it names an event that builds before cluster version 7 do not have.
+    /// Whether the rule names an event that builds before cluster version 7 do not support.
     pub fn needs_origins(&self) -> bool {
         !self.names(EventName::Put) && (self.names(EventName::Copy) || self.names(EventName::Post))
     }
@@ -336,7 +336,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// MinIO users have its ARNs in their scripts.
+    /// MinIO users have MinIO-style ARNs in their scripts.
     #[test]
     fn target_arn_can_use_the_minio_or_minikv_form() {
         let target = |arn: &str| {
@@ -441,7 +441,7 @@ pub(crate) mod tests {
         assert_eq!(same, Err(NotificationRuleError::SameId("a".to_owned())));
     }
 
-    /// Otherwise a user would wait for an event that never arrives.
+    /// If the rule were accepted, a user would wait for an event that never arrives.
     #[test]
     fn unsupported_events_are_rejected_with_a_hint() {
         for (event, instead) in [

@@ -1,12 +1,12 @@
-//! The browser-facing address of a port: the S3 port for console pages, and the console for the S3
-//! port's CORS headers.
+//! The address at which a browser reaches a port. Console pages need the S3 port's address, and the
+//! S3 port's CORS headers need the console's.
 //!
 //! ```text
 //!   a setting (`s3-url`, `console-url`)       if the port is behind a proxy or has another name
 //!   otherwise                                 the host that the browser requested, with the port's number
 //! ```
-//! Always true: an address contains only a scheme, host and port. It is written into headers, and a
-//! Host header can contain anything.
+//! Always true: an address contains only a scheme, host and port. This matters because the address
+//! is written into headers, and a client's Host header can contain anything.
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {

@@ -18,7 +18,8 @@ const HIDDEN: &str = "XXXXXXXX";
 /// Maximum encoding depth: a URL within a URL within a URL.
 const DEPTH: usize = 3;
 
-/// `text`: a URL, or its path and query, or a key; encoded or not.
+/// Hides the secrets in `text`, which is a URL, a path with a query, or an object key,
+/// percent-encoded or not.
 pub fn redact(text: &str) -> Cow<'_, str> {
     // Most inputs have no query.
     if !text.bytes().any(|byte| matches!(byte, b'?' | b'%')) {
@@ -48,7 +49,8 @@ pub fn redact(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Where the next `?`, `&`, `;` or `#` begins and ends, encoded or not, and whether it is a `?`.
+/// Finds the next `?`, `&`, `;` or `#`, encoded or not. Returns its start, its end, and whether it
+/// is a `?`.
 fn separator(text: &str, from: usize) -> (usize, usize, bool) {
     let bytes = text.as_bytes();
     let mut at = from;

@@ -19,9 +19,9 @@ use super::etag::hex;
 use super::metadata::UserMetadata;
 use super::tags::Tags;
 
-/// Without `x-amz-meta-`.
+/// The mark's metadata name, without `x-amz-meta-`.
 pub const NAME: &str = "minikv-replica";
-/// The header that carries it.
+/// The header that carries the mark.
 pub const HEADER: &str = "x-amz-meta-minikv-replica";
 /// The number of digits of the store ID in a mark.
 const STORE_DIGITS: usize = 16;

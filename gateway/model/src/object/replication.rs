@@ -41,7 +41,7 @@ pub struct BucketReplicationRule {
     pub priority: i32,
     pub is_enabled: bool,
     pub prefix: Option<String>,
-    /// All of them must be on the object.
+    /// The tags that an object must have. All of them must match.
     pub tags: Vec<(String, String)>,
     /// Whether delete markers are replicated.
     pub has_markers: bool,
@@ -60,7 +60,7 @@ pub struct BucketReplicationRule {
 /// A bucket in another store.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Destination {
-    /// A store that root has defined.
+    /// The name of a store that the root user has defined.
     pub site: String,
     pub bucket: String,
 }
@@ -133,9 +133,9 @@ impl BucketReplicationRule {
 }
 
 impl BucketReplicationRule {
-    /// Whether this is `before` with changed settings, so that its backlog must still be
-    /// replicated. A rule that includes existing objects and has a different filter starts over
-    /// with a full scan instead.
+    /// Whether this rule is a modified version of `before`, in which case the backlog of `before`
+    /// must still be replicated. False if the rule includes existing objects and its filter
+    /// changed, because it then starts over with a full scan.
     pub fn goes_on_from(&self, before: &BucketReplicationRule) -> bool {
         let has_same_filter = self.prefix.as_deref().unwrap_or_default()
             == before.prefix.as_deref().unwrap_or_default()

@@ -21,7 +21,7 @@ use super::requester::{Requester, WriteMethod};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventName {
-    /// Before cluster version 7, also a copy or a form.
+    /// Before cluster version 7, this also covers copies and form uploads.
     Put,
     Copy,
     /// A browser form.
@@ -60,7 +60,7 @@ pub fn is_event(name: &str) -> bool {
 }
 
 impl EventName {
-    /// `None`: S3 has no event for it.
+    /// The event for a change, or `None` if S3 has no event for it.
     pub fn of(change: &KeyChange) -> Option<EventName> {
         let has_expired = change.cause == ChangeCause::Expiry;
         Some(match change.kind {
@@ -112,7 +112,7 @@ impl EventName {
 pub enum KeyForm {
     /// For listeners of MinIO's protocol.
     Plain,
-    /// As in an HTML form, for webhooks: receivers decode it.
+    /// Encoded as in an HTML form. Used for webhooks, whose receivers decode the key.
     Escaped,
 }
 
@@ -133,7 +133,7 @@ pub struct S3Event<'a> {
 }
 
 impl S3Event<'_> {
-    /// One of `Records`.
+    /// Builds one element of the `Records` array.
     pub fn record(&self, form: KeyForm) -> Value {
         let key = String::from_utf8_lossy(&self.change.key);
         let key = match form {
@@ -170,7 +170,8 @@ impl S3Event<'_> {
             "awsRegion": self.region,
             "eventTime": rfc3339(self.change.time_ms),
             "eventName": self.name.as_str(),
-            // Empty if unknown: readers with fixed types need the fields.
+            // Unknown values are sent empty, because consumers with a fixed schema require these
+            // fields.
             "userIdentity": { "principalId": requester.principal },
             "requestParameters": { "sourceIPAddress": address.unwrap_or_default() },
             "responseElements": {},

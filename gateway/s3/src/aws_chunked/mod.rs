@@ -29,7 +29,7 @@ const SIGNATURE_FIELD: &str = "chunk-signature=";
 const TRAILER_SIGNATURE: &str = "x-amz-trailer-signature";
 
 pub struct Decoder {
-    /// None: chunks are not signed.
+    /// `None` if the chunks are not signed.
     signer: Option<Box<ChunkSigner>>,
     trailer_follows: bool,
     /// Declared bytes that have not arrived yet.
@@ -72,7 +72,7 @@ impl Decoder {
         }
     }
 
-    /// Consumes `input` up to the next bytes of the body. `None`: it needs more input.
+    /// Consumes `input` and returns the next decoded body bytes, or `None` if more input is needed.
     pub fn next(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, PayloadError> {
         while !input.is_empty() {
             match self.state {

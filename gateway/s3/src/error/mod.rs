@@ -61,7 +61,7 @@ impl WireError {
     pub fn missing_operation(name: &str) -> WireError {
         let message = format!("minikv does not have the operation {name}");
         let status = match name {
-            // Mountpoint recognizes only this status as meaning that renaming is unsupported.
+            // Mountpoint requires status 501 to detect that renaming is unsupported.
             "RenameObject" => StatusCode::NOT_IMPLEMENTED,
             _ => StatusCode::BAD_REQUEST,
         };

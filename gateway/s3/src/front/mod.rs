@@ -245,7 +245,8 @@ fn seen_by_s3s(headers: &HeaderMap) -> HeaderMap {
         seen.insert(HOST, host.clone());
     }
     if headers.contains_key("x-amz-copy-source") {
-        // s3s needs its presence to find the operation. The real value is in `S3Call`.
+        // s3s needs this header to be present to identify the operation. The real value is in
+        // `S3Call`.
         seen.insert(
             "x-amz-copy-source",
             HeaderValue::from_static("source/of-the-copy"),

@@ -137,14 +137,16 @@ pub async fn add(
     let made = made.map_err(|refusal| refusal.missing(users::NO_SUCH_USER))?;
     let access_key = made["access_key"].as_str().unwrap_or_default();
     let mut credentials = json!({ "accessKey": access_key, "secretKey": made["secret_key"] });
-    // It may expire earlier than requested, together with the key that created it.
+    // The new key can expire earlier than requested, because it cannot outlive the key that created
+    // it.
     if let Some(expires) = find(admin, access_key).await?.expires {
         credentials["expiration"] = json!(expires);
     }
     Ok(AdminReply::Sealed(json!({ "credentials": credentials })))
 }
 
-/// `dialect` applies to the key's first policy. A replacement keeps the existing dialect.
+/// Updates a key. `dialect` is used only if the key has no policy yet. A replacement policy keeps
+/// the existing dialect.
 pub async fn edit(
     admin: &Admin,
     access_key: &str,

@@ -18,7 +18,8 @@ pub async fn info(
         async move { admin.ask(Method::GET, &path, Bytes::new()).await }
     };
     let status = get("status").await?;
-    // Some callers may see the status but not these two, and a standalone server has no cluster.
+    // Some callers are allowed to see the status but not the cluster or usage. Also, a standalone
+    // server has no cluster.
     let cluster = get("cluster").await.unwrap_or_default();
     let usage = get("usage").await.unwrap_or_default();
     Ok(AdminReply::Json(

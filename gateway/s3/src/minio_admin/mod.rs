@@ -151,8 +151,8 @@ fn read<T: DeserializeOwned>(text: &[u8]) -> Result<T, MinioAdminError> {
 #[derive(Clone, Copy, Debug)]
 pub struct Recorded;
 
-/// Returns the name of the admin call, without the API version. No bucket can be named `minio`, but
-/// a virtual-hosted bucket may have a key with this path.
+/// Returns the name of the admin call, without the API version. No bucket can be named `minio`, so
+/// the path is unambiguous, except in a virtual-hosted request, where it is an object key.
 pub fn call<'a>(parts: &'a Parts, hosts: &Hosts) -> Option<&'a str> {
     let path = parts.uri.path();
     let rest = ["/minio/admin", "/minio/kms"]

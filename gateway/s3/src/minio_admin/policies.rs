@@ -83,7 +83,8 @@ pub async fn info(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, Minio
     }))
 }
 
-/// `dialect` applies to a new policy. An existing one keeps its own.
+/// Creates or replaces a policy. `dialect` applies only to a new policy; an existing one keeps its
+/// dialect.
 pub async fn put(
     admin: &Admin,
     name: &str,
@@ -166,8 +167,8 @@ pub async fn associate(
     ))
 }
 
-/// Gives a user exactly these policies. New ones are attached first, so that no restriction is
-/// missing in between.
+/// Gives a user exactly these policies. New policies are attached before old ones are detached, so
+/// that no restriction is temporarily missing.
 pub async fn replace(admin: &Admin, user: &str, policies: &[&str]) -> Result<(), MinioAdminError> {
     let has = users::find(admin, user).await?.policies;
     let has: Vec<&str> = has.iter().map(String::as_str).collect();

@@ -38,7 +38,7 @@ pub struct MinioAdminError {
     pub status: StatusCode,
     pub code: Cow<'static, str>,
     pub message: String,
-    /// The HTTP port rejected it, so it is already in the audit trail.
+    /// Whether the HTTP port rejected the call. If so, the call is already in the audit trail.
     pub is_recorded: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Normalizes request XML for s3s, which parses numbers only up to the first unexpected character
-//! and supports neither CDATA, namespaces nor most character references.
+//! Normalizes request XML for s3s. On its own, s3s stops parsing a number at the first unexpected
+//! character, and does not support CDATA, namespaces or most character references.
 //!
 //! ```text
 //!   bytes -> text, in whatever encoding it was saved -> tree -> normalized values -> plain XML for s3s

@@ -1,7 +1,8 @@
 //! Rejects parts of a document that s3s would skip.
 //!
-//! s3s ignores text between elements, attributes, and unknown children of the root. A skipped filter, part or retention changes what a
-//! request does. Always true: each of these is MalformedXML, with its line.
+//! s3s ignores attributes, unknown children of the root, and text between elements. Skipping a
+//! filter, part or retention would change what a request does. Always true: content that s3s would
+//! ignore is rejected as MalformedXML, with its line number.
 
 use minikv_model::config::nearest::nearest;
 use quick_xml::events::attributes::Attributes;
@@ -10,7 +11,8 @@ use super::tree::Element;
 use super::{elements, shown};
 use crate::route_table::SUB_RESOURCES;
 
-/// The children of each root. CreateBucketConfiguration is not checked: none of its elements can cause a loss.
+/// The allowed children of each root element. CreateBucketConfiguration is not checked, because
+/// skipping one of its elements cannot cause a loss.
 fn children_of_root(root: &str) -> Option<&'static [&'static str]> {
     let root = match root {
         "CompleteMultipartUpload" => return Some(&["Part"]),
@@ -64,7 +66,8 @@ fn check_content(element: &Element<'_>, is_root: bool, text: &str) -> Result<(),
     children.try_for_each(|child| check_content(child, false, text))
 }
 
-/// S3's only attributes are namespaces and the type of a grantee.
+/// Finds an attribute that would be ignored. S3's only attributes are namespaces and the type of a
+/// grantee.
 fn ignored_attribute(element: &Element<'_>) -> Option<String> {
     Attributes::new(element.attributes, 0)
         .with_checks(false)

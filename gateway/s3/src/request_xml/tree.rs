@@ -18,7 +18,7 @@ pub struct Element<'a> {
     pub name: &'a str,
     /// The raw attributes, including the leading space.
     pub attributes: &'a str,
-    /// Decoded. If there are children, the text between them.
+    /// The element's decoded text. If the element has children, this is the text between them.
     pub value: String,
     pub children: Vec<Element<'a>>,
     /// The offset just after the start tag.
@@ -74,14 +74,14 @@ pub fn parse(text: &str) -> Result<Element<'_>, String> {
             }
             Event::Start(tag) => {
                 elements += 1;
-                // Before the `>`.
+                // The tag's text ends just before the `>`.
                 let tag = &text[at - 1 - tag.len()..at - 1];
                 open.push(element(tag, at));
                 continue;
             }
             Event::Empty(tag) => {
                 elements += 1;
-                // Before the `/>`.
+                // The tag's text ends just before the `/>`.
                 let tag = &text[at - 2 - tag.len()..at - 2];
                 (Some(element(tag, at)), None)
             }

@@ -5,8 +5,8 @@
 //!              Action=GetSessionToken&DurationSeconds=3600
 //!              Action=AssumeRole&RoleArn=...&RoleSessionName=...&Policy={...}
 //! ```
-//! Terraform requests the account number that it sends to S3 Control; `aws sts get-caller-identity`
-//! shows it to users.
+//! Terraform uses this API to get the account number that it sends to S3 Control.
+//! `aws sts get-caller-identity` shows the same number to users.
 //!
 //! Always true: only an authenticated caller gets a result, and issued credentials never exceed the
 //! caller's own permissions.
@@ -45,7 +45,7 @@ use super::xml::element;
 /// The longest field is a policy of 2,048 characters.
 const MAX_BODY_BYTES: usize = 16 << 10;
 
-/// S3 has no POST without a bucket.
+/// Whether this is an STS request. S3 has no POST without a bucket, so the two cannot be confused.
 pub fn is_sts(parts: &Parts, hosts: &Hosts) -> bool {
     let header = |name| {
         parts
@@ -234,7 +234,7 @@ fn arn(who: &Principal) -> String {
     format!("arn:aws:iam::{}:{name}", account_number(who.tenant))
 }
 
-/// `role`: `ROLE/NAME`.
+/// The ARN of an assumed role. `role` has the form `ROLE/NAME`.
 fn arn_of_role(who: &Principal, role: &str) -> String {
     let account = account_number(who.tenant);
     format!("arn:aws:sts::{account}:assumed-role/{role}")

@@ -30,7 +30,7 @@ pub enum Request {
 /// The fields of a form, by name.
 pub struct StsForm<'a>(pub &'a [(String, String)]);
 
-/// Uses AWS's message.
+/// A `ValidationError` with AWS's message.
 fn unfit(value: &str, parameter: &str, constraint: &str) -> WireError {
     WireError::bad(
         "ValidationError",
@@ -130,8 +130,8 @@ impl StsForm<'_> {
         }
     }
 
-    /// minikv has no roles. The session has the caller's own permissions, whichever role in its
-    /// account it specifies. MinIO clients specify none.
+    /// minikv has no roles: the caller can name any role in its account, and the session has the
+    /// caller's own permissions. MinIO clients do not name a role.
     fn role(&self, who: &Principal) -> Result<String, WireError> {
         let arn = self.get("RoleArn").unwrap_or_default();
         let mut parts = arn.splitn(6, ':').skip(4);

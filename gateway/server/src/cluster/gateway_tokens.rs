@@ -18,11 +18,12 @@ use serde::{Deserialize, Serialize};
 /// Name of the secret in group 0.
 const SECRET: &str = "gateway-tokens";
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// No gateway is served until the list has been read once.
+/// The retry delay for the first read of the list. No gateway is served until that read succeeds.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Keeps the list within the row size limit.
+/// The maximum number of valid tokens, which keeps the list within the row size limit.
 const MAX_VALID: usize = 1000;
-/// The list may change between reading and writing it.
+/// The maximum number of attempts to update the list, which another request can change between the
+/// read and the write.
 const MAX_TRIES: usize = 16;
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -31,7 +31,8 @@ use crate::tls::renew;
 /// Name of the secret in group 0: certificate and private key of the cluster's CA.
 pub const AUTHORITY: &str = "authority";
 
-/// Shorter than the time that a joining node waits for a response.
+/// How long a request waits for this node to become ready. Shorter than the time that a joining
+/// node waits for a response.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// A live node connects within this time, even after this node restarts or a connection is lost.
@@ -135,7 +136,8 @@ impl JoinHandler {
         })
     }
 
-    /// For a node that has the root credentials instead of a token.
+    /// Returns a join token and the node addresses, encrypted with the root credentials. Used by a
+    /// node that has those credentials instead of a token.
     pub async fn introduce(&self, question: &str) -> Result<String, JoinHandlerError> {
         let (node, _, text) = self.when_ready().await?;
         let made = self.token(JoinRole::node(renew::now()), &text, String::new())?;
@@ -147,7 +149,8 @@ impl JoinHandler {
         seal(&root.secret_key, question, &said).ok_or(JoinHandlerError::NotReady)
     }
 
-    /// Lists all nodes, because a restarted gateway must be able to find a live one.
+    /// Creates an invitation for gateways. It lists all nodes, because a restarted gateway must be
+    /// able to find a live one.
     async fn gateway_invitation(&self) -> Result<Invitation, JoinHandlerError> {
         let (node, _, text) = self.when_ready().await?;
         let addresses: Vec<String> = there(&node).await?.into_values().collect();
@@ -314,7 +317,7 @@ pub async fn authority(node: &Node) -> Result<Zeroizing<String>, JoinHandlerErro
     let found = node.kv().secret(AUTHORITY).await?;
     let text = String::from_utf8(found.value.to_vec()).unwrap_or_default();
     match text.is_empty() {
-        // The first node is about to write it.
+        // The first node has not written the CA yet, but is about to.
         true => Err(JoinHandlerError::NotReady),
         false => Ok(Zeroizing::new(text)),
     }

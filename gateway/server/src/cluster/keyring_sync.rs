@@ -24,7 +24,7 @@ use minikv_service::ops::OpContext;
 use crate::keyring::{self, FIRST_KEY, KeyringError, new_key};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// The time within which every node has read group 0.
+/// Every node reads a changed ring from group 0 within this time.
 const PROPAGATION: Duration = Duration::from_secs(8);
 
 #[derive(Debug, thiserror::Error)]
@@ -43,8 +43,8 @@ pub enum SharedRingError {
     None,
 }
 
-/// Returns the cluster's ring, merged with this node's keys. On return, it is on a majority of
-/// disks and in this node's file.
+/// Returns the cluster's ring, merged with this node's keys. On return, the merged ring is stored
+/// on a majority of disks and in this node's file.
 pub async fn share(kv: &Kv, data_dir: &Path) -> Result<KeyRing, SharedRingError> {
     let path = keyring::path(data_dir, None);
     for _ in 0..8 {

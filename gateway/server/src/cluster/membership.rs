@@ -14,8 +14,8 @@
 //! Always true:
 //! * a directory that contains a store never joins, because its objects would be lost;
 //! * with `--cluster`, an empty directory never creates a new store;
-//! * `node.pem` is created under the directory lock. Otherwise a concurrent start could replace the
-//!   key with which this one joins.
+//! * `node.pem` is created under the directory lock. Otherwise a concurrently starting process
+//!   could replace the key with which this one joins.
 
 use std::path::Path;
 use std::time::Duration;
@@ -38,7 +38,7 @@ use super::member_file::{self, MemberFile, blocks};
 use super::token::{JoinRole, JoinToken, TokenError, parse_join};
 use crate::tls::renew;
 
-/// Other nodes may start at the same moment.
+/// How long to keep trying to join. The other nodes might still be starting.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -106,7 +106,7 @@ pub struct ClusterMember {
     pub data_groups: Option<u16>,
     pub presence: Presence,
     pub listen: ListenAddr,
-    /// This start founds the cluster.
+    /// Whether this server is founding the cluster during this startup.
     pub is_founding: bool,
     /// The newest cluster version that all nodes of `initial-nodes` support, if this node founds
     /// their cluster.
@@ -172,8 +172,8 @@ pub async fn of(
                 before,
             } => {
                 join = found;
-                // If it has a key, it has tried to join before and the cluster already knows this
-                // disk.
+                // If this node already has a key, it has tried to join before and the cluster
+                // already knows this disk.
                 replaces = replaces.or(before.filter(|_| file.is_none()));
             }
         }
@@ -189,7 +189,8 @@ pub async fn of(
         true => {
             std::fs::create_dir_all(dir).map_err(unusable(dir))?;
             let lock = lock(&RealDisk, dir)?;
-            // Another start may have just finished.
+            // Read the directory again under the lock, because another process might have just
+            // finished starting in it.
             (stored, file) = look(dir)?;
             Some(lock)
         }

@@ -44,10 +44,10 @@ use zeroize::Zeroizing;
 
 use crate::tls::renew;
 
-/// Certificates are valid for 90 days.
+/// The interval between certificate renewals. Certificates are valid for 90 days.
 const RENEWAL: Duration = Duration::from_secs(30 * 24 * 3600);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// After an error that an operator must fix, such as an unwritable `node.pem`.
+/// The retry delay after an error that an operator must fix, such as an unwritable `node.pem`.
 const LONG_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// This node's connections and cluster duties.
@@ -106,7 +106,8 @@ impl ClusterNode {
             options.data_groups = groups;
         }
         if !self.founded() {
-            // The cluster has root credentials. Only its first node may replace them.
+            // The cluster already has root credentials. Only its first node is allowed to replace
+            // them.
             options.root = None;
         }
         if self.is_gateway() {
@@ -228,8 +229,8 @@ impl CertificateRenewer {
         Ok(())
     }
 
-    /// Replaces any existing CA. It can only come from an earlier start that no node has joined
-    /// since.
+    /// Writes the CA to group 0, replacing any existing one. An existing CA can only be left over
+    /// from an earlier start, after which no node has joined.
     async fn publish_authority(
         &self,
         node: &Node,

@@ -34,14 +34,15 @@ use crate::service_manager;
 use crate::shutdown::stopper;
 use crate::tls::Tls;
 
-/// If all nodes start together, the cluster has a leader within this time.
+/// How long to wait silently for a majority. If all nodes start together, the cluster has a leader
+/// within this time.
 const QUIET: Duration = Duration::from_millis(1500);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 struct Waiting {
     probes: Probes,
-    /// `None`: the S3 port, or a node that knows no root keys.
+    /// `None` on the S3 port, or if this node knows no root keys.
     gate: Option<Arc<Gate>>,
 }
 

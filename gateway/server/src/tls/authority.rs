@@ -34,9 +34,10 @@ use sha2::{Digest, Sha256};
 use crate::atomic_file;
 
 const DAY: u64 = 86_400;
-/// Ten years: when a CA expires, every client needs a new one.
+/// The CA's lifetime. It is ten years, because every client needs a new CA certificate when the old
+/// one expires.
 const CA_DAYS: u64 = 3_652;
-/// Browsers reject certificates that are valid for longer.
+/// The lifetime of a server certificate. Browsers reject certificates that are valid for longer.
 pub const LEAF_DAYS: u64 = 397;
 
 #[derive(Debug, thiserror::Error)]
@@ -125,7 +126,7 @@ impl Authority {
         valid_for(&mut params, now, LEAF_DAYS);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        // Strict verifiers such as Python 3.13 require it.
+        // Strict verifiers such as Python 3.13 require this extension.
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate()?;
         let cert = params.signed_by(&key, &self.issuer)?;
@@ -152,7 +153,8 @@ fn signing_key(key: &KeyPair) -> Result<Arc<dyn SigningKey>, rustls::Error> {
 
 fn ca_params(key: &KeyPair, now: u64) -> CertificateParams {
     let mut params = CertificateParams::default();
-    // Verifiers find a CA by its name. The CAs of two stores on one machine need different ones.
+    // Verifiers find a CA by its name, so the CAs of two stores on one machine need different
+    // names.
     let print = hex(&Sha256::digest(key.public_key_raw()));
     params.distinguished_name = named(&format!("minikv local CA {}", &print[..8]));
     valid_for(&mut params, now, CA_DAYS);
@@ -167,7 +169,7 @@ fn named(common_name: &str) -> DistinguishedName {
     name
 }
 
-/// Valid since yesterday, for clients whose clock is behind.
+/// Sets the validity period. It starts yesterday, to allow for clients whose clock is behind.
 fn valid_for(params: &mut CertificateParams, now: u64, days: u64) {
     let at = |seconds| {
         let (year, month, day) = dates::civil_date(seconds);

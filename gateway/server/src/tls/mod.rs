@@ -45,7 +45,8 @@ const HTTP2: &[u8] = b"h2";
 
 const PLAIN_HTTP: &str = "This port requires HTTPS, but the request was sent over plain HTTP. Use https:// in the endpoint.\n";
 
-/// The crypto provider of this process: ring. Each use names it, so that none depends on a global default.
+/// The crypto provider of this process: ring. It is passed explicitly wherever it is needed, so
+/// that no code depends on a global default.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
@@ -73,8 +74,8 @@ impl Tls {
         })
     }
 
-    /// For a port that also supports HTTP/2. A client that offers both gets HTTP/1.1, because only
-    /// gRPC clients offer just HTTP/2.
+    /// Enables HTTP/2 in addition to HTTP/1.1. A client that offers both gets HTTP/1.1. HTTP/2 is
+    /// meant for gRPC clients, which are the only ones that offer nothing else.
     pub fn with_http2(self) -> Tls {
         let mut config = ServerConfig::clone(&self.config);
         config.alpn_protocols.push(HTTP2.to_vec());

@@ -52,7 +52,7 @@ impl Pair {
             path: self.key.clone(),
             what,
         };
-        // The parser's own message may contain parts of the key.
+        // Do not report the parser's own message, because it may contain parts of the key.
         let key = PrivateKeyDer::from_pem_slice(&text).map_err(|cause| match cause {
             pem::Error::NoItemsFound => {
                 invalid("contains no unencrypted private key in PEM format")

@@ -90,7 +90,7 @@ pub struct WatchedCertificate {
 
 impl WatchedCertificate {
     pub fn begin(source: CertificateSource) -> Result<WatchedCertificate, SourceError> {
-        // Taken before the files are read, so that a change in between is noticed.
+        // Record the version before reading the files, so that a change in between is noticed.
         let seen = source.version();
         let current = CurrentCertificate::new(source.load()?);
         Ok(WatchedCertificate {
@@ -155,7 +155,8 @@ impl WatchedCertificate {
                 if is_new {
                     tracing::error!(%error, "the new TLS certificate cannot be used; the old one stays in use");
                 }
-                // Transient, because the second file of a pair may be about to be written.
+                // Treat the error as transient, because the second file of a pair may be about to
+                // be written.
                 let why = format!("{error}; the previous certificate stays in use");
                 self.error = Some(JobError::transient(why));
             }

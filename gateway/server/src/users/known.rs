@@ -18,7 +18,7 @@ const HEAD: &str = "\
 # on the users themselves.
 ";
 
-/// By access key.
+/// The known users, keyed by access key.
 pub type All = BTreeMap<String, KnownUser>;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

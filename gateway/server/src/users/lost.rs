@@ -39,7 +39,8 @@ impl OrphanedBuckets {
     }
 }
 
-/// The error identifies a user by position, starting at 1.
+/// Rejects a list of users in which one might lose buckets. The error identifies that user by
+/// position, starting at 1.
 pub fn check(users: &[User], known: &All, lost: &[OrphanedBuckets]) -> Result<(), (usize, String)> {
     for lost in lost {
         for (number, user) in (1..).zip(users) {

@@ -8,7 +8,7 @@ use minikv_model::object::name::KV_BUCKET;
 use super::{KvCallError, KvErrorKind};
 use crate::ops::{self, CreateBucketCall, DefaultBucket, OpContext, OpError};
 
-/// Lookups before giving up. Without concurrent changes, the second one finds the bucket.
+/// The maximum number of lookups. Without concurrent changes, the second lookup finds the bucket.
 const MAX_ATTEMPTS: usize = 4;
 
 pub async fn default_bucket(
@@ -47,7 +47,8 @@ pub async fn ensure_default_bucket(
     Err(KvCallError::new(KvErrorKind::NotDone, what))
 }
 
-/// Creates `kv` for a write that names it, unless that would take the name from root.
+/// Creates the bucket `kv` for a write that names it. Fails if this caller would take the name away
+/// from root.
 pub(super) async fn create_kv(ctx: &OpContext, caller: &Caller) -> Result<(), KvCallError> {
     if !ops::defaults_to_kv(caller) {
         let what = format!(

@@ -20,7 +20,7 @@ pub enum CurrentKeyState {
     Revision(Revision),
     /// The key does not exist.
     Absent,
-    /// It could not be read, or the caller may not read it.
+    /// The state could not be read, or the caller is not allowed to read it.
     NotTold,
 }
 

@@ -57,7 +57,7 @@ pub async fn several(
     Ok(items)
 }
 
-/// `taken` is the total size of the values so far.
+/// Reads one key. `taken` is the total size of the values read so far.
 async fn one(
     ctx: &OpContext,
     caller: &Caller,

@@ -44,7 +44,7 @@ pub struct Page {
     pub items: Vec<KvItem>,
     /// The token for the next page. `None` on the last page.
     pub next: Option<String>,
-    /// Only on the first page: a `Watch` token for the changes that the pages may be missing.
+    /// A `Watch` token for the changes that the pages might be missing. Set only on the first page.
     pub watch: Option<String>,
 }
 

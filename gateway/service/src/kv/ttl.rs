@@ -25,7 +25,7 @@ fn is_ttl(ttl: Duration) -> bool {
     !ttl.is_zero() && ttl <= MOST
 }
 
-/// Returns `None` for `never`.
+/// Parses a time to live. Returns `None` for `never`.
 pub fn parse_ttl(text: &str) -> Result<Option<Duration>, KvCallError> {
     if text == "never" {
         return Ok(None);

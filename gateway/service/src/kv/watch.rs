@@ -102,9 +102,9 @@ impl Watch {
         }
     }
 
-    /// The first page is returned immediately, later ones when there are events or after 10 s
-    /// without any. `None` means that the server is shutting down or the caller's key is no longer
-    /// valid; start a new watch with the last token.
+    /// Returns the next page of events. The first call returns immediately. Later calls return when
+    /// there are events, or after 10 s without any. `None` means that the server is shutting down
+    /// or the caller's key is no longer valid; start a new watch with the last token.
     pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Events>, KvCallError> {
         let next = self.watch.next(ctx).await;
         let next = next.map_err(|error| refused(error, &self.bucket))?;
@@ -122,7 +122,7 @@ fn refused(error: OpError, bucket: &str) -> KvCallError {
     KvCallError::of(error, &format_args!("bucket {bucket}"))
 }
 
-/// `None` if the value did not change.
+/// Converts a change to an event. Returns `None` if the value did not change.
 fn event(bucket: &str, found: ObjectChange) -> Option<Event> {
     let ObjectChange {
         change,

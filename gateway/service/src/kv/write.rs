@@ -96,7 +96,8 @@ impl Put {
         self.call_with(payload)
     }
 
-    /// `payload` is this put's payload, on the first attempt or a retry.
+    /// Builds the S3 operation for one attempt. `payload` is this put's payload, on the first
+    /// attempt or a retry.
     fn call_with(&self, payload: Payload) -> PutObject {
         PutObject {
             bucket: self.name.bucket(),
@@ -173,8 +174,8 @@ pub struct Delete {
     pub replaces: WritePrecondition,
 }
 
-/// Succeeds if the key does not exist, unless the condition requires it. Returns the revision of
-/// the delete marker, if any.
+/// Deletes a key. Succeeds if the key does not exist, unless the condition requires it to exist.
+/// Returns the revision of the delete marker, if any.
 pub async fn delete(
     ctx: &OpContext,
     caller: &Caller,

@@ -124,7 +124,8 @@ pub(super) async fn check_cluster(
     need_version(store, ownership.name()).await
 }
 
-/// Older nodes drop settings that they do not recognize.
+/// Fails unless every node supports the setting, because older nodes drop settings that they do not
+/// recognize.
 pub(super) async fn need_version(store: &GatewayStore, what: &str) -> Result<(), OpError> {
     match store.kv().can_replace_tags().await {
         true => Ok(()),

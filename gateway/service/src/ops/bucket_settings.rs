@@ -102,7 +102,8 @@ pub async fn put_bucket_cors(
     change_settings(&bucket, |settings| settings.cors = rules.to_vec()).await
 }
 
-/// A bucket's encryption configuration. The default is that of a bucket without one.
+/// A bucket's encryption configuration. The `Default` value represents a bucket that has no
+/// configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BucketEncryption {
     /// Applies to writes that do not request encryption.
@@ -160,7 +161,7 @@ pub async fn get_bucket_compression(
     bucket.codec()
 }
 
-/// Existing objects are not affected.
+/// Sets the codec used to compress new objects. Existing objects are not affected.
 pub async fn put_bucket_compression(
     ctx: &OpContext,
     caller: &Caller,
@@ -183,7 +184,7 @@ pub async fn get_public_access_block(
     block.ok_or(OpError::NotConfigured(Missing::PublicAccessBlock))
 }
 
-/// `None` removes it.
+/// Replaces the public access block; `None` removes it.
 pub async fn put_public_access_block(
     ctx: &OpContext,
     caller: &Caller,
@@ -215,7 +216,8 @@ pub async fn cors_rules(
     Ok(settings_of(&bucket)?.cors)
 }
 
-/// For a setting that nodes of an older build would ignore or fail to read.
+/// Fails unless the cluster has reached `version`. Used for settings that nodes of an older build
+/// would ignore or fail to read.
 pub(super) async fn require_version(
     bucket: &AuthorizedBucket<'_>,
     version: ClusterVersion,
@@ -243,7 +245,8 @@ pub(super) fn settings_of(bucket: &Bucket) -> Result<BucketSettings, OpError> {
     BucketSettings::decode(&bucket.settings).map_err(|error| damaged_settings(bucket, error))
 }
 
-/// Fails if the bucket was deleted in the meantime, even if a new bucket has the same name.
+/// Applies a change to the bucket. Fails if the bucket was deleted in the meantime, even if a new
+/// bucket has the same name.
 pub(super) async fn change(
     bucket: &AuthorizedBucket<'_>,
     how: impl Fn(&mut Bucket) + Send,

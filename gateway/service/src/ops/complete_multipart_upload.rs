@@ -43,15 +43,15 @@ pub struct CompleteMultipartUpload {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CompleteReply {
-    /// With `-N`, without quotes.
+    /// The ETag, with the `-N` suffix and without quotes.
     pub etag: String,
     /// Checksum of the whole object.
     pub checksum: Option<Checksum>,
-    /// How it is encrypted, if it is.
+    /// How the object is encrypted. `None` if it is not encrypted.
     pub guard: Option<Guard>,
     /// `None` if the bucket has never had versioning.
     pub version: Option<VersionName>,
-    /// `x-amz-expiration`: when a lifecycle rule deletes it.
+    /// `x-amz-expiration`: when a lifecycle rule will delete the object.
     pub expiration: Option<String>,
 }
 
@@ -98,7 +98,7 @@ pub async fn complete_multipart_upload(
     ))
 }
 
-/// Returns `None` if parts arrived in the meantime.
+/// Makes one attempt to complete the upload. Returns `None` if parts arrived in the meantime.
 async fn attempt(
     ctx: &OpContext,
     bucket: &AuthorizedBucket<'_>,
@@ -169,7 +169,7 @@ async fn attempt(
         )
         .await;
     Ok(match done.map_err(failed)? {
-        // A concurrent request completed it with a different part list.
+        // A concurrent request completed the upload with a different part list.
         Completed::Done { etag: then, .. } if then != etag => {
             let upload = request.upload.clone();
             return Err(OpError::NoSuchUpload { upload });

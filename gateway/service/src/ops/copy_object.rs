@@ -64,7 +64,7 @@ pub struct CopyObject {
     pub encryption: RequestedEncryption,
     /// `x-amz-checksum-algorithm`: the copy gets a checksum of this algorithm.
     pub algorithm: Option<Algorithm>,
-    /// On the target, checked when the write is applied.
+    /// Conditions on the target, checked when the write is applied.
     pub conditions: Conditions,
 }
 
@@ -74,9 +74,9 @@ pub struct CopyReply {
     pub etag: String,
     /// Ms since 1970.
     pub modified_ms: u64,
-    /// With its checksum.
+    /// The copy's record, including its checksum.
     pub record: ObjectRecord,
-    /// How it is encrypted, if it is.
+    /// How the copy is encrypted. `None` if it is not encrypted.
     pub guard: Option<Guard>,
     /// `None` if the target bucket has never had versioning.
     pub version: Option<VersionName>,
@@ -101,7 +101,7 @@ pub async fn copy_object(
     while_replaced(|| attempt((ctx, caller), &request, &source, (&new, &key))).await
 }
 
-/// `copied`: the tags of the source, if the copy gets them.
+/// Authorizes writing the copy. `copied` holds the tags of the source, if the copy inherits them.
 async fn open_target<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,

@@ -20,7 +20,7 @@ pub struct CreateBucketCall {
     pub location: Option<String>,
     /// Turns object lock on, and versioning with it.
     pub lock: bool,
-    /// `x-amz-object-ownership`; none: the setting `default-object-ownership`.
+    /// `x-amz-object-ownership`. If `None`, the setting `default-object-ownership` applies.
     pub ownership: Option<Ownership>,
     pub acl: RequestedAcl,
     pub tags: Tags,

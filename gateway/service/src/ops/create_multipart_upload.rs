@@ -41,9 +41,9 @@ pub struct CreateUploadReply {
     pub upload: String,
     /// `None` unless the client specified an algorithm.
     pub checksum: Option<(Algorithm, ChecksumKind)>,
-    /// How it is encrypted, if it is.
+    /// How the upload is encrypted. `None` if it is not encrypted.
     pub guard: Option<Guard>,
-    /// When a lifecycle rule aborts it.
+    /// When a lifecycle rule will abort the upload.
     pub abort: Option<Abort>,
 }
 

@@ -23,7 +23,8 @@ pub struct DefaultBucket {
     pub exists: bool,
 }
 
-/// Needs no permission: it reveals only whether two bucket names are taken. Fails with `BucketTaken` if others own both.
+/// Finds the caller's default bucket. This needs no permission, because it reveals only whether two
+/// bucket names are taken. Fails with `BucketTaken` if both names belong to other owners.
 pub async fn default_bucket(ctx: &OpContext, caller: &Caller) -> Result<DefaultBucket, OpError> {
     if caller.role == PrincipalRole::Nobody {
         return Err(OpError::Denied);

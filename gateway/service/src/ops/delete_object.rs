@@ -106,9 +106,10 @@ async fn delete_as_stored(delete: &Delete<'_>, conditions: Conditions) -> Result
     deleted.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))
 }
 
-/// The core compares stored sizes, and an encrypted object is larger than the size clients see. So the size is compared
-/// here, and the core deletes only the version that was compared. If that one was replaced meanwhile, the new one is
-/// compared.
+/// Deletes an object only if it has the given size. The core compares stored sizes, but an
+/// encrypted object is larger than the size that clients see. The size is therefore compared here,
+/// and the core deletes only the version that was compared. If that version was replaced in the
+/// meantime, the comparison is repeated for the new one.
 async fn delete_of_size(
     delete: &Delete<'_>,
     conditions: Conditions,

@@ -12,8 +12,9 @@ use minikv_base::env::clock;
 const MAX_BYTES: usize = 8 << 20;
 const MAX_TIME: Duration = Duration::from_secs(3);
 
-/// Reads and discards the rest of `body`, within limits. A client that `waits` for `100 Continue`
-/// sends nothing until reading has `started`, so its body is left alone.
+/// Reads and discards the rest of `body`, within limits. `waits` says whether the client waits for
+/// `100 Continue`, and `started` whether reading has started. A waiting client sends nothing until
+/// reading starts, so there is nothing to drain before then.
 pub async fn drain_body(mut body: impl Body<Data = Bytes> + Unpin, waits: bool, started: bool) {
     if body.is_end_stream() || (waits && !started) {
         return;

@@ -39,7 +39,7 @@ pub(super) fn random_salt() -> KeySalt {
 
 /// The encryption of an object that is being written.
 pub(super) struct WriteEncryption {
-    /// For the object's record; the size is not known yet.
+    /// The encryption metadata for the object's record. The size is not known yet.
     pub encryption: Box<Encryption>,
     /// Encrypts the object's bytes.
     pub data_key: DataKey,
@@ -55,7 +55,7 @@ impl WriteEncryption {
         self.encryption.guard.clone()
     }
 
-    /// For the record of an object of `plain` bytes.
+    /// Returns the encryption metadata for the record of an object with `plain` bytes of plaintext.
     pub fn of(self, plain: u64) -> Box<Encryption> {
         let mut encryption = self.encryption;
         encryption.plain = plain;
@@ -78,7 +78,7 @@ pub(super) fn guard(
     wrap(ctx, guard, asked.customer(), (bucket, key), data_key).map(Some)
 }
 
-/// For a write with SSE-C. Existing objects stay readable.
+/// Rejects a write with SSE-C if the bucket blocks it. Existing objects stay readable.
 pub(super) fn check_customer_keys_allowed(bucket: &AuthorizedBucket<'_>) -> Result<(), OpError> {
     if bucket.object_settings()?.blocks_customer_keys() {
         return Err(EncryptionError::CustomerKeysBlocked.into());
@@ -176,8 +176,9 @@ fn holder<'a>(
     }
 }
 
-/// The encryption record of a copy that shares its source's encrypted bytes: the same data key, wrapped with the newest
-/// version of the same master key. `None`: the master keys differ, so the bytes must be encrypted again.
+/// Returns the encryption record for a copy that shares its source's encrypted bytes. The copy has
+/// the same data key, wrapped with the newest version of the same master key. Returns `None` if the
+/// master keys differ, in which case the bytes must be encrypted again.
 pub(super) fn rewrap(
     ctx: &OpContext,
     (source, sealed): (&Version, &Encryption),
@@ -260,7 +261,8 @@ pub(super) fn of_upload(
     })
 }
 
-/// The MD5 of the bytes, or random digits where S3 promises that the ETag is not the MD5 (SSE-KMS, SSE-C).
+/// Returns the ETag: the MD5 of the bytes, or random digits where S3 promises that the ETag is not
+/// the MD5 (SSE-KMS, SSE-C).
 pub(super) fn etag(guard: Option<&Guard>, md5: &[u8; 16]) -> String {
     match guard {
         Some(guard) if !guard.shows_md5() => {

@@ -136,7 +136,7 @@ pub async fn explain(ctx: &OpContext, asked: ExplainQuery<'_>) -> Result<Explain
     let visit = match authorize::find(ctx, caller, &bucket).await {
         Ok(visit) => visit,
         // Anonymous callers get `Denied` for a missing bucket. The caller requesting the
-        // explanation has a key, so it may be told.
+        // explanation has an access key, so it is allowed to learn that the bucket is missing.
         Err(OpError::NoSuchBucket { .. } | OpError::Denied) => {
             let words = format!("there is no bucket {} for this caller", bucket.name);
             return Ok(Explained::new(false, Ground::NoSuchBucket, words));

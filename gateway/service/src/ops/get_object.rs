@@ -41,7 +41,7 @@ pub struct GetObject {
 pub enum Validator {
     #[default]
     Etag,
-    /// In the key-value API.
+    /// The revision, which the key-value API uses.
     Revision,
 }
 

@@ -40,7 +40,8 @@ pub struct ObjectHead {
     pub lock: Lock,
     /// The object was written by replication.
     pub is_replica: bool,
-    /// `x-amz-expiration`: when a lifecycle rule deletes it. Only the newest version has one.
+    /// `x-amz-expiration`: when a lifecycle rule will delete the object. Set only for the newest
+    /// version.
     pub expiration: Option<String>,
     pub plan: GetPlan,
 }

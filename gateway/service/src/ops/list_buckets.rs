@@ -15,7 +15,7 @@ pub struct ListBuckets {
     pub prefix: String,
     /// Only buckets of this region.
     pub region: Option<String>,
-    /// 1 to 10000; none: all buckets.
+    /// The page size, from 1 to 10000. `None` returns all buckets.
     pub max: Option<i32>,
     /// From the previous page.
     pub token: Option<String>,

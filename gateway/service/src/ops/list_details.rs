@@ -12,7 +12,8 @@ use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::version::{record_of, tags_of};
 use crate::store::Version;
 
-/// Each is `None` if the caller may not read it.
+/// The metadata and tags of a listed object. Each is `None` if the caller is not allowed to read
+/// it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedDetails {
     pub record: Option<ObjectRecord>,

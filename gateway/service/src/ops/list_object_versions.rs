@@ -45,7 +45,7 @@ pub struct VersionLine {
     /// Ms since 1970.
     pub modified_ms: u64,
     pub checksum: Option<(Algorithm, ChecksumKind)>,
-    /// Canonical id; none: the bucket's owner.
+    /// The owner's canonical ID. `None` means the bucket owner.
     pub owner: Option<Bytes>,
     pub storage_class: Bytes,
     pub details: Option<Box<ListedDetails>>,
@@ -62,8 +62,8 @@ pub struct VersionsReply {
     /// Sorted.
     pub prefixes: Vec<Bytes>,
     /// The key and version after which the next page starts. In a versioned bucket, a null version
-    /// is identified by its ID: it may be deleted before the next page is requested, and `null`
-    /// would then not resolve.
+    /// is identified by its ID rather than by `null`, because `null` would no longer resolve if the
+    /// version were deleted before the next page is requested.
     pub next: Option<(String, Option<VersionName>)>,
 }
 
@@ -105,7 +105,8 @@ pub async fn list_object_versions(
     let after_version = match VersionName::select(version_marker)? {
         VersionSelector::Current => None,
         VersionSelector::Id(id) => Some(id),
-        // The core continues after an id, so the null version must be looked up.
+        // The core resumes a listing after a version ID, so the null version's ID must be looked
+        // up.
         which @ VersionSelector::Null => {
             let store = bucket.store();
             let found = store.version(&bucket, key_marker.as_bytes(), &which).await;

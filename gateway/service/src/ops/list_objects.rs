@@ -50,7 +50,7 @@ pub struct ObjectLine {
     /// Ms since 1970.
     pub modified_ms: u64,
     pub checksum: Option<(Algorithm, ChecksumKind)>,
-    /// Canonical id; none: the bucket's owner.
+    /// The owner's canonical ID. `None` means the bucket owner.
     pub owner: Option<Bytes>,
     pub storage_class: Bytes,
     pub details: Option<Box<ListedDetails>>,
@@ -74,7 +74,7 @@ pub struct ObjectsReply {
     pub next_marker: Option<String>,
 }
 
-/// Keys in the store are UTF-8: they are checked at each write.
+/// Converts a key to text. Keys in the store are valid UTF-8, because every write checks them.
 pub(super) fn text(name: &Bytes) -> String {
     String::from_utf8_lossy(name).into_owned()
 }

@@ -52,7 +52,7 @@ pub struct PartsReply {
     pub labels: Labels,
     /// `None` unless the client specified an algorithm.
     pub checksum: Option<(Algorithm, ChecksumKind)>,
-    /// When a lifecycle rule aborts it.
+    /// When a lifecycle rule will abort the upload.
     pub abort: Option<Abort>,
 }
 

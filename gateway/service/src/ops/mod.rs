@@ -216,7 +216,7 @@ impl OpContext {
         &self.rates
     }
 
-    /// With `Some`, requests signed for another region are rejected.
+    /// Sets the region. With `Some`, requests signed for another region are rejected.
     pub fn in_region(mut self, region: Option<&str>) -> OpContext {
         if let Some(region) = region {
             (self.region, self.needs_region) = (region.into(), true);

@@ -22,14 +22,14 @@ pub(super) struct NewObjectSpec<'a> {
     pub tags: &'a Tags,
     pub lock: &'a Lock,
     pub acl: &'a RequestedAcl,
-    /// It has a time to live.
+    /// Whether the object has a time to live.
     pub expires: bool,
 }
 
 /// A key that the caller may write.
 pub(super) struct NewObject<'a> {
     pub bucket: AuthorizedBucket<'a>,
-    /// Stored in the object's record. `None`, the usual case, means the bucket owner.
+    /// The owner to store in the object's record. `None`, the usual case, means the bucket owner.
     pub owner: Option<String>,
     /// Stored with the object's tags.
     pub acl: ObjectAcl,

@@ -76,7 +76,7 @@ async fn attempt(access: &VersionAccess<'_>, asked: &RequestedAcl) -> Result<(),
         .await
     {
         Ok(_) => Ok(()),
-        // Deleted, overwritten or tagged meanwhile.
+        // The version was deleted, overwritten or tagged in the meantime.
         Err(KvError::Refused(
             Refusal::PreconditionFailed | Refusal::NoSuchKey | Refusal::NoSuchVersion,
         )) => Err(OpError::Replaced),

@@ -13,7 +13,8 @@ use crate::ops::{ListBuckets, OpContext, OpError, all_buckets, authorize, list_b
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::own_name;
 
-/// For a caller that may list the bucket or read its policy.
+/// Reports whether a bucket is public. The caller needs permission to list the bucket or to read
+/// its policy.
 pub async fn public_access(
     ctx: &OpContext,
     caller: &Caller,

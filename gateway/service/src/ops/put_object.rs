@@ -46,12 +46,12 @@ pub struct PutReply {
     pub etag: String,
     pub checksum: Checksum,
     pub size: u64,
-    /// How it is encrypted, if it is.
+    /// How the object is encrypted. `None` if it is not encrypted.
     pub guard: Option<Guard>,
     /// `None` if the bucket has never had versioning.
     pub version: Option<VersionName>,
     pub revision: Revision,
-    /// `x-amz-expiration`: when a lifecycle rule deletes it.
+    /// `x-amz-expiration`: when a lifecycle rule will delete the object.
     pub expiration: Option<String>,
 }
 

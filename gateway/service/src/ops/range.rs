@@ -27,8 +27,8 @@ use crate::tenancy::bucket::BucketRef;
 
 /// Larger values are omitted from a page. Use a GET to stream them.
 pub const MAX_VALUE_BYTES: u64 = 1 << 20;
-/// With one more value and 1000 key names, a page fits in 4 MiB, the default message size limit of
-/// gRPC clients.
+/// The limit on the values in a page. Even with one more value and 1000 key names, a page fits in 4
+/// MiB, the default message size limit of gRPC clients.
 const MAX_PAGE_BYTES: u64 = 7 << 18;
 /// The number of values read concurrently.
 const AT_ONCE: usize = 4;
@@ -160,7 +160,7 @@ fn just_before(name: &str) -> Vec<u8> {
     before
 }
 
-/// `None`: the key was deleted meanwhile.
+/// Builds the result for one key. Returns `None` if the key was deleted in the meantime.
 async fn line(
     ctx: &OpContext,
     caller: &Caller,

@@ -17,7 +17,7 @@ pub(super) struct Readable<'a> {
     pub bucket: &'a AuthorizedBucket<'a>,
     pub version: &'a Version,
     pub record: &'a ObjectRecord,
-    /// Empty if they were not looked up yet.
+    /// The version's parts. Empty if they have not been looked up yet.
     pub parts: &'a [Part],
     /// The client's key, already validated, if the version needs one.
     pub customer_key: Option<&'a CustomerKey>,

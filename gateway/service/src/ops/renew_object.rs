@@ -21,8 +21,8 @@ pub struct RenewObject {
     pub ttl: Option<Duration>,
 }
 
-/// Requires permission to write the key and, if a time to live is set, to delete it. Returns the
-/// key's revision.
+/// Renews a key and returns its revision. Requires permission to write the key and, if a time to
+/// live is set, to delete it.
 pub async fn renew_object(
     ctx: &OpContext,
     caller: &Caller,

@@ -52,7 +52,7 @@ pub enum KeyMust {
 }
 
 pub enum KeyWrite {
-    /// Its conditions are ignored; use the transaction's checks instead.
+    /// The put's own conditions are ignored; use the transaction's checks instead.
     Put(Box<PutObject>),
     Delete {
         bucket: BucketRef,

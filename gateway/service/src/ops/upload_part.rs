@@ -36,7 +36,7 @@ pub struct PartReply {
     pub modified_ms: u64,
     /// Uses the client's algorithm, or else the upload's.
     pub checksum: Checksum,
-    /// How it is encrypted, if it is.
+    /// How the part is encrypted. `None` if it is not encrypted.
     pub guard: Option<Guard>,
 }
 

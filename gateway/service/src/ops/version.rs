@@ -67,7 +67,8 @@ impl<'a> VersionAccess<'a> {
         VersionAccess::within(visit, actions.map(Actions::from), named)
     }
 
-    /// For a copy's source. Looks up its bucket unless it is the target bucket.
+    /// Like `find`, for the source of a copy. Looks up the source bucket unless it is the target
+    /// bucket.
     pub async fn find_source(
         target: &AuthorizedBucket<'a>,
         actions: VersionActions,
@@ -98,8 +99,8 @@ impl<'a> VersionAccess<'a> {
         })
     }
 
-    /// Looks up the version, which must be an object. Only a header distinguishes a delete marker
-    /// from a missing key.
+    /// Looks up the version, which must be an object and not a delete marker. In the error
+    /// response, only a header distinguishes a delete marker from a missing key.
     pub async fn look_up(&self) -> Result<Version, OpError> {
         let (bucket, key) = (&self.bucket, self.key.as_str());
         let found = bucket.store().version(bucket, key.as_bytes(), &self.which);

@@ -31,9 +31,9 @@ impl VersionName {
         }
     }
 
-    /// The name shown in responses, or `None` if the bucket has never had versioning. `bucket` may
-    /// be older than the version: a version with its own ID proves that versioning was enabled
-    /// since.
+    /// The name shown in responses, or `None` if the bucket has never had versioning. The state in
+    /// `bucket` might predate the version. A version with its own ID proves that versioning has
+    /// been enabled since then.
     pub fn shown(bucket: &Bucket, id: VersionId, is_null: bool) -> Option<VersionName> {
         let shows = bucket.versioning != Versioning::Off || !is_null;
         shows.then(|| VersionName::of(id, is_null))

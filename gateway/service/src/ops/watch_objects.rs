@@ -122,7 +122,7 @@ pub struct ObjectWatch {
     first: Option<Vec<Followed>>,
 }
 
-/// Fails if changes after the token are no longer retained.
+/// Starts a watch. Fails if changes after the token are no longer retained.
 pub async fn watch_objects(
     ctx: &OpContext,
     caller: &Caller,
@@ -204,7 +204,8 @@ impl ObjectWatch {
         }
     }
 
-    /// Retries, because the directory may be unavailable until another node takes over.
+    /// Authorizes the watch. Retries, because the directory can be unavailable until another node
+    /// takes over.
     async fn open<'a>(
         &self,
         ctx: &'a OpContext,
@@ -224,8 +225,8 @@ impl ObjectWatch {
     }
 }
 
-/// A watch requires only list permission, which reveals neither who wrote an object nor its
-/// metadata.
+/// Hides an object's writer and metadata from a caller that is not allowed to see them. A watch
+/// requires only list permission, which reveals neither.
 fn hide_details(bucket: &AuthorizedBucket<'_>, change: &mut KeyChange, shows_requesters: bool) {
     if !shows_requesters {
         let method = Requester::decode(&change.origin).method;
@@ -249,7 +250,8 @@ async fn is_there(bucket: &AuthorizedBucket<'_>, change: &KeyChange) -> Result<b
     if let Some(is_marker) = change.uncovered_is_marker {
         return Ok(!is_marker);
     }
-    // Recorded before cluster version 6. If the version has been removed since, its kind is unknown; a later change corrects the key.
+    // This change was recorded before cluster version 6. If the version has been removed since, it
+    // is unknown whether it was a delete marker. A later change then corrects the key's state.
     let which = VersionSelector::Id(uncovered.version_of(bucket.id, &change.key));
     let version = bucket.store().version(bucket, &change.key, &which).await;
     let version = version.map_err(|error| OpError::kv(error, &bucket.name, ""))?;

@@ -44,11 +44,13 @@ use super::address::{self, AddressError, TargetUrl};
 use super::proxy::{Proxies, Proxy};
 use super::trust::Trusted;
 
-/// For each address. Name lookup and the TLS handshake may take twice as long.
+/// The timeout for connecting to each address. Name lookup and the TLS handshake are allowed twice
+/// as long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// For `post` and for a proxy's CONNECT, from the request to the end of its response.
+/// The timeout for `post` and for a proxy's CONNECT, from the request to the end of its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The response to `post` is discarded. A longer one closes the connection.
+/// The maximum size of a response to `post` that is read and discarded. A longer response closes
+/// the connection.
 const MAX_POST_RESPONSE: usize = 64 << 10;
 
 pub type Outgoing = UnsyncBoxBody<Bytes, io::Error>;
@@ -107,7 +109,8 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Guarded and without proxies. The certificates are loaded for the first https connection.
+    /// Creates a guarded connector without proxies. The certificates are loaded on the first https
+    /// connection.
     pub fn trusting(trusted: Trusted) -> Connector {
         let loaded = OnceLock::new();
         let load = move || {
@@ -174,7 +177,8 @@ impl OutboundClient {
             Ok::<_, SendError>(request)
         };
         let sent = async {
-            // The target may be closing an idle connection at this moment. Events may arrive twice, so the request is sent again.
+            // The target might be closing an idle connection at this moment. Duplicate events are
+            // allowed, so it is safe to send the request again.
             let had_connections = !self.pool.lock().is_empty();
             let response = match self.send(request()?).await {
                 Err(SendError::Broken(_)) if had_connections => {
@@ -281,7 +285,8 @@ impl OutboundClient {
                 return self.secure(stream).await;
             };
             if self.connector.is_guarded {
-                // The proxy picks the address, so all must be allowed. Behind a proxy, names often do not resolve here at all.
+                // The proxy picks the address, so all of the host's addresses must be allowed.
+                // Behind a proxy, names often do not resolve on this machine at all.
                 let found = resolve(&self.url).await.unwrap_or_default();
                 found.into_iter().try_for_each(address::check)?;
             }
@@ -370,7 +375,8 @@ pub async fn resolve(url: &TargetUrl) -> Result<Vec<IpAddr>, SendError> {
     Ok(found.iter().map(SocketAddr::ip).collect())
 }
 
-/// Unlike an `IpAddr`, a socket address keeps the zone of an IPv6 address.
+/// Resolves a target to socket addresses. Unlike an `IpAddr`, a socket address keeps the zone of an
+/// IPv6 address.
 async fn socket_addresses(url: &TargetUrl) -> Result<Vec<SocketAddr>, SendError> {
     if let Ok(address) = url.host().parse() {
         return Ok(vec![SocketAddr::new(address, url.port())]);
@@ -399,7 +405,7 @@ async fn handshake(stream: impl Stream + 'static) -> Result<SendRequest<Outgoing
     let (sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(broken)?;
-    // Its errors reach the request or the body that they interrupt.
+    // Connection errors are reported through the request or the body that they interrupt.
     tokio::spawn(connection.with_upgrades());
     Ok(sender)
 }
@@ -418,7 +424,8 @@ fn broken(cause: hyper::Error) -> SendError {
     SendError::Broken(innermost(&cause))
 }
 
-/// hyper's errors are vague; the detail is in their causes.
+/// Returns the message of the innermost cause. hyper's errors are vague; the detail is in their
+/// causes.
 pub(super) fn innermost(error: &dyn Error) -> String {
     let mut innermost = error;
     while let Some(cause) = innermost.source() {

@@ -48,11 +48,11 @@ pub trait Receiver: Send + Sync + 'static {
     /// Selects the changes to read from the feed.
     fn filter(&self) -> ChangeFilter;
 
-    /// Checked again before each attempt.
+    /// Whether the receiver wants this change. Checked again before each attempt.
     fn wants(&self, change: &KeyChange) -> bool;
 
-    /// Called when changes that it may have wanted were dropped from the feed. Newer changes
-    /// follow.
+    /// Called when changes that the receiver might have wanted were dropped from the feed. Delivery
+    /// continues with newer changes.
     fn missed(&self) {}
 
     /// Returns `Ok` once the receiver has the change. A change may be delivered again, and always
@@ -166,8 +166,8 @@ impl DeliveryQueue {
         }
     }
 
-    /// The target was offline for so long that changes it wants were dropped. Resumes from now and
-    /// reports the gap.
+    /// Resumes from the current end of the feed and reports the gap. Called when the target was
+    /// offline for so long that changes it wants were dropped.
     async fn skip_gap(&self) -> Result<(), KvError> {
         let now = self.kv.feed_now().await?;
         self.receiver.missed();
@@ -240,7 +240,7 @@ impl DeliveryQueue {
                 return;
             };
             while let Some(change) = queue.front() {
-                // Its rule may have been deleted while the target was down.
+                // The change's rule might have been deleted while the target was down.
                 if self.receiver.wants(change) {
                     if let Err(error) = self.receiver.take(change).await {
                         self.counts.failed.fetch_add(1, Ordering::Relaxed);

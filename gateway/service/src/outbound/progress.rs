@@ -61,7 +61,7 @@ impl DeliveryProgress {
     }
 }
 
-/// Returns the progress and the revision to use for the next write.
+/// Returns the stored progress, and the row revision to use for the next write.
 pub async fn read(kv: &Kv, target: &str) -> Result<(Option<DeliveryProgress>, u64), KvError> {
     let row = kv.shared_row(TABLE, target.as_bytes()).await?;
     Ok(row.map_or((None, 0), |row| {
@@ -81,7 +81,7 @@ pub async fn all(kv: &Kv) -> Result<Vec<(String, Option<DeliveryProgress>)>, KvE
     Ok(rows.collect())
 }
 
-/// Returns `false` if another node has written since `revision`.
+/// Saves the progress. Returns `false` if another node has written since `revision`.
 pub async fn write(
     kv: &Kv,
     target: &str,

@@ -30,7 +30,7 @@ pub struct Proxies {
 }
 
 impl Proxies {
-    /// As in curl, the lowercase variable takes precedence.
+    /// Reads the proxy variables. As in curl, the lowercase variable takes precedence.
     pub fn of(environment: &Environment) -> Proxies {
         let get = |name: &str| {
             let lower = environment.get(&name.to_ascii_lowercase());
@@ -43,7 +43,8 @@ impl Proxies {
         }
     }
 
-    /// `None`: connect directly. An invalid variable is an error only if it applies to this URL.
+    /// Returns the proxy for a URL, or `None` to connect directly. An invalid variable is an error
+    /// only if it applies to this URL.
     pub fn for_url(&self, url: &TargetUrl) -> Result<Option<Proxy>, String> {
         let (name, value) = if url.is_https() {
             ("HTTPS_PROXY", &self.https)

@@ -24,7 +24,8 @@ pub struct Redirect {
 }
 
 impl Redirect {
-    /// `None`: the response is not a region redirect, or it leads somewhere that is not allowed. `error` is its body.
+    /// Reads a redirect from a response whose body is `error`. Returns `None` if the response is
+    /// not a region redirect, or if it leads somewhere that is not allowed.
     pub fn read(
         configured: &TargetUrl,
         bucket: &str,
@@ -68,14 +69,14 @@ fn is_label(text: &str) -> bool {
     (1..=63).contains(&text.len()) && text.bytes().all(is_allowed)
 }
 
-/// Such as `eu-central-1`.
+/// Whether a label looks like a region name, such as `eu-central-1`.
 fn looks_like_region(label: &str) -> bool {
     let parts: Vec<&str> = label.split('-').collect();
     matches!(parts[..], [area, _, .., number] if area.len() == 2 && number.parse::<u16>().is_ok())
 }
 
-/// AWS gives no endpoint in a HEAD response, and a virtual-hosted one in others. Its path-style
-/// endpoints are derived from the region.
+/// Derives AWS's path-style endpoint from the region. AWS gives no endpoint in a HEAD response, and
+/// a virtual-hosted one in other responses.
 fn at_aws(configured: &TargetUrl, region: &str) -> Option<TargetUrl> {
     let host = configured.host();
     let domain = AWS_DOMAINS.iter().find(|domain| host.ends_with(**domain))?;
@@ -94,7 +95,8 @@ fn at_aws(configured: &TargetUrl, region: &str) -> Option<TargetUrl> {
         .then(|| TargetUrl::origin(configured.is_https(), &host, configured.port()))
 }
 
-/// `named` is a URL, or a host with an optional port.
+/// Returns the endpoint that a redirect names, if it is allowed. `named` is a URL, or a host with
+/// an optional port.
 fn allowed(configured: &TargetUrl, bucket: &str, named: &str) -> Option<TargetUrl> {
     let own_scheme = if configured.is_https() {
         "https"
@@ -116,8 +118,8 @@ fn allowed(configured: &TargetUrl, bucket: &str, named: &str) -> Option<TargetUr
         .then(|| TargetUrl::origin(url.is_https(), url.host(), url.port()))
 }
 
-/// The labels of a host name without its region. The first label is the service, and the last two are the provider's domain; three
-/// under a suffix such as `co.uk`.
+/// The labels of a host name without its region. The first label is the service. The provider's
+/// domain is the last two labels, or the last three under a suffix such as `co.uk`.
 fn without_region(host: &str) -> Vec<String> {
     let mut labels: Vec<String> = host.split('.').map(str::to_ascii_lowercase).collect();
     let has_long_suffix = matches!(&labels[..], [.., second, top] if top.len() == 2 && SECOND_LEVELS.contains(&second.as_str()));

@@ -9,7 +9,8 @@ use minikv_model::auth::canonical::encode;
 
 use super::client::{Outgoing, whole};
 
-/// A page of a listing with 1,000 long keys is much smaller.
+/// The default limit on the size of a response. A page of a listing with 1,000 long keys is much
+/// smaller.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 pub(super) enum RequestBody {
@@ -26,7 +27,7 @@ pub struct StoreRequest {
     pub(super) headers: HeaderMap,
     pub(super) body: RequestBody,
     pub(super) len: u64,
-    /// In hex. `None`: the payload is not signed.
+    /// The payload's SHA-256, in hex. `None` if the payload is not signed.
     pub(super) sha256: Option<String>,
     pub(super) service: &'static str,
     pub(super) response_limit: usize,
@@ -89,7 +90,7 @@ impl StoreRequest {
         self
     }
 
-    /// A body that can be read only once. The caller retries the request.
+    /// Sets a body that can be read only once. Retrying the request is then up to the caller.
     pub fn stream(mut self, body: Outgoing, len: u64) -> StoreRequest {
         (self.body, self.len) = (RequestBody::Stream(Some(body)), len);
         self
@@ -105,7 +106,7 @@ impl StoreRequest {
         self
     }
 
-    /// A document, with the MD5 that some calls need.
+    /// Sets an XML body, and the MD5 that some calls require.
     pub fn xml(self, text: String) -> StoreRequest {
         let md5 = BASE64.encode(Md5::digest(&text));
         let bytes = Bytes::from(text);
@@ -133,7 +134,7 @@ impl StoreRequest {
         self
     }
 
-    /// Whether the store retries it after a transient failure.
+    /// Whether `RemoteStore` retries this request after a transient failure.
     pub fn is_retried(&self) -> bool {
         self.is_idempotent && self.is_replayable()
     }
@@ -142,7 +143,7 @@ impl StoreRequest {
         matches!(self.body, RequestBody::Replayable(_))
     }
 
-    /// The bucket, which is empty for the service, and the key.
+    /// Returns the bucket and the key. The bucket is empty for a service-level request.
     pub(super) fn bucket_and_key(&self) -> (&str, &str) {
         let path = self.uri.split('?').next().unwrap_or_default();
         let path = path.strip_prefix('/').unwrap_or(path);

@@ -19,15 +19,16 @@ const DEFAULT_TIMEOUT_SECONDS: u32 = 30;
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
-/// For a wrong address, and for requests that a user waits for.
+/// The number of attempts if the address might be wrong, or if a user is waiting for the request.
 const FEW_ATTEMPTS: u32 = 4;
-/// The timeout doubles with each attempt, so together they take seven times the initial timeout.
+/// The number of attempts for a request that times out. The timeout doubles with each attempt, so
+/// together they take seven times the initial timeout.
 const TIMEOUT_ATTEMPTS: u32 = 3;
 
-/// A failure that may not recur on retry.
+/// A failure that might not recur on retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Transient {
-    /// No connection to a store that has not responded yet. Its address may be wrong.
+    /// Connecting failed, and the store has never responded. Its address might be wrong.
     Unreachable,
     /// A broken connection, 502 or 504.
     Interrupted,
@@ -112,7 +113,7 @@ impl RetryPolicy {
         }
     }
 
-    /// How long a store may neither accept nor send a byte.
+    /// How long a store is allowed to go without accepting or sending a byte.
     pub fn timeout(self) -> Option<Duration> {
         self.timeout
     }
@@ -170,7 +171,8 @@ impl Backoff {
         let jitter = random::below(shortest.as_millis() as u64 / 4);
         let pause = shortest + Duration::from_millis(jitter);
         Some(match cause {
-            // The policy without a timeout is the one that a user waits for.
+            // Ignore `Retry-After` under the policy without a timeout, because a user is waiting
+            // for those requests.
             Transient::Throttled(Some(asked)) if policy.timeout.is_some() => {
                 pause.max(asked.min(MAX_RETRY_AFTER))
             }

@@ -124,7 +124,8 @@ impl NotificationRulesCache {
             .map(|known| known.tenants))
     }
 
-    /// Uses the cache while group 0 is unchanged. Works only on the leader of group 0.
+    /// Returns the current rules, from the cache if group 0 is unchanged. Works only on the leader
+    /// of group 0.
     pub async fn now(&self) -> Result<Arc<ByTarget>, KvError> {
         // After any linearizable read, this node has applied everything that was acknowledged
         // before it.

@@ -84,7 +84,7 @@ impl Outbound {
         }
         let wanted = self.inner.rules.now().await?;
         for (name, running) in &*lanes {
-            // Its replacement resumes from the saved position.
+            // The queue that replaces this one resumes from the saved position.
             if wanted.contains_key(name) && definitions.get(name) != Some(&running.definition) {
                 running.work.abort();
                 running.lane.save().await?;
@@ -111,7 +111,7 @@ impl Outbound {
         Ok(())
     }
 
-    /// Returns `None` if the target cannot be used.
+    /// Starts a target's delivery queue. Returns `None` if the target cannot be used.
     async fn start(
         &self,
         name: &str,

@@ -20,7 +20,8 @@ use super::client::{Outgoing, SendError, innermost};
 
 /// Larger frames are split, because progress is only visible when the connection takes the next one.
 const MAX_FRAME: usize = 256 << 10;
-/// A response that trickles in more slowly than this counts as stalled, after `GRACE` timeouts.
+/// A response that arrives more slowly than this counts as stalled, after a grace period of `GRACE`
+/// times the timeout.
 const MIN_BYTES_PER_SECOND: u64 = 1 << 10;
 const GRACE: u32 = 10;
 
@@ -155,7 +156,7 @@ impl ResponseBody {
         Ok(all.into())
     }
 
-    /// As the body of a request to another server.
+    /// Converts this response body into the body of a request to another server.
     pub fn forward(self) -> Outgoing {
         let frames = stream::try_unfold(self, |mut body| async move {
             let data = body.next().await;

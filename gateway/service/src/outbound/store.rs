@@ -92,7 +92,8 @@ impl StoreError {
         self.status() == Some(StatusCode::NOT_FOUND) && self.code() != "NoSuchBucket"
     }
 
-    /// `None`: another attempt would fail in the same way.
+    /// Classifies the error as transient. Returns `None` if another attempt would fail in the same
+    /// way.
     pub fn transient(&self) -> Option<Transient> {
         match self {
             StoreError::Refused {
@@ -173,8 +174,8 @@ pub struct RemoteStore {
     keys: Option<StoreCredentials>,
     policy: RetryPolicy,
     routes: Mutex<Routes>,
-    /// Set once the store has responded. Its address is then known to be right, so retries wait out
-    /// a restart.
+    /// Set once the store has responded. Its address is then known to be correct, so retries
+    /// continue long enough for the store to restart.
     is_known: AtomicBool,
 }
 
@@ -216,7 +217,8 @@ impl RemoteStore {
     /// response is also retried.
     pub async fn call(&self, mut ask: StoreRequest) -> Result<StoreResponse, StoreError> {
         let mut attempts = self.attempts();
-        // Some calls respond with 200 before they know their outcome. The content of an object may be anything.
+        // Some calls respond with 200 before they know their outcome, so the body can hold an
+        // error. An object's content is not checked for one, because it can be anything.
         let may_be_error = ask.method != Method::GET || ask.bucket_and_key().1.is_empty();
         loop {
             let (head, body) = self.begin(&mut ask, &mut attempts).await?.into_parts();
@@ -239,7 +241,7 @@ impl RemoteStore {
         self.begin(&mut ask, &mut self.attempts()).await
     }
 
-    /// Sends the request once. Any status is a response.
+    /// Sends the request once. Returns the response whatever its status.
     pub async fn try_once(
         &self,
         mut ask: StoreRequest,
@@ -268,7 +270,8 @@ impl RemoteStore {
         let bucket = ask.bucket_and_key().0.to_owned();
         loop {
             let route = self.route(&bucket);
-            // A request that gets one attempt gets more time. A stalled source of its body is then noticed first.
+            // Double the timeout of a request that is not retried. If the source of its body
+            // stalls, that is then noticed before this timeout expires.
             let factor = if ask.is_retried() { 1 } else { 2 };
             let timeout = attempts.backoff.timeout().map(|timeout| timeout * factor);
             let error = match self.send(ask, &route, timeout).await {
@@ -390,7 +393,7 @@ impl RemoteStore {
         let (mut parts, ()) = request.body(()).map_err(SendError::Request)?.into_parts();
         parts.headers = ask.headers.clone();
         route.client.identify(&mut parts.headers)?;
-        // Some proxies require it for empty bodies of PUT and POST too.
+        // Some proxies require `Content-Length` for PUT and POST even if the body is empty.
         if ![Method::GET, Method::HEAD].contains(&parts.method) {
             parts
                 .headers
@@ -470,7 +473,8 @@ async fn refusal_of(
     StoreError::refused(head.status, StoreResponse { headers, body })
 }
 
-/// Looks for the tag first, so that a listing is not parsed twice.
+/// Whether the body is an error document. Searches for the tag before parsing, so that a listing is
+/// not parsed twice.
 fn is_error(body: &[u8]) -> bool {
     let mut start = body.trim_ascii_start().windows(6).take(1024);
     start.any(|tag| tag == b"<Error") && xml_of(body).name == "Error"

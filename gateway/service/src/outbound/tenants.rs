@@ -21,7 +21,8 @@ struct AllowedTenant {
 }
 
 impl AllowedTenants {
-    /// Looks the names up. A restriction needs a cluster version, because older nodes would ignore it.
+    /// Looks up the tenants by name. A restriction requires a minimum cluster version, because
+    /// older nodes would ignore it.
     pub async fn resolve(kv: &Kv, names: &[String]) -> Result<AllowedTenants, ChangeError> {
         if names.is_empty() {
             return Ok(AllowedTenants::default());

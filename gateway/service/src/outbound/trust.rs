@@ -22,7 +22,7 @@ pub struct Trusted {
     /// CAs, or the server's own certificate. The latter must be valid now and name the host, but may have `CA:TRUE`, as self-signed
     /// certificates usually do.
     pub listed: Vec<CertificateDer<'static>>,
-    /// Accepted byte for byte, under any name.
+    /// Certificates that are accepted under any host name if they match byte for byte.
     pub pinned: Vec<CertificateDer<'static>>,
     /// Verifies as if the time were this much later, to detect certificates that expire soon.
     pub ahead: Duration,
@@ -111,7 +111,8 @@ impl ServerCertVerifier for Verifier {
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
         let by_ca = self.by_ca.as_ref().ok_or(CertificateError::UnknownIssuer)?;
         match by_ca.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            // `Other` is webpki's objection to `CA:TRUE`. It checks the dates before that and before the issuer, and the name last.
+            // webpki reports `CA:TRUE` as `Other`. It checks the dates before `CA:TRUE` and the
+            // issuer, and checks the name last, so the name still has to be verified here.
             Err(Error::InvalidCertificate(
                 CertificateError::Other(_) | CertificateError::UnknownIssuer,
             )) if trusted.listed.contains(end_entity) => {

@@ -76,7 +76,8 @@ impl Receiver for Webhook {
         let none = SubscribedBuckets::new();
         let tenants = self.rules.tenants_of(&self.target).await?;
         if tenants.is_some_and(|tenants| tenants != self.tenants) {
-            // The runner replaces this webhook. Until then, events are neither sent nor skipped.
+            // The runner will replace this webhook. Until then, events are neither sent nor
+            // skipped.
             return Err(KvError::Unavailable(
                 "the target's allowed tenants have changed".to_owned(),
             ));
@@ -121,7 +122,8 @@ impl Receiver for Webhook {
             bucket: &source.name,
             owner: &source.owner,
             region: &self.region,
-            // A version with its own ID proves that versioning was enabled since.
+            // A version with its own ID proves that versioning has been enabled since the bucket
+            // was read.
             version: (source.has_versions || !change.is_null).then_some(&*version),
             rule: &rule.id,
         };

@@ -82,7 +82,7 @@ fn local(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
-/// For text between tags.
+/// Escapes text for use between tags.
 pub fn escaped(text: &str) -> String {
     partial_escape(text).into_owned()
 }

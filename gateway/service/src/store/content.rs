@@ -64,9 +64,9 @@ impl ContentBytes {
         }
     }
 
-    /// The `len` bytes that `decoder` produces from this content. The first are decoded before this
-    /// returns, so that damage at the start, or a wrong key, does not result in a 200. `key`
-    /// appears in errors.
+    /// Returns the `len` bytes that `decoder` produces from this content. The first bytes are
+    /// decoded before this returns, so that damage at the start, or a wrong key, does not result in
+    /// a 200. `key` is used in error messages.
     pub(super) async fn decoded<D: Decoder>(
         self,
         decoder: D,

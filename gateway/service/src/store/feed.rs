@@ -26,12 +26,12 @@ use super::GatewayStore;
 
 /// Changes read per page.
 const PAGE: usize = 1_000;
-/// Pages that a follower may be behind the tail.
+/// The maximum number of pages by which a follower can lag behind the tail.
 const MAX_BEHIND: usize = 32;
 /// How often the tail checks whether it still has followers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Before a follower that could not join the tail reads again.
+/// The pause before a follower that could not join the tail reads again.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(5);
 /// The tail's pause between pages, per follower. It limits all followers together to a small
 /// fraction of a core, whatever the write rate.
@@ -68,7 +68,8 @@ impl Tail {
         }
     }
 
-    /// `None` if the tail has broadcast changes that this follower has not seen.
+    /// Subscribes a follower to the tail. Returns `None` if the tail has broadcast changes that
+    /// this follower has not seen.
     fn join(self: &Arc<Tail>, seen: &FeedToken) -> Option<Pages> {
         let mut state = self.state.lock();
         if !state.is_running {

@@ -39,7 +39,7 @@ use super::md5::Hashers;
 use super::payload::{Beginning, Payload, PayloadError, join};
 use super::staging::Staging;
 
-/// Bytes to read while the stage is being opened.
+/// The number of bytes to read while the stage is being opened.
 const BEGINNING: usize = 256 << 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ impl From<PayloadError> for IntakeError {
 /// Which checksums to compute besides the MD5 and those that the client sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Hashing {
-    /// Stored if the client named no algorithm.
+    /// The algorithm of the stored checksum if the client named none.
     pub fallback: Algorithm,
     /// Always computed.
     pub also: Option<Algorithm>,
@@ -126,7 +126,7 @@ const SHORTEST: u64 = 256;
 const AT_ONCE: usize = 16 << 10;
 
 impl GatewayStore {
-    /// Stores a body without making it visible. `decrypt` opens a stage for the given length, if
+    /// Stores a body without making it visible. `open` opens a stage for the given length, if
     /// known. It is called only if a stage is needed, and before the whole body has arrived.
     pub async fn take<O, F>(
         &self,
@@ -163,7 +163,7 @@ impl GatewayStore {
                     None => len,
                     Some(_) => sealed_len(len),
                 };
-                // On the heap, like the next one, to keep the future of a small PUT small.
+                // This future and the next one are boxed, to keep the future of a small PUT small.
                 Box::pin(staged(payload, encoder, &self.hashers, open(Some(len)))).await
             }
             PutPlan::Undeclared => {
@@ -239,7 +239,8 @@ async fn staged(
     hashers: &Arc<Hashers>,
     opening: impl Future<Output = Result<StageWriter, KvError>>,
 ) -> Result<StoredBody, IntakeError> {
-    // Opens the stage while the first bytes arrive. If that fails, it does not wait for them.
+    // Open the stage while the first bytes arrive. If opening fails, return without waiting for
+    // them.
     let (stage, first) = match select(pin!(opening), pin!(payload.begin(BEGINNING))).await {
         Either::Left((stage, reading)) => (stage?, reading.await),
         Either::Right((first, opening)) => (opening.await?, first),

@@ -15,7 +15,7 @@ use minikv_model::object::lifecycle::due::LifecycleCandidate;
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::tags::Tags;
 
-/// Reads rules. Tests use shorter days.
+/// Reads a bucket's lifecycle rules. `day` is the length of a day, which tests shorten.
 #[derive(Debug)]
 pub struct LifecycleEvaluator {
     day: Duration,

@@ -24,7 +24,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 const LANES: usize = 16;
-/// With fewer large uploads, hashing in parallel with the write gains more than SIMD lanes do.
+/// With fewer large uploads than this, hashing in parallel with the write is faster than batching
+/// frames into SIMD lanes.
 const MANY_UPLOADS: usize = 4;
 /// A shorter body is faster to hash than to queue.
 const SHORTEST_LISTED: usize = 4 << 10;
@@ -95,13 +96,13 @@ impl Drop for Listed {
 
 fn hash(list: &Mutex<List>, number: u64) {
     let jobs = list.lock().take(number);
-    // Its upload may have ended.
+    // The job's upload might have ended, so a failed send is ignored.
     hash_together(jobs, |owner, state| _ = owner.send(state));
 }
 
 /// The hashing state shared by all uploads of a server.
 pub(super) struct Hashers {
-    /// One for each core. More threads would only cost memory.
+    /// One hashing permit per core. More threads would only cost memory.
     turns: Arc<Semaphore>,
     frames: Arc<Mutex<List>>,
     uploads: AtomicUsize,
@@ -172,7 +173,7 @@ impl Md5Stream {
         }
     }
 
-    /// Waits until the previous frame is hashed.
+    /// Queues a frame for hashing, after waiting until the previous frame is hashed.
     pub async fn add(&mut self, frame: Bytes) -> Result<(), KvError> {
         let state = self.so_far().await?;
         let listed = Listed::on(&self.hashers.frames, state, frame);

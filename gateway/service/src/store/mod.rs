@@ -63,8 +63,8 @@ impl GatewayStore {
         }
     }
 
-    /// The same store, whose writes call `recheck` before they are replanned for a bucket that
-    /// changed.
+    /// Returns a handle to the same store. Its writes call `recheck` before they are replanned for
+    /// a bucket that changed.
     pub fn with_recheck(&self, recheck: Recheck) -> GatewayStore {
         GatewayStore {
             kv: self.kv.with_recheck(recheck),
@@ -72,7 +72,7 @@ impl GatewayStore {
         }
     }
 
-    /// The same store, whose writes record `origin` in the change feed.
+    /// Returns a handle to the same store. Its writes record `origin` in the change feed.
     pub fn with_origin(mut self, origin: bytes::Bytes) -> GatewayStore {
         self.kv = self.kv.with_origin(origin);
         self

@@ -148,7 +148,7 @@ pub(super) fn join(pieces: Vec<Bytes>) -> Bytes {
 pub struct Loan(Arc<Mutex<Option<Payload>>>);
 
 impl Loan {
-    /// `None` if the payload has been read.
+    /// Takes the payload back. Returns `None` if it has been read.
     pub fn take(&self) -> Option<Payload> {
         self.0.lock().take()
     }

@@ -18,7 +18,7 @@ use super::payload::{Beginning, Payload, PayloadError};
 /// A large body that is being stored.
 pub(super) struct Staging {
     stage: StageWriter,
-    /// None while the job has it.
+    /// `None` while `job` owns the encoder.
     encoder: Option<Encoder>,
     job: Option<task::JoinHandle<(Encoder, Bytes)>>,
     hashers: Arc<Hashers>,
@@ -91,7 +91,8 @@ impl Staging {
         if !rest.is_empty() {
             self.stage.write(rest).await?;
         }
-        // Flush first, because the last frame may be hashed with others in the meantime.
+        // Flush before waiting for the MD5. In the meantime, the last frame might be hashed in a
+        // batch with others.
         self.stage.flush().await?;
         hasher.set_md5(steps::waits(WaitStep::Encode, None, self.md5.so_far()).await?);
         Ok((hasher.finish(&payload.take_trailer())?, compression))
@@ -122,7 +123,8 @@ impl Staging {
         Ok(())
     }
 
-    /// Starts encoding a frame. A plain frame is written meanwhile; an encoded one when the encoder is done.
+    /// Starts encoding a frame. A plain frame is written while it is hashed. An encoded frame is
+    /// written when the encoder is done.
     async fn hand_on(&mut self, frame: Bytes) -> Result<(), IntakeError> {
         self.begin(frame.clone()).await?;
         if self.is_plain {

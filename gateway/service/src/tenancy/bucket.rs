@@ -6,7 +6,8 @@ use minikv_model::auth::principal::account_number;
 /// A bucket, as a request names it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BucketRef {
-    /// Unique over all tenants.
+    /// The name as the caller knows it. It is unique across all tenants, unless the caller's tenant
+    /// has its own bucket namespace.
     pub name: String,
     /// `x-amz-expected-bucket-owner`: the request is rejected if the owner differs.
     pub expected_owner: Option<String>,

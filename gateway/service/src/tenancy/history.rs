@@ -11,8 +11,8 @@
 //! * the size is bounded however many buckets change. With more changes, the history covers less
 //!   time.
 //!
-//! Elsewhere: the clock, and the file that persists the history across restarts
-//! (`serve/usage_history`).
+//! Elsewhere: the clock, and the file that persists the history across restarts (`usage_history` in
+//! the server crate).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -115,7 +115,8 @@ pub struct History {
 }
 
 impl History {
-    /// `now`: the complete current usage. Returns whether a sample was added.
+    /// Records `now`, which must hold the complete current usage. Returns whether a sample was
+    /// added.
     pub fn add(&mut self, now: Sample) -> bool {
         self.add_within(MOST, now)
     }

@@ -57,7 +57,8 @@ impl Rates {
     }
 }
 
-/// Tracks, for each caller, when its requests so far would end if they were evenly spaced.
+/// A rate limiter. For each caller, it tracks the time at which the requests so far would have
+/// ended if they had been spaced `interval` apart.
 struct Rate<K> {
     /// Nanoseconds between two requests; 0: no limit.
     interval: u64,

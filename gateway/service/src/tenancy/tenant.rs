@@ -37,7 +37,7 @@ impl TenantSettings {
         }
     }
 
-    /// Older tenants have no settings.
+    /// Decodes the settings. Older tenants have none and get the defaults.
     pub fn decode(settings: &[u8]) -> TenantSettings {
         serde_json::from_slice(settings).unwrap_or_default()
     }

@@ -42,9 +42,9 @@ impl SpanIdGenerator {
         }
     }
 
-    /// Never 0, which the format forbids.
+    /// Returns the next ID. It is never 0, which the format forbids.
     fn next(&self) -> u64 {
-        // An odd step visits all numbers.
+        // The increment is odd, so the counter takes every value before it repeats.
         let number = self
             .next
             .fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
@@ -80,8 +80,8 @@ pub fn span(headers: &HeaderMap, sampler: Sampler, numbers: &SpanIdGenerator) ->
     })
 }
 
-/// Servers with the same ratio sample the same traces, because the last 56 bits of the trace ID
-/// decide.
+/// Whether a trace is sampled at this ratio. The last 56 bits of the trace ID decide, so servers
+/// with the same ratio sample the same traces.
 fn is_among(trace: u128, ratio: f64) -> bool {
     let number = trace as u64 & ((1 << 56) - 1);
     (number as f64) < ratio * (1u64 << 56) as f64

@@ -62,7 +62,7 @@ struct Inner {
 }
 
 impl Exporter {
-    /// `None`: no collector is set.
+    /// Starts the exporter. Returns `None` if no collector is configured.
     pub fn start(
         telemetry: &Telemetry,
         node: u64,

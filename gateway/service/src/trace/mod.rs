@@ -49,11 +49,11 @@ pub type BucketKeyResolver = dyn Fn(&str, &str) -> (String, String) + Send + Syn
 pub struct RequestRecord {
     pub recording: Arc<Recording>,
     pub method: Method,
-    /// As it was sent.
+    /// The host, as the client sent it.
     host: Box<str>,
-    /// As it was sent, without its query.
+    /// The path, as the client sent it, without its query.
     path: Box<str>,
-    /// Bucket and key, if host and path do not name them as in S3.
+    /// The bucket and key, for a request whose host and path do not name them the way S3 does.
     pub named: Option<Box<(String, String)>>,
     /// For the HTTP port, the route that the router matched.
     pub route: Option<Box<str>>,
@@ -71,7 +71,7 @@ pub struct RequestRecord {
     pub answered_after: Duration,
     /// Time until the response was sent or abandoned.
     pub took: Duration,
-    /// `None`: it is not traced.
+    /// The request's span. `None` if the request is not traced.
     pub span: Option<Box<Span>>,
 }
 
@@ -83,7 +83,7 @@ pub struct Requests {
 }
 
 impl Default for Requests {
-    /// Without a collector, and without names.
+    /// Creates an instance that has no collector and does not resolve bucket names or keys.
     fn default() -> Requests {
         let named = Arc::new(|_: &str, _: &str| Default::default());
         Requests::start(&Telemetry::default(), 0, false, named)

@@ -267,7 +267,7 @@ fn name(request: &RequestRecord) -> String {
     }
 }
 
-/// A rejection (4xx) is not a server error.
+/// The error status of a request's span, if any. A rejection (4xx) is not a server error.
 fn status(request: &RequestRecord) -> Option<Status> {
     let message = match request.status {
         0 => "ClientLeft",

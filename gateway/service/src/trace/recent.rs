@@ -1,8 +1,8 @@
 //! This server's most recent requests, in memory.
 //!
 //! Always true:
-//! * it keeps the last `KEPT` failed or slow requests, and the last `KEPT` others, so a busy server
-//!   still has requests that were rejected a while ago;
+//! * it keeps the last `KEPT` failed or slow requests separately from the last `KEPT` other
+//!   requests, so even a busy server still has requests that were rejected a while ago;
 //! * a missing object (404) is not a failure, because programs request many of them.
 
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -39,7 +39,7 @@ pub enum Open {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
     pub capacity: u64,
-    /// For an unprivileged process.
+    /// The space available to an unprivileged process.
     pub free: u64,
 }
 
@@ -110,7 +110,8 @@ pub trait File: Send + Sync + 'static {
     /// page cache. It also permits a write to zero the bytes from its end to the end of that 4 KiB
     /// block.
     fn expect_appends(&self) {}
-    /// No more appends follow: releases the buffer and the descriptor that `expect_appends` took.
+    /// Signals that no more appends follow, and releases the buffer and the descriptor that
+    /// `expect_appends` acquired.
     fn end_appends(&self) {}
     /// Whether the file is known to be unlinked, so that its contents are lost when it is closed.
     fn is_deleted(&self) -> bool {

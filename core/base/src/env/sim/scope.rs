@@ -42,7 +42,7 @@ pub struct Scope {
 struct Shared {
     name: String,
     wall_offset_ms: AtomicI64,
-    /// How fast its clocks run, in parts per million.
+    /// The drift of the scope's clocks, in parts per million.
     drift: AtomicI64,
     members: Mutex<Members>,
 }
@@ -64,7 +64,7 @@ struct Members {
 pub struct Killed;
 
 impl Scope {
-    /// `name`: for log lines and traces.
+    /// Creates a scope. `name` appears in log lines and traces.
     pub fn new(name: impl Into<String>) -> Scope {
         let shared = Shared {
             name: name.into(),
@@ -141,8 +141,8 @@ impl Scope {
         }
     }
 
-    /// Makes its clocks run fast by this many parts per million. Call it before any task runs here,
-    /// because a clock must never go backward.
+    /// Makes the scope's clocks run fast by this many parts per million. Call this before any task
+    /// runs in the scope, because a clock must never go backward.
     pub fn set_drift(&self, millionths: i32) {
         self.shared
             .drift
@@ -153,7 +153,7 @@ impl Scope {
         self.shared.members.lock().killed
     }
 
-    /// Number of its tasks.
+    /// The number of tasks in this scope.
     pub fn tasks(&self) -> usize {
         self.shared.members.lock().tasks.len()
     }
@@ -191,7 +191,7 @@ pub(in crate::env) fn local_time(world: Duration) -> Duration {
     scaled(world, |nanos, rate| nanos * rate / MILLION)
 }
 
-/// The simulated time in which `local` passes on the clocks of the current scope.
+/// Converts a duration on the clocks of the current scope to simulated time.
 pub(in crate::env) fn world_time(local: Duration) -> Duration {
     // Rounded up: a sleep never ends early.
     scaled(local, |nanos, rate| (nanos * MILLION).div_ceil(rate))
@@ -305,7 +305,7 @@ impl<F> Drop for Entered<F> {
     }
 }
 
-/// Keeps the future of a task where others can drop it.
+/// Holds a task's future, so that a kill or an abort can drop it from outside the task.
 struct Slot {
     scope: Option<Arc<Shared>>,
     id: u64,

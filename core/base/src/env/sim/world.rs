@@ -23,7 +23,8 @@ thread_local! {
 struct World {
     seed: u64,
     rng: SmallRng,
-    /// Separate from `rng`, so that shuffling does not change the program's random numbers.
+    /// The generator for shuffling tasks. It is separate from `rng`, so that shuffling does not
+    /// change the program's random numbers.
     shuffle: Option<SmallRng>,
     wall_offset_ms: i64,
     panics: Vec<String>,
@@ -62,7 +63,7 @@ pub(super) fn hold_back() -> bool {
     })
 }
 
-/// A panic fails the run, unless `heard_panic` follows.
+/// Records a task's panic. The panic fails the run unless `heard_panic` is called for it later.
 pub(in crate::env) fn panicked(message: &str) {
     if active() {
         with_world(|world| world.panics.push(message.to_owned()));
@@ -100,7 +101,7 @@ pub fn take_panics() -> Vec<String> {
     with_world(|world| std::mem::take(&mut world.panics))
 }
 
-/// The simulation of a thread, until this is dropped.
+/// A guard that keeps this thread's simulation active until it is dropped.
 #[derive(Debug)]
 pub struct Active(());
 

@@ -46,7 +46,7 @@ struct Faults {
     retries: u8,
 }
 
-/// A transaction. Without a coordinator it has lost its driver.
+/// One transaction in the model. `coordinator` is `None` if its driver has crashed.
 #[derive(Clone)]
 struct Run {
     txn: TxnRef,
@@ -78,9 +78,9 @@ struct Model {
     runs: Vec<Run>,
     messages: Vec<Message>,
     faults: Faults,
-    /// In the order of their decisions.
+    /// The committed runs, in the order of their decisions.
     committed: Vec<usize>,
-    /// Responses reach the coordinator immediately, but the steps that follow may still be
+    /// Whether responses reach the coordinator immediately. The steps that follow can still be
     /// delivered at any time. Without crashes and losses, this omits only the ordering of responses
     /// to one coordinator.
     answers_at_once: bool,
@@ -340,7 +340,7 @@ impl Model {
         found.map(|record| record.state)
     }
 
-    /// Another request encounters an intent of this transaction in `group`.
+    /// Simulates another request that encounters an intent of this transaction in `group`.
     fn recover(&mut self, group: usize, txn: &TxnRef, may_wait: bool) {
         let there = read::prepared(&self.groups[group].rows, txn.id)
             .unwrap()
@@ -442,7 +442,8 @@ impl Model {
             Choice::Crash(run) => {
                 self.faults.crashes -= 1;
                 self.runs[run].coordinator = None;
-                // Its messages may still arrive, but responses to it are lost.
+                // Messages from the crashed coordinator may still arrive, but responses to it are
+                // lost.
                 self.messages.retain(
                     |message| !matches!(message, Message::Event { run: to, .. } if *to == run),
                 );
@@ -533,7 +534,7 @@ impl Model {
         }
     }
 
-    /// States that differ only in log indexes count as one.
+    /// A hash of the model's state. States that differ only in log indexes count as one.
     fn fingerprint(&self) -> u128 {
         let mut text = format!("{:?}{:?}", self.faults, self.committed);
         for (group, world) in self.groups.iter().enumerate() {

@@ -6,9 +6,9 @@
 //! Always true:
 //! * a segment is deleted only after a durable checkpoint of the location index references nothing
 //!   in it. Otherwise a crash would restore locations in a deleted file;
-//! * the victims of a pass share one survey and one checkpoint. Only when space is short is each
-//!   deleted before the next is emptied, so that a full disk can still be compacted. A victim whose
-//!   live items do not fit elsewhere waits until others are deleted;
+//! * the victims of a pass share one survey and one checkpoint. The exception is when space is
+//!   short: then each victim is deleted before the next is emptied, so that a full disk can still
+//!   be compacted. A victim whose live items do not fit elsewhere waits until others are deleted;
 //! * nothing is deleted while a group's rows or the location index are damaged, because they may
 //!   reference data that looks like garbage;
 //! * nothing is deleted or moved while a backup reads an earlier state of the location index. A
@@ -38,7 +38,8 @@ pub(crate) use self::plan::Goal;
 use self::plan::{SegmentId, SegmentUsage};
 use crate::Node;
 
-/// A plan is followed for this long. Deletes may have made better victims by then.
+/// How long a pass follows one plan. After that, deletes may have made other segments better
+/// victims.
 const PASS_TIME: Duration = Duration::from_secs(10);
 /// Delay before retrying a segment with unreadable items, unless it loses items sooner.
 const STUCK_RETRY_DELAY: Duration = Duration::from_secs(600);
@@ -66,9 +67,9 @@ impl Compaction {
 /// The sealed segments at one moment.
 #[derive(Default)]
 struct Survey {
-    /// Without live items.
+    /// Segments without live items.
     dead: Vec<SegmentId>,
-    /// With live items.
+    /// Segments with live items.
     movable: Vec<SegmentUsage>,
     /// Meta segments with entries that a group has not purged yet.
     unpurged: Vec<SegmentUsage>,
@@ -136,7 +137,8 @@ impl Node {
         Ok(survey.movable)
     }
 
-    /// Returns whether it made progress and left victims for another pass.
+    /// Empties and deletes `victims`. Returns whether it made progress and left victims for another
+    /// pass.
     async fn empty_and_delete(
         &self,
         victims: &[SegmentUsage],
@@ -169,7 +171,8 @@ impl Node {
         Ok(deleted > 0 && tried < victims.len())
     }
 
-    /// Moves the live items out of a segment. `false`: some cannot be read, and stay until they are repaired or dropped.
+    /// Moves the live items out of a segment. Returns `false` if some cannot be read; those stay
+    /// until they are repaired or dropped.
     async fn empty(&self, victim: &SegmentUsage) -> Result<bool, KvError> {
         let (stream, number) = victim.id;
         tracing::debug!(%stream, segment = number, live = victim.live.bytes, "emptying a segment");
@@ -223,7 +226,8 @@ impl Node {
         if !holds.any() {
             return false;
         }
-        // A disk that is full of live bytes can be backed up: compaction would gain nothing.
+        // Abort a backup only if compaction would free space, so that a disk full of live data can
+        // still be backed up.
         let would_gain = || {
             let survey = self.survey();
             !survey.dead.is_empty() || !plan::victims(&survey.movable, 0, Goal::Balanced).is_empty()
@@ -245,7 +249,7 @@ impl Node {
     /// Makes checkpoints, so that no meta segment is kept only for entries that no checkpoint covers yet.
     async fn purge_log(&self) {
         for group in self.router.groups.all() {
-            // One stopped group must not keep the segments of the others.
+            // A stopped group must not prevent the other groups' segments from being freed.
             if let Err(error) = checkpoint::make(&group).await {
                 tracing::debug!(group = %group.id, %error, "failed to checkpoint before compaction");
             }
@@ -256,7 +260,8 @@ impl Node {
 
     /// Deletes those of these sealed segments that have no live items. Returns how many.
     async fn delete_dead(&self, dead: &[SegmentId]) -> Result<usize, KvError> {
-        // Check after the segments were found dead: a backup that starts later does not need them.
+        // Check for a backup only after the segments were found dead: a backup that starts later
+        // does not need them.
         if dead.is_empty() || self.waits_for_backup() {
             return Ok(0);
         }

@@ -13,14 +13,15 @@ use std::cmp::Reverse;
 use minikv_storage::engine::location_ledger::LiveBytes;
 use minikv_storage::log::{self, Stream};
 
-/// While space is not short, garbage and unused ends together may reach the live bytes divided by this.
+/// While space is not short, garbage and unused ends together are tolerated up to
+/// `live bytes / LIVE_PER_GARBAGE`.
 const LIVE_PER_GARBAGE: u64 = 4;
 /// While space is not short, a segment is emptied only if this many thousandths of it are not live.
 const MIN_NOT_LIVE: u64 = 150;
-/// The least garbage, in thousandths of a segment, that the background job reclaims. It bounds the bytes moved to 99 for each byte
-/// freed.
+/// The minimum garbage, in thousandths of a segment, that the background job reclaims. This limits
+/// the cost to 99 bytes moved for each byte freed.
 const MIN_GARBAGE: u64 = 10;
-/// The same for `minikv compact`.
+/// Like `MIN_GARBAGE`, for `minikv compact`.
 const MIN_GARBAGE_ON_REQUEST: u64 = 1;
 
 pub(super) type SegmentId = (Stream, u32);
@@ -40,9 +41,10 @@ pub(super) struct SegmentUsage {
     pub id: SegmentId,
     pub length: u64,
     pub live: LiveBytes,
-    /// Items that it has lost since the process started.
+    /// Items dropped from this segment since the process started.
     pub dropped: LiveBytes,
-    /// It is a blob segment that this process wrote, so `dropped` is all of its garbage.
+    /// Whether this is a blob segment that this process wrote. If so, `dropped` is all of its
+    /// garbage.
     pub is_tracked: bool,
 }
 
@@ -56,7 +58,8 @@ impl SegmentUsage {
         (self.packed() / self.live.items.max(1)).max(1)
     }
 
-    /// Space that moving the live items needs. One record more than they take, because the end of a segment may stay unused.
+    /// The space needed to move the live items: their packed size plus one record, because the end
+    /// of a segment may stay unused.
     pub(super) fn space_to_move(&self) -> u64 {
         self.packed() + self.average_record()
     }
@@ -67,9 +70,9 @@ impl SegmentUsage {
         let dropped = log::packed_len(self.dropped.bytes, self.dropped.items);
         let beyond_the_end = unused.saturating_sub(log::longest_record(self.length));
         let certain = dropped.max(beyond_the_end);
-        // For an older segment, only the live bytes are known. If record sizes vary widely, the
-        // estimate mistakes the unused end for garbage. That costs one rewrite after startup, or
-        // none if the end is below the minimum share.
+        // For a segment that is not tracked, only the live bytes are known. If record sizes vary
+        // widely, the estimate mistakes the unused end for garbage. That costs one rewrite after
+        // startup, or none if the unused end is below the minimum share.
         let estimate = unused - unused % self.average_record();
         if self.is_tracked || !self.is_share(estimate, MIN_GARBAGE) {
             certain

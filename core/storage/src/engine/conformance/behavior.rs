@@ -223,8 +223,8 @@ fn restart_recovers_the_newest_checkpoint<S: EngineUnderTest>() {
     });
 }
 
-/// openraft reads a snapshot's mark when it requests the snapshot. Entries applied while the checkpoint is written
-/// are not in it.
+/// openraft reads a snapshot's mark when it requests the snapshot. Entries that are applied while
+/// the checkpoint is being written are not in the checkpoint.
 fn checkpoint_captures_the_state_at_the_time_of_the_call<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
@@ -251,8 +251,8 @@ fn checkpoint_captures_the_state_at_the_time_of_the_call<S: EngineUnderTest>() {
     });
 }
 
-/// The location index must be durable first. If that fails, no checkpoint is taken and nothing is
-/// lost.
+/// The location index must become durable before the checkpoint. If that step fails, no checkpoint
+/// is taken and nothing is lost.
 fn checkpoint_waits_for_its_prerequisite<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
@@ -332,8 +332,8 @@ fn failed_checkpoint_loses_nothing<S: EngineUnderTest>() {
     });
 }
 
-/// A lagging follower receives a checkpoint over the network. If power fails at any point, it has the old state or
-/// the new one.
+/// A lagging follower receives a checkpoint over the network. If power fails at any point, the
+/// follower has the old state or the new one.
 fn installed_checkpoint_replaces_everything<S: EngineUnderTest>() {
     sim::run(1, async {
         let (source_disk, mut model) = (new_disk(), ExpectedRows::new());

@@ -119,7 +119,8 @@ fn merged_sstables_do_not_make_a_database_stale<D: Database>() {
             engine.checkpoint(None).await.unwrap();
         }
         engine.store().merge_all(0).await.unwrap();
-        // A reader is active before the checkpoint, so the checkpoint's rows wait. Then the process is killed.
+        // A reader starts before the checkpoint, so the checkpoint's rows cannot enter the table
+        // yet. Then the process is killed.
         let view = engine.view();
         fill(&engine, &mut model, 300, 30);
         engine.checkpoint(None).await.unwrap();

@@ -13,7 +13,7 @@ struct Promise {
     states: Vec<(Option<Bytes>, ExpectedRows)>,
 }
 
-/// Several checkpoints with merges in between; the disk records each operation.
+/// Runs several checkpoints with merges in between, while the disk records each operation.
 async fn workload<S: EngineUnderTest>(disk: &SimDisk, twins: bool) -> Vec<Promise> {
     disk.record_states(true);
     let mut promises = vec![Promise {
@@ -56,7 +56,8 @@ async fn workload<S: EngineUnderTest>(disk: &SimDisk, twins: bool) -> Vec<Promis
     promises
 }
 
-/// After a crash the engine has exactly a promised checkpoint, and accepts writes.
+/// Checks that after a crash the engine has exactly one of the promised checkpoints, and accepts
+/// writes.
 fn recovered<S: EngineUnderTest>(disk: &SimDisk, twins: bool, promised: &Promise, context: &str) {
     sim::run(8, async {
         let engine: S = open(disk, twins).await;
@@ -393,8 +394,8 @@ fn flipped_bit_with_a_mirror_is_masked_and_repaired<S: EngineUnderTest>() {
     });
 }
 
-/// Both copies are damaged. If in different blocks, each block still has one intact copy. If in the
-/// same block, the error names the file.
+/// Both copies of a file are damaged. If the damage is in different blocks, each block still has
+/// one intact copy. If it is in the same block, the error names the file.
 fn damaged_copies_repair_each_other_unless_the_same_block_is_hit<S: EngineUnderTest>() {
     sim::run(1, async {
         let disk = new_disk();
@@ -469,7 +470,8 @@ fn missing_file_is_damage_or_repaired<S: EngineUnderTest>() {
     });
 }
 
-/// All files of a group are gone. Only a caller that knows that the store must exist can tell it from a new one.
+/// All files of a group are gone. This can be told apart from a new store only if the caller knows
+/// that the store must exist.
 fn lost_directory_is_not_a_new_store<S: EngineUnderTest>() {
     sim::run(1, async {
         let mut options = options(&new_disk(), false);

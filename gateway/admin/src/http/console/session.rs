@@ -38,7 +38,8 @@ use crate::http::{HttpState, kv, refusal};
 
 /// The header with the page's half of the token.
 const PROOF: &str = "x-minikv-console";
-/// The length of that half: 132 bits of the signature. The cookie has the other 124.
+/// The length of the page's half of the token, which holds 132 bits of the signature. The cookie
+/// has the other 124.
 const PROOF_CHARS: usize = 22;
 const SECONDS: u64 = 12 * 3600;
 
@@ -51,7 +52,8 @@ pub fn ended() -> AccessError {
     ("SessionEnded", words.to_owned())
 }
 
-/// Cookies are not scoped by port, so two servers on one machine need different names.
+/// The session cookie's name, which depends on the port. Cookies are not scoped by port, so two
+/// servers on one machine need different names.
 fn cookie_name(headers: &HeaderMap) -> String {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let port = host.and_then(|host| host.rsplit_once(':'));
@@ -138,7 +140,7 @@ struct SessionResponse {
     /// Whether a secret key is accepted over this connection.
     private: bool,
     session: Option<Session>,
-    /// Returned only once, at sign-in.
+    /// The page's half of the token. It is returned only once, at sign-in.
     #[serde(skip_serializing_if = "Option::is_none")]
     proof: Option<String>,
 }
@@ -150,9 +152,9 @@ struct Session {
     /// The tenant's account number. Users in different tenants can have the same name.
     account: String,
     root: bool,
-    /// In seconds since 1970.
+    /// When the session ends, in seconds since 1970.
     ends: u64,
-    /// Actions on the server itself.
+    /// The actions in `ACTIONS` that the session is allowed to perform.
     can: Vec<&'static str>,
     region: String,
     version: &'static str,
@@ -317,8 +319,8 @@ fn set_cookie(
     Ok(cookie)
 }
 
-/// Clears the cookie; the page discards its half. The token remains valid until it expires for a
-/// client that has both halves.
+/// Clears the cookie; the page discards its own half of the token. A client that kept both halves
+/// can still use the token until it expires.
 pub async fn sign_out(State(state): State<Arc<HttpState>>, parts: Parts) -> Response {
     let cookie = own_page(&parts).and_then(|()| set_cookie(&state, &parts, "", 0));
     let mut response = match cookie {

@@ -24,7 +24,8 @@ use crate::http::access::{self, Administrator};
 use crate::http::wire::{Json, Path, Query};
 use crate::http::{HttpState, refusal};
 
-/// Validity of the console's own requests. An upload may be queued behind others.
+/// How long the console's own presigned requests are valid. This must allow for an upload that is
+/// queued behind others.
 const SECONDS: u64 = 15 * 60;
 
 #[derive(Deserialize)]

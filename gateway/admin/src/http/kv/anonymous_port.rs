@@ -6,9 +6,9 @@
 //! ```
 //! Always true:
 //! * it reaches only the default bucket of the default tenant, which is `kv` unless another tenant owns that name;
-//! * it serves only this machine: the port listens on loopback (`config::check`), and it rejects
-//!   proxied requests and requests whose Host header has another name, such as a site that resolves
-//!   its own name to 127.0.0.1 (DNS rebinding).
+//! * it serves only this machine. The port listens on loopback (`config::check`), and rejects
+//!   proxied requests and requests whose Host header names another host. The Host check stops a
+//!   site that resolves its own name to 127.0.0.1 (DNS rebinding).
 //!
 //! Elsewhere: serving the rewritten request, like any other key-value call (`http/kv`).
 

@@ -6,14 +6,15 @@ use minikv_service::kv::{
 };
 use minikv_service::ops::TransactItem;
 
-/// Stored as a response extension.
+/// The details of one call, stored as a response extension.
 #[derive(Clone, Debug)]
 pub struct KvCallRecord {
     /// The S3 operation name.
     pub api: &'static str,
     /// `None` if authentication failed.
     pub caller: Option<Caller>,
-    /// `None` if the call names several keys or none. An empty key means the bucket itself.
+    /// The key that the call addresses, or `None` if it names several keys or none. An empty key
+    /// means the bucket itself.
     pub name: Option<KeyName>,
     /// The error code.
     pub error: Option<&'static str>,
@@ -76,7 +77,7 @@ impl KvKeyRecord {
         denied.cloned().map(KvKeyRecord::denied).collect()
     }
 
-    /// Reads are audited only if they are denied.
+    /// The record of a denied read. Other reads are not audited.
     fn denied(name: KeyName) -> KvKeyRecord {
         KvKeyRecord {
             api: "GetObject",

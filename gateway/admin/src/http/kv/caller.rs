@@ -59,8 +59,8 @@ impl VerifiedIdentity {
     }
 }
 
-/// `upload` is the body, if a signature can cover it. It is `None` for gRPC, whose clients cannot
-/// sign.
+/// Authenticates a request. `upload` is the body, if a signature can cover it. It is `None` for
+/// gRPC, whose clients cannot sign.
 pub async fn ask(
     state: &HttpState,
     parts: &Parts,
@@ -112,7 +112,8 @@ fn without_secrets(headers: &HeaderMap) -> HeaderMap {
     headers
 }
 
-/// Otherwise another site's page could abuse the access that the browser or its machine has here.
+/// Rejects requests from web pages of another origin. Otherwise another site's page could abuse the
+/// access that the browser or its machine has to this server.
 pub(in crate::http) fn refuse_other_origins(headers: &HeaderMap) -> Result<(), KvErrorResponse> {
     let Some(origin) = headers.get(ORIGIN) else {
         return Ok(());

@@ -105,7 +105,8 @@ impl KvRequest {
         Ok(asked)
     }
 
-    /// S3 headers would change what is stored and who can see it.
+    /// Rejects unsupported S3 headers, because a client expects them to change what is stored and
+    /// who can see it.
     fn refuse_headers_of_s3(&self) -> Result<(), KvCallError> {
         let is_checksum = |name: &str| Algorithm::by_header(name).is_some();
         let names = self.headers.keys().map(HeaderName::as_str);
@@ -197,8 +198,8 @@ impl KvRequest {
         ContentHeaders::of_request(&self.headers)
     }
 
-    /// Reads a conditional header. An empty one is an error, such as an unset variable, rather than
-    /// a missing condition.
+    /// Reads a conditional header. An empty value, for example from an unset variable, is an error
+    /// and does not mean "no condition".
     fn condition(&self, name: &HeaderName) -> Result<Option<String>, KvCallError> {
         let found = text(&self.headers, name)?;
         match self.headers.get_all(name).iter().count() {

@@ -104,7 +104,7 @@ impl Form {
     fn write(self, lines: &[Line]) -> Bytes {
         let mut out = String::new();
         for line in lines {
-            // Serializing only strings cannot fail.
+            // Serialization cannot fail, because the line contains only strings.
             let json = serde_json::to_string(line).unwrap_or_default();
             match (self, &line.token) {
                 (Form::Lines, _) => out += &json,

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 /// `BUCKET/KEY`.
 pub const KEY: &str = r"^[^/]+/[\s\S]+$";
 pub const REVISION: &str = "^[0-9a-f]{16}$";
-/// Some longer values are accepted too.
+/// The pattern of a time to live. The server also accepts some longer values.
 pub const TTL: &str = "^(never|[1-9][0-9]{0,11}ms|[1-9][0-9]{0,8}s|[1-9][0-9]{0,6}m|[1-9][0-9]{0,4}h|[1-9][0-9]{0,3}d)$";
 pub const BASE64: &str =
     "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 
-/// Exactly one of the fields.
+/// The `oneOf` alternatives that require exactly one of `fields`.
 pub fn one_of(fields: &[&str]) -> Value {
     let alone = fields.iter().map(|field| json!({ "required": [field] }));
     alone.collect()

@@ -110,10 +110,10 @@ pub enum AuthError {
     Expired { at: u64, now: u64 },
     #[error("The AWS Access Key Id you provided does not exist in our records.")]
     UnknownKey(String),
-    /// The directory is not responding, so the key cannot be looked up.
+    /// The key cannot be looked up, because the directory is not responding.
     #[error("{0}")]
     Unavailable(String),
-    /// A token of temporary credentials (STS), or for the HTTP port.
+    /// An invalid token, either of temporary credentials (STS) or for the HTTP port.
     #[error("The provided token is malformed or otherwise invalid.")]
     Token,
     #[error("The provided token has expired.")]
@@ -149,7 +149,7 @@ pub enum AuthError {
     StreamedV2,
 }
 
-/// `now`: seconds since 1970.
+/// Verifies a request's Version 4 signature. `now` is in seconds since 1970.
 pub fn authenticate(
     head: RequestHead<'_>,
     keys: &dyn KeyLookup,
@@ -372,7 +372,8 @@ fn check_scope_of(
     Ok(())
 }
 
-/// The last line of the canonical request. A presigned URL may carry it in the header, in the query, or not at all.
+/// Returns the last line of the canonical request: the payload hash or a keyword. A presigned
+/// request can carry it in the header, in the query, or not at all.
 fn payload_word<'a>(head: RequestHead<'a>, claim: &V4Claim) -> Result<&'a str, AuthError> {
     let in_header = match head.headers.get("x-amz-content-sha256") {
         Some(value) => Some(value.to_str().map_err(|_| AuthError::PayloadHash)?),

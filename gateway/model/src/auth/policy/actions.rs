@@ -33,11 +33,11 @@ pub(super) struct ActionList {
     pub admin_actions: Actions,
     /// Its `s3:` and `minikv:` entries.
     pub named: Vec<ActionEntry>,
-    /// Some entry matches only actions in `SINCE_VERSION_7`.
+    /// Whether some entry matches only actions in `SINCE_VERSION_7`.
     pub has_minio_action: bool,
 }
 
-/// Actions of MinIO that builds before cluster version 7 reject. They allow nothing.
+/// MinIO actions that are rejected by builds older than cluster version 7. They grant no access.
 const SINCE_VERSION_7: [&str; 2] = ["s3:headbucket", DELETE_CORS];
 const DELETE_CORS: &str = "s3:deletebucketcors";
 

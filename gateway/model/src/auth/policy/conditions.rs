@@ -5,8 +5,8 @@
 //!                   several values  test      or none      key          one of these
 //! ```
 //! Always true:
-//! * all conditions of a statement must hold; one matching value satisfies a condition, and with
-//!   `Not` none may match;
+//! * all conditions of a statement must hold. One matching value satisfies a condition, but a `Not`
+//!   operator requires that no value matches;
 //! * as in AWS, a test on a missing key fails and its negation holds;
 //! * a variable without a value never helps an Allow: its pattern matches nothing, and the negation
 //!   holds only in a Deny.
@@ -337,8 +337,8 @@ impl Condition {
         self.values.match_one(&format!("/{value}"), request)
     }
 
-    /// Whether the condition applies only to listings. Other requests lack the key, so they would
-    /// be denied or allowed regardless of the value.
+    /// Whether the condition applies only to listings. Other requests lack the key, so the
+    /// condition would deny or allow them regardless of its value.
     pub fn is_about_listings(&self) -> bool {
         let is_tested = !self.operator.if_exists && self.operator.test != Test::Null;
         is_tested && ["s3:prefix", "s3:delimiter", "s3:max-keys"].contains(&self.key.as_str())
@@ -355,7 +355,7 @@ impl Condition {
 }
 
 impl Values {
-    /// Whether one of them matches a value of the request.
+    /// Whether any of the policy's values matches this value from the request.
     fn match_one(&self, value: &str, request: &Request<'_>) -> Match {
         match self {
             Values::Texts(all) => Match::any(all.iter().map(|one| one.matches(value, request))),

@@ -15,11 +15,12 @@ use super::statement::{Effect, Statement};
 use super::{NoConditionValues, Policy, PolicyCaller, PolicyQuery, Resource};
 use crate::auth::action::{Action, ActionScope};
 
-/// Replaces wildcards in example paths. Policies do not contain it.
+/// The character that replaces wildcards in example paths. Policies do not contain it.
 const ANY: char = '\u{1}';
 
 impl Policy {
-    /// Whether the public may perform the action on some part of the bucket. `by_acl`: an ACL grants it for the whole bucket.
+    /// Whether the public may perform the action on some part of the bucket. `by_acl` is true if an
+    /// ACL grants the action for the whole bucket.
     pub fn exposes(&self, bucket: &str, action: Action, by_acl: bool) -> bool {
         let relevant = || self.statements.iter().filter(|one| one.actions.has(action));
         if !by_acl && !relevant().any(is_public) {
@@ -69,7 +70,7 @@ fn covers(statement: &Statement, request: &Request<'_>) -> bool {
     statement.resources.matches(request) == Match::of(!statement.is_elsewhere)
 }
 
-/// Whether it is a Deny for everyone, or for everyone but named callers or networks.
+/// Whether the statement is a Deny for everyone, or for everyone except named callers or networks.
 fn denies_strangers(statement: &Statement) -> bool {
     let principals = statement.principals.as_ref();
     statement.effect == Effect::Deny

@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
         }
         let written = self.text.get(self.at..=self.at + end);
         let decoded = serde_json::from_str(written.unwrap_or_default());
-        // Half a surrogate pair, for example.
+        // Decoding can still fail, for example on an unpaired surrogate.
         let decoded = decoded.map_err(|_| self.broken())?;
         self.at += end + 1;
         Ok(decoded)
@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Skips spaces.
+    /// Skips whitespace and returns the next byte without consuming it.
     fn next_byte(&mut self) -> Option<u8> {
         let is_space = |byte: &&u8| b" \t\r\n".contains(byte);
         self.at += self.rest().iter().take_while(is_space).count();

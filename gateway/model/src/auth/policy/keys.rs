@@ -3,8 +3,8 @@
 //! Always true: a policy with an unknown key is rejected, so no condition is stored that would not
 //! be evaluated.
 //!
-//! `ConditionValues` must provide every `FromRequest` key. A condition on a key that it omits would be
-//! evaluated as if no request had it.
+//! `ConditionValues` must provide every `FromRequest` key. If it omitted one, conditions would
+//! treat that key as missing from every request.
 
 use super::Syntax;
 use super::error::quoted;

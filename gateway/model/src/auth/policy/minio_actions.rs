@@ -1,9 +1,9 @@
 //! What action names mean in MinIO's dialect.
 //!
 //! minikv has fewer and broader administrative actions than MinIO. Always true:
-//! * an Allow grants one of ours only through a MinIO action of similar power, so `admin:ListUsers`
-//!   does not allow creating users;
-//! * a Deny of any related MinIO action denies ours.
+//! * an Allow grants a minikv action only through a MinIO action of similar power, so
+//!   `admin:ListUsers` does not allow creating users;
+//! * a Deny of any related MinIO action denies the minikv action.
 
 use super::actions::Actions;
 use super::pattern::Pattern;
@@ -56,7 +56,8 @@ const ADMIN: [(Action, &[&str], &[&str]); 8] = [
     (Action::ManageTenants, &[], &["ImportIAM"]),
 ];
 
-/// MinIO authorizes a request for a version with the action for the object.
+/// Pairs of an action and the action that it implies. MinIO authorizes a request for a version with
+/// the corresponding object action.
 const IMPLIED: [(Action, Action); 6] = [
     (Action::GetObject, Action::GetObjectVersion),
     (Action::GetObjectVersion, Action::GetObject),
@@ -75,7 +76,8 @@ pub(super) fn is_of_minio(text: &str) -> bool {
     SERVICES.iter().any(|one| one.eq_ignore_ascii_case(service))
 }
 
-/// Our actions that an `admin:` pattern, which ignores case, allows or denies. None for an unknown one.
+/// The minikv actions that an `admin:` pattern allows or denies. Matching ignores case. The result
+/// is empty for an unknown pattern.
 pub(super) fn of_admin(pattern: &Pattern, effect: Effect) -> Actions {
     let matches = |name: &&str| pattern.matches_text(&format!("admin:{name}").to_lowercase());
     let rows = ADMIN.iter().filter(|(_, grants, denies)| {

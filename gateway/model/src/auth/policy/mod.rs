@@ -8,8 +8,8 @@
 //! * a policy with any part that is not understood is rejected, with the position and a suggested
 //!   fix;
 //! * a Deny overrides every Allow, regardless of order;
-//! * evaluation takes at most the length of the policy times the length of the request, for any
-//!   policy.
+//! * for any policy, evaluation time is at most proportional to the length of the policy times the
+//!   length of the request.
 //!
 //! No I/O. Elsewhere: which policies apply, and what a verdict means for a caller from another
 //! tenant (`auth::permit`).
@@ -62,9 +62,9 @@ pub enum PolicyKind<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PolicyVerdict {
     Allow(usize),
-    /// A bucket policy allows it to the caller's account as a whole. As in AWS, the account must
-    /// delegate it: the caller is allowed only if its own policies also allow it, whether or not it
-    /// is in the bucket's tenant.
+    /// A bucket policy allows the action to the caller's account as a whole. As in AWS, the account
+    /// must delegate the permission, so the caller's own policies must also allow the action. This
+    /// applies even to a caller in the bucket's tenant.
     AllowAccount(usize),
     Deny(usize),
     Nothing,
@@ -84,7 +84,7 @@ pub struct Policy {
     text: String,
     statements: Vec<Statement>,
     dialect: Dialect,
-    /// It spells `Id` as MinIO does.
+    /// Whether the policy spells `Id` as MinIO does.
     has_minio_id: bool,
 }
 
@@ -120,7 +120,8 @@ impl Policy {
         self.dialect
     }
 
-    /// Whether builds before cluster version 7 cannot read it, or would give it another meaning.
+    /// Whether builds older than cluster version 7 would reject the policy or interpret it
+    /// differently.
     pub fn uses_minio_features(&self) -> bool {
         let mut statements = self.statements.iter();
         self.dialect == Dialect::Minio
@@ -203,7 +204,8 @@ impl Policy {
         self.uses_key(|key| key.starts_with("s3:existingobjecttag/"))
     }
 
-    /// Whether a condition or a variable has a key, in lower case, for which `asks` is true.
+    /// Whether any condition or variable uses a key for which `asks` returns true. Keys are passed
+    /// in lowercase.
     pub fn uses_key(&self, asks: fn(&str) -> bool) -> bool {
         self.statements.iter().any(|statement| {
             let mut conditions = statement.conditions.iter();

@@ -6,7 +6,8 @@
 //! Always true:
 //! * `*` matches any characters, including `/`, and `?` matches one;
 //! * a variable's value is matched literally, so a `*` in a user name is not a wildcard;
-//! * matching takes at most the length of the pattern times the length of the text.
+//! * matching time is at most proportional to the length of the pattern times the length of the
+//!   text.
 
 use std::borrow::Cow;
 
@@ -53,7 +54,7 @@ impl Match {
         if matches { Match::Yes } else { Match::No }
     }
 
-    /// Whether one of several matches.
+    /// Combines several results: whether any of them is a match.
     pub fn any(all: impl Iterator<Item = Match>) -> Match {
         let mut found = Match::No;
         for one in all {
@@ -155,7 +156,7 @@ impl Pattern {
         }
     }
 
-    /// Without a request: variables may have any value.
+    /// Whether the pattern matches `text` if its variables can have any value. Needs no request.
     pub fn matches_text(&self, text: &str) -> bool {
         match self.parts.as_slice() {
             [Part::Fixed(tokens)] => run(tokens, text.as_bytes()),
@@ -163,8 +164,8 @@ impl Pattern {
         }
     }
 
-    /// Whether it can match a text that begins with `start` and is longer. Variables may have any
-    /// value.
+    /// Whether the pattern can match a text that begins with `start` and is longer than `start`.
+    /// Variables can have any value.
     pub fn can_begin(&self, start: &str) -> bool {
         let tokens = self.any_value();
         // The possible positions in the pattern after each byte of `start`.
@@ -198,7 +199,7 @@ impl Pattern {
     /// matches it if `can_begin(start)` is true.
     pub fn example_below(&self, filler: char, start: &str) -> String {
         let tokens = self.any_value();
-        // A wildcard within `start` stands for the rest of it.
+        // A `*` within the first `start.len()` tokens covers the rest of `start`.
         let head = tokens.iter().take(start.len());
         let skipped = head.take_while(|token| **token != Token::Many).count();
         let mut text = start.as_bytes().to_vec();
@@ -211,12 +212,12 @@ impl Pattern {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// Just `*`.
+    /// Whether the pattern is exactly `*`.
     pub fn is_anything(&self) -> bool {
         matches!(&*self.parts, [Part::Fixed(tokens)] if **tokens == [Token::Many])
     }
 
-    /// Just `*/*`.
+    /// Whether the pattern is exactly `*/*`.
     pub fn is_any_object(&self) -> bool {
         let any = [Token::Many, Token::Byte(b'/'), Token::Many];
         matches!(&*self.parts, [Part::Fixed(tokens)] if **tokens == any)
@@ -244,7 +245,7 @@ impl Pattern {
         run(&self.tokens_with(&[Token::Byte(b'x')]), text)
     }
 
-    /// Neither wildcards nor variables.
+    /// Whether the pattern has neither wildcards nor variables.
     pub fn is_fixed(&self) -> bool {
         self.parts.iter().all(|part| match part {
             Part::Fixed(tokens) => tokens.iter().all(|token| matches!(token, Token::Byte(_))),
@@ -343,8 +344,9 @@ fn lowered(tokens: &[Token]) -> Vec<Token> {
 /// Whether `pattern` matches all of `text`, which is UTF-8.
 fn run(pattern: &[Token], text: &[u8]) -> bool {
     let (mut in_pattern, mut in_text) = (0, 0);
-    // The position after the last `*`, and the end of the text that it matches. There is no need to
-    // backtrack to an earlier `*`, because the last one can match anything that it could.
+    // The pattern position after the last `*`, and the end of the text that this `*` matches. There
+    // is no need to backtrack to an earlier `*`, because the last one can match anything that an
+    // earlier one could.
     let mut last_many = None;
     loop {
         let is_match = match (pattern.get(in_pattern), text.get(in_text)) {

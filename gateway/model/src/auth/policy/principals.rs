@@ -1,4 +1,4 @@
-//! The `PolicyPrincipal` and `NotPrincipal` elements of a bucket policy statement.
+//! The `Principal` and `NotPrincipal` elements of a bucket policy statement.
 
 use super::error::{PolicySyntaxError, quoted, refusal};
 use super::json::{JsonContent, JsonMember, Value};
@@ -62,7 +62,7 @@ impl Principals {
         }
     }
 
-    /// Whether all principals belong to this account. A canonical ID is assumed to.
+    /// Whether all principals belong to this account. A canonical ID is assumed to belong to it.
     pub fn are_within(&self, account: &str) -> bool {
         match self {
             Principals::These(all) => all.iter().all(|one| match one {

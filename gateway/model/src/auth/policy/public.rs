@@ -40,7 +40,7 @@ fn is_narrow(condition: &Condition) -> bool {
     !holds_without && names_fixed_identity(condition)
 }
 
-/// Whether it holds for everyone except those who have a fixed value.
+/// Whether the condition holds for every caller except those identified by one of its fixed values.
 pub(super) fn requires_other_identity(condition: &Condition) -> bool {
     let operator = condition.operator;
     operator.is_negated

@@ -45,8 +45,9 @@ pub trait ConditionValues {
     /// in lowercase, including any tag name.
     fn get(&self, key: &str) -> Option<Vec<Cow<'_, str>>>;
 
-    /// Whether the key's value is no longer known. A condition on it then holds in an Allow and fails in a Deny, so this is only for
-    /// requests that can neither read nor change an object.
+    /// Whether the key's value is no longer known. A condition on such a key holds in an Allow and
+    /// fails in a Deny, so return true only for requests that can neither read nor change an
+    /// object.
     fn is_unknown(&self, _key: &str) -> bool {
         false
     }

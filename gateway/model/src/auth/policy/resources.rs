@@ -65,7 +65,8 @@ impl Resources {
             (ResourceEntry::Path(_), None) => Match::No,
             (ResourceEntry::Path(pattern), Some(path)) => match &request.minio_path {
                 None => pattern.matches(path, request),
-                // MinIO matches `BUCKET/`, or compares the name without wildcards.
+                // MinIO matches the pattern against `BUCKET/`. A pattern without wildcards can also
+                // match the bare bucket name.
                 Some(with_slash) => match pattern.matches(with_slash, request) {
                     Match::No if !pattern.has_wildcards() => pattern.matches(path, request),
                     matched => matched,
@@ -91,7 +92,8 @@ impl Resources {
             })
     }
 
-    /// Whether any of them can be this bucket (`ActionScope::Bucket`), or an object in it.
+    /// Whether any of the resources can match this bucket (for `ActionScope::Bucket`), or an object
+    /// in it.
     pub fn apply(&self, bucket: &str, scope: ActionScope) -> bool {
         self.0.iter().any(|named| match named {
             ResourceEntry::Everything => scope != ActionScope::Service,

@@ -30,7 +30,7 @@ impl Effect {
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Statement {
     pub sid: Option<String>,
-    /// Where it begins in the policy.
+    /// The line of the policy on which the statement begins.
     pub line: usize,
     pub effect: Effect,
     /// `None` means the user that the policy is attached to.
@@ -38,10 +38,11 @@ pub(super) struct Statement {
     pub actions: Actions,
     /// The actions that MinIO's `admin:` actions map to. Resources do not restrict them.
     pub admin_actions: Actions,
-    /// It names an action that builds before cluster version 7 reject.
+    /// Whether the statement names an action that is rejected by builds older than cluster
+    /// version 7.
     pub has_minio_action: bool,
     pub resources: Resources,
-    /// `NotResource`
+    /// Whether the resources are specified with `NotResource`.
     pub is_elsewhere: bool,
     pub conditions: Vec<Condition>,
 }

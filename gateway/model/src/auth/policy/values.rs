@@ -106,7 +106,8 @@ impl CidrBlock {
         differing.checked_shr(length - self.prefix).unwrap_or(0) == 0
     }
 
-    /// Whether the network is so large that AWS considers a policy open to it public.
+    /// Whether the network is so large that AWS considers a policy public if it allows access from
+    /// this network.
     pub fn is_wide(&self) -> bool {
         self.prefix < if self.address.is_ipv4() { 8 } else { 32 }
     }

@@ -10,7 +10,8 @@ use crate::object::dates;
 /// When a signature is valid.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Lifetime {
-    /// Around the time it was signed, in seconds since 1970 and as the client wrote it.
+    /// Valid around the time of signing, which is kept both in seconds since 1970 and as the client
+    /// wrote it.
     At { seconds: u64, written: String },
     /// For a URL, until this time, in seconds since 1970.
     Until(u64),
@@ -68,7 +69,7 @@ fn from_header(
     };
     let date = said("date").unwrap_or_default();
     let (written, dates) = match said("x-amz-date") {
-        // S3 then leaves the Date line empty, but boto3 does not.
+        // With `x-amz-date`, S3 leaves the Date line empty, but boto3 does not.
         Some(amz) => (amz, vec![String::new(), date.to_owned()]),
         None => (date, vec![date.to_owned()]),
     };

@@ -128,8 +128,8 @@ pub fn text(method: &Method, headers: &HeaderMap, date: &str, resource: &str) ->
     out
 }
 
-/// The last line, in each form in which clients write it; all of them name the same resource. `path` and `query` are as sent,
-/// `bucket` is the one in the `Host` header.
+/// The last line of the string to sign, in every form that clients use. All forms name the same
+/// resource. `path` and `query` are as sent, and `bucket` is the one in the `Host` header.
 pub fn resources(path: &str, query: &str, bucket: Option<&str>) -> Result<Vec<String>, BadUri> {
     let whole = match bucket {
         Some(bucket) => format!("/{bucket}{path}"),

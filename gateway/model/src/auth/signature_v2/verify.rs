@@ -21,7 +21,7 @@ pub struct V2RequestTarget<'a> {
     pub bucket: Option<&'a str>,
 }
 
-/// `now`: seconds since 1970.
+/// Verifies a request's Version 2 signature. `now` is in seconds since 1970.
 pub fn authenticate(
     head: RequestHead<'_>,
     target: V2RequestTarget<'_>,

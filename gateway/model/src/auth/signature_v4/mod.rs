@@ -64,7 +64,7 @@ impl SigningScope {
 pub struct SigningKey(Hmac<Sha256>);
 
 impl SigningKey {
-    /// Four HMACs: worth caching for the day.
+    /// Derives the signing key. This takes four HMACs, so the key is worth caching for the day.
     pub fn derive(secret: &str, scope: &SigningScope) -> SigningKey {
         let date = hmac(format!("AWS4{secret}").as_bytes(), scope.date.as_bytes());
         let region = hmac(&date, scope.region.as_bytes());

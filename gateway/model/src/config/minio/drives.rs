@@ -8,7 +8,8 @@ use super::table::unquoted;
 use crate::config::environment::Environment;
 use crate::config::error::ConfigError;
 
-/// In MinIO's order of precedence: the first one that is set wins.
+/// The variables that can specify drives, in MinIO's order of precedence: the first one that is set
+/// wins.
 const VARIABLES: [&str; 4] = [
     "MINIO_ARGS",
     "MINIO_VOLUMES",
@@ -30,7 +31,7 @@ pub fn named(environment: &Environment, options: &Options) -> Option<(&'static s
 }
 
 /// Returns the data directory if MinIO's arguments specify exactly one local directory. `from` is
-/// the variable, or `server`.
+/// where they came from: a variable name, or `server`.
 pub fn only_one(from: &str, drives: &[String]) -> Result<String, ConfigError> {
     let refuse = |what: &str| {
         Err(ConfigError::Drives {

@@ -13,8 +13,8 @@ use crate::object::text::Syntax;
 /// The directory in which containers find secrets that are specified without a path.
 const SECRETS: &str = "/run/secrets";
 
-/// Defaults set by MinIO's image, which container tools copy. For these values, a missing file
-/// means that the variable is unset.
+/// Default values that MinIO's image sets and container tools copy. If a variable has one of these
+/// values and the file is missing, the variable counts as unset.
 const OF_THE_IMAGE: [(&str, &str); 6] = [
     ("MINIO_ACCESS_KEY_FILE", "access_key"),
     ("MINIO_SECRET_KEY_FILE", "secret_key"),
@@ -84,7 +84,8 @@ pub(in crate::config) fn read_variables(
         };
         let location = format!("{}:{at}", path.display());
         if name == "MINIKV_DATA_DIR" && Path::new(with_comment).join("identity").exists() {
-            // Dropping the comment would replace this store with an empty one.
+            // A store exists at the path that includes the comment. Dropping the comment would
+            // replace that store with an empty one.
             all.set(name, with_comment);
             warnings.push(format!(
                 "{location}: the comment after {name} is kept as part of the path, because a store exists there; rename that \
@@ -126,7 +127,8 @@ pub fn pair_in(dir: &Path) -> Option<[String; 2]> {
     is_there.then(|| pair.map(|path| path.to_string_lossy().into_owned()))
 }
 
-/// Only a warning, because Kubernetes charts pass a directory even when there is no certificate.
+/// The warning for a certificate directory without a certificate or key. It is not an error,
+/// because Kubernetes charts pass a directory even when there is no certificate.
 pub fn no_pair(named_by: &str, dir: &Path) -> String {
     format!(
         "{named_by}: {} contains no public.crt or private.key, so the ports use plain HTTP",

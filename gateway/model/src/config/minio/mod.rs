@@ -4,10 +4,11 @@
 //!   config file <- MINIO_* (table) <- MINIKV_* <- flags        each setting by itself
 //! ```
 //! Always true:
-//! * a variable that determines where data is stored, who can read it or how it is encrypted either
-//!   takes effect or fails startup with an error that names it;
+//! * a variable that determines where data is stored, who can read it or how it is encrypted is
+//!   never ignored. It either takes effect, or fails startup with an error that names it;
 //! * every other variable that has no effect produces a warning that says what to use instead;
-//! * an equivalent minikv setting overrides MinIO's, even one that would be rejected.
+//! * an equivalent minikv setting overrides a MinIO variable, even if that variable would otherwise
+//!   be rejected.
 //!
 //! Elsewhere: the meaning of each variable (`table`), directories (`drives`), MINIO_OPTS
 //! (`options`), variables and secrets in files (`files`), the syntax of an environment file
@@ -162,8 +163,8 @@ fn single_settings(
 ) -> Result<(), ConfigError> {
     let is_given =
         |found: &MinioSettings, path: &str| found.has(path) || ours.stronger.contains(path);
-    // Applications use the legacy names for their own keys, so these apply only if both are set and
-    // nothing else defines the root user.
+    // Applications use the legacy variable names for their own keys. These variables therefore
+    // apply only if both are set and nothing else defines the root user.
     let has_root = |found: &MinioSettings| {
         is_given(found, "root-access-key") || is_given(found, "root-secret-key")
     };

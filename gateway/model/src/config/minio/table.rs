@@ -94,7 +94,7 @@ pub const TABLE: &[MinioVariable] = &[
         ),
         is_on,
     ),
-    // Who can read it.
+    // Who can read the data.
     asks(refused("MINIO_IDENTITY_*", IDENTITY, USERS), is_on),
     asks(refused("MINIO_POLICY_*", IDENTITY, USERS), is_on),
     asks(refused("MINIO_IAM_*", IDENTITY, USERS), is_on),
@@ -107,7 +107,7 @@ pub const TABLE: &[MinioVariable] = &[
         ),
         |value| !is_on(value),
     ),
-    // How it is encrypted.
+    // How the data is encrypted.
     asks(
         refused(
             "MINIO_KMS_AUTO_ENCRYPTION",

@@ -153,8 +153,8 @@ pub struct Owner {
     pub id: String,
 }
 
-/// An object's owner and ACL in a bucket with ACLs. Stored with the tags, because it changes the
-/// same way.
+/// An object's owner and ACL in a bucket with ACLs. They are stored with the object's tags, because
+/// they change in the same way as tags.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ObjectAcl {
     /// `None` means the bucket owner.

@@ -114,9 +114,9 @@ impl RequestedAcl {
         matches!(self, RequestedAcl::Grants { owner: Some(said), .. } if said != owner)
     }
 
-    /// Describes the part of the request that needs ACLs to be enabled. `None` if the request
-    /// already holds without an ACL, or holds because a policy grants the same (`public-read`,
-    /// which is checked elsewhere).
+    /// Describes the part of the request that needs ACLs to be enabled. Returns `None` if the
+    /// request is already satisfied without an ACL, and for `public-read`, which a policy can
+    /// satisfy instead (checked elsewhere).
     pub fn needs_acls(&self, owner: &str) -> Option<String> {
         match self {
             RequestedAcl::Nothing

@@ -46,7 +46,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// `checksums`: all checksum headers of the request.
+    /// Parses the claims from a request's headers. `checksums` yields all of its checksum headers.
     pub fn parse<'a>(
         content_md5: Option<&str>,
         checksums: impl Iterator<Item = (Algorithm, &'a str)>,
@@ -107,7 +107,7 @@ fn sha256(bytes: &[u8]) -> [u8; 32] {
 }
 
 impl Claims {
-    /// Verifies them against a complete body.
+    /// Verifies the claims against a complete body.
     pub fn verify(&self, bytes: &[u8], trailer: &[(String, String)]) -> Result<(), ChecksumError> {
         if self.payload.is_some_and(|claimed| sha256(bytes) != claimed) {
             return Err(ChecksumError::PayloadDiffers);

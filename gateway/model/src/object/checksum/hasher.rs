@@ -11,7 +11,7 @@ use xxhash_rust::xxh64::Xxh64;
 use super::{Algorithm, Checksum, ChecksumError, Claims};
 
 pub enum RunningChecksum {
-    /// With the length of its value.
+    /// A CRC, with the length of its value in bytes.
     Crc(crc_fast::Digest, usize),
     Md5(Md5),
     Sha1(Sha1),
@@ -71,12 +71,12 @@ impl RunningChecksum {
     }
 }
 
-/// Checksums of a body, all claims verified.
+/// The checksums of a body, after all claims have been verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Digests {
     /// For the ETag.
     pub md5: [u8; 16],
-    /// What is stored and returned.
+    /// The checksum that is stored and returned.
     pub checksum: Checksum,
     /// The checksum that the part's upload requires, if it uses a different algorithm.
     pub extra: Option<Checksum>,

@@ -112,7 +112,7 @@ impl Algorithm {
         }
     }
 
-    /// For a multipart upload that specifies only the algorithm.
+    /// The default checksum type, for a multipart upload that specifies only the algorithm.
     pub const fn default_kind(self) -> ChecksumKind {
         match self {
             Algorithm::Crc64Nvme => ChecksumKind::FullObject,
@@ -120,8 +120,8 @@ impl Algorithm {
         }
     }
 
-    /// S3's rules: only CRCs of parts can be combined into a full-object checksum, and CRC64NVME is
-    /// always combined.
+    /// Whether S3 allows this algorithm with this checksum type. Only CRCs of parts can be combined
+    /// into a full-object checksum, and CRC64NVME is always full-object.
     pub const fn allows(self, kind: ChecksumKind) -> bool {
         match kind {
             ChecksumKind::FullObject => self.crc().is_some(),
@@ -212,7 +212,8 @@ impl Checksum {
 
 /// Combines the checksums of parts, each with the part's length.
 ///
-/// `None`: S3 does not allow the pair, or a part's checksum has the wrong length.
+/// Returns `None` if S3 does not allow this `algorithm` with this `kind`, or if a part's checksum
+/// has the wrong length.
 pub fn of_parts(
     algorithm: Algorithm,
     kind: ChecksumKind,

@@ -1,5 +1,5 @@
-//! Computes the MD5 of several bodies at once, one per SIMD lane. Sixteen bodies take less time
-//! than two hashed sequentially. Pure.
+//! Computes the MD5 of several bodies at once, one per SIMD lane. Hashing sixteen bodies this way
+//! takes less time than hashing two sequentially. No I/O.
 //!
 //! Elsewhere: which bodies are hashed together (`store::md5`); measurements
 //! (`docs/decisions/hashing.md`).

@@ -8,8 +8,8 @@
 //! ```
 //! Always true:
 //! * only blocks with a valid checksum are used; a block is never longer than its plain bytes;
-//! * a block that does not shrink by a sixteenth is stored uncompressed, and content whose first
-//!   blocks do not shrink is not compressed at all, so incompressible data costs no space and
+//! * a block that does not shrink by a sixteenth is stored uncompressed. If the first blocks do not
+//!   shrink, the content is not compressed at all. Incompressible data therefore costs no space and
 //!   little time;
 //! * only one block and the input are held in memory.
 //!
@@ -49,7 +49,7 @@ fn block_len(plain: u64, number: u64) -> usize {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Codec {
-    /// Fast; saves half as much as zstd.
+    /// Fast, but saves half as much space as zstd.
     Lz4,
     /// Level 3.
     Zstd,

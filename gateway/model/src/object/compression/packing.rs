@@ -11,7 +11,7 @@ const LEVEL: i32 = 3;
 const TRY_ALL: u32 = 4;
 const TRY_EVERY: u32 = 8;
 
-/// Longest useful result of compressing `plain` bytes.
+/// The largest compressed size that is worth storing for `plain` bytes of input.
 fn at_most(plain: usize) -> usize {
     plain - plain / 16
 }
@@ -33,7 +33,8 @@ impl Compressor {
         }
     }
 
-    /// Compresses into the start of `room`. `None`: the block does not shrink enough.
+    /// Compresses a block into the start of `room` and returns the compressed length, or `None` if
+    /// the block does not shrink enough.
     fn compress(&mut self, plain: &[u8], room: &mut Vec<u8>) -> Option<usize> {
         let enough = at_most(plain.len());
         let len = match self {

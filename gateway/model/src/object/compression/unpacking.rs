@@ -1,4 +1,5 @@
-//! Decompresses a range of an object that consists of one or more stretches.
+//! Decompresses a range of an object that consists of one or more stretches (separately compressed
+//! runs of content).
 //!
 //! ```text
 //!   Tables    which table entries must be read first, to find the range's first and last block
@@ -54,7 +55,8 @@ struct StretchOverlap {
     at: u64,
     /// Plain bytes within the stretch.
     range: Range<u64>,
-    /// The needed blocks within the packed bytes of the stretch; complete after `learn`.
+    /// The location of the needed blocks within the stretch's packed bytes. Final only after
+    /// `learn`.
     packed: Range<u64>,
 }
 
@@ -64,7 +66,8 @@ pub struct Tables {
 }
 
 impl Tables {
-    /// `range`: plain bytes, not empty, within the object. `None`: the lengths contradict each other.
+    /// `range` is a non-empty range of plain bytes within the object. Returns `None` if the lengths
+    /// are inconsistent.
     pub fn new(
         stretches: impl IntoIterator<Item = CompressedStretch>,
         range: &Range<u64>,
@@ -282,7 +285,8 @@ impl Unpacker {
     }
 }
 
-/// Exactly `whole` bytes, or `None`. A damaged block cannot make it allocate more.
+/// Decompresses a block to exactly `whole` bytes, or returns `None`. A damaged block cannot cause a
+/// larger allocation.
 fn unpack(
     codec: Codec,
     zstd: &mut Option<Box<zstd::bulk::Decompressor<'static>>>,

@@ -6,8 +6,8 @@
 //! ```
 //! Always true:
 //! * a master key or customer key never encrypts anything directly. Each data key is wrapped with a
-//!   key derived from it and a random salt, so the number of objects per key is unlimited (random
-//!   96-bit nonces would limit it to 2^32);
+//!   key derived from the master or customer key and a random salt. The number of objects per key
+//!   is therefore unlimited (random 96-bit nonces would limit it to 2^32);
 //! * keys are wiped from memory on drop, and never printed. (`ring` does not wipe the round keys
 //!   that it derives.)
 

@@ -39,7 +39,7 @@ pub enum Guard {
 pub struct KmsGuard {
     /// The key's name, as shown in responses.
     pub name: String,
-    /// Its version when the object was written.
+    /// The key's version when the object was written.
     pub master: MasterKeyId,
     /// The client's encryption context (JSON): bound to the wrapped key.
     pub context: String,
@@ -57,7 +57,8 @@ impl Guard {
         }
     }
 
-    /// Whether the ETag is the MD5 of the bytes. For SSE-KMS and SSE-C S3 promises that it is not.
+    /// Whether the ETag is the MD5 of the content. S3 documents that it is not for SSE-KMS and
+    /// SSE-C.
     pub fn shows_md5(&self) -> bool {
         matches!(self, Guard::S3 { .. })
     }
@@ -72,8 +73,9 @@ impl Guard {
         }
     }
 
-    /// Associated data of a wrapped data key: it unwraps only for this object and encryption context. The key's version is not
-    /// part of it, so that a copy can share the bytes after a rotation.
+    /// The associated data for wrapping a data key, which ensures that the key unwraps only for
+    /// this object and encryption context. The master key's version is excluded, so that a copy can
+    /// share the bytes after a rotation.
     pub fn binding(&self, bucket: u64, key: &[u8]) -> Vec<u8> {
         let (kind, context): (u8, &[u8]) = match self {
             Guard::S3 { .. } => (1, b""),
@@ -93,7 +95,7 @@ impl Guard {
 /// The encryption metadata in the record of a version or upload.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Encryption {
-    /// The key holder.
+    /// The key that wraps the data key.
     pub guard: Guard,
     pub wrapped: Wrapped,
     /// The size that clients see; 0 for an upload.
@@ -120,7 +122,7 @@ pub struct RequestedKms {
     pub key: Option<String>,
     /// JSON, or empty if there is no context.
     pub context: String,
-    /// None: the bucket's default.
+    /// The bucket key setting. `None` means the bucket's default.
     pub bucket_key: Option<bool>,
 }
 
@@ -129,7 +131,7 @@ pub struct RequestedKms {
 pub struct BucketDefault {
     /// SSE-S3 or SSE-KMS.
     pub method: DefaultMethod,
-    /// Returned as it was set.
+    /// The bucket key setting, returned as it was set.
     pub bucket_key: Option<bool>,
 }
 
@@ -138,7 +140,7 @@ pub struct BucketDefault {
 pub enum DefaultMethod {
     /// SSE-S3.
     S3,
-    /// SSE-KMS; none: the ring's current key.
+    /// SSE-KMS with this key ID. `None` means the ring's current key.
     Kms(Option<String>),
 }
 
@@ -157,7 +159,7 @@ impl RequestedEncryption {
     }
 }
 
-/// Messages are S3's.
+/// Encryption errors, with S3's messages.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EncryptionError {
     /// The object uses SSE-C, but no key was sent.

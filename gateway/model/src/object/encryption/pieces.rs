@@ -63,7 +63,7 @@ pub struct DecryptError {
 
 /// Encrypts one object or part.
 pub struct Sealer {
-    /// On the heap: half a KiB of round keys would enlarge the future of every write.
+    /// Boxed, because half a KiB of round keys would enlarge the `Future` of every write.
     key: Box<LessSafeKey>,
     number: u64,
     /// Encrypted pieces, then the plain bytes of the next one.
@@ -73,7 +73,7 @@ pub struct Sealer {
 }
 
 impl Sealer {
-    /// `key` must encrypt nothing else.
+    /// `key` must not be used to encrypt anything else.
     pub fn new(key: LessSafeKey) -> Sealer {
         Sealer {
             key: Box::new(key),
@@ -92,7 +92,7 @@ impl Sealer {
         while !bytes.is_empty() {
             let room = PIECE as usize - (self.buffer.len() - self.open);
             if room == 0 {
-                // Full, and not the last piece, because there are more bytes.
+                // The piece is full, and it is not the last one because more bytes follow.
                 self.seal(false);
                 continue;
             }
@@ -165,7 +165,7 @@ impl PieceRange {
         self.range.start / PIECE
     }
 
-    /// One past the last. An empty stretch has a piece, too.
+    /// The number of the last needed piece, plus one. Even an empty stretch has one piece.
     fn end_piece(&self) -> u64 {
         self.range.end.div_ceil(PIECE).max(self.first_piece() + 1)
     }
@@ -187,7 +187,7 @@ pub struct Opener {
 
 struct Current {
     key: LessSafeKey,
-    /// Pieces of the whole stretch.
+    /// The number of pieces in the whole stretch.
     of: u64,
     number: u64,
     end: u64,
@@ -196,8 +196,8 @@ struct Current {
 }
 
 impl Opener {
-    /// `range`: plain bytes of an object that consists of these stretches. Returns the encrypted bytes that it needs, to be
-    /// pushed in order.
+    /// `range` is a range of plain bytes in the object that consists of `stretches`. Returns the
+    /// encrypted byte range that the caller must read and push in order.
     pub fn new(
         data_key: DataKey,
         stretches: impl IntoIterator<Item = EncryptedStretch>,

@@ -34,7 +34,7 @@ impl NamedKey {
             .expect("every key has at least one version")
     }
 
-    /// Their ids, oldest first.
+    /// The IDs of the key's versions, oldest first.
     pub fn ids(&self) -> impl Iterator<Item = MasterKeyId> + '_ {
         self.versions.iter().map(MasterKey::id)
     }
@@ -45,7 +45,7 @@ impl NamedKey {
 pub struct KeyRing {
     current: String,
     keys: Vec<NamedKey>,
-    /// Keys that other nodes may already encrypt with. On this node they only decrypt.
+    /// Keys that other nodes might already be encrypting with. This node uses them only to decrypt.
     announced: Vec<MasterKey>,
 }
 
@@ -90,7 +90,8 @@ impl Drop for Zeroized {
     }
 }
 
-/// A key in base64 ends with `=`, so it is never a valid name.
+/// Whether `name` is a valid key name. Key material in base64 ends with `=`, so it is never a valid
+/// name.
 fn is_name(name: &str) -> bool {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     (1..=64).contains(&name.len()) && name.chars().all(fits)
@@ -178,7 +179,7 @@ impl KeyRing {
         Ok(())
     }
 
-    /// Adds a version to a key. It wraps all new data keys.
+    /// Adds a version to a key. The new version wraps all new data keys.
     pub fn rotate(&mut self, name: &str, key: MasterKey) -> Result<(), RingError> {
         let absent = || RingError::Absent(name.to_owned());
         let found = self.keys.iter_mut().find(|key| key.name == name);

@@ -95,8 +95,9 @@ impl Lifecycle {
             })
     }
 
-    /// Whether a version is due that was replaced at `since_ms` and has `newer` newer noncurrent
-    /// versions. Returns how many versions the rule keeps. `version` is `None` for a delete marker.
+    /// Checks whether a noncurrent version is due. It was replaced at `since_ms`, and `newer`
+    /// noncurrent versions are newer than it. `version` is `None` for a delete marker. If it is
+    /// due, returns how many versions the rule keeps.
     pub fn noncurrent_is_due(
         &self,
         now_ms: u64,
@@ -130,7 +131,8 @@ impl Lifecycle {
             .min_by_key(|(at, _)| *at)
     }
 
-    /// Prefixes of all keys that a rule can match: sorted, none a prefix of another.
+    /// Prefixes that cover every key a rule can match. They are sorted, and none is a prefix of
+    /// another.
     pub fn prefixes(&self) -> Vec<&str> {
         let mut all: Vec<&str> = self
             .enabled()

@@ -18,8 +18,8 @@ pub(super) mod wire;
 pub struct Lifecycle {
     /// In the order of the document.
     pub rules: Vec<BucketLifecycleRule>,
-    /// `x-amz-transition-default-minimum-object-size` was `varies_by_storage_class`. Without transitions it has no effect, and
-    /// is returned as it was set.
+    /// Whether `x-amz-transition-default-minimum-object-size` was `varies_by_storage_class`.
+    /// Without transitions the setting has no effect, and is returned as it was set.
     pub minimum_varies: bool,
 }
 
@@ -60,22 +60,22 @@ pub enum FilterForm {
     Prefix,
 }
 
-/// For current versions.
+/// The expiration action for current versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiration {
-    /// Deletes them this many days after they were written.
+    /// Deletes versions this many days after they were written.
     Days(u32),
-    /// Deletes them from this moment on (a midnight, UTC); ms since 1970.
+    /// Deletes versions from this time on. The time is a midnight UTC, in milliseconds since 1970.
     Date(u64),
     /// Whether delete markers without older versions are deleted.
     Marker(bool),
 }
 
-/// For noncurrent versions.
+/// The expiration action for noncurrent versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Noncurrent {
-    /// Days after they were replaced.
+    /// Deletes a version this many days after it was replaced.
     pub days: u32,
-    /// Keeps this many of the newest.
+    /// The number of newest noncurrent versions to keep.
     pub keep: u32,
 }

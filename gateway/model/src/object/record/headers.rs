@@ -10,7 +10,8 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// In the order of the fields, and of the bits of `ContentHeaders::latin1`.
+/// The header names, in the same order as the fields of `ContentHeaders` and the bits of
+/// `ContentHeaders::latin1`.
 const NAMES: [HeaderName; 6] = [
     CONTENT_TYPE,
     CACHE_CONTROL,

@@ -39,7 +39,7 @@ pub struct ObjectRecord {
     pub metadata: UserMetadata,
     /// The checksum of the content.
     pub checksum: Option<Checksum>,
-    /// Canonical id; none: the bucket's owner.
+    /// The owner's canonical ID. `None` means the bucket's owner.
     pub owner: Option<String>,
     pub encryption: Option<Box<Encryption>>,
     /// Applied before encryption.
@@ -81,7 +81,7 @@ pub struct UploadRecord {
     /// The algorithm of its checksum.
     pub algorithm: Algorithm,
     pub kind: ChecksumKind,
-    /// Whether the client named the algorithm. Listings show it only then.
+    /// Whether the client specified the algorithm. Listings show the algorithm only in that case.
     pub named: bool,
     /// Request headers that policies evaluate again for each part, with lowercase names.
     pub policy_headers: Vec<(String, String)>,
@@ -92,7 +92,8 @@ pub struct UploadRecord {
 pub struct PartRecord {
     /// The checksum in the upload's algorithm, and in the client's if that differs.
     pub checksums: Vec<Checksum>,
-    /// Derives the part's key from the upload's data key; none: the part is not encrypted.
+    /// The salt used to derive the part's key from the upload's data key. `None` if the part is not
+    /// encrypted.
     pub salt: Option<KeySalt>,
     /// Applied before encryption.
     pub compression: Option<Compression>,
@@ -122,12 +123,13 @@ impl PartRecord {
     }
 }
 
-/// The fields of an `ObjectRecord` that a listing shows. The rest is skipped: a page has a thousand versions.
+/// The fields of an `ObjectRecord` that a listing shows. The other fields are not decoded, because
+/// a page has a thousand versions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedRecord {
     /// Algorithm and kind of the checksum.
     pub checksum: Option<(Algorithm, ChecksumKind)>,
-    /// Canonical id, UTF-8; none: the bucket's owner.
+    /// The owner's canonical ID in UTF-8. `None` means the bucket's owner.
     pub owner: Option<Bytes>,
     /// None: STANDARD.
     storage_class: Option<Bytes>,

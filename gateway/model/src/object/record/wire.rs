@@ -82,7 +82,7 @@ pub struct WireChecksum {
     pub algorithm: u32,
     #[prost(bytes = "vec", tag = "2")]
     pub value: Vec<u8>,
-    /// Composite: number of parts. 0: the checksum covers the full object.
+    /// The number of parts for a composite checksum, or 0 if the checksum covers the full object.
     #[prost(uint32, tag = "3")]
     pub composite_of: u32,
 }

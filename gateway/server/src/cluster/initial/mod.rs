@@ -79,8 +79,8 @@ pub struct Port<'a> {
 /// The state that a node reports.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum InitialNodeState {
-    /// The node is empty. The number identifies this start, so that a node can recognize its own
-    /// response.
+    /// The node is empty. The number identifies this run of the process, so that a node can
+    /// recognize its own response.
     Empty(u64),
     Member(Introduction),
 }
@@ -101,14 +101,14 @@ pub enum BootstrapDecision {
     Join {
         /// As in the setting `join`.
         join: Secret,
-        /// The node that previously had this address. Its disk must be lost, or this node would not
-        /// be empty.
+        /// The node that previously had this address. Its disk must have been lost; otherwise this
+        /// node would not be empty.
         before: Option<u64>,
     },
 }
 
-/// `said` holds the responses, in the same order on all nodes. The error says what this node is
-/// waiting for.
+/// Decides whether this node founds or joins a cluster. `said` holds the nodes' responses, in the
+/// same order on all nodes. The error says what this node is waiting for.
 fn decide(
     this: u64,
     address: &str,

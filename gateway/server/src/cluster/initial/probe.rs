@@ -29,12 +29,13 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub struct PeerProbe<'a> {
     pub access_key: &'a str,
     pub secret_key: &'a Secret,
-    /// All nodes have the same settings.
+    /// Whether to use HTTPS. This node's own setting applies, because all nodes have the same
+    /// settings.
     pub is_https: bool,
 }
 
 impl PeerProbe<'_> {
-    /// Also returns the newest cluster version that the node supports. The error is a
+    /// Returns the node's state and the newest cluster version that it supports. The error is a
     /// human-readable reason.
     pub async fn ask(&self, node: &str) -> Result<(InitialNodeState, ClusterVersion), String> {
         match tokio::time::timeout(TIMEOUT, self.exchange(node)).await {

@@ -19,7 +19,7 @@ use super::InitialNodeState;
 const PURPOSE: &[u8] = b"minikv initial nodes 1\0";
 const SALT: usize = 32;
 
-/// The key is used for a single response.
+/// Derives the key for one response. The key is never reused.
 fn key(secret: &str, question: &str, salt: &[u8]) -> LessSafeKey {
     let secret = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let mut mac = hmac::Context::with_key(&secret);

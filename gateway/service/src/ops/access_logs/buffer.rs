@@ -14,8 +14,8 @@ const MAX_BYTES: usize = 32 << 20;
 const FULL: usize = 4 << 20;
 /// How long a file collects lines.
 const PERIOD_MS: u64 = 60_000;
-/// Limits and wait time for lines whose bucket is not resolved yet. They have a separate budget
-/// because anyone can generate them.
+/// Limits and wait time for lines whose bucket is not resolved yet. These lines have a separate
+/// budget because any client can generate them.
 const MAX_UNFOUND: usize = 1_000;
 const MAX_UNFOUND_BYTES: usize = 1 << 20;
 const UNFOUND_MS: u64 = 10_000;
@@ -49,7 +49,7 @@ pub struct UnresolvedLine {
 pub enum BufferOutcome {
     /// Appended to an existing file.
     Further,
-    /// The next due time may have changed.
+    /// The line was added, and the next due time may have changed.
     First,
     /// Dropped because the buffer is full.
     Lost,

@@ -178,7 +178,8 @@ async fn find(ctx: &OpContext, unfound: Vec<UnresolvedLine>) {
             (None, None) => Principal::nobody().clone(),
             (None, Some(key)) => match ctx.identities().find(key).await {
                 Ok(Some(key)) => key.principal().clone(),
-                // Without the key, the tenant's bucket namespace is unknown.
+                // The access key could not be looked up, so the tenant's bucket namespace is
+                // unknown.
                 Ok(None) | Err(_) => continue,
             },
         };
@@ -215,8 +216,8 @@ async fn deliver(ctx: &OpContext, file: File, job: &Job) {
             logs.lost.fetch_add(file.lines, Ordering::Relaxed)
         }
     };
-    // Dropping lines also counts as success: it is counted and logged above, and nothing is left to
-    // retry.
+    // The job also succeeds if lines were dropped: the loss is counted and logged above, and
+    // nothing is left to retry.
     job.succeeded();
     logs.gathered.lock().written(file.text.len());
 }
@@ -232,8 +233,9 @@ fn may_pass(error: &OpError) -> bool {
     )
 }
 
-/// Each attempt uses a new key, because only the previous key's group may have lost its quorum.
-/// After an attempt with an unknown outcome, lines may therefore be duplicated.
+/// Writes a log object. Each attempt uses a new key, because a loss of quorum might affect only the
+/// previous key's group. Lines can therefore be duplicated after an attempt with an unknown
+/// outcome.
 async fn write(
     ctx: &OpContext,
     bucket: &LoggedBucket,

@@ -79,7 +79,7 @@ impl GuardedStore {
 pub(super) struct ResolvedBucket<'a> {
     vault: &'a GuardedStore,
     caller: Cow<'a, Caller>,
-    /// Has the name that the caller uses.
+    /// The bucket's state, with the name that the caller uses for it.
     facts: Bucket,
     /// The bucket's name in the directory, if different.
     stored_name: Option<String>,
@@ -96,8 +96,8 @@ pub(super) struct ResolvedBucket<'a> {
 pub(super) struct AuthorizedBucket<'a> {
     visit: ResolvedBucket<'a>,
     store: Cow<'a, GatewayStore>,
-    /// A decision deferred until the version is looked up (`settle`), because a policy depends on
-    /// its tags or it may have an ACL.
+    /// A decision that is deferred until the version is looked up (`settle`), because a policy
+    /// depends on the version's tags or the version might have an ACL.
     late: Option<DeferredCheck>,
 }
 
@@ -149,7 +149,7 @@ pub(super) async fn find<'a>(
     let name = directory_name(caller, &asked.name);
     let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
     if caller.member.is_some() {
-        // On the heap, so that the future of other callers stays small.
+        // Boxed, so that this future stays small for callers that do not take this branch.
         let (caller, facts) = Box::pin(find_for_member(ctx, caller, &name, asked)).await?;
         return ResolvedBucket::new(vault, caller, asked, facts);
     }
@@ -402,7 +402,8 @@ impl<'a> ResolvedBucket<'a> {
                 opens: new_acl.as_ref().is_some_and(|new| new.is_public),
             };
             let rules = rules::read(changed);
-            // Tags that were planned before objects could have ACLs would overwrite an ACL.
+            // The write was planned before the bucket's objects could have ACLs, so its tags would
+            // overwrite an ACL.
             if sets_tags && !had_acls && rules.ownership.is_some() {
                 return false;
             }
@@ -456,7 +457,7 @@ impl<'a> ResolvedBucket<'a> {
         judge(&self.caller, action.into(), bucket, Some(key), tags)
     }
 
-    /// Whether the caller may do this regardless of the object's tags or ACL.
+    /// Whether the caller is allowed to perform `action` regardless of the object's tags or ACL.
     pub fn may(&self, action: Action, key: Option<&str>) -> bool {
         let bucket = (&self.facts, &*self.rules);
         let depends_on_version = key.is_some() && self.asks_version(action.into());
@@ -491,7 +492,8 @@ impl<'a> ResolvedBucket<'a> {
         self.stored_name.is_some()
     }
 
-    /// Whether objects may have an ACL, even if ACLs are now disabled.
+    /// Whether objects in this bucket might have an ACL. This can be true even if ACLs are now
+    /// disabled.
     pub fn may_have_acls(&self) -> bool {
         self.rules.ownership.is_some()
     }

@@ -30,7 +30,8 @@ const REMEMBERED: usize = 1024;
 static NO_RULES: LazyLock<Arc<BucketRules>> = LazyLock::new(Arc::default);
 
 impl BucketRulesCache {
-    /// Never stale: entries are checked against the bucket's epoch, which every change increments.
+    /// Returns a bucket's rules. They are never stale: cache entries are checked against the
+    /// bucket's epoch, which every change increments.
     pub fn of(&self, bucket: &Bucket) -> Arc<BucketRules> {
         if bucket.settings.is_empty() {
             return NO_RULES.clone();

@@ -42,11 +42,12 @@ pub(in crate::ops) async fn open_service<'a>(
 /// Which buckets ListBuckets shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::ops) enum BucketVisibility {
-    /// Those that the caller may list.
+    /// The buckets that the caller may list.
     Listable,
-    /// All of its tenant, as in MinIO with `s3:ListAllMyBuckets`.
+    /// All buckets of the caller's tenant, as in MinIO with `s3:ListAllMyBuckets`.
     All,
-    /// Those that it may use, as in MinIO without `s3:ListAllMyBuckets`. If there are none, the request is denied.
+    /// The buckets that the caller may use, as in MinIO without `s3:ListAllMyBuckets`. If there are
+    /// none, the request is denied.
     Usable,
 }
 

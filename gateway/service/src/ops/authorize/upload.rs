@@ -4,9 +4,9 @@
 //! ACL.
 //!
 //! Always true: conditions on those headers are evaluated with the values from
-//! CreateMultipartUpload. Once the upload has ended, those values are gone. A caller that could
-//! upload with some values then gets NoSuchUpload, or the result of the completion that it is
-//! retrying, and cannot write anything.
+//! CreateMultipartUpload. Once the upload has ended, those values are gone. A caller that some
+//! header values would authorize then cannot write anything. It gets NoSuchUpload, or the result of
+//! the completion that it is retrying.
 
 use std::borrow::Cow;
 

@@ -24,7 +24,7 @@ const MARK_BYTES: usize = 128;
 pub struct DestinationState {
     /// The newest version that came from this store.
     pub newest: Option<Revision>,
-    /// Delete markers above it.
+    /// The number of delete markers that are newer than `newest`.
     pub markers: usize,
 }
 
@@ -38,7 +38,7 @@ enum Listed {
 pub struct Replica {
     pub id: String,
     revision: Revision,
-    /// Its mark, if that is a tag because it did not fit in the metadata.
+    /// The replica's mark, if it is stored as a tag because it did not fit in the metadata.
     pub mark_tag: Option<String>,
 }
 
@@ -139,7 +139,8 @@ impl ReplicationLink {
         if let Some(mark) = head.header(replica::HEADER) {
             return Ok(replica(mark, false));
         }
-        // MinIO counts the prefix of each name, so this is the largest size that a store may see.
+        // Include the prefix of each name in the metadata size, as MinIO does. This gives the
+        // largest size that any store might compute.
         let user_metadata = head
             .headers
             .iter()

@@ -18,8 +18,8 @@ pub enum ReplicateError {
 
 /// The number of attempts before an object that the destination rejects is abandoned.
 const FEW_TRIES: u32 = 4;
-/// The limit if the cause may be a misconfiguration that is fixed soon. With the delivery queue's
-/// backoff, this is several minutes.
+/// The number of attempts if the cause might be a misconfiguration that will be fixed soon. With
+/// the delivery queue's backoff, these attempts take several minutes.
 const MANY_TRIES: u32 = 12;
 
 /// Error codes that concern the whole site, the access key or the bucket, rather than one object.
@@ -80,7 +80,7 @@ impl ReplicateError {
         )
     }
 
-    /// SSE-C: only the client has the key.
+    /// Whether the version is encrypted with SSE-C, so that only the client has the key.
     pub fn needs_client(&self) -> bool {
         matches!(
             self,

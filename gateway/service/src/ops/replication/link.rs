@@ -25,12 +25,13 @@ use crate::tenancy::tenant::own_name;
 /// The user name that the source bucket's policies see.
 const READER: &str = "s3-replication";
 const TURNS: usize = 1024;
-/// Another node may have replicated changes from this period before this node took over.
+/// For this long after this node takes over, a new change might already have been replicated by
+/// another node.
 const OVERLAP_MS: u64 = 10_000;
 
 pub struct ReplicationLink {
     pub ctx: OpContext,
-    /// The key of its row in group 0, and of its delivery queue's row.
+    /// The key of the link's row in group 0, and of its delivery queue's row.
     pub name: String,
     pub bucket: Bucket,
     pub to: Destination,
@@ -79,7 +80,7 @@ impl ReplicationLink {
         }
     }
 
-    /// Returns whether the rules changed.
+    /// Replaces the rules. Returns whether they changed.
     pub fn set_rules(&self, rules: Vec<BucketReplicationRule>) -> bool {
         let mut known = self.rules.write();
         let are_others = **known != rules;
@@ -148,8 +149,8 @@ impl ReplicationLink {
         self.has_missed.store(false, Ordering::Release);
     }
 
-    /// Records that changes were lost. Newer changes must not be written above them before a resync
-    /// has started.
+    /// Records that changes were lost. Newer changes must not be written to the destination until a
+    /// resync has started, or they would be stored above the lost ones.
     pub fn miss(&self) {
         self.has_missed.store(true, Ordering::Release);
         *self.resyncs.lock() = Some(true);
@@ -164,7 +165,7 @@ impl ReplicationLink {
         *self.resyncs.lock() = None;
     }
 
-    /// Returns `None` if no resync is running.
+    /// Whether the running resync was requested explicitly. `None` if no resync is running.
     pub fn resyncs(&self) -> Option<bool> {
         *self.resyncs.lock()
     }

@@ -63,7 +63,7 @@ struct SiteCounts {
     skipped: AtomicU64,
 }
 
-/// For metrics.
+/// The replication statistics of one site, for metrics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Replicated {
     pub site: String,

@@ -148,7 +148,8 @@ impl ReplicationLink {
             });
             match saved.await {
                 Ok(report) => return report.resync.as_ref().is_some_and(is_same),
-                // Completion must be recorded, or the next node would resume in the middle.
+                // Completion must be recorded, or the next node to run this link would resume in
+                // the middle of the scan.
                 Err(_) if resync.ended_ms > 0 => clock::sleep(SHORTEST_PAUSE).await,
                 Err(_) => return true,
             }
@@ -202,8 +203,8 @@ impl ReplicationLink {
             }
             if self.bring(key, version, cause).await? {
                 sent += 1;
-                // The new version covers the existing markers. Later markers must be sent, or the
-                // object would reappear.
+                // The version just sent is newer than the destination's existing delete markers.
+                // Later markers must therefore be sent, or the object would reappear.
                 markers = 0;
             }
         }
@@ -225,7 +226,7 @@ impl ReplicationLink {
             let sent = match version.is_marker {
                 true if !hides(&self.rules(), key.as_bytes(), cause) => return Ok(false),
                 true => self.hide(key).await,
-                // The failed attempt may have stored it.
+                // The failed attempt might have stored the version anyway.
                 false if tried > 1 && self.there(key).await?.newest >= Some(version.revision) => {
                     Ok(true)
                 }

@@ -153,7 +153,7 @@ async fn arrange(ctx: &OpContext, links: &mut Links) -> Result<(), KvError> {
                 && old.tenant == new.tenant
         });
         if !is_same {
-            // Its replacement resumes from the saved position.
+            // The link that replaces this one resumes from the saved position.
             running.work.abort();
             if now.is_some() {
                 running.lane.save().await?;
@@ -175,7 +175,7 @@ async fn arrange(ctx: &OpContext, links: &mut Links) -> Result<(), KvError> {
                 Ok(running) => drop(links.insert(name.clone(), running)),
                 Err(ChangeError::Kv(error)) => return Err(error),
                 Err(error) => {
-                    // `minikv replication status` shows it.
+                    // `minikv replication status` shows this error.
                     tracing::debug!(link = %name, %error, "a site cannot be used");
                     continue;
                 }
@@ -278,8 +278,8 @@ async fn tell(
         if gaps > report.gaps {
             report.begin_resync(now_ms, true);
         } else if is_new {
-            // A requested resync must still cover all rules. It restarts because it has skipped
-            // keys that only the new rule matches.
+            // If an explicitly requested resync is running, it must still cover all rules. It
+            // restarts because it has skipped keys that only the new rule matches.
             let is_asked = report.running().is_some_and(|running| running.is_asked);
             report.begin_resync(now_ms, is_asked);
         }

@@ -148,7 +148,7 @@ impl ReplicationLink {
         Ok(())
     }
 
-    /// Returns whether anything was sent.
+    /// Replicates one change. Returns whether anything was sent.
     async fn carry(&self, change: &KeyChange, key: &str) -> Result<bool, ReplicateError> {
         let version = VersionName::of(change.version, change.is_null).to_string();
         let source = VersionToReplicate {

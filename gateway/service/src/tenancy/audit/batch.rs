@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 
 const FORMAT: u32 = 1;
 const LEVEL: i32 = 1;
-/// A journal file is much smaller than this.
+/// The maximum size of an object's uncompressed text. A journal file is much smaller than this.
 const MAX_TEXT_BYTES: u64 = 64 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

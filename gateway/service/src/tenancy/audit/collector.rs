@@ -13,7 +13,8 @@ use super::journal::Journal;
 use super::record::Lines;
 use super::writer::AuditBatch;
 
-/// A killed process loses the records of up to this interval.
+/// How often queued records are written to the journal. A killed process loses the records of at
+/// most this interval.
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks per batch.
 const TICKS: u32 = 10;

@@ -46,7 +46,8 @@ use crate::store::{Bucket, CreateBucket, CreateBucketError, GatewayStore, KvErro
 /// The bucket that stores the trail. No request can name it, and `ops::authorize` denies all access to
 /// it.
 pub const BUCKET: &str = ".minikv.audit";
-/// Owns that bucket, so that it counts toward no tenant's usage.
+/// The tenant that owns the trail's bucket, so that the bucket counts toward no other tenant's
+/// usage.
 const TENANT: &str = ".minikv";
 /// Maximum requests whose records can wait to be serialized within one 0.1 s tick.
 const MAX_WAITING: usize = 32_768;
@@ -147,7 +148,7 @@ impl Audit {
         }
     }
 
-    /// `None`: nothing was ever recorded.
+    /// Looks up the trail's bucket. Returns `None` if nothing was ever recorded.
     async fn bucket(&self) -> Result<Option<Bucket>, KvError> {
         self.inner.store.kv().bucket(BUCKET).await
     }

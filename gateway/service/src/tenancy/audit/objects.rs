@@ -93,7 +93,7 @@ impl<'a> Backwards<'a> {
         self.to_ms <= at_ms
     }
 
-    /// The objects before those returned last, oldest first. `None` if there are no older ones.
+    /// Returns the next older group of objects, oldest first, or `None` if there are no older ones.
     pub async fn next(&mut self) -> Result<Option<Vec<Version>>, KvError> {
         while self.to_ms > 0 {
             let from_ms = self.to_ms.min(self.now_ms).saturating_sub(self.step_ms);
@@ -110,7 +110,8 @@ impl<'a> Backwards<'a> {
         Ok(None)
     }
 
-    /// `None`: there are too many.
+    /// Lists the objects from `from_ms` up to `to_ms`. Returns `None` if there are too many for one
+    /// step.
     async fn since(&self, from_ms: u64) -> Result<Option<Vec<Version>>, KvError> {
         let is_older = |version: &Version| {
             Name::parse(&version.key).is_some_and(|name| name.at_ms < self.to_ms)

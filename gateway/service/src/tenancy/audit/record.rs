@@ -15,10 +15,10 @@ use minikv_model::object::dates;
 use serde::Serialize;
 use serde_json::Value;
 
-/// Object keys have up to 1024 bytes.
+/// The maximum length of client-supplied text. It fits an object key, which has up to 1024 bytes.
 const MAX_TEXT: usize = 1024;
-/// Maximum denied requests from unknown callers per journal, so that callers without a key cannot
-/// fill the trail.
+/// The maximum number of denied requests from unknown callers that are recorded per batch, so that
+/// callers without a key cannot fill the trail.
 const MAX_UNKNOWN: u32 = 100;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -174,7 +174,7 @@ pub struct Traffic {
 
 /// Whether an S3 operation of this name changes nothing.
 pub fn is_read(api: &str) -> bool {
-    // It creates credentials.
+    // Despite its name, this operation creates credentials.
     if api == "GetSessionToken" {
         return false;
     }

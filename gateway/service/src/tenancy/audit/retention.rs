@@ -2,7 +2,7 @@
 //! requires.
 //!
 //! Always true: before a node's objects are removed, `begin-NODE` records the new start of its
-//! chain. It only moves forward, whichever node updates it.
+//! chain. That start only moves forward, whichever node updates it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,7 +70,8 @@ pub(super) async fn tidy(audit: &Audit, keep: AuditRetention) -> Result<(), KvEr
         }
         for (node, version) in last {
             let object = match read(store, version).await {
-                // Remove it without updating the start of the chain. `verify` reports the gap.
+                // Remove the damaged object without updating the start of the chain. `verify`
+                // reports the gap.
                 Err(KvError::Damaged(_)) => continue,
                 object => object?,
             };

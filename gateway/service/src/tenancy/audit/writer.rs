@@ -164,7 +164,7 @@ async fn find_end(
     node: u64,
     now_ms: u64,
 ) -> Result<End, KvError> {
-    // Each start of a gateway has its own node ID.
+    // A gateway gets a new node ID at each start, so it always begins a new chain.
     if NodeId(node).is_gateway() {
         return Ok(End::default());
     }

@@ -224,7 +224,8 @@ fn draw(alphabet: &[u8], len: usize) -> String {
     bytes.iter().map(letter).collect()
 }
 
-/// Omits `-`, because command lines would treat a secret that starts with it as an option.
+/// Generates a secret. The alphabet omits `-`, because command lines would treat a secret that
+/// starts with it as an option.
 fn draw_secret() -> SecretString {
     const SECRET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._";
     draw(SECRET, 40).into()

@@ -23,7 +23,7 @@ pub enum ChangeError {
     NotFound(String),
     #[error("{0}")]
     Exists(String),
-    /// Something else still needs it.
+    /// The item is still in use by something else.
     #[error("{0}")]
     InUse(String),
     #[error("{0}")]
@@ -100,8 +100,8 @@ pub(super) fn scope(
     }
 }
 
-/// A user that the caller may manage: itself, if its key is unrestricted, or a user whose
-/// permissions it also has.
+/// Looks up a user that the caller may manage. A caller may manage itself if its key is
+/// unrestricted, and any user whose permissions it also has.
 pub(super) fn managed_user(
     view: &IdentityView<'_>,
     by: Rights<'_>,
@@ -221,7 +221,8 @@ pub(super) fn only_own_tenant() -> ChangeError {
     )
 }
 
-/// `what`: the kind of thing, with its article. `least`: the minimum length of its name.
+/// Builds the error for an invalid name. `what` is the kind of thing being named, with its article,
+/// and `least` is the minimum length of the name.
 pub(super) fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError {
     let shown = &name[..name.floor_char_boundary(128)];
     let more = if shown.len() < name.len() { "…" } else { "" };

@@ -6,10 +6,10 @@
 //!   minikv access-key ls      reads it
 //! ```
 //! Always true:
-//! * requests cause no writes for this, and an idle server writes nothing;
-//! * a day only moves forward, whichever node writes it.
+//! * requests do not write anything to track key use, and an idle server writes nothing;
+//! * a key's last-used day only moves forward, whichever node writes it.
 //!
-//! A killed process loses the last minute.
+//! A killed process loses the uses of the last minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const DAY_MS: u64 = 86_400_000;
 /// Stored next to the audit trail, in the server's own bucket.
 const OBJECT: &[u8] = b"last-used";
 
-/// Access keys, each with a day: days since 1970.
+/// The day on which each access key was last used, in days since 1970.
 type Days = BTreeMap<String, u64>;
 
 /// See the module documentation. Cheap to clone.
@@ -88,7 +88,8 @@ impl LastUsed {
         Ok(())
     }
 
-    /// `false`: another node has written since this one read.
+    /// Merges new uses into the stored object. Returns `false` if another node wrote the object
+    /// after this node read it.
     async fn add(&self, new: &Days) -> Result<bool, KvError> {
         let bucket = audit::own_bucket(self.store.kv()).await?;
         let (mut days, etag) = self.read().await?;
@@ -115,7 +116,8 @@ impl LastUsed {
         }
     }
 
-    /// The last day of each key as `2026-12-24`. Absent: unknown.
+    /// The day on which each key was last used, formatted like `2026-12-24`. A key is absent if
+    /// that day is unknown.
     pub async fn days(&self) -> BTreeMap<String, String> {
         self.look();
         let mut days = match self.read().await {
@@ -134,7 +136,7 @@ impl LastUsed {
         named.collect()
     }
 
-    /// Turns marks into days.
+    /// Records today as the last-used day of each key that a request has marked as used.
     pub(super) fn look(&self) {
         let today = self.store.kv().now_ms() / DAY_MS;
         let mut written = self.written.lock();

@@ -156,7 +156,7 @@ impl Identities {
             let of = settled!(only(view, by, of)?);
             let (names, keys) = (Names::read(view, by)?, rows::keys(view)?);
             let users = rows::users(view, of)?;
-            // Many users share few policies.
+            // Check each policy only once, because many users share a few policies.
             let mut given = BTreeMap::new();
             for (tenant, _, user) in &users {
                 for policy in &user.policies {

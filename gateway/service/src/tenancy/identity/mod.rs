@@ -12,7 +12,7 @@
 //! * a request signed with a replaced secret is rejected;
 //! * an unreadable policy allows nothing, and neither do its user's other policies.
 //!
-//! Elsewhere: changing them (`change`), and what a caller may grant (`rights`).
+//! Elsewhere: changing users, keys and policies (`change`), and what a caller may grant (`rights`).
 
 /// Unwraps the value, or returns the rejection as the outcome of a directory read.
 macro_rules! settled {

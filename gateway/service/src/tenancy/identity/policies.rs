@@ -69,7 +69,8 @@ impl Identities {
             if let Some(old) = old {
                 settled!(covers_stored(by, name, &old));
             } else if of != ALL_TENANTS && rows::policy(view, ALL_TENANTS, name)?.is_some() {
-                // It would shadow that policy for the users who have it attached.
+                // A tenant's policy with this name would shadow the policy for all tenants, for the
+                // users who have that one attached.
                 refuse!(
                     Exists,
                     "policy {name} already exists for all tenants; choose another name"
@@ -130,8 +131,8 @@ impl Identities {
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let (tenant, mut user) = settled!(managed_user(view, by, who)?);
             let has = user.policies.iter().any(|name| name == policy);
-            // Also required to detach, even from oneself, because the policy may be what restricts
-            // the user.
+            // This check also applies to detaching, even from oneself, because the policy might be
+            // what restricts the user.
             settled!(may_pass_on(view, by, tenant.id, policy)?);
             match (attach, has) {
                 (true, true) => return Ok(Ok((IdentityChange::Nothing, ()))),

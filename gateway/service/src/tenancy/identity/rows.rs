@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::sealed::Sealed;
 
-/// Owns the policies that apply to all tenants. No real tenant has this ID.
+/// The tenant ID that owns the policies that apply to all tenants. No real tenant has this ID.
 pub const ALL_TENANTS: TenantId = TenantId(0);
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -51,8 +51,8 @@ pub struct Key {
     /// The dialect of `policy`. Any dialect other than AWS requires cluster version 7.
     #[serde(default, skip_serializing_if = "Dialect::is_aws")]
     pub policy_dialect: Dialect,
-    /// Its tenant has its own bucket namespace. Builds without that feature cannot read this row,
-    /// and reject the key.
+    /// Whether the key's tenant has its own bucket namespace. Builds without that feature cannot
+    /// read this row, and reject the key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own_names: bool,
 }

@@ -48,7 +48,7 @@ fn binding(access_key: &str) -> Vec<u8> {
 }
 
 fn nonce() -> Nonce {
-    // A data key encrypts one secret.
+    // A fixed nonce is safe, because each data key encrypts only one secret.
     Nonce::assume_unique_for_key([0; 12])
 }
 

@@ -84,7 +84,7 @@ impl Identities {
         }
         let mut id = [0; 32];
         random::fill(&mut id);
-        // IDs with many leading zeros belong to tenants.
+        // Set the top bit, because IDs with many leading zeros belong to tenants.
         id[0] |= 0x80;
         let (id, now_ms) = (hex(&id), self.kv.now_ms());
         let plan = |view: &IdentityView<'_>| -> Planned<()> {

@@ -21,7 +21,7 @@ pub(super) struct MemoryFile(RwLock<Content>);
 
 #[derive(Default)]
 struct Content {
-    /// Keyed by the offset of their first byte. Bytes past `len` are zero.
+    /// The written pages, keyed by the offset of their first byte. Bytes past `len` are zero.
     pages: BTreeMap<u64, Vec<u8>>,
     original: Option<Original>,
     len: u64,
@@ -33,7 +33,7 @@ struct Original {
     path: PathBuf,
     /// `None` until it is opened.
     file: Option<Arc<dyn File>>,
-    /// Its length, minus any part removed by truncation.
+    /// The length of the original file, minus any part removed by truncation.
     len: u64,
 }
 
@@ -52,7 +52,7 @@ impl MemoryFile {
         }))
     }
 
-    /// Must be called before reads and writes.
+    /// Opens the original file, if there is one. Must be called before reads and writes.
     pub fn open(&self) -> io::Result<()> {
         if let Some(original) = &mut self.0.write().original
             && original.file.is_none()

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use super::{DirEntry, DirLock, Disk, File, Open, Space};
 
-/// A log needs free space in order to open. This capacity is never used up.
+/// The reported capacity, which is never used up. A log needs free space in order to open.
 const CAPACITY: u64 = 64 << 30;
 
 #[derive(Clone, Default)]
@@ -59,7 +59,8 @@ impl MemoryDisk {
         disk.create_dir_all(dir)?;
         let mut found = other.list(dir)?;
         while let Some(DirEntry { path, len, is_dir }) = found.pop() {
-            // Each entry is tried, because a link to a directory is listed as a file.
+            // Try to list every entry as a directory, because a link to a directory is reported as
+            // a file.
             let node = match other.list(&path) {
                 Ok(inside) => {
                     found.extend(inside);
@@ -165,7 +166,7 @@ impl Disk for MemoryDisk {
         })
     }
 
-    /// No other process can reach it.
+    /// Takes no real lock, because no other process can reach this disk.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
         let mut nodes = self.0.lock();
         parent_exists(&nodes, path)?;

@@ -27,7 +27,7 @@ use rustix::io::Errno;
 
 /// Alignment of direct writes, in the file and in memory. No known device needs more.
 const BLOCK: usize = 4096;
-/// The longest write.
+/// The maximum size of one direct write.
 const BUFFER: usize = 2 << 20;
 
 pub(super) enum Appended {
@@ -41,7 +41,8 @@ pub(super) struct DirectWriter {
     file: fs::File,
     /// Length of the file. An append must not make it longer.
     len: u64,
-    /// One block longer than `BUFFER`, so that it has an aligned part of that length. Empty until the first write.
+    /// The allocation behind the write buffer. It is one block longer than `BUFFER`, so that it
+    /// contains an aligned range of `BUFFER` bytes. Empty until the first write.
     memory: Vec<u8>,
     /// The position at which the last append ended. The buffer starts with that position's partial
     /// block.
@@ -161,7 +162,8 @@ fn write(file: &fs::File, blocks: &[u8], at: u64) -> io::Result<Appended> {
     let mut done = 0;
     while done < blocks.len() {
         match rustix::io::pwrite(file, &blocks[done..], at + done as u64) {
-            // No progress, and a retry could loop forever. A buffered write succeeds or names the cause.
+            // Less than one block was written, so retrying could loop forever. Fall back to a
+            // buffered write, which either succeeds or reports the cause.
             Ok(written) if written < BLOCK => return Ok(Appended::Unsupported),
             // A write may end within a block: that block is written again.
             Ok(written) => done += written - written % BLOCK,

@@ -38,7 +38,7 @@ use rustix::io::{Errno, ReadWriteFlags};
 use self::direct::{Appended, DirectWriter};
 use super::{DirEntry, DirLock, Disk, File, Open, Space};
 
-/// Linux rejects calls with more parts.
+/// The maximum number of buffers that Linux accepts in one vectored write.
 const IOV_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,7 +48,7 @@ struct RealFile {
     file: fs::File,
     /// Whether the file system supports nonblocking reads. True until it rejects one.
     nowait: AtomicBool,
-    /// Set by `expect_appends`, if the file system has direct writes.
+    /// Set by `expect_appends`, if the file system supports direct writes.
     direct: Mutex<Option<DirectWriter>>,
 }
 
@@ -100,7 +100,7 @@ impl Disk for RealDisk {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             let metadata = match entry.metadata() {
-                // Removed between the two calls.
+                // The entry was removed after it was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 metadata => metadata?,
             };
@@ -157,8 +157,9 @@ impl Disk for RealDisk {
                 .truncate(false)
                 .open(path)?;
             rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-            // The previous holder may have removed the file after it was opened here. The next
-            // process would then create a new one, and this lock would not exclude it.
+            // The previous holder may have removed the lock file after this process opened it. The
+            // next process would then create a new file, and a lock on the old one would not
+            // exclude that process.
             let id = |file: &fs::Metadata| (file.dev(), file.ino());
             tries += 1;
             match fs::metadata(path) {
@@ -252,7 +253,8 @@ impl File for RealFile {
         let mut done = 0;
         while done < buf.len() {
             let mut slices = [IoSliceMut::new(&mut buf[done..])];
-            // A short read ends at the end of the file or of the cached pages. Only another call tells which.
+            // A short read means either the end of the file or the end of the cached pages. Only
+            // another call can tell which.
             match rustix::io::preadv2(
                 &self.file,
                 &mut slices,

@@ -33,7 +33,7 @@ pub struct Conditions {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DraftExpiration {
     pub days: Option<i32>,
-    /// Ms since 1970; may be negative.
+    /// Milliseconds since 1970. Can be negative.
     pub date_ms: Option<i64>,
     pub marker: Option<bool>,
 }
