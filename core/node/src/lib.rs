@@ -1,10 +1,10 @@
 //! One node: a data directory, its log, its groups and its background jobs.
 //!
 //! ```text
-//!   start, storage      from a directory to serving groups;  footprint: cleanup after a rejected start
+//!   start, storage      from a directory to serving groups;  start_cleanup: cleanup after a rejected start
 //!   running, status     the running node: shutdown and status reporting
 //!   complete_copies     what a clean shutdown records, so that the next start need not search all rows
-//!   transport, answers  outgoing and incoming peer RPCs
+//!   transport           outgoing peer RPCs;  peer_requests: incoming ones
 //!   gateways            processes that serve clients and store nothing, and the RPCs that they may use
 //!   boot/               the disk's identity, and whether this boot may participate
 //!   cluster/            founding, joining and leaving a cluster; which groups this node hosts
@@ -12,7 +12,7 @@
 //!   upkeep/             operator commands: verify, repair, compact
 //!   backup/             a point-in-time copy of all groups, and restoring from it
 //!   recover             `minikv recover`, on a stopped node
-//!   audit               consistency check for tests: stored data against the rows that reference it
+//!   consistency_check   for tests: checks stored data against the rows that reference it
 //! ```
 
 mod background;

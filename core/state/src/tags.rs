@@ -1,8 +1,8 @@
 //! Tags may change while the version stays the same.
 //!
 //! Always true: the version's data, ETag, time and ID do not change. The tags go to the version
-//! that is newest (or specified) when the entry is applied, so an overwrite in flight cannot get
-//! the tags meant for its predecessor. A partial update includes the tags that it read; if they
+//! that is newest (or specified) when the entry is applied, so tagging is ordered with
+//! concurrent overwrites. A partial update includes the tags that it read; if they
 //! have changed since, nothing happens.
 
 use minikv_base::types::Refusal;

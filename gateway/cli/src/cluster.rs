@@ -106,7 +106,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
     client.send_json(call.service("minikv")).await
 }
 
-/// A join token from the server that `connection` names.
+/// A join token from the server that `target` names.
 pub async fn invite(target: &ConnectionArgs) -> Result<Invitation, Failure> {
     let call = ClientCall::new(Method::POST).path(&format!("{PATH}/token"));
     ask(target, call).await

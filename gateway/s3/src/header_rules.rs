@@ -7,7 +7,8 @@
 //! ```
 //! Always true: a header that would change what is stored, or who may read it, either takes effect
 //! or is rejected with an error that names it. A known header with an unsupported value is a 400,
-//! because some SDKs retry every 5xx. An unknown header is a 501, as in S3.
+//! because some SDKs retry every 5xx. An unknown encryption or object lock header is a 501, as in
+//! S3.
 
 use http::header::{
     AUTHORIZATION, CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE, DATE, EXPIRES, HOST,
@@ -124,7 +125,8 @@ pub fn join(headers: &mut HeaderMap) {
     }
 }
 
-/// Rejects headers that request features minikv does not support. Unknown headers are ignored.
+/// Rejects headers that request features minikv does not support. Other unknown headers are
+/// ignored.
 pub fn check_supported(headers: &HeaderMap) -> Result<(), WireError> {
     for (name, value) in headers {
         minio::check_header(name.as_str(), value.as_bytes())?;

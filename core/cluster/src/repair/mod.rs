@@ -9,7 +9,7 @@
 //!
 //! Always true: a repair counts only when the repaired bytes were read back from this disk.
 //!
-//! Elsewhere: repair from mirror copies on the same disk (`node::background::twin_repair`), finding
+//! Elsewhere: repair from mirror copies on the same disk (`node::background::mirror_repair`), finding
 //! damage before a reader does (`node::background::scrubber`), a damaged group without other
 //! replicas (`node::recover`).
 

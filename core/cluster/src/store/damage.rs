@@ -7,7 +7,7 @@
 //! * a lost segment is one line, not one per item;
 //! * both lists are bounded. Entries that do not fit are still logged.
 //!
-//! Elsewhere: finding damage (`node::scrubber`) and repairing it (`repair`).
+//! Elsewhere: finding damage (`node::background::scrubber`) and repairing it (`repair`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

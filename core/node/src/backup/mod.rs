@@ -2,10 +2,10 @@
 //! restoring a new store from it.
 //!
 //! ```text
-//!   moment    finds one point in time for all groups, and queries the nodes that hold it
-//!   holds     state that a node holds for a backup: rows, and the locations of their data
-//!   items     which bytes a row needs
-//!   restore   a new data directory from rows and bytes
+//!   point_in_time  finds one point in time for all groups, and queries the nodes that hold it
+//!   holds          state that a node holds for a backup: rows, and the locations of their data
+//!   items          which bytes a row needs
+//!   restore        a new data directory from rows and bytes
 //! ```
 //! Elsewhere: backup files and reuse of an earlier backup's data (the CLI); the rationale
 //! (`docs/decisions/backups.md`).

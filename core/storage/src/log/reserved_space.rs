@@ -1,4 +1,4 @@
-//! The `reserved_space` file: one memtable budget of space reserved for checkpoints on a full disk.
+//! The `ballast` file: one memtable budget of space reserved for checkpoints on a full disk.
 //!
 //! ```text
 //!   reserved ── a checkpoint finds too little free space ──> shortened by what is missing ── loan returned ──> extended again

@@ -159,7 +159,7 @@ impl JoinHandler {
     }
 
     /// Issues a certificate to a gateway.
-    async fn admit_node(
+    async fn admit_gateway(
         &self,
         node: &Node,
         number: u32,
@@ -209,7 +209,7 @@ impl JoinHandler {
         token.check(self.cluster, &text, renew::now())?;
         let authority = authority_of(&text)?;
         if let JoinRole::Gateways { number } = token.admits {
-            return self.admit_node(&node, number, &asked, &authority).await;
+            return self.admit_gateway(&node, number, &asked, &authority).await;
         }
         if let Some(ahead_ms) = node.clock_error_of(asked.clock_ahead_ms) {
             return Err(JoinHandlerError::Clock { ahead_ms });

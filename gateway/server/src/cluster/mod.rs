@@ -3,9 +3,9 @@
 //! ```text
 //!   membership    whether this server is standalone, founds a cluster, joins one or resumes;  member_file: its key and certificates
 //!   address       node IDs and addresses, and where this node listens for the others
-//!   desk          admits new nodes and gateways that present a token (`token`);  gateway_tokens: those that were not revoked
+//!   join_handler  admits new nodes and gateways that present a token (`token`);  gateway_tokens: those that were not revoked
 //!   gateway       this server as a gateway, which stores nothing
-//!   ring          one key ring for all nodes
+//!   keyring_sync  one key ring for all nodes
 //!   waiting       the response to clients while there is no quorum
 //!   initial       machines that are started together form a cluster automatically
 //! ```
