@@ -143,6 +143,7 @@ start_five_nodes_and_gateway() {
   s3_port=$(free_port) http_port=$(free_port)
   MINIKV_JOIN=$invitation "$bin" server --role gateway --s3-addr "127.0.0.1:$s3_port" --http-addr "127.0.0.1:$http_port" >"$scratch/cluster/gateway.log" 2>&1 &
   gateway=$!
+  export NODE_ENDPOINT=$ENDPOINT
   export ENDPOINT="http://127.0.0.1:$s3_port" AWS_ENDPOINT_URL="http://127.0.0.1:$s3_port" HTTP_ENDPOINT="http://127.0.0.1:$http_port"
   for _ in $(seq 300); do
     curl -sf "$HTTP_ENDPOINT/readyz" >/dev/null && return
