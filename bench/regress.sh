@@ -110,9 +110,9 @@ JSON
   deciding() { # OPERATION COUNT
     callgrind_annotate --inclusive=yes --threshold=100 "$dir/out.$dumps" 2>/dev/null | awk -v times="$2" '
       { gsub(",", "", $1); cost = $1 + 0 }
-      /ops::head_object::permit::\{\{closure\}\}|ops::door::open::\{\{closure\}\}/ { if (cost > door) door = cost }
+      /ops::head_object::permit::\{\{closure\}\}|ops::authorize::open::\{\{closure\}\}/ { if (cost > authorize) authorize = cost }
       /kv::quota::.*\{\{closure\}\}/ { if (cost > quota) quota = cost }
-      END { printf "%.0f\n", (door + quota) / times }'
+      END { printf "%.0f\n", (authorize + quota) / times }'
   }
   rounds=1
   for caller in $callers; do

@@ -29,7 +29,7 @@ use super::write_set::decode;
 const MAX_NAME: usize = 255;
 /// The maximum number of groups in a cluster, including group 0.
 const MAX_GROUPS: usize = 257;
-/// The maximum number of node rows that an entry reads, including those of removed nodes.
+/// Limit on the node rows scanned while applying one entry. Rows of removed nodes count toward it.
 const MAX_NODES: usize = 900;
 
 impl ApplyContext<'_> {

@@ -20,7 +20,7 @@
 //!   Messages may be lost, delayed or duplicated.
 //!
 //! Elsewhere: share sizes (`quota_allocation`), a write's cost (`usage`), driving an allocation
-//! (`directory::deals`).
+//! (`directory::quota_allocate`).
 
 use minikv_base::types::content::{Malformed, group_of};
 use minikv_base::types::{AccountId, QuotaAmount, Refusal};

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   x-amz-acl: public-read
-//!   x-amz-grant-read: id="...", uri="http://acs.amazonaws.com/groups/global/AllUsers"     --> Asked (`asked`)
+//!   x-amz-grant-read: id="...", uri="http://acs.amazonaws.com/groups/global/AllUsers"     --> RequestedAcl (`asked`)
 //!   <AccessControlPolicy>...
 //! ```
 //! Always true: an unsupported ACL is rejected with an error that names it.

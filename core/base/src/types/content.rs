@@ -1,5 +1,5 @@
 //! The content of a version: identifiers of its data, which are the same on every replica.
-//! Node-local locations are in `engine::places`.
+//! Node-local locations are in `engine::location_index`.
 //!
 //! Always true: two contents share data only if both rows are marked `shared`.
 

@@ -51,7 +51,8 @@ const WORK_BEFORE_PAUSE: Duration = Duration::from_millis(2);
 const PAGE_COST: Duration = Duration::from_micros(20);
 /// Work charged per entry. Most of an entry's latency is spent waiting for the disk.
 const ENTRY_COST: Duration = Duration::from_micros(100);
-/// Rounds per day, provided that their interval is within the bounds below.
+/// The interval between rounds is the lifecycle day divided by this number, clamped to the bounds
+/// below. For a 24-hour day it is `MAX_INTERVAL`.
 const ROUNDS_A_DAY: u32 = 8;
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);

@@ -17,7 +17,7 @@
 //! * a leader that is being removed transfers its leadership first.
 //!
 //! Elsewhere: which nodes should host a group (`shard::planner`), the effect of the entries
-//! (`state::placement`), executing the steps (`membership_driver`).
+//! (`state::claim`), executing the steps (`membership_driver`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -20,7 +20,7 @@
 //! Each timer uses about 50 bytes of memory here. Timers replaced by a renewal stay until they
 //! expire, but never outnumber the keys that have timers.
 //!
-//! Elsewhere: the effect of a time-out (`state::timer`).
+//! Elsewhere: the effect of a time-out (`state::ttl`).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

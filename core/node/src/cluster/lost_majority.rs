@@ -13,7 +13,7 @@
 //! * the survivor with the lowest ID decides for all, so two operators cannot create two clusters.
 //!
 //! Elsewhere: gathering state and executing the plan (`recover`), the effect of the entry
-//! (`state::giving_up`), rejecting lost nodes afterward (`boot::recovered`).
+//! (`state::quorum_recovery`), rejecting lost nodes afterward (`boot::recovered`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,7 @@
 //!   follow_directory    tracks the cluster's nodes and group placement, and acts on changes
 //!   hosting             adds and removes this node's replicas;  hosted_file, group_data: their state on disk
 //!   majority            whether a majority is reachable
-//!   operator            operator commands: list, drain, remove, upgrade
+//!   drain_and_remove    operator commands: list, drain, remove, upgrade
 //!   overview            the actual state of all nodes and groups;  report: what each node contributes to it
 //!   lost_majority       plans how the survivors continue without the lost nodes;  recover: executes the plan
 //!   rebalance           spreads leaders and groups evenly across the nodes
@@ -16,6 +16,7 @@
 //! Elsewhere: group placement (`shard::planner`), membership changes (`leader::membership_driver`).
 
 mod add_or_replace;
+mod drain_and_remove;
 pub(crate) mod follow_directory;
 pub(crate) mod founding;
 pub(crate) mod group_data;
@@ -25,7 +26,6 @@ pub(crate) mod hosting;
 pub(crate) mod joining;
 mod lost_majority;
 pub(crate) mod majority;
-mod operator;
 mod overview;
 mod rebalance;
 pub(crate) mod recover;
@@ -33,9 +33,9 @@ pub(super) mod replicas;
 mod report;
 pub(crate) mod upgrade;
 
+pub use drain_and_remove::{ClusterError, ClusterNode};
 pub(crate) use host_error::HostError;
 pub use lost_majority::{RecoveredGroup, RecoveryPlan, RecoveryRefused};
-pub use operator::{ClusterError, ClusterNode};
 pub use overview::{DiskOverview, GroupOverview, NodeOverview, Overview};
 pub use rebalance::{Handover, Move, Rebalance};
 pub use upgrade::VersionStatus;

@@ -7,7 +7,7 @@
 //!   once.
 //!
 //! Elsewhere: group placement (`shard::planner`, which also runs automatically), leader selection
-//! (`leader::spread`).
+//! (`leader::balance`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -40,9 +40,9 @@ use minikv_state::entry::{self, Body};
 use minikv_state::read;
 use minikv_storage::log::EntryPart;
 
+use super::drain_and_remove::change_state;
 use super::hosting::GroupHost;
 use super::lost_majority::{RecoveryPlan, RecoveryRefused, is_majority, list, plan};
-use super::operator::change_state;
 use super::{HostError, RecoveredGroup, upgrade};
 use crate::Node;
 use crate::boot::exchange::BootExchange;

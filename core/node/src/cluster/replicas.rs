@@ -11,7 +11,7 @@ use minikv_cluster::group::cluster_cache::ClusterState;
 use minikv_cluster::shard::router::Router;
 use minikv_state::apply_result::{ApplyResult, TryAgain};
 
-use super::operator::ClusterError;
+use super::drain_and_remove::ClusterError;
 use crate::Node;
 
 /// The maximum number of attempts to update the row, which may change between the read and the

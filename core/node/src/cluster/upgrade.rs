@@ -39,8 +39,8 @@ use minikv_state::cluster_version::{ClusterVersion, KEY, ORIGINS, TABLE, UNCOVER
 use minikv_state::entry::Body;
 use prost::Message;
 
+use super::drain_and_remove::ClusterError;
 use super::hosting::GroupHost;
-use super::operator::ClusterError;
 use super::{HostError, joining};
 use crate::Node;
 use crate::boot::identity;

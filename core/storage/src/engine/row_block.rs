@@ -161,7 +161,7 @@ impl RowBlock {
             let mut at = at;
             let entries = self.body.get(..self.entries_end)?;
             let [shared, own, row] = match entries.get(at..at + 3) {
-                // The common case: one byte each.
+                // Fast path: each of the three lengths fits in one byte.
                 Some(&[shared, own, row]) if (shared | own | row) < 0x80 => {
                     at += 3;
                     [shared, own, row].map(usize::from)

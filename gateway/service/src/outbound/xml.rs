@@ -1,8 +1,8 @@
 //! Parses the XML responses of S3 stores (errors, listings, upload IDs) into a small tree.
 //!
-//! Do not use it for request bodies (`request_xml` in the S3 crate). It skips a DOCTYPE, attributes
-//! and text outside the root, returns the last of several roots, and does not limit the number of
-//! elements.
+//! Do not use it for request bodies (`request_xml` in the S3 crate). It ignores a DOCTYPE, all
+//! attributes, and any text outside the root. If there are several roots, it returns the last. It
+//! does not limit the number of elements.
 
 use minikv_model::auth::canonical::decode;
 use quick_xml::Reader;

@@ -1,11 +1,6 @@
-//! Verifies the signature of a request: Version 4 here, Version 2 in `signature_v2`.
+//! Authenticates a request or a form: the entry points, their result and their errors.
 //!
-//! Order of checks: time, scope, key, signature, unsigned headers. Always true:
-//! * a `Proof` is returned only for a valid signature;
-//! * every `x-amz-*` header is signed, except a few that have no effect, so an added header cannot
-//!   turn a signed PUT into a copy;
-//! * the header that says how the body is verified is also signed, and an unknown value is
-//!   rejected.
+//! Elsewhere: the checks themselves (`signature_v4::verify`, `signature_v2::verify`).
 
 use std::sync::Arc;
 
@@ -13,15 +8,12 @@ use http::{HeaderMap, Method};
 use sha2::{Digest, Sha256};
 
 use crate::auth::access_key::{self, KeyLookup};
-use crate::auth::canonical::{self, CanonicalRequest};
-use crate::auth::claim::{self, ClaimError, V4Claim, Version};
+use crate::auth::claim::{self, ClaimError, Version};
 use crate::auth::principal::Principal;
 use crate::auth::signature_v2;
-use crate::auth::signature_v4::{
-    self, ChunkSigner, STREAMING_SIGNED, STREAMING_SIGNED_TRAILER, STREAMING_UNSIGNED_TRAILER,
-    SigningScope, UNSIGNED_PAYLOAD,
-};
-use crate::object::etag::{hex, unhex};
+use crate::auth::signature_v4::verify::{check_scope_of, verify};
+use crate::auth::signature_v4::{self, ChunkSigner};
+use crate::object::etag::hex;
 
 /// Largest difference between the client's clock and ours, in seconds.
 pub const MAX_SKEW: u64 = 15 * 60;
@@ -189,101 +181,6 @@ pub fn authenticate_whole(
     verify(head, Some(&hash), keys, expected, now)
 }
 
-/// `body_hash` is the hash of the received body. Without it, the request specifies how its body is
-/// verified.
-fn verify(
-    head: RequestHead<'_>,
-    body_hash: Option<&str>,
-    keys: &dyn KeyLookup,
-    expected: ExpectedScope<'_>,
-    now: u64,
-) -> Result<Proof, AuthError> {
-    let claim = claim::read(head.headers, head.query)?.ok_or(AuthError::Anonymous)?;
-    check_time(&claim, now)?;
-    check_scope(&claim, expected)?;
-    let token = claim::session_token(head.headers, head.query).map_err(|_| AuthError::Token)?;
-    let payload_word = match body_hash {
-        Some(hash) => hash,
-        None => payload_word(head, &claim)?,
-    };
-    let key = access_key::find(keys, &claim.access_key, token)?;
-    let signing_key = key.signing_key(&claim.scope);
-
-    let query = canonical::query(head.query, "X-Amz-Signature");
-    let sign = |path: &str, query: &str, keeps_tabs: bool| {
-        let request = CanonicalRequest {
-            method: head.method,
-            path,
-            query,
-            headers: head.headers,
-            signed_headers: &claim.signed_headers,
-            payload: payload_word,
-            keeps_tabs,
-        };
-        let signature = signing_key.sign_request(&claim.amz_date, &claim.scope, &request.hash()?);
-        signature.matches(&claim.signature).then_some(signature)
-    };
-    // Some clients sign the path as they send it, others its canonical form. Both name the same resource.
-    let path = canonical::path(head.path).map_err(|_| AuthError::Signature)?;
-    let sign_paths = |keeps_tabs| {
-        sign(&path, &query, keeps_tabs).or_else(|| {
-            let as_sent = head.path != path;
-            as_sent
-                .then(|| sign(head.path, &query, keeps_tabs))
-                .flatten()
-        })
-    };
-    let sign_as_go = || {
-        let by_name = canonical::query_by_name(head.query, "X-Amz-Signature");
-        let differs = by_name != query;
-        differs.then(|| sign(&path, &by_name, false)).flatten()
-    };
-    let has_tabs = || {
-        head.headers
-            .values()
-            .any(|value| value.as_bytes().contains(&b'\t'))
-    };
-    let signature = sign_paths(false)
-        .or_else(|| has_tabs().then(|| sign_paths(true)).flatten())
-        .or_else(sign_as_go)
-        .ok_or(AuthError::Signature)?;
-
-    let not_signed = unsigned_headers(head.headers, &claim.signed_headers);
-    if !not_signed.is_empty() {
-        return Err(AuthError::NotSigned(not_signed));
-    }
-    let streaming = |trailer| Payload::SignedChunks {
-        signer: Box::new(ChunkSigner::new(
-            signing_key.clone(),
-            &claim.amz_date,
-            &claim.scope,
-            signature.clone(),
-        )),
-        trailer,
-    };
-    let presigned = claim.expires.is_some();
-    let payload = match payload_word {
-        UNSIGNED_PAYLOAD => Payload::Unsigned,
-        word if presigned && word.starts_with("STREAMING-") => {
-            return Err(AuthError::PayloadUnsupported(word.to_owned()));
-        }
-        STREAMING_SIGNED => streaming(false),
-        STREAMING_SIGNED_TRAILER => streaming(true),
-        STREAMING_UNSIGNED_TRAILER => Payload::UnsignedChunks,
-        word if word.starts_with("STREAMING-AWS4-ECDSA-") => {
-            return Err(AuthError::PayloadUnsupported(word.to_owned()));
-        }
-        word => Payload::Sha256(unhex(word).ok_or(AuthError::PayloadHash)?),
-    };
-    Ok(Proof {
-        principal: key.principal().clone(),
-        payload,
-        version: Version::V4,
-        presigned,
-        signed_at: Some(claim.signed_at),
-    })
-}
-
 /// Verifies the signature of a form's policy. `field` gives a field's value by its lower-case name, if it has one. `v2`: whether
 /// Signature Version 2 is allowed.
 pub fn authenticate_form<'a>(
@@ -323,85 +220,6 @@ pub fn authenticate_form<'a>(
         return Err(AuthError::Signature);
     }
     Ok(key.principal().clone())
-}
-
-fn check_time(claim: &V4Claim, now: u64) -> Result<(), AuthError> {
-    match claim.expires {
-        None if claim.signed_at.abs_diff(now) > MAX_SKEW => Err(AuthError::TimeSkewed {
-            signed: claim.amz_date.clone(),
-            now,
-        }),
-        None => Ok(()),
-        Some(_) if claim.signed_at > now + MAX_SKEW => Err(AuthError::NotYetValid),
-        Some(expires) if claim.signed_at + expires < now => Err(AuthError::Expired {
-            at: claim.signed_at + expires,
-            now,
-        }),
-        Some(_) => Ok(()),
-    }
-}
-
-fn check_scope(claim: &V4Claim, expected: ExpectedScope<'_>) -> Result<(), AuthError> {
-    check_scope_of(&claim.scope, expected, claim.expires.is_some())
-}
-
-fn check_scope_of(
-    scope: &SigningScope,
-    expected: ExpectedScope<'_>,
-    presigned: bool,
-) -> Result<(), AuthError> {
-    if let Some(region) = expected.region
-        && !scope.region.is_empty()
-        && scope.region != region
-    {
-        let (asked, expected) = (scope.region.clone(), region.to_owned());
-        return Err(AuthError::WrongRegion {
-            asked,
-            expected,
-            presigned,
-        });
-    }
-    if scope.service != expected.service {
-        let (asked, expected) = (scope.service.clone(), expected.service.to_owned());
-        return Err(AuthError::WrongService {
-            asked,
-            expected,
-            presigned,
-        });
-    }
-    Ok(())
-}
-
-/// Returns the last line of the canonical request: the payload hash or a keyword. A presigned
-/// request can carry it in the header, in the query, or not at all.
-fn payload_word<'a>(head: RequestHead<'a>, claim: &V4Claim) -> Result<&'a str, AuthError> {
-    let in_header = match head.headers.get("x-amz-content-sha256") {
-        Some(value) => Some(value.to_str().map_err(|_| AuthError::PayloadHash)?),
-        None => None,
-    };
-    if claim.expires.is_none() {
-        return in_header.ok_or(AuthError::NoPayloadHash);
-    }
-    let in_query = head
-        .query
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case("x-amz-content-sha256"));
-    Ok(in_header
-        .or(in_query.map(|(_, value)| value.as_str()))
-        .unwrap_or(UNSIGNED_PAYLOAD))
-}
-
-fn unsigned_headers(headers: &HeaderMap, signed: &str) -> Vec<String> {
-    let empty_token = |name: &str| {
-        name == "x-amz-security-token" && headers.get(name).is_some_and(|v| v.is_empty())
-    };
-    let names = headers.keys().map(|name| name.as_str());
-    let amz = names.filter(|name| {
-        name.starts_with("x-amz-") && !UNSIGNED_ALLOWED.contains(name) && !empty_token(name)
-    });
-    amz.filter(|name| !signed.split(';').any(|s| s == *name))
-        .map(str::to_owned)
-        .collect()
 }
 
 #[cfg(test)]

@@ -3,8 +3,11 @@ use http::{HeaderValue, Uri};
 
 use super::*;
 use crate::auth::access_key::KeyStore;
-use crate::auth::canonical::query_pairs;
-use crate::auth::signature_v4::{EMPTY_SHA256, Signer};
+use crate::auth::canonical::{self, CanonicalRequest, query_pairs};
+use crate::auth::signature_v4::{
+    EMPTY_SHA256, STREAMING_SIGNED, STREAMING_SIGNED_TRAILER, STREAMING_UNSIGNED_TRAILER, Signer,
+    UNSIGNED_PAYLOAD,
+};
 
 const NOW: u64 = 1_795_000_000;
 const SIGNER: Signer<'static> = Signer {

@@ -140,7 +140,7 @@ fn from_query(
     // The client's clock may be ahead.
     if until > now.saturating_add(MAX_EXPIRES + MAX_SKEW) {
         return Err(error(&format!(
-            "Expires must be at most a week ahead: {} at the latest",
+            "The Expires parameter must be at most 7 days in the future (no later than Unix time {})",
             now + MAX_EXPIRES
         )));
     }

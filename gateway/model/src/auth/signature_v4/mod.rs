@@ -1,6 +1,6 @@
 //! AWS Signature Version 4: keys, signatures, and the three ways of signing (header, presigned URL, chunks).
 //!
-//! The server uses it to verify requests (`authenticate`). Outgoing requests are signed by
+//! The server uses it to verify requests (`verify`). Outgoing requests are signed by
 //! `aws-sigv4` (`signer`).
 //!
 //! ```text
@@ -10,6 +10,7 @@
 //! Always true: a `V4Signature` can only be compared in constant time: it has no `==`.
 
 mod signer;
+pub(super) mod verify;
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};

@@ -12,7 +12,7 @@
 //!   encryption and rules apply;
 //! * writing a log object is not a request and produces no line, so a bucket can be its own target.
 //!
-//! Elsewhere: the line format (`s3::log_line`), which requests are logged (`s3::audited`).
+//! Elsewhere: the line format (`s3::access_log_format`), which requests are logged (`s3::audited`).
 
 mod buffer;
 

@@ -36,7 +36,7 @@ pub enum SealError {
     #[error(transparent)]
     Ring(#[from] EncryptionError),
     #[error(
-        "the key ring has no key {0}, which encrypts the secret of access key {1}: the setting `keyring` must name the same file on all nodes"
+        "cannot decrypt the secret of access key {1}: master key {0} is not in the key ring; set `keyring` to the same file on all nodes"
     )]
     NoMaster(String, String),
     #[error("cannot decrypt the secret of access key {0}")]
