@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   during the simulation      agreement, boots, copies;  memberships (who votes)
-//!   responses to clients       linearizable, pairs, versioned, bucket_life, limits, locks, feed;  order (the search that they share)
+//!   responses to clients       linearizable, pairs, versioned, bucket_incarnations, limits, locks, feed;  order (the search that they share)
 //!   after the faults           leftovers, pairs, chunks, usage, progress
 //!   without faults             elections
 //! ```

@@ -17,7 +17,7 @@
 //! * a leader that is being removed transfers its leadership first.
 //!
 //! Elsewhere: which nodes should host a group (`shard::planner`), the effect of the entries
-//! (`state::claim`), executing the steps (`membership_driver`).
+//! (`state::members`), executing the steps (`membership_driver`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
