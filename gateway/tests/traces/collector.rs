@@ -21,6 +21,7 @@ struct Shared {
     resource: Mutex<Vec<KeyValue>>,
     spans: Mutex<Vec<Span>>,
     asked: AtomicU64,
+    empty: AtomicU64,
     /// The status of its responses.
     status: AtomicU16,
     /// The delay before each response.
@@ -74,6 +75,11 @@ impl Collector {
     /// The number of messages received, including rejected ones.
     pub fn asked(&self) -> u64 {
         self.shared.asked.load(Ordering::SeqCst)
+    }
+
+    /// The number of accepted messages that had no spans.
+    pub fn empty_messages(&self) -> u64 {
+        self.shared.empty.load(Ordering::SeqCst)
     }
 
     /// The head of the last message.
@@ -153,6 +159,9 @@ fn serve(stream: &TcpStream, shared: &Shared) -> Option<()> {
         for of_resource in message.resource_spans {
             *shared.resource.lock() = of_resource.resource.unwrap().attributes;
             for of_scope in of_resource.scope_spans {
+                shared
+                    .empty
+                    .fetch_add(u64::from(of_scope.spans.is_empty()), Ordering::SeqCst);
                 shared.spans.lock().extend(of_scope.spans);
             }
         }

@@ -217,12 +217,17 @@ fn idle_server_probes_a_collector_that_failed() {
     let world = World::start(&collector.url(), &[]);
     assert_eq!(world.s3("HEAD", "/demo", &[], b""), 200);
     let began = Instant::now();
-    // The first export holds the only request. The second one is the probe.
-    while collector.asked() < 2 {
+    let wait = || {
         assert!(began.elapsed() < Duration::from_secs(60));
         std::thread::sleep(Duration::from_millis(100));
+    };
+    while world.metric("minikv_trace_lost_requests_total") == 0 {
+        wait();
     }
-    assert_eq!(world.metric("minikv_trace_lost_requests_total"), 1);
+    collector.answer(200, Duration::ZERO);
+    while collector.empty_messages() == 0 {
+        wait();
+    }
 }
 
 /// A variable that is set machine-wide must not prevent the server from starting.
