@@ -58,6 +58,7 @@ fn last_modified_never_goes_back_within_a_key() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
     let first = w.put(b, "hello", "one");
+    assert_eq!(first.modified_ms, w.now_ms, "the time comes from the entry");
     w.now_ms -= 5_000;
     let second = w.put(b, "hello", "two");
     assert_eq!(second.modified_ms, first.modified_ms);
