@@ -377,7 +377,7 @@ async fn send_chunks(
                     Ok(_) => "the node rejoined the group during the copy".to_owned(),
                     Err(error) => error.to_string(),
                 };
-                tracing::debug!(group = %group.id, node = to.0, %error, "could not store an additional copy");
+                tracing::debug!(group = %group.id, node = to.0, other = %error, "could not store an additional copy");
                 return None;
             }
         }

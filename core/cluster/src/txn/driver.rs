@@ -319,7 +319,7 @@ impl TxnAttempt {
             other => {
                 let error =
                     other.map_or_else(|error| error.to_string(), |result| result.to_string());
-                tracing::warn!(txn = %self.txn.id, %error, "the outcome of a commit is unknown");
+                tracing::warn!(txn = %self.txn.id, other = %error, "the outcome of a commit is unknown");
                 None
             }
         }
