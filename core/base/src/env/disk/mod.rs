@@ -16,6 +16,7 @@
 mod memory;
 mod real;
 
+use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -66,6 +67,17 @@ pub trait Disk: Send + Sync + 'static {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Sorted by name.
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
+    /// The names in a directory, sorted. Faster than `list` on a cold disk, because it reads no
+    /// inodes.
+    fn names(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        let entries = self.list(dir)?.into_iter();
+        let names = entries.filter_map(|entry| entry.path.file_name().map(ToOwned::to_owned));
+        Ok(names.collect())
+    }
+    /// Identifies the file system that holds `dir`, until the machine restarts.
+    fn device(&self, _dir: &Path) -> io::Result<u64> {
+        Ok(0)
+    }
     /// Makes a directory's entries durable.
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     fn space(&self, dir: &Path) -> io::Result<Space>;
@@ -94,6 +106,11 @@ pub trait File: Send + Sync + 'static {
     /// neither hides damage on the device nor fills up with data that is read only once.
     fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.read_at(buf, at)
+    }
+    /// Resolves when the device serves reads. A real device blocks inside the read instead, so this
+    /// only lets a simulated one be slow or hang.
+    fn readable(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
     }
     /// Writes all parts consecutively, starting at `at`, with vectored writes.
     fn write_at<'a>(&'a self, parts: &'a [Bytes], at: u64) -> BoxFuture<'a, io::Result<()>>;
