@@ -8,6 +8,8 @@ mod net;
 #[cfg(test)]
 mod tests;
 
-pub use disk::{Crashed, Fate, Fault, Latency, Op, OpKind, PowerCut, SimDisk, Unsynced};
+pub use disk::{
+    Crashed, Fate, Fault, Latency, MountHealth, Op, OpKind, PowerCut, SimDisk, SimMounts, Unsynced,
+};
 pub use minikv_base::env::sim::*;
 pub use net::{Delivery, NetworkConditions, SentMessage, SimNet};

@@ -29,6 +29,9 @@ mod crash;
 mod digest;
 mod directories;
 mod fault;
+mod mounts;
+#[cfg(test)]
+mod mounts_tests;
 mod ops;
 mod pages;
 #[cfg(test)]
@@ -49,6 +52,7 @@ pub use crash::{Fate, PowerCut, Unsynced};
 use fault::FaultPlan;
 pub use fault::{Fault, Latency, Op, OpKind};
 use minikv_base::env::Env;
+pub use mounts::{MountHealth, SimMounts};
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;

@@ -154,8 +154,8 @@ impl SimDisk {
     }
 }
 
-impl Disk for SimDisk {
-    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
+impl SimDisk {
+    pub(super) fn open_file(&self, path: &Path, how: Open) -> io::Result<SimFile> {
         if how == Open::CreateNew {
             self.shared.inner.lock().state.check_create(path)?;
             self.change(op(OpKind::Create, path.into()), |state| {
@@ -168,12 +168,18 @@ impl Disk for SimDisk {
         }
         let file = inner.state.cached.resolve_file(path)?;
         *inner.state.open.entry(file).or_default() += 1;
-        Ok(Arc::new(SimFile {
+        Ok(SimFile {
             disk: self.clone(),
             file,
             writable: how != Open::Read,
             appends: AtomicBool::new(false),
-        }))
+        })
+    }
+}
+
+impl Disk for SimDisk {
+    fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
+        Ok(Arc::new(self.open_file(path, how)?))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -299,7 +305,7 @@ impl Drop for SimLock {
     }
 }
 
-struct SimFile {
+pub(super) struct SimFile {
     disk: SimDisk,
     file: u64,
     writable: bool,
@@ -324,6 +330,13 @@ impl Drop for SimFile {
 }
 
 impl SimFile {
+    /// Whether no path leads to the file any more.
+    pub(super) fn is_unlinked(&self) -> bool {
+        let inner = self.disk.shared.inner.lock();
+        let named = inner.state.cached.reachable();
+        !named.contains(&Node::File(self.file))
+    }
+
     fn check_writable(&self) -> io::Result<()> {
         if self.writable {
             Ok(())
