@@ -1,6 +1,8 @@
-//! Storage on one node: the append-only `log`, and the `engine` that stores sorted rows.
+//! Storage on one node: the append-only `log`, the `engine` that stores sorted rows, and the
+//! `erasure` code.
 //!
 //! This crate does not know what records and rows mean, and does not know about other nodes.
 
 pub mod engine;
+pub mod erasure;
 pub mod log;
