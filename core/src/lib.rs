@@ -10,4 +10,5 @@ mod renamed;
 pub use minikv_base::skipped;
 pub use minikv_base::{ids, planted};
 pub use minikv_cluster::{chunk, group, shard};
+pub use minikv_node::drives;
 pub use renamed::{engine, env, jobs, kv, log, node, state, steps, txn, types};

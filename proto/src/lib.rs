@@ -28,6 +28,12 @@ pub mod backup {
     include!("generated/minikv.backup.rs");
 }
 
+/// Files on drives, and requests about them.
+#[allow(clippy::all, reason = "generated")]
+pub mod drive {
+    include!("generated/minikv.drive.rs");
+}
+
 /// Messages of the key-value API over gRPC.
 #[allow(clippy::all)]
 pub mod kv {

@@ -10,8 +10,9 @@ use std::path::Path;
 
 use prost::Message;
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
     "minikv/backup.proto",
+    "minikv/drive.proto",
     "minikv/row.proto",
     "minikv/entry.proto",
     "minikv/peer.proto",

@@ -101,6 +101,21 @@ impl fmt::Display for StageId {
     }
 }
 
+/// The committed entry that opened a pack. Like a stage ID, it is never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct PackId(pub StageId);
+
+impl fmt::Display for PackId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PackId(at) = self;
+        write!(f, "pack {}/{}/{}", at.group, at.incarnation, at.index)
+    }
+}
+
+/// The random number in a drive's label. Never 0.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct DriveId(pub u64);
+
 /// An immutable piece, up to 4 MiB, of one object version or part.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ChunkId {

@@ -8,6 +8,7 @@ pub mod directory;
 pub mod group;
 pub mod kv;
 pub mod leader;
+pub mod pack;
 pub mod raft;
 pub mod repair;
 pub mod replica;

@@ -23,8 +23,8 @@ use minikv_cluster::store::LocalStore;
 use prost::Message;
 
 use super::Node;
-use super::mirrored_file::{MirroredFile, MirroredRead};
 use super::storage::Storage;
+use minikv_storage::mirrored_file::{MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 

@@ -25,6 +25,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::directory::secrets;
 use minikv_cluster::replica::peers::Peers;
+use minikv_proto::drive::ask::What as DriveAsk;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::entry::{self, Body};
@@ -219,6 +220,7 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
         | What::StoreFrame(_)
         | What::FetchFrame(_)
         | What::FetchPayload(_) => true,
+        What::Drive(asked) => matches!(asked.what, Some(DriveAsk::Read(_) | DriveAsk::Report(_))),
         What::Rows(rows) => group != GroupId::DIRECTORY || !secrets::are_asked_for(rows),
         What::Propose(propose) => {
             let decoded = entry::decode(&propose.entry);

@@ -27,6 +27,8 @@ mod complete_copies;
 mod consistency_check;
 #[cfg(test)]
 mod copies_tests;
+#[cfg(test)]
+mod drives_tests;
 mod exclusion;
 #[cfg(test)]
 mod full_disk_tests;
@@ -39,7 +41,6 @@ mod jobs_tests;
 mod lifecycle_tests;
 #[cfg(test)]
 mod lost_majority_tests;
-mod mirrored_file;
 mod options;
 mod peer_requests;
 mod proposal_dedup;
@@ -77,6 +78,7 @@ pub use cluster::{
 };
 pub use consistency_check::GroupSessions;
 pub use gateways::{Gateway, GatewayTokens};
+pub use minikv_drives as drives;
 pub use minikv_proto::row::{MemberRole, NodeState};
 pub use minikv_state::cluster_version::ClusterVersion;
 pub use minikv_storage::log::FsyncPolicy;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use minikv_base::ids::NodeId;
 use minikv_base::types::Credentials;
 use minikv_base::types::lifecycle::Lifecycle;
+use minikv_drives::{DriveOptions, PackLimits};
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_storage::log::FsyncPolicy;
 
@@ -41,6 +42,8 @@ pub struct NodeOptions {
     /// The replica count once there are enough nodes: 3 or 5. If `None`, use the cluster's. Only
     /// takes effect while there is one node.
     pub replicas: Option<usize>,
+    /// The drives for large objects. Without any, they stay in the data directory.
+    pub drives: DriveOptions,
 }
 
 /// The details that a node advertises to its cluster.
@@ -151,6 +154,7 @@ pub struct Limits {
     pub empty_batch_delay: Duration,
     /// The disk counts as stalled once an fsync takes longer than this.
     pub stall_timeout: Duration,
+    pub packs: PackLimits,
 }
 
 impl Default for Limits {
@@ -175,6 +179,7 @@ impl Default for Limits {
             scrub_every: Duration::from_secs(14 * 24 * 3600),
             empty_batch_delay: Duration::from_millis(100),
             stall_timeout: Duration::from_secs(2),
+            packs: PackLimits::default(),
         }
     }
 }
@@ -195,6 +200,7 @@ impl NodeOptions {
             max_initial_version: None,
             presence: Presence::default(),
             replicas: None,
+            drives: DriveOptions::default(),
         }
     }
 

@@ -21,6 +21,7 @@ use minikv_cluster::leader::balance;
 use minikv_cluster::raft::types::voters_of;
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::SnapshotError;
+use minikv_proto::drive;
 use minikv_proto::peer::{self, ask, proposed, reply};
 use minikv_proto::{backup, row};
 
@@ -50,6 +51,8 @@ pub(super) trait NodeService: Send + Sync {
     fn survey(&self, asked: peer::Survey) -> BoxFuture<'_, Result<peer::Surveyed, HostError>>;
     /// Holds groups for a backup, or reads them.
     fn backup(&self, asked: backup::Ask) -> BoxFuture<'_, Result<backup::Answer, HostError>>;
+    /// Serves a request about drives or packs.
+    fn drive(&self, asked: drive::Ask) -> BoxFuture<'_, Result<drive::Answer, HostError>>;
     /// Continues without the nodes that were declared lost.
     fn go_on(&self, asked: peer::GoOn) -> BoxFuture<'_, Result<(), HostError>>;
 }
@@ -172,6 +175,10 @@ impl Inner {
             (ask::What::Backup(asked), Some(service)) => {
                 let answer = service.backup(asked).await;
                 return answer.map_or_else(failed, reply::What::Backup);
+            }
+            (ask::What::Drive(asked), Some(service)) => {
+                let answer = service.drive(asked).await;
+                return answer.map_or_else(failed, reply::What::Drive);
             }
             (ask::What::Host(asked), Some(service)) => {
                 let hosted = service.host(group, asked).await;

@@ -29,6 +29,7 @@ use futures::future::BoxFuture;
 use minikv_base::env::disk::MemoryDisk;
 use minikv_base::env::{Env, task};
 use minikv_base::ids::{BucketId, GroupId, PayloadId};
+use minikv_cluster::group::checkpoint;
 use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::group::{Group, MemberStatus, damaged_log};
 use minikv_cluster::raft::handle::RaftHandle;
@@ -213,9 +214,16 @@ async fn examine(
         // A partial replay is fine: it only provides names.
         let _ = damaged_log::apply_undamaged_entries(directory).await;
     }
+    let behind = minikv_drives::behind_incarnation(&*storage.disk, &options.data_dir);
+    let behind = behind.map_err(StartError::io("read the file `drives`", &options.data_dir))?;
     let mut found = Vec::new();
     for group in &groups {
         let mut recovery = look(group, directory.as_deref()).await?;
+        if (1..=behind).contains(&recovery.incarnation) {
+            let why = "the drives are newer than the data directory, so later changes are lost";
+            recovery.trouble.get_or_insert_with(|| why.to_owned());
+            recovery.more_may_be_lost = true;
+        }
         let lost = storage.recovered.lost.iter();
         recovery.lost_segments = lost.map(ToString::to_string).collect();
         found.push(recovery);
@@ -223,7 +231,7 @@ async fn examine(
     if accept && can_be_accepted(&found) {
         for (group, found) in groups.iter().zip(&mut found) {
             if found.trouble.is_some() {
-                found.incarnation = give_up_lost(group, &storage, found).await?;
+                found.incarnation = give_up_lost(group, &storage, found, behind).await?;
                 found.accepted = true;
             }
         }
@@ -338,11 +346,13 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     format!("{verb} {bucket}/{}", String::from_utf8_lossy(&target.key))
 }
 
-/// Discards the lost entries, as described in the file header. Returns the new incarnation.
+/// Discards the lost entries, as described in the file header. Returns the new incarnation, which
+/// is also above `behind`, the highest one that the drives have seen.
 async fn give_up_lost(
     group: &Arc<Group>,
     storage: &Storage,
     found: &Recovery,
+    behind: u32,
 ) -> Result<u32, RecoverError> {
     let (id, log) = (group.id, &storage.log);
     let log_failed = failed::<LogError>(id);
@@ -388,7 +398,7 @@ async fn give_up_lost(
 
     let raft = group.start_raft().await.map_err(failed(id))?;
     group.set_raft(Some(raft.clone()));
-    let raised = raise_incarnation(group, &raft).await;
+    let raised = raise_incarnation(group, &raft, behind).await;
     raft.stop().await;
     let raised = raised?;
     written(|ack| log.declare_repaired(id, ack))
@@ -398,7 +408,11 @@ async fn give_up_lost(
     Ok(raised)
 }
 
-async fn raise_incarnation(group: &Group, raft: &RaftHandle) -> Result<u32, RecoverError> {
+async fn raise_incarnation(
+    group: &Group,
+    raft: &RaftHandle,
+    behind: u32,
+) -> Result<u32, RecoverError> {
     let id = group.id;
     raft.campaign().await.map_err(failed(id))?;
     if let Err(error) = raft.wait_until_leader(damaged_log::START_TIMEOUT).await {
@@ -411,10 +425,17 @@ async fn raise_incarnation(group: &Group, raft: &RaftHandle) -> Result<u32, Reco
     let view = group.replica.view();
     let before = read::incarnation(&*view).map_err(failed(id))?;
     drop(view);
-    let incarnation = before.ok_or(RecoverError::NothingLeft { group: id })? + 1;
+    let incarnation = before
+        .ok_or(RecoverError::NothingLeft { group: id })?
+        .max(behind)
+        + 1;
     let body = Body::RaiseIncarnation(minikv_proto::entry::RaiseIncarnation { incarnation });
     match group.propose_idempotent(body).await {
-        Ok(ApplyResult::Done(_)) => Ok(incarnation),
+        Ok(ApplyResult::Done(_)) => {
+            // The next start compares the drives with the incarnation before it replays the log.
+            checkpoint::make(group).await.map_err(failed(id))?;
+            Ok(incarnation)
+        }
         Ok(other) => Err(failed(id)(other.to_string())),
         Err(error) => Err(failed(id)(error)),
     }

@@ -22,6 +22,7 @@ use minikv_cluster::leader::lifecycle::Walker;
 use minikv_cluster::leader::sweep::{self, SweepLimits};
 use minikv_cluster::shard::router::Router;
 use minikv_cluster::store::LocalStore;
+use minikv_drives::DriveManager;
 use minikv_storage::engine::merge::Merger;
 use minikv_storage::log::{Log, LogError};
 use parking_lot::Mutex;
@@ -53,6 +54,7 @@ pub(super) struct NodeComponents {
     pub kv: Kv,
     pub replayed: u64,
     pub walker: Option<Walker>,
+    pub drives: Arc<DriveManager>,
     pub transport: Option<Arc<Transport>>,
 }
 
@@ -71,6 +73,7 @@ pub struct Node {
     kv: Kv,
     pub(super) replayed: u64,
     pub(super) walker: Option<Walker>,
+    pub(super) drives: Arc<DriveManager>,
     pub(super) compaction: Compaction,
     pub(super) compaction_moved: AtomicU64,
     pub(super) scrubber: Scrubber,
@@ -123,6 +126,7 @@ impl Node {
             kv: parts.kv,
             replayed: parts.replayed,
             walker: parts.walker,
+            drives: parts.drives,
             compaction_moved: AtomicU64::new(0),
             scrubber: Scrubber::default(),
             file_checks: FileChecks::default(),
@@ -198,6 +202,11 @@ impl Node {
                 in_cluster.store(true, Ordering::Release);
             }
         }));
+    }
+
+    /// The status of the cluster's drives, and the commands that change them.
+    pub fn drives(&self) -> &Arc<DriveManager> {
+        &self.drives
     }
 
     /// The API that a gateway calls.
@@ -331,6 +340,7 @@ impl Node {
             self.merger.close();
             stop_groups(&self.router.groups).await;
             self.close_transport();
+            self.drives.close();
             if let Err(error) = self.log.close().await {
                 tracing::warn!(%error, "the log was not closed cleanly");
             } else if let Err(error) = self.save_complete_copies().await {
@@ -369,6 +379,7 @@ impl Drop for Node {
         }
         self.router.jobs.stop();
         self.host.close();
+        self.drives.close();
         self.merger.close();
     }
 }

@@ -33,8 +33,11 @@ use minikv_cluster::group::registry::Registry;
 use minikv_cluster::group::{Group, MemberStatus, damaged_log};
 use minikv_cluster::kv::{Inner, Kv};
 use minikv_cluster::leader::lifecycle::Walker;
+use minikv_cluster::pack::DriveLink;
 use minikv_cluster::shard::router::Router;
+use minikv_drives::{DriveManager, NodeBoot, NodeContext};
 use minikv_proto::peer;
+use minikv_storage::log::FsyncPolicy;
 use minikv_storage::log::{DamageScope, Log};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -180,7 +183,7 @@ async fn open_directory(
     let made = make_inner_directories(disk, dir).await;
     made.map_err(StartError::io("create the subdirectories", dir))?;
     let (boots, boot_repaired) = number::raise(disk, dir, opened.is_new).await?;
-    let boot = boots.boot;
+    let (boot, history) = (boots.boot, boots.clone());
     // Do this before any slow step: other starting nodes need this node's confirmation.
     let cluster_cache = Arc::new(ClusterCache::default());
     let own = identity.node.is_gateway().then(|| peer::Greet {
@@ -249,11 +252,40 @@ async fn open_directory(
         true => options.first_voters(identity.node),
         false => Vec::new(),
     };
-    let replayed = start_groups(&registry, &storage, &voters).await?;
     let mut router = Router::new(registry.clone(), cluster_cache, identity.data_groups);
     // The boot exchange started before the router existed, and has already registered its jobs.
     router.jobs = jobs;
     let router = Arc::new(router);
+    router.drives.connect(DriveLink {
+        node: identity.node,
+        peers: peers.clone(),
+        uses_any_drive: options.drives.read_only.is_some(),
+    });
+    let drives = DriveManager::find(NodeContext {
+        disk: env.disk.clone(),
+        data_dir: dir.clone(),
+        cluster: identity.cluster,
+        id: identity.node,
+        boot: NodeBoot {
+            number: boot.number,
+            nonce: boot.nonce,
+            is_foreign: Box::new(move |number, nonce| {
+                history.excludes(number::Boot { number, nonce })
+            }),
+        },
+        is_alone: identity.disk.is_empty()
+            && options.first_peers().len() <= 1
+            && !exchange::has_peers(disk, dir)?,
+        router: router.clone(),
+        log: storage.log.clone(),
+        has_relaxed_fsync: options.fsync != FsyncPolicy::default(),
+        options: options.drives.clone(),
+        limits: options.limits.packs,
+        release_after: options.limits.release_after,
+        scrub_every: options.limits.scrub_every,
+    });
+    let drives = drives.await?;
+    let replayed = start_groups(&registry, &storage, &voters).await?;
     let host = Arc::new(GroupHost {
         storage: storage.clone(),
         identity: identity.clone(),
@@ -269,6 +301,7 @@ async fn open_directory(
         closed: AtomicBool::new(false),
         recovering: tokio::sync::Mutex::default(),
         holds: Arc::default(),
+        drives: std::sync::OnceLock::new(),
     });
     if let Some(transport) = &transport {
         let service = Arc::new(Arc::downgrade(&host));
@@ -281,6 +314,12 @@ async fn open_directory(
     } else {
         founding::found(&host).await?;
     }
+    // Last, because a label ties a drive to this data directory, which a failed first start removes.
+    if !options.drives.paths.is_empty() {
+        footprint.keep();
+    }
+    let drives = drives.open().await?;
+    _ = host.drives.set(drives.clone());
     let kv = Kv::new(Inner {
         router: router.clone(),
         store: storage.store.clone(),
@@ -311,6 +350,7 @@ async fn open_directory(
         kv,
         replayed,
         walker,
+        drives,
         transport,
     });
     background::start(&node);

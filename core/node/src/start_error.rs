@@ -10,6 +10,8 @@ use minikv_storage::log::LogError;
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
+    #[error(transparent)]
+    Drives(#[from] minikv_drives::OpenDrivesError),
     /// Another process holds the directory.
     #[error("{dir} is in use by another minikv process; stop it, or choose another --data-dir")]
     InUse {

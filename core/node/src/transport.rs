@@ -37,6 +37,7 @@ use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
 use minikv_cluster::replica::peers::{PeerError, Peers};
 use minikv_proto::backup;
+use minikv_proto::drive::ask::What as DriveAsk;
 use minikv_proto::peer::{self, ask, message::Content, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::{Mutex, RwLock};
@@ -397,6 +398,15 @@ fn lane_of(what: &ask::What) -> TrafficClass {
         What::Append(append) if append.entries.is_empty() => TrafficClass::Urgent,
         What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => TrafficClass::Bulk,
         What::Piece(_) | What::Payloads(_) => TrafficClass::Bulk,
+        What::Drive(asked) => match asked.what {
+            Some(
+                DriveAsk::Read(_)
+                | DriveAsk::ReadTrailer(_)
+                | DriveAsk::Write(_)
+                | DriveAsk::List(_),
+            ) => TrafficClass::Bulk,
+            _ => TrafficClass::Log,
+        },
         What::Backup(asked) if matches!(asked.what, Some(backup::ask::What::Read(_))) => {
             TrafficClass::Bulk
         }
@@ -407,6 +417,12 @@ fn lane_of(what: &ask::What) -> TrafficClass {
 /// Whether this request is read-only, so that its handler can be canceled at any point.
 fn only_looks_up(what: &ask::What) -> bool {
     use ask::What;
+    if let What::Drive(asked) = what {
+        return matches!(
+            asked.what,
+            Some(DriveAsk::Read(_) | DriveAsk::ReadTrailer(_))
+        );
+    }
     matches!(
         what,
         What::ReadIndex(_)

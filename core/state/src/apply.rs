@@ -190,6 +190,11 @@ fn apply_rules(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
         Body::PutVshardHome(put) => applying.put_vshard_home(put),
         Body::JoinNode(join) => applying.join_node(join),
         Body::SetNodeState(set) => applying.set_node_state(set),
+        Body::ChangeDrives(change) => applying.change_drives(change),
+
+        Body::ChangePacks(change) => applying.change_packs(change),
+        Body::ReleaseSuperseded(release) => applying.release_superseded(release),
+        Body::PurgeFragments(purge) => applying.purge_fragments(purge),
     }
 }
 

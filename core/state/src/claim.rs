@@ -113,6 +113,7 @@ impl ApplyContext<'_> {
         let content = self.claimed_content(place, id, staged, size)?;
         self.ledger.delete(keys::stage(place.vshard, id))?;
         self.charge(place.bucket, stage_room(&stage, -1))?;
+        self.queue_content(place.vshard, Some(&content))?;
         Ok(content)
     }
 

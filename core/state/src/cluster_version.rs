@@ -12,6 +12,7 @@
 //!   version 5   the feed of changes, times to live (`ttl`), conditions on a revision (`Conditions.if_match_seq`)
 //!   version 6   changes record what the removal of a version uncovers (`KeepChanges.record_uncovered`)
 //!   version 7   changes record who requested them (`Target.origin`); gateway settings that an older build would ignore
+//!   version 8   drives and packs
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -33,7 +34,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(7);
+    pub const NEWEST: ClusterVersion = ClusterVersion(8);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -63,10 +64,17 @@ pub const TENANT_DESTINATIONS: ClusterVersion = ClusterVersion(7);
 /// A bucket that blocks encryption types needs this version.
 pub const BLOCKED_ENCRYPTION: ClusterVersion = ClusterVersion(7);
 
+/// Drives and packs need this version.
+pub const DRIVES: ClusterVersion = ClusterVersion(8);
+
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
     match body {
         Body::SetLimited(_) | Body::Deal(_) | Body::Credit(_) => DEALS,
+        Body::ChangeDrives(_)
+        | Body::ChangePacks(_)
+        | Body::ReleaseSuperseded(_)
+        | Body::PurgeFragments(_) => DRIVES,
         Body::GiveUpNodes(_) => ClusterVersion(2),
         Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,

@@ -123,7 +123,9 @@ impl ApplyContext<'_> {
     /// Puts bytes on the free list.
     fn free(&mut self, kind: Kind) -> Result<(), Stop> {
         if let Kind::Chunks(run) = &kind {
-            self.forget_missing_copies(of_row(StageId::of_row(run.stage.as_ref()))?)?;
+            let run = of_row(content::ChunkRun::of_row(run))?;
+            self.forget_missing_copies(run.stage)?;
+            self.dequeue_run(&run)?;
         }
         let (index, ordinal) = self.next_free();
         let content = row::Content {

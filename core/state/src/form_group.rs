@@ -29,6 +29,7 @@ impl ApplyContext<'_> {
             keys::the_group(),
             &row::Group {
                 incarnation: form.incarnation,
+                purged: 0,
             },
         )?;
         let member = |&node: &u64| row::Member {
@@ -48,6 +49,7 @@ impl ApplyContext<'_> {
                 seq_base: 1,
                 since_index: self.group.index,
                 changes: false,
+                packing: false,
             };
             self.ledger
                 .put_row(keys::vshard(vshard_of(vshard)?), &owned)?;
@@ -94,6 +96,11 @@ impl ApplyContext<'_> {
         if let Some(mut identity) = self.ledger.row::<row::Identity>(&keys::identity())? {
             identity.revision += COUNTER_JUMP;
             self.ledger.put_row(keys::identity(), &identity)?;
+        }
+        let key = keys::drive_settings();
+        if let Some(mut settings) = self.ledger.row::<row::DriveSettings>(&key)? {
+            settings.revision += COUNTER_JUMP;
+            self.ledger.put_row(key, &settings)?;
         }
         Ok(())
     }

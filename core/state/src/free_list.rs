@@ -141,8 +141,9 @@ impl ApplyContext<'_> {
             };
             match free.content.and_then(|content| content.kind) {
                 Some(row::content::Kind::Chunks(run)) => {
-                    self.dropped
-                        .push(Dropped::Chunks(of_row(ChunkRun::of_row(&run))?));
+                    let run = of_row(ChunkRun::of_row(&run))?;
+                    self.release_extent(&run)?;
+                    self.dropped.push(Dropped::Chunks(run));
                 }
                 Some(row::content::Kind::Payload(piece)) => {
                     self.dropped

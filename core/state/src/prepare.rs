@@ -252,6 +252,7 @@ impl ApplyContext<'_> {
             let stage = stage.ok_or_else(|| damaged(&key, "a held stage is gone"))?;
             self.charge(place.bucket, stage_room(&stage, -1))?;
             self.ledger.delete(key)?;
+            self.queue_content(place.vshard, version.content.as_ref())?;
         }
         self.install(place, current, version, ttl_ms)
     }

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * objects, buckets, users and quotas are unchanged, byte for byte;
-//! * nothing refers to a node of the old cluster, and none of its certificates or tokens grants
+//! * nothing refers to a node or a drive of the old cluster, and none of its certificates or tokens grants
 //!   access;
 //! * IDs, revisions and feed tokens that the old cluster issued after the backup are not issued
 //!   again.
@@ -28,6 +28,9 @@ impl NewCluster {
     /// Rewrites a row. `None` drops it.
     pub fn row(&self, key: &Bytes, row: Bytes) -> Result<Option<Bytes>, EngineError> {
         let is_in = |range: KeyRange| range.from <= key && *key < range.to;
+        if keys::is_of_packs(key) {
+            return Ok(None);
+        }
         if key[..] < keys::GROUP_SPACE.to_be_bytes()[..] {
             return Ok(Some(row));
         }
@@ -41,7 +44,10 @@ impl NewCluster {
         } else if *key == keys::the_group() {
             changed(key, row, |group: &mut row::Group| group.incarnation += 1)
         } else if is_in(keys::vshards()) {
-            changed(key, row, |of: &mut row::Vshard| of.seq_base += SEQ_JUMP)
+            changed(key, row, |of: &mut row::Vshard| {
+                of.seq_base += SEQ_JUMP;
+                of.packing = false;
+            })
         } else if *key == keys::members() {
             changed(key, row, |all: &mut row::Members| {
                 all.members = vec![row::Member {

@@ -3,6 +3,8 @@
 //!
 //! This crate does not know what records and rows mean, and does not know about other nodes.
 
+pub mod drive;
 pub mod engine;
 pub mod erasure;
 pub mod log;
+pub mod mirrored_file;

@@ -22,7 +22,7 @@ pub struct Entry {
     pub payload_len: u32,
     #[prost(
         oneof = "entry::Body",
-        tags = "10, 11, 12, 13, 14, 20, 21, 22, 23, 24, 25, 26, 27, 29, 30, 31, 32, 33, 34, 40, 41, 45, 46, 47, 48, 50, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 75, 80, 82, 84, 90, 91, 92, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111"
+        tags = "10, 11, 12, 13, 14, 20, 21, 22, 23, 24, 25, 26, 27, 29, 30, 31, 32, 33, 34, 40, 41, 45, 46, 47, 48, 50, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 75, 80, 82, 84, 90, 91, 92, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111, 112, 120, 121, 122"
     )]
     pub body: ::core::option::Option<entry::Body>,
 }
@@ -142,6 +142,14 @@ pub mod entry {
         JoinNode(super::JoinNode),
         #[prost(message, tag = "111")]
         SetNodeState(super::SetNodeState),
+        #[prost(message, tag = "112")]
+        ChangeDrives(super::ChangeDrives),
+        #[prost(message, tag = "120")]
+        ChangePacks(super::ChangePacks),
+        #[prost(message, tag = "121")]
+        ReleaseSuperseded(super::ReleaseSuperseded),
+        #[prost(message, tag = "122")]
+        PurgeFragments(super::PurgeFragments),
     }
 }
 /// Identifies a command, so that it is applied once.
@@ -1023,6 +1031,174 @@ pub struct PutVshardHome {
     pub vshard: u32,
     #[prost(message, optional, tag = "2")]
     pub home: ::core::option::Option<super::row::VshardHome>,
+}
+/// Adds or replaces drive rows, if the drive settings still have this revision. Apply assigns the
+/// numbers.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeDrives {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub drives: ::prost::alloc::vec::Vec<super::row::Drive>,
+    /// Absent: unchanged.
+    #[prost(message, optional, tag = "3")]
+    pub choice: ::core::option::Option<super::row::SchemeChoice>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangePacks {
+    #[prost(uint32, tag = "1")]
+    pub vshard: u32,
+    /// Absent for the first three kinds.
+    #[prost(message, optional, tag = "2")]
+    pub pack: ::core::option::Option<super::row::StageName>,
+    #[prost(
+        oneof = "change_packs::Change",
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+    )]
+    pub change: ::core::option::Option<change_packs::Change>,
+}
+/// Nested message and enum types in `ChangePacks`.
+pub mod change_packs {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "3")]
+        StartPacking(super::Nothing),
+        #[prost(message, tag = "4")]
+        Backfill(super::Backfill),
+        #[prost(message, tag = "5")]
+        Open(super::OpenPack),
+        #[prost(message, tag = "6")]
+        Seal(super::SealPack),
+        #[prost(message, tag = "7")]
+        Attach(super::Attach),
+        /// Rejected while the pack has live bytes.
+        #[prost(message, tag = "8")]
+        Drop(super::Nothing),
+        #[prost(message, tag = "9")]
+        Place(super::PlaceFragments),
+        #[prost(message, tag = "10")]
+        Done(super::FragmentsDone),
+        /// Removes the pending placements that have this nonce.
+        #[prost(fixed64, tag = "11")]
+        AbandonPending(u64),
+        #[prost(message, tag = "12")]
+        Damaged(super::SlotPlacement),
+        #[prost(message, tag = "13")]
+        Adopt(super::AdoptFragments),
+    }
+}
+/// Adds `loose` rows for the runs that these rows refer to, unless they are loose or packed already.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Backfill {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The leader has seen a state in which no such run is left.
+    #[prost(bool, tag = "2")]
+    pub complete: bool,
+}
+/// The failure domains of a drive, or of a member of the group, according to group 0.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Domains {
+    #[prost(fixed64, tag = "1")]
+    pub drive: u64,
+    #[prost(uint64, tag = "2")]
+    pub node: u64,
+    #[prost(string, tag = "3")]
+    pub zone: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OpenPack {
+    #[prost(message, optional, tag = "1")]
+    pub layout: ::core::option::Option<super::row::PackLayout>,
+    #[prost(fixed64, tag = "2")]
+    pub nonce: u64,
+    /// One for each slot.
+    #[prost(message, repeated, tag = "3")]
+    pub drives: ::prost::alloc::vec::Vec<Domains>,
+    #[prost(message, repeated, tag = "4")]
+    pub members: ::prost::alloc::vec::Vec<Domains>,
+}
+/// Acknowledges that the file of a placement is durable.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlotPlacement {
+    #[prost(uint32, tag = "1")]
+    pub slot: u32,
+    #[prost(message, optional, tag = "2")]
+    pub placement: ::core::option::Option<super::row::FragmentPlacement>,
+    #[prost(fixed64, tag = "3")]
+    pub crc64: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SealPack {
+    /// One for each slot, in order.
+    #[prost(message, repeated, tag = "1")]
+    pub acks: ::prost::alloc::vec::Vec<SlotPlacement>,
+    #[prost(uint32, tag = "2")]
+    pub trailer_len: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttachRun {
+    #[prost(message, optional, tag = "1")]
+    pub run: ::core::option::Option<super::row::ChunkRun>,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    /// The pack that the run was read from. Absent: it was loose.
+    #[prost(message, optional, tag = "3")]
+    pub from: ::core::option::Option<super::row::StageName>,
+}
+/// Runs that have been deleted or have moved since they were read are skipped.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Attach {
+    #[prost(message, repeated, tag = "1")]
+    pub runs: ::prost::alloc::vec::Vec<AttachRun>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FragmentMove {
+    #[prost(uint32, tag = "1")]
+    pub slot: u32,
+    #[prost(message, optional, tag = "2")]
+    pub to: ::core::option::Option<Domains>,
+}
+/// Replaces all pending placements of a sealed pack.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlaceFragments {
+    #[prost(fixed64, tag = "1")]
+    pub nonce: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub moves: ::prost::alloc::vec::Vec<FragmentMove>,
+    /// The current drive of each slot.
+    #[prost(message, repeated, tag = "3")]
+    pub drives: ::prost::alloc::vec::Vec<Domains>,
+    #[prost(message, repeated, tag = "4")]
+    pub members: ::prost::alloc::vec::Vec<Domains>,
+}
+/// Makes all pending placements current.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FragmentsDone {
+    #[prost(message, repeated, tag = "1")]
+    pub acks: ::prost::alloc::vec::Vec<SlotPlacement>,
+}
+/// After a recovery has lost entries: records files of an earlier incarnation that were found on the
+/// drives.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AdoptFragments {
+    /// The pack as its trailer describes it, with the files that were found.
+    #[prost(message, optional, tag = "1")]
+    pub found: ::core::option::Option<super::row::Pack>,
+    /// If the pack is sealed already: the current placements whose files do not exist.
+    #[prost(message, repeated, tag = "2")]
+    pub replaces: ::prost::alloc::vec::Vec<SlotPlacement>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReleaseSuperseded {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<FreeItem>,
+}
+/// Sets `Group.purged`, if the group still has this incarnation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeFragments {
+    #[prost(uint32, tag = "1")]
+    pub incarnation: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {

@@ -36,7 +36,7 @@ pub struct Ask {
     pub within_ms: u64,
     #[prost(
         oneof = "ask::What",
-        tags = "2, 3, 4, 5, 6, 7, 20, 21, 22, 23, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 54"
+        tags = "2, 3, 4, 5, 6, 7, 20, 21, 22, 23, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 54, 55"
     )]
     pub what: ::core::option::Option<ask::What>,
 }
@@ -111,13 +111,16 @@ pub mod ask {
         /// To the node, not to a group.
         #[prost(message, tag = "54")]
         Report(super::Report),
+        /// To the node, not to a group.
+        #[prost(message, tag = "55")]
+        Drive(super::super::drive::Ask),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {
     #[prost(
         oneof = "reply::What",
-        tags = "2, 3, 5, 6, 7, 20, 21, 23, 15, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54"
+        tags = "2, 3, 5, 6, 7, 20, 21, 23, 15, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55"
     )]
     pub what: ::core::option::Option<reply::What>,
 }
@@ -185,6 +188,8 @@ pub mod reply {
         CheckpointGone(super::CheckpointGone),
         #[prost(message, tag = "54")]
         Report(super::NodeReport),
+        #[prost(message, tag = "55")]
+        Drive(super::super::drive::Answer),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -837,6 +842,9 @@ pub struct DirectoryIs {
     /// The sender's wall clock.
     #[prost(uint64, tag = "7")]
     pub now_ms: u64,
+    /// `DriveSettings.revision`, as far as the sender knows.
+    #[prost(uint64, tag = "8")]
+    pub drives_revision: u64,
 }
 /// Requests the cluster versions that the node supports.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -319,6 +319,115 @@ pub struct Share {
     #[prost(uint32, tag = "1")]
     pub references: u32,
 }
+/// Row `packing`: the totals of the shard's `loose` rows.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Packing {
+    #[prost(uint64, tag = "1")]
+    pub loose_runs: u64,
+    #[prost(uint64, tag = "2")]
+    pub loose_bytes: u64,
+    /// Since when runs have been waiting, by the leader's clock.
+    #[prost(uint64, tag = "3")]
+    pub loose_since_ms: u64,
+    /// Every run that was stored before packing began has a `loose` or an `extent` row.
+    #[prost(bool, tag = "4")]
+    pub backfilled: bool,
+}
+/// Row `extent`: where a packed run is. The row `loose` is a `ChunkRun`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Extent {
+    #[prost(message, optional, tag = "1")]
+    pub run: ::core::option::Option<ChunkRun>,
+    /// A pack is named by the entry that opened it.
+    #[prost(message, optional, tag = "2")]
+    pub pack: ::core::option::Option<StageName>,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Scheme {
+    #[prost(uint32, tag = "1")]
+    pub data: u32,
+    #[prost(uint32, tag = "2")]
+    pub parity: u32,
+}
+/// How the bytes of a pack are arranged in its fragments (docs/formats/drive.md).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PackLayout {
+    #[prost(message, optional, tag = "1")]
+    pub scheme: ::core::option::Option<Scheme>,
+    #[prost(uint64, tag = "2")]
+    pub len: u64,
+    /// Includes the block's checksum.
+    #[prost(uint32, tag = "3")]
+    pub block_bytes: u32,
+    #[prost(uint32, tag = "4")]
+    pub cell_blocks: u32,
+}
+/// One attempt to store a fragment. The file's name contains all fields but the drive.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FragmentPlacement {
+    #[prost(fixed64, tag = "1")]
+    pub drive: u64,
+    /// The entry that made the placement.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    #[prost(fixed64, tag = "4")]
+    pub nonce: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Slot {
+    /// Absent if the pack was recovered from its files and this fragment was not found.
+    #[prost(message, optional, tag = "1")]
+    pub current: ::core::option::Option<FragmentPlacement>,
+    /// The file that will replace `current`.
+    #[prost(message, optional, tag = "2")]
+    pub pending: ::core::option::Option<FragmentPlacement>,
+    /// CRC64NVME of the fragment's blocks.
+    #[prost(fixed64, tag = "3")]
+    pub crc64: u64,
+    /// The current file is missing or fails verification.
+    #[prost(bool, tag = "4")]
+    pub damaged: bool,
+}
+/// Row `pack`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Pack {
+    #[prost(message, optional, tag = "1")]
+    pub layout: ::core::option::Option<PackLayout>,
+    /// Data fragments first.
+    #[prost(message, repeated, tag = "2")]
+    pub slots: ::prost::alloc::vec::Vec<Slot>,
+    #[prost(bool, tag = "3")]
+    pub sealed: bool,
+    #[prost(uint32, tag = "4")]
+    pub trailer_len: u32,
+    /// Bytes of the runs that were attached and are not released yet.
+    #[prost(uint64, tag = "5")]
+    pub live: u64,
+    /// The part of `live` that has moved to other packs.
+    #[prost(uint64, tag = "6")]
+    pub moved: u64,
+}
+/// Row `fragment`: a current placement of a sealed pack, indexed by drive.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fragment {
+    #[prost(message, optional, tag = "1")]
+    pub placement: ::core::option::Option<FragmentPlacement>,
+    #[prost(uint64, tag = "2")]
+    pub file_len: u64,
+}
+/// Row `superseded`: the previous location of a run that was attached to a pack.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Superseded {
+    #[prost(message, optional, tag = "1")]
+    pub run: ::core::option::Option<ChunkRun>,
+    /// Absent: the run's frames in the data directories.
+    #[prost(message, optional, tag = "2")]
+    pub pack: ::core::option::Option<StageName>,
+}
 /// Row `group`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Group {
@@ -326,6 +435,10 @@ pub struct Group {
     /// identify different stages.
     #[prost(uint32, tag = "1")]
     pub incarnation: u32,
+    /// While this equals `incarnation`, unreferenced fragment files of earlier incarnations are garbage.
+    /// Needs cluster version 8.
+    #[prost(uint32, tag = "2")]
+    pub purged: u32,
 }
 /// Row `vshard`: a shard that this group owns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -343,6 +456,9 @@ pub struct Vshard {
     /// anyway.
     #[prost(bool, tag = "5")]
     pub changes: bool,
+    /// The shard has a `packing` row, so claims add `loose` rows. Needs cluster version 8.
+    #[prost(bool, tag = "6")]
+    pub packing: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {
@@ -858,6 +974,47 @@ pub struct VshardHome {
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
 }
+/// Row `drive`. Needs cluster version 8.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Drive {
+    /// The random ID in its label.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The number by which operators know it.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(uint64, tag = "3")]
+    pub node: u64,
+    #[prost(string, tag = "4")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub capacity: u64,
+    #[prost(enumeration = "DriveState", tag = "6")]
+    pub state: i32,
+    /// The lowest ID among the node's drives that share this drive's file system.
+    #[prost(fixed64, tag = "7")]
+    pub device: u64,
+}
+/// Row `drive settings`. No row: the cluster has never had a drive.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DriveSettings {
+    /// Raised by every change of this row or of a drive.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(uint64, tag = "2")]
+    pub last_number: u64,
+    #[prost(message, optional, tag = "3")]
+    pub choice: ::core::option::Option<SchemeChoice>,
+}
+/// With neither field, the scheme follows the number of drives and nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SchemeChoice {
+    #[prost(message, optional, tag = "1")]
+    pub scheme: ::core::option::Option<Scheme>,
+    /// The widest scheme that has this many parity fragments.
+    #[prost(uint32, optional, tag = "2")]
+    pub parity: ::core::option::Option<u32>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum LockMode {
@@ -1147,6 +1304,40 @@ impl NodeState {
             "NODE_STATE_JOINING" => Some(Self::Joining),
             "NODE_STATE_DRAINING" => Some(Self::Draining),
             "NODE_STATE_GONE" => Some(Self::Gone),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DriveState {
+    Active = 0,
+    /// It is still read, and its fragments move to other drives.
+    Draining = 1,
+    /// It has been offline for so long that its fragments are rebuilt. It becomes active if it returns.
+    Lost = 2,
+    Removed = 3,
+}
+impl DriveState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Active => "DRIVE_STATE_ACTIVE",
+            Self::Draining => "DRIVE_STATE_DRAINING",
+            Self::Lost => "DRIVE_STATE_LOST",
+            Self::Removed => "DRIVE_STATE_REMOVED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DRIVE_STATE_ACTIVE" => Some(Self::Active),
+            "DRIVE_STATE_DRAINING" => Some(Self::Draining),
+            "DRIVE_STATE_LOST" => Some(Self::Lost),
+            "DRIVE_STATE_REMOVED" => Some(Self::Removed),
             _ => None,
         }
     }

@@ -8,9 +8,12 @@
 //!
 //! Always true: the steps of one job never overlap.
 
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, select};
+use tokio::sync::Notify;
 
 use super::{Job, JobError, Jobs};
 use crate::env::{clock, task};
@@ -31,6 +34,7 @@ pub enum JobProgress {
 pub struct Schedule {
     interval: Duration,
     is_urgent: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+    wake: Option<Arc<Notify>>,
 }
 
 impl Schedule {
@@ -38,6 +42,7 @@ impl Schedule {
         Schedule {
             interval,
             is_urgent: None,
+            wake: None,
         }
     }
 
@@ -49,7 +54,22 @@ impl Schedule {
         }
     }
 
-    async fn wait(&self, mut left: Duration) {
+    /// A notification ends the current wait, or the next one.
+    pub fn woken_by(self, wake: Arc<Notify>) -> Schedule {
+        Schedule {
+            wake: Some(wake),
+            ..self
+        }
+    }
+
+    async fn wait(&self, time: Duration) {
+        match &self.wake {
+            Some(wake) => _ = select(pin!(self.sleep(time)), pin!(wake.notified())).await,
+            None => self.sleep(time).await,
+        }
+    }
+
+    async fn sleep(&self, mut left: Duration) {
         let Some(is_urgent) = &self.is_urgent else {
             return clock::sleep(left).await;
         };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use minikv_proto::row;
 
-use crate::ids::{GroupId, PayloadId, StageId, UploadId, VShard};
+use crate::ids::{GroupId, PackId, PayloadId, StageId, UploadId, VShard};
 
 /// A row or message lacks a field, or has an impossible value.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -137,6 +137,16 @@ impl StageId {
             incarnation: self.incarnation,
             index: self.index,
         }
+    }
+}
+
+impl PackId {
+    pub fn of_row(pack: Option<&row::StageName>) -> Result<PackId, Malformed> {
+        StageId::of_row(pack).map(PackId)
+    }
+
+    pub fn to_row(self) -> row::StageName {
+        self.0.to_row()
     }
 }
 

@@ -6,7 +6,8 @@
 //! * data that is missing or corrupt on this node is fetched from another replica, and the local
 //!   copy is repaired afterward. The reader gets an error only if no replica has the data;
 //! * a stream holds at most `READ_AHEAD` frames in memory, in addition to the one being sent;
-//! * chunks that a stream has yet to read are pinned, so they are not released.
+//! * chunks that a stream has yet to read are pinned, so they are not released. If they are packed
+//!   meanwhile, the stream continues from their pack.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,10 +18,12 @@ use minikv_base::ids::{ChunkId, PayloadId, StageId};
 use minikv_base::steps::{self, WaitStep as Waits};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
+use minikv_state::read::PackedRun;
 use minikv_storage::log::LogItem;
 
 use super::fetch::{self, NotFetched};
 use crate::group::Group;
+use crate::pack::{Drives, RunReader};
 use crate::store::ReadItemError;
 use crate::store::frames::{ChunkLayout, FramePart};
 
@@ -76,27 +79,50 @@ impl Drop for Pins {
 /// One read.
 enum Step {
     Inline(Extent),
-    Frame(Arc<ChunkRun>, FramePart),
+    Frame(Arc<RunReader>, FramePart),
+    /// A range of a run that was found in this pack.
+    Packed(Arc<RunReader>, Arc<PackedRun>, Range<u64>),
 }
 
-fn steps(extents: Vec<Extent>) -> impl Iterator<Item = Result<Step, KvError>> + Send {
-    extents.into_iter().flat_map(|extent| {
-        let steps: Box<dyn Iterator<Item = Result<Step, KvError>> + Send> = match extent {
-            Extent::Inline { .. } => Box::new(std::iter::once(Ok(Step::Inline(extent)))),
-            Extent::Chunks { run, wanted } => match ChunkLayout::of(run.chunk_size) {
-                Some(cut) => {
-                    let run = Arc::new(run);
-                    let pieces = cut.pieces(run.len, wanted);
-                    Box::new(pieces.map(move |piece| Ok(Step::Frame(run.clone(), piece))))
-                }
-                None => Box::new(std::iter::once(Err(KvError::Damaged(format!(
-                    "chunk run has an invalid chunk size of {} bytes",
-                    run.chunk_size
-                ))))),
-            },
-        };
-        steps
-    })
+type Steps = Box<dyn Iterator<Item = Step> + Send>;
+
+/// Finds out where an extent is stored, and splits it into reads.
+async fn steps(drives: Arc<Drives>, group: Arc<Group>, extent: Extent) -> Result<Steps, KvError> {
+    let Extent::Chunks { run, wanted } = extent else {
+        return Ok(Box::new(std::iter::once(Step::Inline(extent))));
+    };
+    let reader = Arc::new(RunReader::new(drives, run));
+    if let Some(at) = reader.locate(&group).await? {
+        let (offset, mut next) = (at.extent.offset, wanted.start);
+        let parts = at
+            .pack
+            .layout
+            .locate(offset + wanted.start..offset + wanted.end);
+        if offset + wanted.end > at.pack.layout.len {
+            return Err(KvError::Damaged(format!(
+                "an extent exceeds {}",
+                at.pack.id
+            )));
+        }
+        return Ok(Box::new(parts.map(move |part| {
+            let start = next;
+            next += part.wanted.len() as u64;
+            let at = reader.packed().unwrap_or_else(|| at.clone());
+            Step::Packed(reader.clone(), at, start..next)
+        })));
+    }
+    let ChunkRun {
+        chunk_size, len, ..
+    } = reader.run;
+    let layout = ChunkLayout::of(chunk_size).ok_or_else(|| {
+        KvError::Damaged(format!(
+            "chunk run has an invalid chunk size of {chunk_size} bytes"
+        ))
+    })?;
+    let pieces = layout.pieces(len, wanted);
+    Ok(Box::new(
+        pieces.map(move |piece| Step::Frame(reader.clone(), piece)),
+    ))
 }
 
 async fn read(group: &Group, step: Step) -> Result<Bytes, ReadItemError> {
@@ -112,11 +138,33 @@ async fn read(group: &Group, step: Step) -> Result<Bytes, ReadItemError> {
             Ok(content.slice(wanted.start as usize..wanted.end as usize))
         }
         Step::Inline(Extent::Chunks { .. }) => Ok(Bytes::new()),
-        Step::Frame(run, piece) => {
-            let frame = frame(group, &run, &piece).await?;
-            Ok(frame.slice(piece.wanted.start as usize..piece.wanted.end as usize))
-        }
+        Step::Frame(reader, piece) => frame_or_packed(group, &reader, &piece).await,
+        Step::Packed(reader, at, wanted) => Box::pin(reader.read(group, at, wanted)).await,
     }
+}
+
+/// Reads part of a frame of a run that was loose when the stream reached it.
+async fn frame_or_packed(
+    group: &Group,
+    reader: &RunReader,
+    piece: &FramePart,
+) -> Result<Bytes, ReadItemError> {
+    let at = match reader.packed() {
+        Some(at) => at,
+        None => match frame(group, &reader.run, piece).await {
+            Ok(frame) => {
+                return Ok(frame.slice(piece.wanted.start as usize..piece.wanted.end as usize));
+            }
+            Err(fault) => match reader.relocate(group).await {
+                Ok(Some(at)) => at,
+                Ok(None) => return Err(fault),
+                // Without the rows, a missing frame does not prove a loss.
+                Err(error) if matches!(fault, ReadItemError::Absent(_)) => return Err(error.into()),
+                Err(_) => return Err(fault),
+            },
+        },
+    };
+    Box::pin(reader.read(group, at, piece.range_in(&reader.run))).await
 }
 
 /// Reads a frame from the local disk or from another replica.
@@ -232,11 +280,17 @@ pub(crate) async fn payload_on_peer(group: &Group, payload: PayloadId) -> ReadIt
 
 /// Streams the bytes of these extents sequentially.
 pub fn content(
+    drives: Arc<Drives>,
     group: Arc<Group>,
     extents: Vec<Extent>,
 ) -> impl Stream<Item = Result<Bytes, ReadItemError>> + Send {
     let pins = Pins::on(group.clone(), &extents);
-    let reads = stream::iter(steps(extents)).map(move |step| {
+    let of_group = group.clone();
+    let steps = stream::iter(extents)
+        .then(move |extent| steps(drives.clone(), of_group.clone(), extent))
+        .map_ok(|steps| stream::iter(steps.map(Ok::<Step, KvError>)))
+        .try_flatten();
+    let reads = steps.map(move |step| {
         let group = group.clone();
         let _held = &pins;
         async move { steps::waits(Waits::ReadContent, Some(group.id), read(&group, step?)).await }

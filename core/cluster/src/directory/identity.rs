@@ -209,7 +209,7 @@ impl Router {
 
     /// Ensures that cluster version `needed` is available: raises it on a single node, or returns
     /// an error that explains why it is unavailable.
-    pub(crate) async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
+    pub async fn require_version(&self, needed: ClusterVersion) -> Result<(), KvError> {
         if self.raise_version_if_alone(needed).await {
             return Ok(());
         }

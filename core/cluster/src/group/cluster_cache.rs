@@ -10,7 +10,7 @@
 //! epoch, and the cluster version only increases.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
@@ -43,6 +43,8 @@ pub struct ClusterCache {
     /// The newest version that an operation on this node would have used.
     wanted: AtomicU32,
     wanted_more: Notify,
+    /// The newest revision of the drive rows that this node has heard of (`pack::map`).
+    drives_revision: AtomicU64,
     pub(super) clocks: Clocks,
 }
 
@@ -78,9 +80,10 @@ impl ClusterState {
             data_groups: u32::from(self.data_groups),
             replicas: self.replicas.wanted as u32,
             replicas_revision: self.replicas.revision,
-            // `ClusterCache::to_wire` fills in these two fields.
+            // `ClusterCache::to_wire` fills in these three fields.
             version: 0,
             now_ms: 0,
+            drives_revision: 0,
         }
     }
 
@@ -182,6 +185,14 @@ impl ClusterCache {
         ClusterVersion(self.version.load(Ordering::Acquire)).max(ClusterVersion::FIRST)
     }
 
+    pub fn drives_revision(&self) -> u64 {
+        self.drives_revision.load(Ordering::Acquire)
+    }
+
+    pub fn learn_drives_revision(&self, heard: u64) {
+        self.drives_revision.fetch_max(heard, Ordering::AcqRel);
+    }
+
     pub fn learn_version(&self, heard: ClusterVersion) {
         self.version.fetch_max(heard.0, Ordering::AcqRel);
     }
@@ -220,6 +231,7 @@ impl ClusterCache {
         peer::DirectoryIs {
             version: self.version().0,
             now_ms: clock::wall_ms(),
+            drives_revision: self.drives_revision(),
             ..self.known().to_wire()
         }
     }

@@ -256,7 +256,7 @@ impl LeaderMemory {
         *self.inner.lock().pins.entry(stage).or_insert(0) += 1;
     }
 
-    pub(crate) fn unpin(&self, stage: StageId) {
+    pub fn unpin(&self, stage: StageId) {
         let mut inner = self.inner.lock();
         if let Some(count) = inner.pins.get_mut(&stage) {
             *count -= 1;

@@ -36,7 +36,7 @@ impl Kv {
                 }
                 Err(error) => return Err(error),
             };
-            let pieces = get::content(group, extents);
+            let pieces = get::content(kv.router().drives.clone(), group, extents);
             let with_reason = pieces.or_else(move |fault| {
                 let (kv, version) = (kv.clone(), version.clone());
                 async move { Err(kv.read_error(&version, fault).await) }
@@ -122,7 +122,7 @@ impl Kv {
     /// Turns a failed read of a version's bytes into the error for the client.
     async fn read_error(&self, version: &Version, fault: ReadItemError) -> KvError {
         let item = match fault {
-            ReadItemError::Other(error) => return error,
+            ReadItemError::Other(error) => return with_key(version, error),
             ReadItemError::Absent(item) => item,
         };
         match self.still_exists(version).await {
@@ -166,6 +166,15 @@ impl Kv {
         let what = format!("{key}: {item} is missing on this disk");
         self.inner.store.damage.note_missing(*item, what.clone());
         KvError::Damaged(what)
+    }
+}
+
+/// Names the object in an error about its data.
+fn with_key(version: &Version, error: KvError) -> KvError {
+    let key = String::from_utf8_lossy(&version.key);
+    match error {
+        KvError::Unavailable(why) => KvError::Unavailable(format!("{key}: {why}")),
+        error => error,
     }
 }
 

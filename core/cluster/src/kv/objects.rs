@@ -297,7 +297,8 @@ impl Kv {
                 source_seq: seq,
             });
             let group = plan.route.group.clone();
-            let answer = group.propose(body, &[], WriteKind::Ordinary).await?;
+            let answer = group.propose(body, &[], WriteKind::Ordinary).await;
+            let answer = answer.map_err(|error| self.router().drives.space.explain(error))?;
             match plan.outcome_of(answer).await? {
                 Some(CommandOutcome::Done(Done::Written(written))) => return Ok(Some(written)),
                 Some(CommandOutcome::SourceChanged) => return Err(Refusal::NoSuchVersion.into()),

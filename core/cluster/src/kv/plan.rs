@@ -25,6 +25,9 @@ pub(super) const REPLAN_TIMEOUT: Duration = Duration::from_secs(10);
 /// allocation takes less time than this.
 const MAX_YIELD_MS: u64 = 60;
 
+/// Delay before a command is proposed again while packing frees space.
+const SPACE_RETRY_DELAY: Duration = Duration::from_millis(200);
+
 /// How a command ended.
 pub(super) enum CommandOutcome {
     Done(Done),
@@ -94,7 +97,18 @@ impl<'a> CommandPlan<'a> {
     ) -> Result<CommandOutcome, KvError> {
         loop {
             let body = make(self.target());
-            let answer = self.route.group.propose(body, payload, kind).await?;
+            let answer = match self.route.group.propose(body, payload, kind).await {
+                Ok(answer) => answer,
+                Err(error @ KvError::NoRoom(_)) => {
+                    let error = self.kv.router().drives.space.explain(error);
+                    if matches!(error, KvError::NoRoom(_)) || clock::now() >= self.deadline {
+                        return Err(error);
+                    }
+                    clock::sleep(SPACE_RETRY_DELAY).await;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
             if let Some(outcome) = self.outcome_of(answer).await? {
                 return Ok(outcome);
             }

@@ -117,7 +117,10 @@ impl Kv {
                 })
             });
             let stager = Stager::new(self.inner.store.clone(), opened, extend).await?;
-            Ok(StageWriter { stager })
+            Ok(StageWriter {
+                stager,
+                kv: self.clone(),
+            })
         })
     }
 }
@@ -128,6 +131,7 @@ impl Kv {
 /// If it is dropped without `finish`, the stage is abandoned soon.
 pub struct StageWriter {
     stager: Stager,
+    kv: Kv,
 }
 
 impl StageWriter {
@@ -136,9 +140,14 @@ impl StageWriter {
         self.stager.frame_len()
     }
 
-    /// Waits while too many bytes are in flight to the disk.
+    /// Waits while too many bytes are in flight to the disk, or while packing frees space on it.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), KvError> {
-        self.stager.write(bytes).await
+        let space = &self.kv.router().drives.space;
+        space.wait(&self.kv.inner.store.log).await;
+        self.stager
+            .write(bytes)
+            .await
+            .map_err(|error| space.explain(error))
     }
 
     /// Call this when the client has sent data, but not yet enough to write. It keeps a slow stage
@@ -158,7 +167,11 @@ impl StageWriter {
 
     /// Ends the body. Returns once every frame is durable on a majority of the group's members.
     pub async fn finish(self) -> Result<Staged, KvError> {
-        self.stager.finish().await
+        let space = &self.kv.router().drives.space;
+        self.stager
+            .finish()
+            .await
+            .map_err(|error| space.explain(error))
     }
 
     /// Ends the stage immediately after the body has failed.
@@ -168,6 +181,10 @@ impl StageWriter {
 
     /// After the last `write`: waits until all bytes are durable. The stage can still be abandoned.
     pub async fn flush(&mut self) -> Result<(), KvError> {
-        self.stager.flush().await
+        let space = &self.kv.router().drives.space;
+        self.stager
+            .flush()
+            .await
+            .map_err(|error| space.explain(error))
     }
 }

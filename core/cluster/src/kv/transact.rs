@@ -305,7 +305,8 @@ impl Planner<'_> {
             let body = Body::Transact(wire::Transact {
                 part: Some(part.part),
             });
-            match member.propose(body, &part.payload, kind).await? {
+            let answer = member.propose(body, &part.payload, kind).await;
+            match answer.map_err(|error| self.kv.router().drives.space.explain(error))? {
                 ApplyResult::Done(Done::Transacted(written)) => {
                     return Ok(BTreeMap::from([(group, written)]));
                 }

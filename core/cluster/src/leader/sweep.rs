@@ -11,7 +11,7 @@
 //! Always true:
 //! * a new leader knows nothing about progress or readers, so it waits a full idle period before
 //!   treating anything as idle;
-//! * chunks that are being read are not released;
+//! * chunks that are being read are not released, and neither are packed runs during a backup;
 //! * no upload expires by age while this node's clock is wrong;
 //! * nothing is abandoned or released while the group has damaged rows, which may reference data
 //!   that looks like garbage;
@@ -38,8 +38,10 @@ use minikv_state::read;
 use minikv_storage::engine::unreadable;
 
 use crate::group::Group;
+use crate::pack::{Drives, all_packed_runs};
 use crate::shard::router::Router;
 use crate::txn::resolver;
+use minikv_state::packs::MAX_RELEASED_PACKED;
 
 /// How long each kind of item is kept before the sweeper removes it.
 #[derive(Clone, Copy, Debug)]
@@ -108,7 +110,7 @@ async fn one(
         expire_uploads(group, limits, now_ms).await?;
     }
     free_uploads(group).await?;
-    let progress = release(group, limits).await?;
+    let progress = release(&router.drives, group, limits).await?;
     end_sessions(group, limits).await?;
     finished.map(|()| progress)
 }
@@ -210,7 +212,11 @@ async fn expire_uploads(group: &Group, limits: &SweepLimits, now_ms: u64) -> Res
 }
 
 /// Releases data that was freed long enough ago and is not being read.
-async fn release(group: &Group, limits: &SweepLimits) -> Result<JobProgress, KvError> {
+async fn release(
+    drives: &Drives,
+    group: &Group,
+    limits: &SweepLimits,
+) -> Result<JobProgress, KvError> {
     let applied = group.replica.applied();
     let rested = group.memory.applied_before(applied, limits.release_after);
     let before = minikv_base::planted!("released-at-once", Some(u64::MAX), rested);
@@ -233,7 +239,16 @@ async fn release(group: &Group, limits: &SweepLimits) -> Result<JobProgress, KvE
                 // The list is sorted by when items were freed, so no later item is due.
                 break;
             }
-            if !is_read(group, &item.content) {
+            let is_packed = match &item.content {
+                Content::Chunks(run) if drives.exist() => {
+                    read::is_packed(&*view, run).map_err(unreadable)?
+                }
+                _ => false,
+            };
+            let is_held = is_packed && group.memory.is_pinned(all_packed_runs(group.id));
+            if !is_read(group, &item.content)
+                && !minikv_base::planted!("backup-hold-ignored", false, is_held)
+            {
                 due.push(wire::FreeItem {
                     index: item.index,
                     ordinal: item.ordinal,
@@ -245,7 +260,12 @@ async fn release(group: &Group, limits: &SweepLimits) -> Result<JobProgress, KvE
             }
         }
         drop(view);
-        let entries = due.chunks(MAX_RELEASED).map(|items| {
+        let per_entry = if drives.exist() {
+            MAX_RELEASED_PACKED
+        } else {
+            MAX_RELEASED
+        };
+        let entries = due.chunks(per_entry).map(|items| {
             let items = items.to_vec();
             group.propose_idempotent(Body::Release(wire::Release { items }))
         });

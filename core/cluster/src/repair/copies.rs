@@ -131,6 +131,9 @@ async fn round(
 /// Reads a chunk run that a reader failed on, and queues its damaged or missing items.
 async fn look_at_run(group: &Group, run: &ChunkRun) -> Result<(), KvError> {
     let (store, queue) = (&group.replica.store, &group.replica.repair_queue);
+    if read::is_packed(&*group.replica.view(), run).map_err(unreadable)? {
+        return Ok(());
+    }
     let mut is_missing = false;
     for item in items_of(run) {
         match store.read_item(item).await {

@@ -192,7 +192,7 @@ fn look(
     from: Bytes,
 ) -> Result<Page, EngineError> {
     let (mut rows, mut missing) = (0, Vec::new());
-    for found in view.scan(&from, &keys::all_of_vshard(vshard).to) {
+    for found in view.scan(&from, &keys::object_rows(vshard).to) {
         let (key, row) = found?;
         rows += 1;
         for what in ReferencedData::by_row(vshard, &key, row)? {
@@ -229,6 +229,7 @@ fn is_missing(
         ReferencedData::Payload(payload) => {
             return Ok(store.places.get(&LogItem::Payload(*payload))?.is_none());
         }
+        ReferencedData::Run(run) if read::is_packed(view, run)? => return Ok(false),
         ReferencedData::Run(run) => run,
     };
     let missing = store.missing(run)?;
@@ -281,6 +282,11 @@ async fn still_named(
                         _ => false,
                     };
                 })?;
+            }
+            if let ReferencedData::Run(run) = &missing.what
+                && read::is_packed(&*view, run)?
+            {
+                continue;
             }
             match is_named {
                 true => named.push(missing),

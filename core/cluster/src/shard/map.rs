@@ -44,7 +44,7 @@ impl ShardMap {
         whole.then_some(ShardMap { homes })
     }
 
-    pub(crate) fn home(&self, vshard: VShard) -> ShardOwner {
+    pub fn home(&self, vshard: VShard) -> ShardOwner {
         self.homes[usize::from(vshard.0)]
     }
 

@@ -16,11 +16,13 @@ use super::waiting_writes::WaitingWrites;
 use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
 use crate::group::registry::Registry;
+use crate::pack::Drives;
 
 pub struct Router {
     pub groups: Arc<Registry>,
     /// The nodes and placements that this node knows of.
     pub cluster_cache: Arc<ClusterCache>,
+    pub drives: Arc<Drives>,
     map: RwLock<Arc<ShardMap>>,
     pub background: BackgroundWork,
     pub jobs: Jobs,
@@ -86,6 +88,7 @@ impl Router {
         data_groups: u16,
     ) -> Router {
         Router {
+            drives: Arc::new(Drives::new(groups.clone(), cluster_cache.clone())),
             groups,
             cluster_cache,
             map: RwLock::new(Arc::new(ShardMap::initial(data_groups))),

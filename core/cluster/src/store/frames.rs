@@ -12,6 +12,7 @@
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use minikv_base::types::content::ChunkRun;
 
 /// Maximum frame length. A frame is one log record and one message between nodes.
 pub(crate) const FRAME: u32 = 1 << 20;
@@ -39,6 +40,15 @@ pub struct FramePart {
     /// Length of the whole frame.
     pub frame_len: u32,
     pub wanted: Range<u32>,
+}
+
+impl FramePart {
+    /// The wanted bytes as offsets in the run.
+    pub(crate) fn range_in(&self, run: &ChunkRun) -> Range<u64> {
+        let chunk = u64::from(self.at.chunk) * u64::from(run.chunk_size);
+        let frame = chunk + u64::from(self.at.frame) * u64::from(run.chunk_size.min(FRAME));
+        frame + u64::from(self.wanted.start)..frame + u64::from(self.wanted.end)
+    }
 }
 
 impl ChunkLayout {

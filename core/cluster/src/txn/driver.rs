@@ -94,7 +94,9 @@ where
         match outcome {
             TxnOutcome::Committed => return Ok(written),
             TxnOutcome::Refused(group, refusal) => return Err(RunError::Refused(group, refusal)),
-            TxnOutcome::NoRoom(why) => return Err(KvError::NoRoom(why).into()),
+            TxnOutcome::NoRoom(why) => {
+                return Err(router.drives.space.explain(KvError::NoRoom(why)).into());
+            }
             TxnOutcome::Unreachable(group) => {
                 return Err(KvError::Unavailable(format!("{group} did not respond")).into());
             }

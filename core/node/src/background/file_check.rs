@@ -40,7 +40,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Files at the top level of the data directory that are never removed once they exist, each with
 /// what to do if it goes missing.
-const PERMANENT_FILES: [(&str, &str); 10] = [
+const PERMANENT_FILES: [(&str, &str); 12] = [
+    ("drives", DRIVES),
+    ("drives.twin", DRIVES),
     ("identity", RESTART),
     ("identity.twin", RESTART),
     ("boot", RESTART),
@@ -53,6 +55,7 @@ const PERMANENT_FILES: [(&str, &str); 10] = [
     ("keyring.toml", RESTORE),
 ];
 const RESTART: &str = "a restart restores it if its other copy exists";
+const DRIVES: &str = "it is written again at the next change of a drive or the end of its scrub";
 const RESTORE: &str = "restore it from a copy before the next restart";
 
 #[derive(Default)]

@@ -14,7 +14,7 @@ mod scrub_pace;
 mod scrubber;
 mod segment_repair;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 pub(super) use compaction::{Compaction, Goal};
@@ -23,6 +23,7 @@ use minikv_base::env::task;
 use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_base::types::KvError;
 use minikv_cluster::leader::sweep;
+use minikv_storage::log::Log;
 pub use scrubber::ScrubCounts;
 pub(super) use scrubber::{ScrubFinding, Scrubber};
 
@@ -74,7 +75,13 @@ pub(super) fn start(node: &Arc<Node>) {
             node.expire_now().await.map(|()| JobProgress::Idle)
         });
     }
-    let schedule = freeing_space(node, limits.compact_every);
+    let (log, drives) = (Arc::downgrade(&node.log), Arc::downgrade(&node.drives));
+    let schedule = Schedule::every(limits.compact_every).urgent_while(move || {
+        is_full(&log)
+            || drives
+                .upgrade()
+                .is_some_and(|drives| drives.is_short_of_space())
+    });
     spawn(node, "compaction", schedule, |node| async move {
         node.compact().await.map(|_| JobProgress::Idle)
     });
@@ -83,11 +90,12 @@ pub(super) fn start(node: &Arc<Node>) {
 /// The schedule of a job that may free disk space.
 fn freeing_space(node: &Arc<Node>, interval: Duration) -> Schedule {
     let log = Arc::downgrade(&node.log);
-    let is_short = move || {
-        log.upgrade()
-            .is_some_and(|log| !log.room().above_soft_mark())
-    };
-    Schedule::every(interval).urgent_while(is_short)
+    Schedule::every(interval).urgent_while(move || is_full(&log))
+}
+
+fn is_full(log: &Weak<Log>) -> bool {
+    log.upgrade()
+        .is_some_and(|log| !log.room().above_soft_mark())
 }
 
 fn spawn<F>(node: &Arc<Node>, name: &'static str, schedule: Schedule, step: fn(Arc<Node>) -> F)

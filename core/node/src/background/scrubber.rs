@@ -45,7 +45,7 @@ use prost::Message;
 
 use super::scrub_pace;
 use crate::Node;
-use crate::mirrored_file::{MirroredFile, MirroredRead};
+use minikv_storage::mirrored_file::{MirroredFile, MirroredRead};
 
 const STEP_BYTES: u64 = 1 << 20;
 /// Items per lookup in the location index.

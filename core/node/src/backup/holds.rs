@@ -5,7 +5,7 @@
 //! * none of it is stored on disk or in a group's state. A crash ends the backup and leaves nothing
 //!   behind;
 //! * no segment is deleted while anything is held (`background::compaction`), so data that is
-//!   dropped in the meantime stays readable;
+//!   dropped in the meantime stays readable. Likewise, leaders release no packed run;
 //! * whichever process dies, commands wait at most `MAX_PAUSE`, and an idle backup ends after
 //!   `HOLD_FOR`.
 
@@ -17,10 +17,13 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::task;
+use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
 use minikv_cluster::chunk::fetch::{self, NotFetched};
 use minikv_cluster::group::Group;
 use minikv_cluster::group::checkpoint::Pause;
+use minikv_cluster::group::leader_memory::LeaderMemory;
+use minikv_cluster::pack::all_packed_runs;
 use minikv_cluster::replica::AppliedMark;
 use minikv_cluster::store::ReadItemError;
 use minikv_proto::backup::{self as wire, Answer, GroupAt, ask::What};
@@ -58,6 +61,24 @@ struct Hold {
 struct Held {
     groups: Vec<(GroupAt, Box<dyn View>)>,
     places: LocationIndexView,
+    _packed: Vec<PackedRunsPin>,
+}
+
+/// Keeps a group's leader from releasing packed runs, until it is dropped.
+struct PackedRunsPin(GroupId, Arc<LeaderMemory>);
+
+impl PackedRunsPin {
+    fn new(host: &GroupHost, group: GroupId) -> PackedRunsPin {
+        let memory = host.storage.leader_memory(group);
+        memory.pin(all_packed_runs(group));
+        PackedRunsPin(group, memory)
+    }
+}
+
+impl Drop for PackedRunsPin {
+    fn drop(&mut self) {
+        self.1.unpin(all_packed_runs(self.0));
+    }
 }
 
 impl Held {
@@ -205,7 +226,16 @@ async fn hold(host: &GroupHost, id: u64, wanted: wire::Hold) -> Result<Vec<Group
     if wanted.round > hold.round && !hold.held.as_ref().is_some_and(is_same) {
         hold.held = (!groups.is_empty()).then(|| {
             let places = host.storage.store.places.view();
-            Arc::new(Held { groups, places })
+            let ids = groups.iter().map(|(at, _)| GroupId(at.group as u16));
+            let pins = ids
+                .filter(|id| *id != GroupId::DIRECTORY)
+                .map(|id| PackedRunsPin::new(host, id));
+            let _packed = pins.collect();
+            Arc::new(Held {
+                groups,
+                places,
+                _packed,
+            })
         });
     }
     hold.round = hold.round.max(wanted.round);
@@ -257,8 +287,8 @@ pub(super) fn item_named(name: &[u8]) -> Result<LogItem, EngineError> {
     LocationKey::read(name)?.item()
 }
 
-/// Reads an item from its location at backup time, falling back to its current location and then to
-/// another replica. `None`: no copy is intact.
+/// Reads an item from its location at backup time, falling back to its current location, its pack
+/// and then another replica. `None`: no copy is intact.
 async fn item(host: &GroupHost, held: &Held, item: LogItem) -> Result<Option<Bytes>, KvError> {
     let store = &host.storage.store;
     if let Ok(Some(place)) = held.places.get(&item)
@@ -272,11 +302,29 @@ async fn item(host: &GroupHost, held: &Held, item: LogItem) -> Result<Option<Byt
         Err(ReadItemError::Other(error)) => return Err(error),
     }
     let group = host.router.groups.get(item.group())?;
+    if host.router.drives.exist()
+        && let Some(bytes) = packed(host, &group, item).await?
+    {
+        return Ok(Some(bytes));
+    }
     match fetch::item(&group, item).await {
         Ok(bytes) => Ok(Some(bytes)),
-        Err(NotFetched::NobodyHasThem) => Ok(None),
+        // The run may have been packed in the meantime.
+        Err(NotFetched::NobodyHasThem) => packed(host, &group, item).await,
         Err(NotFetched::NotAnswered) => Err(KvError::Unavailable(format!(
             "{item} is not on this node, and a node that may have it is not responding"
         ))),
+    }
+}
+
+/// Reads a frame from its run's pack. `None` if the run is not packed, or is lost.
+async fn packed(host: &GroupHost, group: &Group, item: LogItem) -> Result<Option<Bytes>, KvError> {
+    let LogItem::Frame { chunk, frame } = item else {
+        return Ok(None);
+    };
+    match host.router.drives.read_frame(group, &chunk, frame).await {
+        Ok(bytes) => Ok(bytes),
+        Err(ReadItemError::Absent(_) | ReadItemError::Other(KvError::Damaged(_))) => Ok(None),
+        Err(ReadItemError::Other(error)) => Err(error),
     }
 }

@@ -41,7 +41,7 @@ use super::number::{Boot, BootHistory};
 use super::recovered::Recovered;
 use crate::StartError;
 use crate::exclusion::Exclusion;
-use crate::mirrored_file::{Body, MirroredFile, MirroredRead};
+use minikv_storage::mirrored_file::{Body, MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvBK";

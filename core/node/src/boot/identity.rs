@@ -19,8 +19,8 @@ use minikv_state::cluster_version::ClusterVersion;
 use prost::Message;
 
 use super::exchange;
-use crate::mirrored_file::{Body, MirroredFile, MirroredRead};
 use crate::{Cluster, StartError};
+use minikv_storage::mirrored_file::{Body, MirroredFile, MirroredRead};
 
 /// The format of a new data directory. It increases with the cluster version (`raise_format`),
 /// because any build that opens the directory must be able to read its entries.

@@ -20,7 +20,7 @@ use minikv_storage::log::give_up_ballast;
 use prost::Message;
 
 use crate::StartError;
-use crate::mirrored_file::{self, MirroredFile, MirroredRead};
+use minikv_storage::mirrored_file::{self, MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvBT";
@@ -56,6 +56,11 @@ impl BootHistory {
         let back = self.boot.number.checked_sub(boot.number + 1);
         let nonce = back.and_then(|back| self.earlier.get(usize::try_from(back).ok()?));
         nonce == Some(&boot.nonce)
+    }
+
+    /// Whether `boot` is certainly not in this disk's past. The oldest boots are forgotten.
+    pub(crate) fn excludes(&self, boot: Boot) -> bool {
+        boot.number + self.earlier.len() as u64 >= self.boot.number && !self.contains(boot)
     }
 
     #[cfg(test)]

@@ -176,6 +176,14 @@ impl Node {
                 return Err(ClusterError::StillHolds { node, groups });
             }
         }
+        if !forced {
+            let drives = self.drives.drives_in_use_on(node).await?;
+            if let Some(drive) = drives.first() {
+                return Err(ClusterError::Refused(format!(
+                    "drive {drive} of node {node} still holds fragments; drain the node and wait until `minikv drive ls` shows its drives as drained"
+                )));
+            }
+        }
         self.change(node, NodeState::Gone, forced).await
     }
 

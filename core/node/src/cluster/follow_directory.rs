@@ -109,6 +109,7 @@ async fn follow(
         if let Ok(reply::What::Directory(known)) = answer.await {
             cluster_cache.note_clock(*node, known.now_ms, asked);
             cluster_cache.learn_version(ClusterVersion(known.version));
+            cluster_cache.learn_drives_revision(known.drives_revision);
             cluster_cache.learn(ClusterState::of_wire(known));
         }
     }

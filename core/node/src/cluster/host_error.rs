@@ -16,6 +16,8 @@ use crate::StartError;
 /// later.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostError {
+    #[error("the node is starting or stopping")]
+    NotRunning,
     #[error("this node is shutting down")]
     Stopping,
     /// This node's copy of the directory predates the group.

@@ -23,7 +23,7 @@ use minikv_base::ids::GroupId;
 use prost::Message;
 
 use crate::StartError;
-use crate::mirrored_file::{MirroredFile, MirroredRead};
+use minikv_storage::mirrored_file::{MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvHO";

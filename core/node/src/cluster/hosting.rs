@@ -46,7 +46,9 @@ use minikv_cluster::replica::Replica;
 use minikv_cluster::replica::peers::Peers;
 use minikv_cluster::replica::snapshot_receiver::SnapshotDir;
 use minikv_cluster::shard::router::Router;
+use minikv_drives::DriveManager;
 use minikv_proto::backup::{Answer as BackupAnswer, Ask as BackupAsk};
+use minikv_proto::drive;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::row;
 use minikv_state::cluster_version::ClusterVersion;
@@ -94,6 +96,8 @@ pub(crate) struct GroupHost {
     pub recovering: tokio::sync::Mutex<()>,
     /// The state that this node holds for backups.
     pub holds: Arc<Holds>,
+    /// Set at the end of startup.
+    pub drives: std::sync::OnceLock<Arc<DriveManager>>,
 }
 
 impl GroupHost {
@@ -461,6 +465,11 @@ impl GroupHost {
 
 /// Implemented on a weak reference, because the node owns the transport, which holds this service.
 impl NodeService for Weak<GroupHost> {
+    fn drive(&self, asked: drive::Ask) -> BoxFuture<'_, Result<drive::Answer, HostError>> {
+        let drives = self.upgrade().and_then(|host| host.drives.get().cloned());
+        Box::pin(async move { Ok(drives.ok_or(HostError::NotRunning)?.answer(asked).await) })
+    }
+
     fn backup(&self, asked: BackupAsk) -> BoxFuture<'_, Result<BackupAnswer, HostError>> {
         let host = self.upgrade();
         Box::pin(async move {

@@ -415,10 +415,7 @@ fn look(
     items: &BTreeMap<LogItem, String>,
 ) -> Result<Page, EngineError> {
     let (mut objects, mut suspects) = (0, Vec::new());
-    for (rows, found) in view
-        .scan(&from, &keys::all_of_vshard(vshard).to)
-        .enumerate()
-    {
+    for (rows, found) in view.scan(&from, &keys::object_rows(vshard).to).enumerate() {
         let (key, row) = found?;
         let named = ReferencedData::by_row(vshard, &key, row)?;
         objects += u64::from(!named.is_empty());
@@ -471,6 +468,11 @@ fn faults(
     named: &ReferencedData,
     items: &BTreeMap<LogItem, String>,
 ) -> Result<Option<String>, EngineError> {
+    if let ReferencedData::Run(run) = named
+        && read::is_packed(view, run)?
+    {
+        return Ok(None);
+    }
     let (mut first, mut more) = (None, 0);
     // The chunks that are being fetched. This list is loaded only if an item is missing.
     let mut awaited = None;

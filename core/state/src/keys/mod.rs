@@ -18,12 +18,14 @@
 mod directory;
 mod group;
 mod object;
+mod pack;
 
 use bytes::Bytes;
 pub use directory::*;
 pub use group::*;
 use minikv_base::ids::{BucketId, StageId, TxnId, VShard};
 pub use object::*;
+pub use pack::*;
 
 pub const GROUP_SPACE: u16 = 0x0100;
 pub const DIRECTORY_SPACE: u16 = 0x0200;

@@ -10,6 +10,7 @@ mod directory;
 mod group;
 mod lifecycle;
 mod object;
+mod packs;
 mod references;
 mod upload;
 
@@ -25,6 +26,7 @@ use minikv_base::types::content::Malformed;
 use minikv_storage::engine::{EngineError, View};
 pub use object::version;
 pub(crate) use object::{Visible, version_of_row, visible};
+pub use packs::*;
 use prost::Message;
 pub use references::*;
 pub use upload::*;

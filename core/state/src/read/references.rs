@@ -6,7 +6,7 @@ use minikv_base::types::content::{self, ChunkRun, Content};
 use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
 
-use super::{row, rows, sound};
+use super::{SupersededRun, is_packed, packing, row, rows, sound, superseded, vshards};
 use crate::keys;
 use crate::write_set::decode;
 
@@ -120,43 +120,46 @@ pub enum Reference {
     Chunks(ChunkRun),
     /// Inline bytes of a version, part or intent.
     Payload(PayloadId),
-    /// Chunks on the free list: kept until their release, but not fetched if they are missing.
+    /// Chunks on the free list, or superseded by a pack: kept until their release, but not fetched if they are missing.
     Free(ChunkRun),
     /// Inline bytes on the free list.
     FreePayload(PayloadId),
 }
 
-/// Visits the references of all rows of a shard. A payload in several pieces is visited more than
-/// once.
+/// Visits the references of all rows of a shard, except for packed runs, whose frames no member
+/// needs. A payload in several pieces is visited more than once.
 pub fn references_of_vshard(
     view: &dyn View,
     vshard: VShard,
     visit: &mut dyn FnMut(Reference),
 ) -> Result<(), EngineError> {
-    let range = keys::all_of_vshard(vshard);
-    for found in view.scan(&range.from, &range.to) {
-        let (key, row) = found?;
-        references_of_row(vshard, &key, row, visit)?;
+    let (range, is_packing) = (keys::object_rows(vshard), packing(view, vshard)?.is_some());
+    let mut found = Vec::new();
+    for row in view.scan(&range.from, &range.to) {
+        let (key, row) = row?;
+        references_of_row(vshard, &key, row, &mut |reference| found.push(reference))?;
+        for reference in found.drain(..) {
+            match &reference {
+                Reference::Chunks(run) if is_packing && is_packed(view, run)? => {}
+                _ => visit(reference),
+            }
+        }
     }
     Ok(())
 }
 
-/// Like `references_of_vshard`, for all shards of a group in one scan.
+/// Like `references_of_vshard`, for all shards of a group.
 pub fn references_of_all_vshards(
     view: &dyn View,
     visit: &mut dyn FnMut(Reference),
 ) -> Result<(), EngineError> {
-    let [first, last] = [0, u8::MAX].map(|vshard| keys::all_of_vshard(VShard(vshard)));
-    for found in view.scan(&first.from, &last.to) {
-        let (key, row) = found?;
-        // The shard is the second byte of the key's space prefix, which every key in this range
-        // has.
-        references_of_row(VShard(key[1]), &key, row, visit)?;
+    for owned in vshards(view)? {
+        references_of_vshard(view, owned.vshard, visit)?;
     }
     Ok(())
 }
 
-/// Visits the references of one row of a shard.
+/// Visits the references of one row of a shard, including packed runs (see `is_packed`).
 pub fn references_of_row(
     vshard: VShard,
     key: &Bytes,
@@ -211,6 +214,17 @@ pub fn contents_of_row(key: &Bytes, row: Bytes) -> Result<Vec<StoredContent>, En
     }
 }
 
+/// The content of the version or part in this row. An intent is not final, so it is ignored.
+pub fn final_content_of_row(key: &Bytes, row: Bytes) -> Result<Option<Content>, EngineError> {
+    if keys::parse_current(key).is_some()
+        && decode::<row::Current>(key, row.clone())?.version.is_none()
+    {
+        return Ok(None);
+    }
+    let first = contents_of_row(key, row)?.into_iter().next();
+    Ok(first.map(|stored| stored.content))
+}
+
 /// The bucket and key of the object whose content a row references. `None` if the content was
 /// freed, or for other kinds of rows.
 pub fn object_of_row(
@@ -236,6 +250,14 @@ pub fn references_of_free_list(
     view: &dyn View,
     visit: &mut dyn FnMut(Reference),
 ) -> Result<(), EngineError> {
+    for old in superseded(view, 0) {
+        if let SupersededRun {
+            run, pack: None, ..
+        } = old?
+        {
+            visit(Reference::Free(run));
+        }
+    }
     for item in free_list(view, 0) {
         match item?.content {
             Content::Chunks(run) => visit(Reference::Free(run)),

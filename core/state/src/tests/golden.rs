@@ -412,11 +412,19 @@ fn golden_rows_of_objects() {
 
 #[test]
 fn golden_rows_of_a_group() {
-    check_row("group", keys::the_group(), &row::Group { incarnation: 2 });
+    check_row(
+        "group",
+        keys::the_group(),
+        &row::Group {
+            incarnation: 2,
+            purged: 0,
+        },
+    );
     check_row(
         "vshard",
         keys::vshard(V),
         &row::Vshard {
+            packing: false,
             epoch: 1,
             state: row::VshardState::VshardFrozen as i32,
             seq_base: 3,
@@ -690,6 +698,10 @@ fn file_of(body: &Body) -> &'static str {
         Body::PutVshardHome(_) => "put_vshard_home",
         Body::JoinNode(_) => "join_node",
         Body::SetNodeState(_) => "set_node_state",
+        Body::ChangeDrives(_) => "change_drives",
+        Body::ChangePacks(_) => "change_packs",
+        Body::ReleaseSuperseded(_) => "release_superseded",
+        Body::PurgeFragments(_) => "purge_fragments",
     }
 }
 

@@ -11,6 +11,7 @@ use crate::keys;
 #[test]
 fn golden_rows_of_the_feed() {
     let vshard = row::Vshard {
+        packing: false,
         epoch: 1,
         seq_base: 3,
         since_index: 4,

@@ -22,14 +22,14 @@ const MAX_BODY: usize = 64 << 10;
 
 /// The content of an intact copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Body {
+pub struct Body {
     pub format: u32,
     pub bytes: Bytes,
 }
 
 /// The result of reading both copies.
 #[derive(Debug)]
-pub(super) enum MirroredRead {
+pub enum MirroredRead {
     /// Neither exists.
     Absent,
     /// At least one copy is intact.
@@ -47,14 +47,14 @@ pub(super) enum MirroredRead {
     Damaged(String),
 }
 
-pub(super) struct MirroredFile {
+pub struct MirroredFile {
     dir: PathBuf,
     name: &'static str,
     magic: [u8; 8],
 }
 
 impl MirroredFile {
-    pub(super) fn new(dir: &Path, name: &'static str, magic: [u8; 8]) -> MirroredFile {
+    pub fn new(dir: &Path, name: &'static str, magic: [u8; 8]) -> MirroredFile {
         MirroredFile {
             dir: dir.to_owned(),
             name,
@@ -69,7 +69,7 @@ impl MirroredFile {
         ]
     }
 
-    pub(super) fn read(&self, disk: &dyn Disk) -> io::Result<MirroredRead> {
+    pub fn read(&self, disk: &dyn Disk) -> io::Result<MirroredRead> {
         let mut bodies: Vec<Body> = Vec::new();
         let mut faults = Vec::new();
         let mut absent = 0;
@@ -104,7 +104,7 @@ impl MirroredFile {
     }
 
     /// Replaces both copies, one after the other. Durable when it returns.
-    pub(super) async fn write(&self, disk: &dyn Disk, format: u32, body: &[u8]) -> io::Result<()> {
+    pub async fn write(&self, disk: &dyn Disk, format: u32, body: &[u8]) -> io::Result<()> {
         assert!(
             body.len() <= MAX_BODY,
             "mirrored file exceeds the maximum body size"
@@ -155,7 +155,7 @@ impl MirroredFile {
         write_in_place(disk, path, bytes).await
     }
 
-    pub(super) fn encode(&self, format: u32, body: &[u8]) -> Bytes {
+    pub fn encode(&self, format: u32, body: &[u8]) -> Bytes {
         let mut out = Vec::with_capacity(HEAD + body.len() + 4);
         out.extend_from_slice(&self.magic);
         out.extend_from_slice(&format.to_be_bytes());
@@ -165,7 +165,7 @@ impl MirroredFile {
         out.into()
     }
 
-    pub(super) fn decode(&self, bytes: &[u8]) -> Result<Body, String> {
+    pub fn decode(&self, bytes: &[u8]) -> Result<Body, String> {
         let word = |at: usize| {
             bytes
                 .get(at..at + 4)
@@ -189,7 +189,7 @@ impl MirroredFile {
     }
 }
 
-pub(super) fn is_full(error: &io::Error) -> bool {
+pub fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded

@@ -1,0 +1,227 @@
+//! Reads blocks of one fragment. If its drive fails or is slow, decodes them from the same blocks of
+//! k other fragments.
+//!
+//! Always true:
+//! * only verified blocks are returned or decoded;
+//! * a read fails only if fewer than k fragments can supply some block;
+//! * a dead drive delays few reads: after a failure it is tried last for a while.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, Either, select};
+use futures::stream::{FuturesUnordered, StreamExt};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::ids::DriveId;
+use minikv_state::read::StoredPack;
+use minikv_storage::drive::{DriveError, SlotBlocks};
+use minikv_storage::erasure::Codec;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::Drives;
+
+/// After this time, other fragments are read too.
+const SLOW_AFTER: Duration = Duration::from_millis(700);
+/// How long a drive is tried last after it has failed or was slow.
+const AVOID_FOR: Duration = Duration::from_secs(10);
+/// The most slow reads that are decoded at once. Decoding reads k times as much, so without a limit
+/// it would make overloaded drives slower still.
+const MAX_HEDGED: usize = 4;
+
+pub(super) struct Hedging {
+    avoided: Mutex<BTreeMap<DriveId, Instant>>,
+    permits: Semaphore,
+}
+
+impl Default for Hedging {
+    fn default() -> Hedging {
+        Hedging {
+            avoided: Mutex::default(),
+            permits: Semaphore::new(MAX_HEDGED),
+        }
+    }
+}
+
+impl Hedging {
+    fn avoid(&self, pack: &StoredPack, slot: usize) {
+        if let Some((drive, _)) = pack.file(slot) {
+            self.avoided.lock().insert(drive, clock::now());
+        }
+    }
+
+    fn is_avoided(&self, pack: &StoredPack, slot: usize) -> bool {
+        let since = |(drive, _)| self.avoided.lock().get(&drive).copied();
+        pack.file(slot)
+            .and_then(since)
+            .is_some_and(|since| since.elapsed() < AVOID_FOR)
+    }
+}
+
+/// Data is lost only if every fragment that failed is known to be damaged.
+fn combine(first: DriveError, second: DriveError) -> DriveError {
+    match (first, second) {
+        (DriveError::Damaged(a), DriveError::Damaged(b)) => {
+            DriveError::Damaged(format!("{a}; {b}"))
+        }
+        (a, b) => DriveError::Unavailable(format!("{a}; {b}")),
+    }
+}
+
+impl Drives {
+    /// Reads at most `BLOCKS_PER_READ` blocks of a slot as they are stored, including their checksums.
+    pub async fn read_blocks(
+        &self,
+        pack: &StoredPack,
+        slot: usize,
+        blocks: Range<u64>,
+    ) -> Result<Vec<u8>, DriveError> {
+        let read = self.read_or_decode(pack, slot, &blocks).await;
+        if read.is_ok()
+            || blocks.end - blocks.start == 1
+            || !matches!(read, Err(DriveError::Damaged(_)))
+        {
+            return read;
+        }
+        // More than m fragments may each be corrupt in a different block.
+        let mut all = Vec::new();
+        for block in blocks {
+            all.extend(Box::pin(self.read_or_decode(pack, slot, &(block..block + 1))).await?);
+        }
+        Ok(all)
+    }
+
+    async fn read_or_decode(
+        &self,
+        pack: &StoredPack,
+        slot: usize,
+        blocks: &Range<u64>,
+    ) -> Result<Vec<u8>, DriveError> {
+        let mut direct = pin!(self.read_slot(pack, slot, blocks));
+        minikv_base::planted!("no-degraded-reads" => return direct.await);
+        if pack.layout.scheme.parity() == 0 {
+            return direct.await;
+        }
+        let decode = || self.decode(pack, slot, blocks.clone());
+        if self.hedging.is_avoided(pack, slot) {
+            return match decode().await {
+                Ok(blocks) => Ok(blocks),
+                Err(others) => direct.await.map_err(|own| combine(own, others)),
+            };
+        }
+        let hedged = pin!(async {
+            clock::sleep(SLOW_AFTER).await;
+            let _permit = self.hedging.permits.acquire().await;
+            decode().await
+        });
+        match select(&mut direct, hedged).await {
+            Either::Left((Ok(blocks), _)) => Ok(blocks),
+            Either::Left((Err(own), _)) => decode().await.map_err(|others| combine(own, others)),
+            Either::Right((Ok(blocks), _)) => {
+                self.hedging.avoid(pack, slot);
+                Ok(blocks)
+            }
+            Either::Right((Err(others), direct)) => {
+                direct.await.map_err(|own| combine(own, others))
+            }
+        }
+    }
+
+    async fn read_slot(
+        &self,
+        pack: &StoredPack,
+        slot: usize,
+        blocks: &Range<u64>,
+    ) -> Result<Vec<u8>, DriveError> {
+        let missing = || DriveError::Damaged(format!("fragment {slot} was lost"));
+        let file = pack.file(slot).ok_or_else(missing)?;
+        let read = self.read_file(file, &pack.layout, blocks).await;
+        if let Err(DriveError::Unavailable(_)) = read {
+            self.hedging.avoid(pack, slot);
+        }
+        read
+    }
+
+    fn decode<'a>(
+        &'a self,
+        pack: &'a StoredPack,
+        slot: usize,
+        blocks: Range<u64>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, DriveError>> {
+        Box::pin(async move {
+            let (present, inputs) = self.read_others(pack, slot, &blocks).await?;
+            let decoder = Codec::new(pack.layout.scheme).decoder(&present, &[slot]);
+            let decoder = decoder.ok_or_else(|| DriveError::Damaged("invalid slot".to_owned()))?;
+            let range = pack.layout.file_range(&blocks);
+            let mut decoded = vec![0; (range.end - range.start) as usize];
+            let inputs: Vec<&[u8]> = inputs.iter().map(Vec::as_slice).collect();
+            // The checksums are decoded along with the payload, and then replaced.
+            decoder.decode(&inputs, &mut [&mut decoded]);
+            let checksums = SlotBlocks {
+                pack: pack.id,
+                slot: slot as u8,
+                block_bytes: pack.layout.block_bytes(),
+            };
+            checksums.stamp(range.start, &mut decoded);
+            self.degraded_reads.fetch_add(1, Ordering::Relaxed);
+            Ok(decoded)
+        })
+    }
+
+    /// Reads the blocks from k slots other than `except`.
+    async fn read_others(
+        &self,
+        pack: &StoredPack,
+        except: usize,
+        blocks: &Range<u64>,
+    ) -> Result<(Vec<usize>, Vec<Vec<u8>>), DriveError> {
+        let scheme = pack.layout.scheme;
+        let mut slots: Vec<usize> = (0..scheme.width()).filter(|slot| *slot != except).collect();
+        slots.sort_by_cached_key(|slot| {
+            let is_remote = pack
+                .file(*slot)
+                .is_none_or(|(drive, _)| self.local(drive).is_none());
+            let is_doubtful = pack.row.slots[*slot].damaged || self.hedging.is_avoided(pack, *slot);
+            (is_doubtful, is_remote)
+        });
+        let read = |slot| async move { (slot, self.read_slot(pack, slot, blocks).await) };
+        let mut untried = slots.iter().copied();
+        let mut failed = Vec::new();
+        let mut reading: FuturesUnordered<_> =
+            untried.by_ref().take(scheme.data()).map(read).collect();
+        let (mut present, mut inputs, mut failure) = (Vec::new(), Vec::new(), None);
+        while present.len() < scheme.data() {
+            match clock::timeout(SLOW_AFTER, reading.next()).await {
+                Ok(Some((slot, Ok(input)))) => {
+                    present.push(slot);
+                    inputs.push(input);
+                    continue;
+                }
+                Ok(Some((slot, Err(error)))) => {
+                    failed.push(slot);
+                    failure = Some(match failure {
+                        Some(earlier) => combine(earlier, error),
+                        None => error,
+                    });
+                }
+                Ok(None) => {
+                    let too_few = || DriveError::Damaged("too few fragments".to_owned());
+                    return Err(failure.unwrap_or_else(too_few));
+                }
+                Err(_) => {}
+            }
+            reading.extend(untried.next().map(read));
+        }
+        let tried = &slots[..slots.len() - untried.len()];
+        for slow in tried
+            .iter()
+            .filter(|slot| !present.contains(slot) && !failed.contains(slot))
+        {
+            self.hedging.avoid(pack, *slow);
+        }
+        Ok((present, inputs))
+    }
+}

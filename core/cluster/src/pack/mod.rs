@@ -1,0 +1,109 @@
+//! Access to packs from any node: where each drive is, and I/O on it, whether it is local or remote.
+//!
+//! | file | |
+//! |---|---|
+//! | `map` | this node's copy of group 0's drive rows |
+//! | `rpc` | requests to a drive, and the handler on its node |
+//! | `blocks` | reads blocks of a fragment, and decodes them from other fragments if that fails |
+//! | `run` | reads a run from its pack, and follows it when it moves |
+//! | `space` | holds back writes while packing frees space in the data directories |
+//!
+//! Elsewhere: the files on a drive (`storage::drive`), the rows (`state::packs`), writing and
+//! repairing packs (`minikv-drives`).
+
+mod blocks;
+mod map;
+mod rpc;
+mod run;
+mod space;
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+use minikv_base::ids::GroupId;
+use minikv_base::ids::{DriveId, NodeId, StageId};
+use minikv_storage::drive::Drive;
+use parking_lot::RwLock;
+
+use self::blocks::Hedging;
+pub use self::map::DriveMap;
+use self::map::MapCache;
+pub use self::rpc::error_answer;
+pub(crate) use self::run::RunReader;
+pub use self::space::SpaceGate;
+use crate::group::cluster_cache::ClusterCache;
+use crate::group::registry::Registry;
+use crate::replica::peers::Peers;
+
+/// A stage that no entry opens. While it is pinned, the group's leader releases no packed run. A
+/// backup uses it, because it cannot pin every run that it has yet to read.
+pub fn all_packed_runs(group: GroupId) -> StageId {
+    StageId {
+        group,
+        incarnation: 0,
+        index: 0,
+    }
+}
+
+/// This node's client for all drives of the cluster.
+pub struct Drives {
+    groups: Arc<Registry>,
+    cluster_cache: Arc<ClusterCache>,
+    link: OnceLock<DriveLink>,
+    local: RwLock<Vec<Arc<Drive>>>,
+    map: MapCache,
+    hedging: Hedging,
+    pub space: SpaceGate,
+    /// Reads that were decoded from parity since the process started.
+    pub degraded_reads: AtomicU64,
+}
+
+/// How this node reaches drives.
+pub struct DriveLink {
+    pub node: NodeId,
+    pub peers: Option<Arc<dyn Peers>>,
+    /// Use every local drive, even one that group 0 assigns to another node. For reading a stopped
+    /// store.
+    pub uses_any_drive: bool,
+}
+
+impl Drives {
+    pub fn new(groups: Arc<Registry>, cluster_cache: Arc<ClusterCache>) -> Drives {
+        Drives {
+            groups,
+            cluster_cache,
+            link: OnceLock::new(),
+            local: RwLock::default(),
+            map: MapCache::default(),
+            hedging: Hedging::default(),
+            space: SpaceGate::default(),
+            degraded_reads: AtomicU64::new(0),
+        }
+    }
+
+    /// Only the first call has an effect.
+    pub fn connect(&self, link: DriveLink) {
+        _ = self.link.set(link);
+    }
+
+    pub fn set_local(&self, drives: Vec<Arc<Drive>>) {
+        *self.local.write() = drives;
+    }
+
+    /// Whether the cluster has ever had a drive, as far as this node knows.
+    pub fn exist(&self) -> bool {
+        self.cluster_cache.drives_revision() > 0
+    }
+
+    /// The drive, if it is online here. A drive that group 0 assigns to another node is not used,
+    /// because it may be a clone.
+    pub fn local(&self, id: DriveId) -> Option<Arc<Drive>> {
+        let link = self.link.get()?;
+        let is_ours = link.uses_any_drive || self.map().node_of(id) == Some(link.node);
+        let local = self.local.read();
+        let found = local.iter().find(|drive| drive.online_id() == Some(id));
+        found
+            .filter(|_| minikv_base::planted!("cloned-drive-used", true, is_ours))
+            .cloned()
+    }
+}

@@ -1,0 +1,72 @@
+//! Holds back writes while packing frees space in the data directories.
+//!
+//! Clients can write faster than the drives take data. They then wait, and are told to slow down if
+//! that is not enough. "Out of space" is reported only when packing cannot help.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use minikv_base::env::clock;
+use minikv_base::types::KvError;
+use minikv_storage::log::{Log, LogSpace};
+use tokio::sync::Notify;
+
+/// The longest time that one piece of a body waits. Clients time out after a minute.
+const MAX_WAIT: Duration = Duration::from_secs(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Default)]
+pub struct SpaceGate {
+    is_freeing: AtomicBool,
+    /// Notified when a write lacks space.
+    pub needed: Arc<Notify>,
+}
+
+impl SpaceGate {
+    /// Whether uploads should wait. The margin lets frames that are in flight be accepted.
+    pub fn is_tight(space: &LogSpace) -> bool {
+        !space.above_soft_mark() || space.free < space.soft_mark + space.soft_mark / 2
+    }
+
+    /// Records whether packing can free space in every data directory that lacks it.
+    pub fn set_freeing(&self, is_freeing: bool) {
+        self.is_freeing.store(is_freeing, Ordering::Relaxed);
+    }
+
+    pub fn is_freeing(&self) -> bool {
+        minikv_base::planted!("no-slow-down-while-packing" => return false);
+        self.is_freeing.load(Ordering::Relaxed)
+    }
+
+    /// Waits while this node's data directory is nearly full and packing is freeing it.
+    pub(crate) async fn wait(&self, log: &Log) {
+        if !self.is_freeing() || !SpaceGate::is_tight(&log.room()) {
+            return;
+        }
+        self.needed.notify_one();
+        let deadline = clock::now() + MAX_WAIT;
+        // If the free space cannot be measured, the write itself reports that.
+        while self.is_freeing()
+            && clock::now() < deadline
+            && log
+                .measure_room()
+                .is_ok_and(|space| SpaceGate::is_tight(&space))
+        {
+            clock::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Turns "out of space" into "slow down" if packing is freeing space.
+    pub(crate) fn explain(&self, error: KvError) -> KvError {
+        match error {
+            KvError::NoRoom(_) if self.is_freeing() => {
+                self.needed.notify_one();
+                KvError::SlowDown(
+                    "the data directory is full until more data has moved to the drives".to_owned(),
+                )
+            }
+            error => error,
+        }
+    }
+}

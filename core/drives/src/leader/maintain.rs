@@ -1,0 +1,357 @@
+//! Carries out what the packs of this node's groups need (`plan::tasks`).
+//!
+//! Each round drops what is empty, and then does the first kind of work that makes progress: repairs,
+//! repacking, rebalancing. Rounds are short, so a new failure never waits for less urgent work.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{StreamExt, stream};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::{random, task};
+use minikv_base::ids::GroupId;
+use minikv_base::jobs::JobProgress;
+use minikv_base::types::KvError;
+use minikv_cluster::group::Group;
+use minikv_proto::entry::{Nothing, change_packs::Change};
+use minikv_proto::row::DriveState;
+use minikv_state::read::{self, StoredPack};
+use minikv_storage::drive::PackTrailer;
+use minikv_storage::engine::unreadable;
+use minikv_storage::erasure::Scheme;
+
+use super::write::{PackSource, PackUrgency};
+use super::{FRESH, Packer, RECENT, members_and_tolerance};
+use crate::node::change_packs;
+use crate::plan::tasks::{self, PackTasks, TaskInputs};
+use crate::plan::topology::Topology;
+use crate::plan::{health, scheme};
+
+/// No task of a round starts after this time.
+const ROUND_TIME: Duration = Duration::from_secs(20);
+const CONCURRENT_TASKS: usize = 4;
+/// Packs are converted once the scheme has been the same for this long. Drives often join or leave
+/// several at a time.
+const SCHEME_SETTLES_AFTER: Duration = Duration::from_secs(20);
+/// After a round without progress, the next scan waits this many times as long as the last one took.
+const REST_PER_SCAN: u32 = 20;
+
+#[derive(Default)]
+pub(super) struct MaintenanceHistory {
+    /// What the last scan that found no work was based on.
+    settled: Option<ScanBasis>,
+    next_scan: Option<Instant>,
+    /// The target scheme, and since when.
+    target: Option<(Option<Scheme>, Instant)>,
+    /// The number of orphaned files, and of online drives, at the last complete reattachment.
+    pub reattached: BTreeMap<GroupId, (u64, usize)>,
+}
+
+#[derive(PartialEq)]
+struct ScanBasis {
+    applied: Vec<(GroupId, u64)>,
+    topology: Topology,
+    convert_to: Option<Scheme>,
+    merges: bool,
+}
+
+/// Resolves to whether it made progress.
+type Task<'a> = BoxFuture<'a, Result<bool, KvError>>;
+
+/// The outcome of some tasks.
+#[derive(Default)]
+struct RoundResult {
+    has_progress: bool,
+    error: Option<KvError>,
+}
+
+impl RoundResult {
+    async fn run(&mut self, tasks: Vec<Task<'_>>) {
+        let deadline = clock::now() + ROUND_TIME;
+        let in_time = tasks.into_iter().take_while(|_| clock::now() < deadline);
+        let mut results = stream::iter(in_time)
+            .buffer_unordered(CONCURRENT_TASKS)
+            .boxed();
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(has_progress) => self.has_progress |= has_progress,
+                Err(error) => _ = self.error.get_or_insert(error),
+            }
+        }
+    }
+}
+
+impl Packer {
+    pub(crate) async fn maintain(&self) -> Result<JobProgress, KvError> {
+        let mut history = self.maintenance.lock().await;
+        let groups = self.node.led_groups();
+        if groups.is_empty() {
+            self.surveys.lock().clear();
+            history.settled = None;
+        }
+        if groups.is_empty() || history.next_scan.is_some_and(|at| clock::now() < at) {
+            return Ok(JobProgress::Idle);
+        }
+        let topology = self.node.topology(RECENT).await?;
+        let mut result = RoundResult::default();
+        if let Err(error) = self.reattach_if_needed(&groups, &mut history).await {
+            result.error = Some(error);
+        }
+        let basis = ScanBasis {
+            applied: groups
+                .iter()
+                .map(|group| (group.id, group.replica.applied()))
+                .collect(),
+            convert_to: settled_scheme(&mut history, &topology),
+            merges: !self.is_short_of_space(),
+            topology,
+        };
+        if history.settled.as_ref() == Some(&basis) {
+            return result.error.map_or(Ok(JobProgress::Idle), Err);
+        }
+        let began = clock::now();
+        let planned = self.scan(&groups, &basis).await?;
+        let rest = began.elapsed() * REST_PER_SCAN;
+        let is_settled = planned.iter().all(|(_, tasks)| tasks.is_empty());
+        history.settled = is_settled.then_some(basis);
+        if !is_settled {
+            self.carry_out(&planned, &self.node.topology(FRESH).await?, &mut result)
+                .await;
+        }
+        history.next_scan = (!result.has_progress).then(|| clock::now() + rest);
+        match result.error {
+            Some(error) if !result.has_progress => Err(error),
+            _ if result.has_progress => Ok(JobProgress::Busy),
+            _ => Ok(JobProgress::Idle),
+        }
+    }
+
+    async fn scan(
+        &self,
+        groups: &[Arc<Group>],
+        basis: &ScanBasis,
+    ) -> Result<Vec<(Arc<Group>, PackTasks)>, KvError> {
+        let (mut planned, mut surveys) = (Vec::new(), Vec::new());
+        let topology = Arc::new(basis.topology.clone());
+        for group in groups {
+            let (view, topology, id) = (group.replica.view(), topology.clone(), group.id);
+            let needed = members_and_tolerance(group, &topology)?.1;
+            let (convert_to, merges) = (basis.convert_to, basis.merges);
+            let (pack_bytes, seed) = (self.node.limits.pack_bytes, random::u64());
+            let scanned = task::blocking(move || {
+                let topology = &*topology;
+                let inputs = TaskInputs {
+                    topology,
+                    needed,
+                    convert_to,
+                    pack_bytes,
+                    merges,
+                    seed,
+                };
+                Ok((
+                    tasks::plan(&*view, &inputs)?,
+                    health::survey(&*view, id, topology)?,
+                ))
+            });
+            let (tasks, survey) = scanned.await.map_err(unreadable)?;
+            planned.push((group.clone(), tasks));
+            surveys.push(survey);
+        }
+        *self.surveys.lock() = surveys;
+        Ok(planned)
+    }
+
+    async fn carry_out(
+        &self,
+        planned: &[(Arc<Group>, PackTasks)],
+        topology: &Topology,
+        result: &mut RoundResult,
+    ) {
+        let mut cleanups: Vec<Task> = Vec::new();
+        let (mut repairs, mut repacks, mut moves) = (Vec::new(), Vec::new(), Vec::<Task>::new());
+        for (group, tasks) in planned {
+            for pack in &tasks.empty {
+                cleanups.push(Box::pin(self.drop_pack(group, pack)));
+            }
+            for pack in &tasks.pending {
+                cleanups.push(Box::pin(self.abandon_pending(group, pack)));
+            }
+            repairs.extend(tasks.repairs.iter().map(|pack| (group, pack)));
+            repacks.extend(
+                tasks
+                    .repacks
+                    .iter()
+                    .enumerate()
+                    .map(|(rank, packs)| (rank, group, packs)),
+            );
+            for (pack, slots) in &tasks.rebalance {
+                moves.push(Box::pin(async move {
+                    self.move_fragments(group, topology, pack, slots)
+                        .await
+                        .map(|()| true)
+                }));
+            }
+        }
+        repairs.sort_by_key(|(_, pack)| health::margin(topology, pack).unwrap_or(usize::MAX));
+        repacks.sort_by_key(|(rank, ..)| *rank);
+        let repairs = repairs
+            .into_iter()
+            .map(|(group, pack)| Box::pin(self.repair(group, topology, pack)) as Task);
+        let repacks = repacks
+            .into_iter()
+            .map(|(_, group, packs)| Box::pin(self.repack(group, topology, packs)) as Task);
+        let phases: [Vec<Task>; 3] = [repairs.collect(), repacks.collect(), moves];
+
+        let mut cleaned = RoundResult::default();
+        cleaned.run(cleanups).await;
+        for tasks in phases {
+            if !result.has_progress {
+                result.run(tasks).await;
+            }
+        }
+        result.has_progress |= cleaned.has_progress;
+        result.error = result.error.take().or(cleaned.error);
+    }
+
+    async fn drop_pack(&self, group: &Group, pack: &StoredPack) -> Result<bool, KvError> {
+        if pack
+            .live_files()
+            .any(|(_, name)| self.writing.lock().contains(&name.nonce))
+        {
+            return Ok(false);
+        }
+        // The pack may have been sealed and attached since the scan.
+        let now = read::pack(&*group.replica.view(), pack.vshard, pack.id).map_err(unreadable)?;
+        let Some(pack) = now.filter(|pack| pack.row.live == 0) else {
+            return Ok(false);
+        };
+        minikv_base::planted!("stale-packs-kept" => if !pack.row.sealed { return Ok(false) });
+        change_packs(group, pack.vshard, Some(pack.id), Change::Drop(Nothing {})).await?;
+        self.node
+            .drives()
+            .suggest_check(pack.live_files().collect())
+            .await;
+        Ok(true)
+    }
+
+    async fn abandon_pending(&self, group: &Group, pack: &StoredPack) -> Result<bool, KvError> {
+        let slots = pack.row.slots.iter().enumerate();
+        let files: Vec<_> = slots
+            .filter_map(|(at, slot)| Some(pack.file_at(at, slot.pending.as_ref()?)))
+            .collect();
+        let stale = files
+            .first()
+            .filter(|(_, name)| !self.writing.lock().contains(&name.nonce));
+        let Some((_, name)) = stale else {
+            return Ok(false);
+        };
+        change_packs(
+            group,
+            pack.vshard,
+            Some(pack.id),
+            Change::AbandonPending(name.nonce),
+        )
+        .await?;
+        self.node.drives().suggest_check(files).await;
+        Ok(true)
+    }
+
+    async fn repair(
+        &self,
+        group: &Group,
+        topology: &Topology,
+        pack: &StoredPack,
+    ) -> Result<bool, KvError> {
+        let needed = members_and_tolerance(group, topology)?.1;
+        let moves = tasks::repair_moves(topology, pack, needed, random::u64());
+        // A damaged file may still have the blocks that are needed.
+        let is_online = |slot: &usize| {
+            pack.file(*slot)
+                .and_then(|(drive, _)| topology.drives.get(&drive))
+                .is_some_and(|drive| drive.is_online)
+        };
+        let sources = (0..pack.row.slots.len()).filter(is_online).count();
+        let is_copy = moves.iter().all(|(slot, _)| is_online(slot));
+        if moves.is_empty()
+            || (sources < pack.layout.scheme.data() && !is_copy)
+            || self.recently_unreadable(pack.id.0).is_some()
+        {
+            return Ok(false);
+        }
+        let moved = self.move_fragments(group, topology, pack, &moves).await;
+        if let Err(KvError::Damaged(what)) = &moved {
+            self.note_unreadable(pack.id.0, what.clone());
+        }
+        moved.map(|()| true)
+    }
+
+    /// Moves the runs of these packs into a new one. The old packs are dropped once they are released.
+    async fn repack(
+        &self,
+        group: &Arc<Group>,
+        topology: &Topology,
+        packs: &[StoredPack],
+    ) -> Result<bool, KvError> {
+        let usable: Vec<_> = topology
+            .drives
+            .values()
+            .filter(|drive| drive.takes_fragments())
+            .collect();
+        let target = scheme::target(topology)
+            .filter(|scheme| scheme::fits(*scheme, &usable, topology.needed));
+        let (Some(_), Some(first)) = (target, packs.first()) else {
+            return Ok(false);
+        };
+        let mut sources = Vec::new();
+        for pack in packs {
+            let (trailer, _) = self.trailer_of(pack, topology).await?;
+            let (view, mut runs) = (group.replica.view(), Vec::new());
+            for run in trailer.runs {
+                let extent = read::extent(&*view, run.vshard, run.stage).map_err(unreadable)?;
+                if extent.is_some_and(|extent| extent.pack == pack.id) {
+                    runs.push(PackSource {
+                        run,
+                        from: Some(pack.id),
+                    });
+                }
+            }
+            // Moving only some runs would free nothing.
+            let is_readable = runs
+                .iter()
+                .all(|source| self.recently_unreadable(source.run.stage).is_none());
+            if is_readable && sources.len() + runs.len() <= PackTrailer::MAX_RUNS {
+                sources.append(&mut runs);
+            }
+        }
+        let bytes: u64 = sources.iter().map(|source| source.run.len).sum();
+        let is_same =
+            |pack: &StoredPack| Some(pack.layout.scheme) == target && pack.layout.len == bytes;
+        let is_one = |pack: &&StoredPack| sources.iter().all(|source| source.from == Some(pack.id));
+        if sources.is_empty() || packs.iter().find(is_one).is_some_and(is_same) {
+            return Ok(false);
+        }
+        self.write_pack(group, first.vshard, sources, PackUrgency::Repack)
+            .await?;
+        self.counters.repacked.fetch_add(bytes, Ordering::Relaxed);
+        Ok(true)
+    }
+}
+
+/// The scheme to convert packs to, unless it has just changed by itself.
+fn settled_scheme(history: &mut MaintenanceHistory, topology: &Topology) -> Option<Scheme> {
+    let target = scheme::target(topology);
+    let since = match history.target {
+        Some((known, since)) if known == target => since,
+        _ => clock::now(),
+    };
+    history.target = Some((target, since));
+    let is_asked_for = matches!(topology.choice, scheme::SchemeChoice::Fixed(_))
+        || topology
+            .drives
+            .values()
+            .any(|drive| drive.state == DriveState::Draining);
+    target.filter(|_| is_asked_for || since.elapsed() >= SCHEME_SETTLES_AFTER)
+}

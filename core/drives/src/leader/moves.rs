@@ -1,0 +1,176 @@
+//! Rebuilds or moves fragments of one pack.
+//!
+//! ```text
+//!   place ── copy the blocks, decoding those that cannot be read ── compare the checksum ── done
+//! ```
+//! Always true: the old file stays current until the new one is durable and has the checksum that the
+//! row has recorded since the pack was sealed.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
+use futures::future::try_join_all;
+use futures::{StreamExt, stream};
+use minikv_base::ids::DriveId;
+use minikv_base::types::KvError;
+use minikv_cluster::group::Group;
+use minikv_proto::entry::{self as wire, change_packs::Change};
+use minikv_state::apply_result::Done;
+use minikv_state::read::StoredPack;
+use minikv_storage::drive::{DriveError, FragmentName, PackTrailer};
+
+use super::write::placement_of;
+use super::{Packer, members_and_tolerance};
+use crate::node::{change_packs, drive_failed};
+use crate::plan::tasks::{SlotMoves, domains_of};
+use crate::plan::topology::Topology;
+
+/// Reads that are in flight while a piece is written.
+const READ_AHEAD: usize = 2;
+
+impl Packer {
+    /// Reads the trailer from any fragment that has an intact one.
+    pub(super) async fn trailer_of(
+        &self,
+        pack: &StoredPack,
+        topology: &Topology,
+    ) -> Result<(PackTrailer, Bytes), KvError> {
+        let mut files: Vec<_> = (0..pack.row.slots.len())
+            .filter_map(|slot| pack.file(slot))
+            .collect();
+        files.sort_by_key(|(drive, _)| {
+            !topology
+                .drives
+                .get(drive)
+                .is_some_and(|drive| drive.is_online)
+        });
+        let mut error = DriveError::Damaged(format!("{} has no intact trailer", pack.id));
+        for (drive, name) in files {
+            match self.node.drives().read_trailer(drive, name).await {
+                Ok((trailer, bytes)) if trailer.layout == pack.layout => {
+                    return Ok((trailer, bytes));
+                }
+                Ok(_) => {}
+                Err(failed) => error = failed,
+            }
+        }
+        Err(drive_failed(error))
+    }
+
+    pub(super) async fn move_fragments(
+        &self,
+        group: &Group,
+        topology: &Topology,
+        pack: &StoredPack,
+        moves: &SlotMoves,
+    ) -> Result<(), KvError> {
+        let (writing, drives) = (self.begin_writing(), self.node.drives());
+        let change = |change| change_packs(group, pack.vshard, Some(pack.id), change);
+        let (_, trailer) = self.trailer_of(pack, topology).await?;
+        let place = wire::PlaceFragments {
+            nonce: writing.nonce,
+            moves: moves
+                .iter()
+                .map(|(slot, drive)| wire::FragmentMove {
+                    slot: *slot as u32,
+                    to: Some(topology.domains(Some(*drive))),
+                })
+                .collect(),
+            drives: domains_of(topology, pack),
+            members: members_and_tolerance(group, topology)?.0,
+        };
+        let Done::Stage(entry) = change(Change::Place(place)).await? else {
+            return Err(KvError::Unavailable(
+                "placing fragments returned no entry".to_owned(),
+            ));
+        };
+        let placed =
+            |(slot, drive): &(usize, DriveId)| (*slot, placement_of(entry, *drive, writing.nonce));
+        let placed: Vec<_> = moves.iter().map(placed).collect();
+        let copied = async {
+            self.node.sync_log().await?;
+            let copies = placed.iter().map(|(slot, placement)| async {
+                let crc64 = self
+                    .copy_fragment(pack, pack.file_at(*slot, placement), &trailer)
+                    .await?;
+                Ok::<_, KvError>(wire::SlotPlacement {
+                    slot: *slot as u32,
+                    placement: Some(*placement),
+                    crc64,
+                })
+            });
+            let acks = try_join_all(copies).await?;
+            change(Change::Done(wire::FragmentsDone { acks })).await
+        };
+        if let Err(error) = copied.await {
+            // If this fails too, the next round of maintenance abandons the placements.
+            if change(Change::AbandonPending(writing.nonce)).await.is_ok() {
+                let files = placed
+                    .iter()
+                    .map(|(slot, placement)| pack.file_at(*slot, placement));
+                drives.suggest_check(files.collect()).await;
+            }
+            return Err(error);
+        }
+        self.counters
+            .rebuilt
+            .fetch_add(pack.file_len() * moves.len() as u64, Ordering::Relaxed);
+        let old = moves.iter().filter_map(|(slot, _)| pack.file(*slot));
+        let is_online = |(drive, _): &(DriveId, _)| {
+            topology
+                .drives
+                .get(drive)
+                .is_some_and(|drive| drive.is_online)
+        };
+        drives.suggest_check(old.filter(is_online).collect()).await;
+        Ok(())
+    }
+
+    /// Writes a slot's new file, and returns the checksum of its blocks.
+    async fn copy_fragment(
+        &self,
+        pack: &StoredPack,
+        to: (DriveId, FragmentName),
+        trailer: &Bytes,
+    ) -> Result<u64, KvError> {
+        let (drives, slot) = (self.node.drives(), usize::from(to.1.slot));
+        let reads = pack
+            .layout
+            .block_ranges()
+            .map(|blocks| drives.read_blocks(pack, slot, blocks));
+        let mut reads = stream::iter(reads).buffered(READ_AHEAD);
+        let (mut digest, mut offset) = (Digest::new(CrcAlgorithm::Crc64Nvme), 0);
+        let mut next = reads.next().await;
+        while let Some(blocks) = next {
+            #[allow(unused_mut, reason = "a planted bug changes it")]
+            let mut blocks = blocks.map_err(drive_failed)?;
+            minikv_base::planted!("rebuilt-fragment-not-compared" => blocks[0] ^= 1);
+            digest.update(&blocks);
+            let at = offset;
+            offset += blocks.len() as u64;
+            let written;
+            (written, next) = futures::join!(
+                drives.write(to, pack.file_len(), at, blocks.into()),
+                reads.next()
+            );
+            written.map_err(drive_failed)?;
+        }
+        let crc64 = digest.finalize();
+        if minikv_base::planted!(
+            "rebuilt-fragment-not-compared",
+            false,
+            crc64 != pack.row.slots[slot].crc64
+        ) {
+            return Err(KvError::Damaged(format!(
+                "rebuilt fragment {slot} of {} differs from the original",
+                pack.id
+            )));
+        }
+        drives
+            .write(to, pack.file_len(), offset, trailer.clone())
+            .await
+            .map_err(drive_failed)?;
+        Ok(crc64)
+    }
+}

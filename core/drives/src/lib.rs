@@ -1,0 +1,28 @@
+//! Moves large objects from the data directories to erasure-coded packs on drives, and keeps them
+//! healthy there.
+//!
+//! | module | runs on | |
+//! |---|---|---|
+//! | `plan` | | chooses schemes, drives and repairs (pure) |
+//! | `node` | every node | the state that all of the following share, and the other nodes' reports |
+//! | `local` | a drive's node | opens and registers drives, deletes garbage, finds missing and corrupt files |
+//! | `leader` | a group's leader | packs loose runs, rebuilds and moves fragments, repacks |
+//! | `manager` | any node | starts the jobs, serves other nodes, and runs operator commands |
+//!
+//! Elsewhere: the files (`storage::drive`), the rows (`state::packs`), reading (`cluster::pack`).
+
+mod leader;
+mod local;
+mod manager;
+mod node;
+pub mod plan;
+
+pub use local::known::behind_incarnation;
+pub use local::open::{DrivesAhead, OpenDrivesError};
+pub use manager::{
+    DriveCommandError, DriveCondition, DriveManager, DriveMetrics, DriveStatus, ErasureStatus,
+    FlushMark, FlushProgress, FoundDrives,
+};
+pub use minikv_storage::erasure::{Scheme, SchemeError};
+pub use node::{DriveOptions, NodeBoot, NodeContext, PackLimits};
+pub use plan::scheme::SchemeChoice;

@@ -1,0 +1,346 @@
+//! Compares the files of one drive with the rows, and scrubs them.
+//!
+//! | when | which files | how |
+//! |---|---|---|
+//! | a read failed, or a leader has given a file up | that file | by its verdict; read completely if it is still needed |
+//! | the drive comes online, and once a day | all | by name and length |
+//! | once per scrub period | all | read completely, bypassing the page cache |
+//!
+//! Always true:
+//! * a file is deleted only on a linearizable verdict of its group, from undamaged rows, that was
+//!   taken after the file was seen;
+//! * a fragment is reported as damaged only if the drive itself works;
+//! * between these checks the drive is not accessed, so a hard disk can sleep.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::ids::{DriveId, VShard};
+use minikv_base::jobs::JobError;
+use minikv_base::types::KvError;
+use minikv_proto::drive::KnownDrive;
+use minikv_proto::entry::{SlotPlacement, change_packs::Change};
+use minikv_state::read::{self, FileVerdict};
+use minikv_storage::drive::{DriveError, FragmentName};
+use minikv_storage::engine::View;
+
+use super::{DrivePath, LocalDrives};
+use crate::node::{DriveNode, change_packs, drive_failed};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// A scrub's progress is saved at most this often.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What a comparison of one shard found.
+#[derive(Default)]
+struct ShardFiles {
+    bytes: u64,
+    /// The files that the rows refer to.
+    current: Vec<FragmentName>,
+}
+
+struct DriveChecker<'a> {
+    node: &'a DriveNode,
+    path: &'a DrivePath,
+    id: DriveId,
+}
+
+/// The progress of the checks of one drive.
+#[derive(Default)]
+struct CheckProgress {
+    compared_at: Option<Instant>,
+    /// The shards that are left of the current comparison.
+    to_compare: BTreeSet<VShard>,
+    bytes: BTreeMap<VShard, u64>,
+    /// The next shard of a scrub in progress, and when that was last saved.
+    scrub: Option<(u32, Instant)>,
+}
+
+/// Checks a drive until it is dropped.
+pub(super) async fn run(local: Weak<LocalDrives>, path: Weak<DrivePath>) {
+    let Some((node, drive)) = local
+        .upgrade()
+        .zip(path.upgrade())
+        .map(|(local, path)| (local.node.clone(), path.drive.clone()))
+    else {
+        return;
+    };
+    let job = node
+        .router
+        .jobs
+        .register_for("drive-check", drive.path().display());
+    let mut progress = CheckProgress::default();
+    while let Some((local, path)) = local.upgrade().zip(path.upgrade()) {
+        let id = drive
+            .online_id()
+            .filter(|id| node.drives().local(*id).is_some());
+        let stepped = match id {
+            Some(id) => {
+                DriveChecker {
+                    node: &node,
+                    path: &path,
+                    id,
+                }
+                .step(&local, &mut progress)
+                .await
+            }
+            None => Ok(false),
+        };
+        drop((local, path));
+        match (job.report(stepped), id) {
+            (Some(true), _) => minikv_base::env::task::yield_now().await,
+            (Some(false), Some(_)) => _ = clock::timeout(INTERVAL, drive.has_suspects()).await,
+            _ => clock::sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+/// Reads every file of a drive that the rows refer to, and reports the damaged ones to their groups.
+/// Returns the bytes read, and a description of each damaged file.
+pub(crate) async fn scrub_now(
+    node: &DriveNode,
+    path: &DrivePath,
+) -> Result<(u64, Vec<String>), KvError> {
+    let (mut bytes, mut damaged) = (0, Vec::new());
+    let Some(id) = path
+        .drive
+        .online_id()
+        .filter(|id| node.drives().local(*id).is_some())
+    else {
+        return Ok((bytes, damaged));
+    };
+    let checker = DriveChecker { node, path, id };
+    for vshard in (0..=u8::MAX).map(VShard) {
+        for name in checker.compare(vshard).await?.current {
+            match checker.verify(name).await? {
+                Ok(len) => bytes += len,
+                Err(what) => damaged.push(what),
+            }
+        }
+    }
+    Ok((bytes, damaged))
+}
+
+impl DriveChecker<'_> {
+    /// Returns whether more work is ready.
+    async fn step(
+        &self,
+        local: &Arc<LocalDrives>,
+        progress: &mut CheckProgress,
+    ) -> Result<bool, JobError> {
+        let drive = &self.path.drive;
+        let (suspects, everything) = drive.take_suspects();
+        let is_due = progress
+            .compared_at
+            .is_none_or(|at| at.elapsed() >= self.node.limits.check_every);
+        if everything || is_due {
+            progress.compared_at = Some(clock::now());
+            progress.to_compare = (0..=u8::MAX).map(VShard).collect();
+        }
+        // An error in one group must not keep the others from being checked.
+        let mut result = Ok(());
+        let mut failed = BTreeSet::new();
+        let group_of = |vshard| self.node.router.map().home(vshard).group;
+        for name in suspects {
+            if !failed.contains(&group_of(name.vshard)) {
+                let Err(error) = self.check(name).await else {
+                    continue;
+                };
+                failed.insert(group_of(name.vshard));
+                result = Err(error);
+            }
+            progress.to_compare.insert(name.vshard);
+        }
+        for vshard in progress.to_compare.clone() {
+            if failed.contains(&group_of(vshard)) {
+                continue;
+            }
+            match self.compare(vshard).await {
+                Ok(files) => {
+                    progress.bytes.insert(vshard, files.bytes);
+                    progress.to_compare.remove(&vshard);
+                }
+                Err(error) => {
+                    failed.insert(group_of(vshard));
+                    result = Err(error);
+                }
+            }
+        }
+        if everything || is_due || !failed.is_empty() {
+            drive.set_fragment_bytes(progress.bytes.values().sum());
+        }
+        result?;
+        drive.remove_abandoned().await.map_err(drive_failed)?;
+        self.scrub_step(local, progress).await
+    }
+
+    /// Reads rows about a shard's files.
+    async fn query<T>(
+        &self,
+        vshard: VShard,
+        look: impl Fn(&dyn View) -> Result<T, minikv_storage::engine::EngineError>,
+    ) -> Result<T, KvError> {
+        let group = self.node.group_of(vshard)?;
+        if group.has_unreadable_rows() {
+            return Err(KvError::Unavailable(format!(
+                "{} has damaged rows",
+                group.id
+            )));
+        }
+        minikv_base::planted!("verdict-from-a-lagging-replica" => if !group.is_remote() {
+            return look(&*group.replica.view()).map_err(minikv_storage::engine::unreadable);
+        });
+        group.query(look).await
+    }
+
+    async fn delete(&self, name: FragmentName) -> Result<(), KvError> {
+        let health = self.path.drive.health();
+        if health.read_only.is_some() && health.free > 0 {
+            // The drive is compared again once it is writable. One that is merely full needs the space now.
+            return Ok(());
+        }
+        self.node.sync_log().await?;
+        self.path.drive.remove(name).await.map_err(drive_failed)
+    }
+
+    async fn check(&self, name: FragmentName) -> Result<(), KvError> {
+        match self
+            .query(name.vshard, |view| read::file_verdict(view, self.id, &name))
+            .await?
+        {
+            FileVerdict::Garbage => self.delete(name).await,
+            FileVerdict::Current { damaged: false } => self.verify(name).await.map(drop),
+            FileVerdict::Orphan => self.compare(name.vshard).await.map(drop),
+            FileVerdict::Current { damaged: true } | FileVerdict::Pending => Ok(()),
+        }
+    }
+
+    /// Reads a whole file, and returns its length. If it is damaged, tells its group, and returns a
+    /// description.
+    async fn verify(&self, name: FragmentName) -> Result<Result<u64, String>, KvError> {
+        let what = match self.path.drive.verify(name).await {
+            Ok(len) => return Ok(Ok(len)),
+            Err(DriveError::Damaged(what)) => what,
+            Err(error) => return Err(drive_failed(error)),
+        };
+        match self
+            .query(name.vshard, |view| read::file_verdict(view, self.id, &name))
+            .await?
+        {
+            FileVerdict::Current { damaged: false } => {}
+            FileVerdict::Current { damaged: true } => return Ok(Err(what)),
+            // The fragment has moved in the meantime.
+            _ => return Ok(Ok(0)),
+        }
+        tracing::error!(%what, "a fragment is damaged and will be rebuilt");
+        let damaged = SlotPlacement {
+            slot: u32::from(name.slot),
+            placement: Some(name.placement(self.id.0)),
+            crc64: 0,
+        };
+        let group = self.node.group_of(name.vshard)?;
+        change_packs(
+            &group,
+            name.vshard,
+            Some(name.pack),
+            Change::Damaged(damaged),
+        )
+        .await?;
+        Ok(Err(what))
+    }
+
+    /// Deletes a shard's garbage, and reports its missing and truncated files.
+    async fn compare(&self, vshard: VShard) -> Result<ShardFiles, KvError> {
+        let listed = self.path.drive.list(vshard).await.map_err(drive_failed)?;
+        let listed: BTreeMap<FragmentName, u64> = listed.into_iter().collect();
+        let judged = self.query(vshard, |view| {
+            let expected: BTreeMap<_, _> =
+                read::fragments_on(view, vshard, self.id).collect::<Result<_, _>>()?;
+            let others = listed.keys().filter(|name| !expected.contains_key(name));
+            let verdicts = others.map(|name| Ok((*name, read::file_verdict(view, self.id, name)?)));
+            let verdicts: Vec<Result<_, minikv_storage::engine::EngineError>> = verdicts.collect();
+            Ok((
+                verdicts.into_iter().collect::<Result<Vec<_>, _>>()?,
+                expected,
+            ))
+        });
+        let (verdicts, expected) = judged.await?;
+        let mut files = ShardFiles {
+            bytes: listed.values().sum(),
+            current: expected.keys().copied().collect(),
+        };
+        let mut orphans = (0, 0);
+        for (name, verdict) in verdicts {
+            let len = listed.get(&name).copied().unwrap_or(0);
+            if verdict == FileVerdict::Garbage {
+                self.delete(name).await?;
+                files.bytes -= len;
+            } else if verdict == FileVerdict::Orphan {
+                orphans = (orphans.0 + 1, orphans.1 + len);
+            }
+        }
+        self.path.orphans.lock().insert(vshard, orphans);
+        for (name, len) in expected {
+            if listed.get(&name) != Some(&len) {
+                // The file may be newer than the listing.
+                _ = self.verify(name).await?;
+            }
+        }
+        Ok(files)
+    }
+
+    /// Scrubs one shard, if a scrub is due. Returns whether more are left.
+    async fn scrub_step(
+        &self,
+        local: &Arc<LocalDrives>,
+        progress: &mut CheckProgress,
+    ) -> Result<bool, JobError> {
+        let is_own = |one: &&mut KnownDrive| one.drive == self.id.0;
+        let (next, mut saved_at) = match progress.scrub {
+            Some(scrub) => scrub,
+            None => {
+                // A time in the future means that the clock was set back.
+                let age = clock::wall_ms().abs_diff(self.path.scrubbed_ms.load(Ordering::Relaxed));
+                if Duration::from_millis(age) < self.node.scrub_every {
+                    return Ok(false);
+                }
+                let saved = local
+                    .known
+                    .lock()
+                    .await
+                    .drives
+                    .iter_mut()
+                    .find(is_own)
+                    .map(|one| one.scrub_from);
+                (saved.unwrap_or(0), clock::now())
+            }
+        };
+        if let Ok(vshard) = u8::try_from(next).map(VShard) {
+            for name in self.compare(vshard).await?.current {
+                minikv_base::planted!("fragments-not-scrubbed" => continue);
+                // The damage has been logged and reported.
+                _ = self.verify(name).await?;
+            }
+        }
+        let is_over = next >= u32::from(u8::MAX);
+        if is_over || saved_at.elapsed() >= SAVE_INTERVAL {
+            let mut known = local.known.lock().await;
+            let saved = local.update_known(&mut known, |known| {
+                for one in known.drives.iter_mut().filter(is_own) {
+                    one.scrub_from = if is_over { 0 } else { next + 1 };
+                    if is_over {
+                        one.scrubbed_ms = clock::wall_ms();
+                    }
+                }
+            });
+            saved.await.map_err(JobError::persistent)?;
+            saved_at = clock::now();
+        }
+        progress.scrub = (!is_over).then_some((next + 1, saved_at));
+        Ok(!is_over)
+    }
+}

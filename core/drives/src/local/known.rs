@@ -1,0 +1,104 @@
+//! The file `drives` in the data directory: the paths at which this node has had a drive.
+//!
+//! Without it, the mount point of an unmounted disk would look like a new, empty drive.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use minikv_base::env::disk::Disk;
+use minikv_base::env::{clock, task};
+use minikv_base::ids::DriveId;
+use minikv_proto::drive::{KnownDrive, KnownDrives};
+use minikv_storage::mirrored_file::{MirroredFile, MirroredRead};
+use prost::Message;
+
+use super::LocalDrives;
+
+const FORMAT: u32 = 1;
+const MAGIC: [u8; 8] = *b"minikvDR";
+/// The file holds this many paths of `MAX_PATH` bytes.
+pub(crate) const MAX_DRIVES: usize = 200;
+pub(crate) const MAX_PATH: usize = 255;
+
+fn file(dir: &Path) -> MirroredFile {
+    MirroredFile::new(dir, "drives", MAGIC)
+}
+
+pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> io::Result<KnownDrives> {
+    match file(dir).read(disk)? {
+        MirroredRead::Absent => Ok(KnownDrives::default()),
+        MirroredRead::Damaged(what) => Err(io::Error::new(io::ErrorKind::InvalidData, what)),
+        // If the copies differ, the first is the newer one.
+        MirroredRead::Intact { bodies, .. } => match bodies.into_iter().next() {
+            Some(body) if body.format == FORMAT => Ok(KnownDrives::decode(body.bytes)?),
+            _ => Err(io::Error::other(
+                "it was written by a newer version of minikv",
+            )),
+        },
+    }
+}
+
+/// If a start has found the drives to be newer than this data directory: the incarnation that every
+/// group must exceed. Otherwise 0.
+pub fn behind_incarnation(disk: &dyn Disk, dir: &Path) -> io::Result<u32> {
+    Ok(read(disk, dir)?.behind_incarnation)
+}
+
+/// Records that `drive` is now at `path`, and nowhere else.
+pub(crate) fn record(
+    known: &mut KnownDrives,
+    path: &str,
+    drive: DriveId,
+    is_listed: impl Fn(&Path) -> bool,
+) {
+    let earlier = known.drives.iter().find(|one| one.drive == drive.0);
+    let record = KnownDrive {
+        path: path.to_owned(),
+        drive: drive.0,
+        removed: false,
+        scrubbed_ms: earlier.map_or_else(clock::wall_ms, |one| one.scrubbed_ms),
+        scrub_from: earlier.map_or(0, |one| one.scrub_from),
+    };
+    // A listed path keeps its record, because its own disk may be unmounted.
+    let stays = |one: &KnownDrive| one.drive != drive.0 || is_listed(Path::new(&one.path));
+    known.drives.retain(|one| one.path == path || stays(one));
+    match known.drives.iter_mut().find(|one| one.path == path) {
+        Some(one) => *one = record,
+        None => known.drives.push(record),
+    }
+}
+
+impl LocalDrives {
+    /// Changes the file, unless `change` leaves it as it is. `known` changes only once that is durable.
+    pub(crate) async fn update_known(
+        &self,
+        known: &mut KnownDrives,
+        change: impl FnOnce(&mut KnownDrives),
+    ) -> io::Result<()> {
+        let mut changed = known.clone();
+        change(&mut changed);
+        changed
+            .drives
+            .retain(|one| !one.removed || self.is_listed(Path::new(&one.path)));
+        if changed.drives.len() > MAX_DRIVES
+            || changed.drives.iter().any(|one| one.path.len() > MAX_PATH)
+        {
+            let limit = format!(
+                "a node has at most {MAX_DRIVES} drives, with paths of at most {MAX_PATH} bytes"
+            );
+            return Err(io::Error::other(limit));
+        }
+        if changed != *known {
+            let (disk, file) = (Arc::clone(&self.node.disk), file(&self.node.data_dir));
+            let body = changed.encode_to_vec();
+            let write = async move { file.write(&*disk, FORMAT, &body).await };
+            task::spawn_thread("drives-file", write)
+                .await
+                .map_err(io::Error::other)??;
+            *known = changed;
+        }
+        self.follow(known);
+        Ok(())
+    }
+}

@@ -1,0 +1,212 @@
+//! The drives of this node.
+//!
+//! | file | |
+//! |---|---|
+//! | `known` | the file `drives`: where this node has had a drive |
+//! | `identify` | what to do with each path, given what it holds (pure) |
+//! | `open` | formats and attaches drives, and detects a data directory that is older than they are |
+//! | `register` | keeps their rows in group 0 up to date |
+//! | `check` | compares their files with the rows, and scrubs them |
+
+pub(crate) mod check;
+mod identify;
+pub(crate) mod known;
+pub(crate) mod open;
+pub(crate) mod register;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use minikv_base::env::task::JoinHandle;
+use minikv_base::ids::{DriveId, VShard};
+use minikv_proto::drive::{DriveReport, KnownDrives, NodeDrives};
+use minikv_storage::drive::Drive;
+use parking_lot::Mutex;
+
+use crate::node::DriveNode;
+
+pub(crate) struct LocalDrives {
+    node: Arc<DriveNode>,
+    paths: Mutex<Vec<Arc<DrivePath>>>,
+    /// The contents of the file `drives`. Held while drives are opened or registered.
+    pub known: tokio::sync::Mutex<KnownDrives>,
+    /// Mistakes in the options.
+    warnings: Vec<String>,
+}
+
+/// A path that is listed, or at which this node has had a drive.
+pub(crate) struct DrivePath {
+    pub drive: Arc<Drive>,
+    /// The drive that belongs here, or 0.
+    expected: AtomicU64,
+    /// Whether an operator has removed that drive.
+    is_removed: AtomicBool,
+    scrubbed_ms: AtomicU64,
+    /// Files and bytes that are kept after a recovery.
+    orphans: Mutex<BTreeMap<VShard, (u64, u64)>>,
+    checker: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl Drop for DrivePath {
+    fn drop(&mut self) {
+        if let Some(checker) = self.checker.lock().take() {
+            checker.abort();
+        }
+    }
+}
+
+/// The form in which paths are compared and stored.
+pub(crate) fn path_text(path: &Path) -> String {
+    path.components()
+        .collect::<PathBuf>()
+        .to_string_lossy()
+        .into_owned()
+}
+
+impl DrivePath {
+    pub(crate) fn text(&self) -> String {
+        path_text(self.drive.path())
+    }
+
+    pub(crate) fn expected(&self) -> Option<DriveId> {
+        Some(DriveId(self.expected.load(Ordering::Relaxed))).filter(|id| id.0 != 0)
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
+    }
+}
+
+impl LocalDrives {
+    pub(crate) fn new(node: Arc<DriveNode>, known: KnownDrives) -> LocalDrives {
+        let mut local = LocalDrives {
+            node: node.clone(),
+            paths: Mutex::default(),
+            known: tokio::sync::Mutex::default(),
+            warnings: Vec::new(),
+        };
+        for path in &node.options.paths {
+            if local.find(path).is_some() {
+                let warning = format!(
+                    "{} is listed twice, and is used as one drive",
+                    path.display()
+                );
+                tracing::warn!("{warning}");
+                local.warnings.push(warning);
+            }
+            local.find_or_add(path);
+        }
+        for one in known.drives.iter().filter(|one| !one.removed) {
+            local.find_or_add(Path::new(&one.path));
+        }
+        local.follow(&known);
+        *local.known.get_mut() = known;
+        local
+    }
+
+    pub(crate) fn paths(&self) -> Vec<Arc<DrivePath>> {
+        self.paths.lock().clone()
+    }
+
+    pub(crate) fn find(&self, path: &Path) -> Option<Arc<DrivePath>> {
+        self.paths()
+            .into_iter()
+            .find(|known| known.drive.path() == path)
+    }
+
+    pub(crate) fn find_or_add(&self, path: &Path) -> Arc<DrivePath> {
+        self.find(path).unwrap_or_else(|| {
+            let disk = self
+                .node
+                .options
+                .read_only
+                .as_ref()
+                .unwrap_or(&self.node.disk);
+            let added = Arc::new(DrivePath {
+                drive: Arc::new(Drive::new(disk.clone(), path.components().collect())),
+                expected: AtomicU64::new(0),
+                is_removed: AtomicBool::new(false),
+                scrubbed_ms: AtomicU64::new(0),
+                orphans: Mutex::default(),
+                checker: Mutex::default(),
+            });
+            self.paths.lock().push(added.clone());
+            added
+        })
+    }
+
+    fn is_listed(&self, path: &Path) -> bool {
+        self.node.options.paths.iter().any(|listed| listed == path)
+    }
+
+    /// Updates the paths from the file `drives`. Forgets those that are neither listed nor in use.
+    pub(crate) fn follow(&self, known: &KnownDrives) {
+        let mut paths = self.paths.lock();
+        paths.retain(|path| {
+            let record = known.drives.iter().find(|one| one.path == path.text());
+            let is_removed = record.is_some_and(|one| one.removed);
+            path.expected
+                .store(record.map_or(0, |one| one.drive), Ordering::Relaxed);
+            path.is_removed.store(is_removed, Ordering::Relaxed);
+            path.scrubbed_ms
+                .store(record.map_or(0, |one| one.scrubbed_ms), Ordering::Relaxed);
+            self.is_listed(path.drive.path()) || (record.is_some() && !is_removed)
+        });
+        self.node
+            .drives()
+            .set_local(paths.iter().map(|path| path.drive.clone()).collect());
+    }
+
+    /// Closes all drives, for shutdown.
+    pub(crate) fn close(&self) {
+        for path in std::mem::take(&mut *self.paths.lock()) {
+            if let Some(checker) = path.checker.lock().take() {
+                checker.abort();
+            }
+            path.drive.close();
+        }
+        self.node.drives().set_local(Vec::new());
+    }
+
+    /// The state of the drives as it was last seen. Does no I/O.
+    pub(crate) fn report(&self) -> NodeDrives {
+        let map = self.node.drives().map();
+        let paths = self.paths().into_iter().filter(|path| !path.is_removed());
+        let drives = paths.map(|path| {
+            let (health, orphans) = (path.drive.health(), path.orphans.lock());
+            let id = path.expected();
+            let owner = id.and_then(|id| map.node_of(id)).filter(|node| *node != self.node.id);
+            let foreign = owner.map(|node| {
+                format!(
+                    "it has the label of a drive of node {}; if that drive was moved here, run `minikv drive add {}` on this node",
+                    node.0,
+                    path.text()
+                )
+            });
+            DriveReport {
+                drive: id.map_or(0, |id| id.0),
+                path: path.text(),
+                offline: health.offline.or(foreign).unwrap_or_default(),
+                read_only: health.read_only.unwrap_or_default(),
+                capacity: health.capacity,
+                free: health.free,
+                errors: health.errors,
+                orphan_files: orphans.values().map(|(files, _)| files).sum(),
+                orphan_bytes: orphans.values().map(|(_, bytes)| bytes).sum(),
+                read_bytes: health.read_bytes,
+                written_bytes: health.written_bytes,
+                scrubbed_ms: path.scrubbed_ms.load(Ordering::Relaxed),
+                fragment_bytes: health.fragment_bytes,
+            }
+        });
+        NodeDrives {
+            drives: drives.collect(),
+            filling: self.node.is_filling.load(Ordering::Relaxed),
+            freeing: self.node.is_freeing.load(Ordering::Relaxed),
+            data_dir_copies: 0,
+            warnings: self.warnings.clone(),
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Formats and attaches this node's drives: at startup, when one returns, and on an operator's request.
+//!
+//! ```text
+//!   inspect ── identify ── newer than the data directory? ── format ── record in `drives` ── attach
+//! ```
+//! Always true:
+//! * a problem with one path affects no other;
+//! * a drive comes online only after the file `drives` durably lists it;
+//! * a single node never uses a drive that is newer than its data directory. An old copy of that
+//!   directory would judge every newer pack to be garbage.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use minikv_base::env::{random, task};
+use minikv_base::ids::{DriveId, GroupId};
+use minikv_cluster::group::damaged_log;
+use minikv_proto::drive::{KnownDrives, Label};
+use minikv_state::read;
+use minikv_storage::drive::{DriveContents, DriveError};
+
+use super::identify::{InspectedPath, PathAction, identify};
+use super::{DrivePath, LocalDrives, check, known};
+
+/// The drives have seen a later state of this node than its data directory holds.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "the drives are newer than the data directory, which is probably an old copy; put the current \
+     directory back, or stop the server and run `minikv recover` to continue without the newer changes"
+)]
+pub struct DrivesAhead;
+
+#[derive(Debug, thiserror::Error)]
+pub enum OpenDrivesError {
+    #[error(transparent)]
+    Ahead(#[from] DrivesAhead),
+    #[error("cannot access the file `drives` in the data directory: {0}")]
+    Known(#[from] io::Error),
+}
+
+/// Paths that were inspected, and what to do with each.
+pub(crate) struct Inspection(Vec<(Arc<DrivePath>, PathAction)>);
+
+impl LocalDrives {
+    /// The paths that are not in full service. A drive that is read-only is attached again to find
+    /// out whether it has recovered.
+    pub(crate) fn unattached(&self) -> Vec<Arc<DrivePath>> {
+        let mut paths = self.paths();
+        paths.retain(|path| {
+            let health = path.drive.health();
+            !path.is_removed() && (health.offline.is_some() || health.read_only.is_some())
+        });
+        paths
+    }
+
+    /// Finds out what these paths hold, without writing to them. `may_format` permits formatting a
+    /// path that has held a drive.
+    pub(crate) async fn inspect(&self, paths: Vec<Arc<DrivePath>>, may_format: bool) -> Inspection {
+        let inspected = paths.iter().map(|path| async move {
+            InspectedPath {
+                path: path.text(),
+                expected: path.expected().filter(|_| !may_format),
+                contents: path.drive.inspect().await,
+            }
+        });
+        let inspected = join_all(inspected).await;
+        let others = self
+            .paths()
+            .into_iter()
+            .filter(|other| !paths.iter().any(|path| Arc::ptr_eq(path, other)));
+        let attached = others.filter_map(|other| Some((other.drive.online_id()?, other.text())));
+        let map = self.node.drives().map();
+        let number = |id| map.drives.get(&id).map(|row| row.number);
+        let actions = identify(&inspected, self.node.cluster, attached.collect(), number);
+        Inspection(paths.into_iter().zip(actions).collect())
+    }
+
+    fn incarnation(&self, group: GroupId) -> u32 {
+        let group = self.node.router.groups.find(group);
+        let found = group.and_then(|group| read::incarnation(&*group.replica.view()).ok());
+        found.flatten().unwrap_or(1)
+    }
+
+    /// Rejects the drives that are newer than the data directory, and durably records that only
+    /// `minikv recover` may put them to use.
+    pub(crate) async fn check_age(
+        &self,
+        known: &mut KnownDrives,
+        inspection: &mut Inspection,
+    ) -> Result<(), OpenDrivesError> {
+        minikv_base::planted!("old-data-directory-accepted" => return Ok(()));
+        if !self.node.is_alone || self.node.options.read_only.is_some() {
+            return Ok(());
+        }
+        let checked = inspection.0.iter_mut().map(|(path, action)| async move {
+            let PathAction::Attach(label) = action else {
+                return None;
+            };
+            let ahead = self.incarnation_ahead(path, label).await;
+            match &ahead {
+                Ok(None) => {}
+                Ok(Some(_)) => *action = PathAction::Reject(DrivesAhead.to_string()),
+                Err(error) => *action = PathAction::Reject(error.to_string()),
+            }
+            ahead.ok().flatten()
+        });
+        let incarnations = || {
+            self.node
+                .router
+                .groups
+                .all()
+                .map(|group| self.incarnation(group.id))
+        };
+        if let Some(seen) = join_all(checked).await.into_iter().flatten().max() {
+            let behind = incarnations().fold(seen, u32::max);
+            self.update_known(known, |known| known.behind_incarnation = behind)
+                .await?;
+        }
+        if incarnations().any(|incarnation| incarnation <= known.behind_incarnation) {
+            return Err(DrivesAhead.into());
+        }
+        Ok(())
+    }
+
+    /// If the drive is newer than the data directory, the highest incarnation that it has seen.
+    async fn incarnation_ahead(
+        &self,
+        path: &DrivePath,
+        label: &Label,
+    ) -> Result<Option<u32>, DriveError> {
+        let node = &self.node;
+        let nonce = label.boot_nonce[..]
+            .try_into()
+            .map_or(0, u128::from_be_bytes);
+        if (label.boot, nonce) == (node.boot.number, node.boot.nonce) {
+            return Ok(None);
+        }
+        let mut is_ahead = label.node == node.id.0
+            && label.incarnation >= self.incarnation(GroupId::DIRECTORY)
+            && (node.boot.is_foreign)(label.boot, nonce);
+        // A copy that was made while the node was running has the same start as the label.
+        let files = path.drive.newest_files().await?;
+        for file in &files {
+            // A group with a damaged log serves nothing until it is recovered.
+            if let Some(group) = node.router.groups.find(file.pack.0.group)
+                && damaged_log::reason_not_to_vote(&group).is_none()
+            {
+                let logged = node.log.log_state(group.id).last.map_or(0, |at| at.index);
+                let last = logged.max(group.replica.applied());
+                is_ahead |= file.incarnation >= self.incarnation(group.id) && file.index > last;
+            }
+        }
+        let seen = files
+            .iter()
+            .map(|file| file.incarnation)
+            .fold(label.incarnation, u32::max);
+        Ok(is_ahead.then_some(seen))
+    }
+
+    fn label(&self, drive: u64) -> Label {
+        let node = &self.node;
+        Label {
+            cluster: Bytes::copy_from_slice(&node.cluster.to_be_bytes()),
+            drive,
+            node: node.id.0,
+            boot: node.boot.number,
+            boot_nonce: Bytes::copy_from_slice(&node.boot.nonce.to_be_bytes()),
+            incarnation: self.incarnation(GroupId::DIRECTORY),
+        }
+    }
+
+    /// Carries out an inspection. A path that cannot be used stays offline, with the reason.
+    pub(crate) async fn open(
+        self: &Arc<Self>,
+        known: &mut KnownDrives,
+        inspection: Inspection,
+    ) -> io::Result<()> {
+        let is_read_only = self.node.options.read_only.is_some();
+        let labeled = inspection.0.into_iter().map(|(path, action)| async move {
+            let label = match action {
+                PathAction::Attach(found) => Ok(self.label(found.drive)),
+                PathAction::Format if is_read_only => Err("the directory is empty".to_owned()),
+                PathAction::Format => {
+                    let label = self.label(random::u64().max(1));
+                    let formatted = path.drive.format(label.clone()).await;
+                    formatted.map(|()| label).map_err(|error| error.to_string())
+                }
+                PathAction::Reject(why) => Err(why),
+            };
+            label
+                .map_err(|why| reject(&path, why))
+                .ok()
+                .map(|label| (path, label))
+        });
+        let labeled: Vec<_> = join_all(labeled).await.into_iter().flatten().collect();
+        let recorded = self.update_known(known, |known| {
+            for (path, label) in &labeled {
+                known::record(known, &path.text(), DriveId(label.drive), |path| {
+                    self.is_listed(path)
+                });
+            }
+        });
+        recorded.await?;
+        let attached = labeled.into_iter().map(|(path, label)| async move {
+            if is_read_only {
+                return path.drive.attach_read_only(DriveId(label.drive));
+            }
+            let was_offline = path.drive.online_id().is_none();
+            match path.drive.attach(label).await {
+                Ok(()) if was_offline => tracing::info!(path = path.text(), "a drive is online"),
+                Ok(()) => {}
+                Err(error) => return reject(&path, error.to_string()),
+            }
+            let run = || task::spawn(check::run(Arc::downgrade(self), Arc::downgrade(&path)));
+            path.checker.lock().get_or_insert_with(run);
+        });
+        join_all(attached).await;
+        Ok(())
+    }
+
+    /// Tries to bring the paths that are not in full service online.
+    pub(crate) async fn reopen(self: &Arc<Self>) -> Result<(), OpenDrivesError> {
+        let paths = self.unattached();
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let mut inspection = self.inspect(paths, false).await;
+        let mut known = self.known.lock().await;
+        // An operator may have replaced or removed a drive in the meantime.
+        let unattached = self.unattached();
+        inspection
+            .0
+            .retain(|(path, _)| unattached.iter().any(|other| Arc::ptr_eq(path, other)));
+        self.open_checked(&mut known, inspection).await
+    }
+
+    pub(crate) async fn open_checked(
+        self: &Arc<Self>,
+        known: &mut KnownDrives,
+        mut inspection: Inspection,
+    ) -> Result<(), OpenDrivesError> {
+        let checked = self.check_age(known, &mut inspection).await;
+        if let Err(OpenDrivesError::Known(_)) = checked {
+            return checked;
+        }
+        self.open(known, inspection).await?;
+        checked
+    }
+
+    /// Whether the path holds a label, and which drive that is.
+    pub(crate) async fn label_at(&self, path: &DrivePath) -> Option<DriveId> {
+        match path.drive.inspect().await {
+            Ok(DriveContents::Labeled(label)) => Some(DriveId(label.drive)),
+            _ => None,
+        }
+    }
+}
+
+fn reject(path: &DrivePath, why: String) {
+    if path.drive.health().offline.as_ref() != Some(&why) {
+        tracing::error!(path = path.text(), "cannot use a drive: {why}");
+        path.drive.detach(why);
+    }
+}

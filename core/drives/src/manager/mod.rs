@@ -1,0 +1,284 @@
+//! A node's drives as the rest of the server sees them: startup, background jobs, requests from other
+//! nodes, and operator commands.
+//!
+//! | file | |
+//! |---|---|
+//! | `commands` | add, replace, drain and remove drives; set the scheme; flush; purge |
+//! | `status` | the state of all drives and packs, and this node's metrics |
+
+mod commands;
+mod status;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use minikv_base::env::clock;
+use minikv_base::jobs::{JobError, JobProgress, Schedule};
+use minikv_base::types::KvError;
+use minikv_cluster::pack::error_answer;
+use minikv_proto::drive::{self as wire, ask::What};
+use minikv_storage::drive::DriveError;
+use tokio::sync::Notify;
+
+pub use self::commands::{DriveCommandError, FlushMark, FlushProgress};
+pub use self::status::{DriveCondition, DriveMetrics, DriveStatus, ErasureStatus};
+use crate::leader::Packer;
+use crate::local::open::{Inspection, OpenDrivesError};
+use crate::local::{LocalDrives, check, known};
+use crate::node::{DriveNode, NodeContext};
+
+const MONITOR_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a report waits for a drive's label. A drive that takes longer keeps its last state.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub struct DriveManager {
+    node: Arc<DriveNode>,
+    local: Arc<LocalDrives>,
+    packer: Packer,
+    wake_monitor: Arc<Notify>,
+    /// Whether the drives have been registered once since the start.
+    is_registered: AtomicBool,
+    /// Whether the jobs for packs run. A store without drives does not need them.
+    has_pack_jobs: AtomicBool,
+}
+
+/// Drives that were inspected and may be used, but have not been written to.
+pub struct FoundDrives {
+    manager: Arc<DriveManager>,
+    inspection: Inspection,
+}
+
+impl FoundDrives {
+    /// Formats and attaches the drives, and starts the background jobs.
+    pub fn open(self) -> BoxFuture<'static, Result<Arc<DriveManager>, OpenDrivesError>> {
+        Box::pin(async move {
+            let FoundDrives {
+                manager,
+                inspection,
+            } = self;
+            manager
+                .local
+                .open(&mut *manager.local.known.lock().await, inspection)
+                .await?;
+            if manager.node.options.read_only.is_none() {
+                let schedule =
+                    Schedule::every(MONITOR_INTERVAL).woken_by(manager.wake_monitor.clone());
+                manager.spawn("drive-monitor", schedule, |manager| {
+                    Box::pin(manager.monitor())
+                });
+                if !manager.local.paths().is_empty() {
+                    manager.wake_monitor.notify_one();
+                }
+            }
+            Ok(manager)
+        })
+    }
+}
+
+type JobStep = fn(Arc<DriveManager>) -> BoxFuture<'static, Result<JobProgress, JobError>>;
+
+impl DriveManager {
+    /// Inspects the node's drives. Call it before the groups start, because it compares the drives
+    /// with the end of their logs.
+    pub fn find(context: NodeContext) -> BoxFuture<'static, Result<FoundDrives, OpenDrivesError>> {
+        Box::pin(async move {
+            let known = known::read(&*context.disk, &context.data_dir)?;
+            let node = Arc::new(DriveNode::new(context));
+            let local = Arc::new(LocalDrives::new(node.clone(), known));
+            let weak = Arc::downgrade(&local);
+            let report = move || {
+                weak.upgrade()
+                    .map(|local| local.report())
+                    .unwrap_or_default()
+            };
+            _ = node.own_report.set(Box::new(report));
+            let mut inspection = local.inspect(local.unattached(), false).await;
+            local
+                .check_age(&mut *local.known.lock().await, &mut inspection)
+                .await?;
+            let manager = Arc::new(DriveManager {
+                packer: Packer::new(node.clone()),
+                node,
+                local,
+                wake_monitor: Arc::default(),
+                is_registered: AtomicBool::new(false),
+                has_pack_jobs: AtomicBool::new(false),
+            });
+            Ok(FoundDrives {
+                manager,
+                inspection,
+            })
+        })
+    }
+
+    /// Closes the drives. The node stops the jobs.
+    pub fn close(&self) {
+        self.local.close();
+    }
+
+    /// Whether packing has recently been racing to free space in a data directory.
+    pub fn is_short_of_space(&self) -> bool {
+        self.packer.is_short_of_space()
+    }
+
+    /// Reads all fragments on this node's drives, and starts the rebuild of damaged ones. Returns
+    /// the bytes read, and a description of each damaged file.
+    pub fn scrub_now(&self) -> BoxFuture<'_, Result<(u64, Vec<String>), KvError>> {
+        Box::pin(async move {
+            let paths = self.local.paths();
+            let (mut bytes, mut damaged) = (0, Vec::new());
+            for scrubbed in
+                join_all(paths.iter().map(|path| check::scrub_now(&self.node, path))).await
+            {
+                let (read, mut found) = scrubbed?;
+                bytes += read;
+                damaged.append(&mut found);
+            }
+            self.packer.wake.maintain.notify_one();
+            Ok((bytes, damaged))
+        })
+    }
+
+    fn spawn(self: &Arc<Self>, name: &'static str, schedule: Schedule, step: JobStep) {
+        let weak: Weak<DriveManager> = Arc::downgrade(self);
+        self.node
+            .router
+            .jobs
+            .spawn(name, schedule, move || match weak.upgrade() {
+                Some(manager) => step(manager),
+                None => Box::pin(std::future::ready(Ok(JobProgress::Idle))),
+            });
+    }
+
+    /// Brings returned drives online, and keeps this node's view of all drives current.
+    async fn monitor(self: Arc<Self>) -> Result<JobProgress, JobError> {
+        let registered = self
+            .local
+            .register(!self.is_registered.load(Ordering::Relaxed))
+            .await;
+        self.is_registered
+            .fetch_or(registered.is_ok(), Ordering::Relaxed);
+        self.start_pack_jobs();
+        let offline = self.local.unattached().len();
+        self.local.reopen().await.map_err(JobError::persistent)?;
+        if self.local.unattached().len() < offline {
+            self.wake_monitor.notify_one();
+        }
+        registered.map(|()| JobProgress::Idle)
+    }
+
+    fn start_pack_jobs(self: &Arc<Self>) {
+        if !self.node.drives().exist() || self.has_pack_jobs.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (wake, seconds) = (&self.packer.wake, Duration::from_secs);
+        let needed = &self.node.drives().space.needed;
+        let jobs: [(&'static str, u64, &Arc<Notify>, JobStep); 4] = [
+            ("pack-backfill", 10, &wake.backfill, |manager| {
+                Box::pin(async move { Ok(manager.packer.backfill().await?) })
+            }),
+            ("pack", 5, &wake.pack, |manager| {
+                Box::pin(async move { Ok(manager.packer.pack_loose().await?) })
+            }),
+            ("pack-release", 1, needed, |manager| {
+                Box::pin(async move { Ok(manager.packer.release().await?) })
+            }),
+            ("pack-maintenance", 3, &wake.maintain, |manager| {
+                Box::pin(async move { Ok(manager.packer.maintain().await?) })
+            }),
+        ];
+        for (name, interval, wake, step) in jobs {
+            self.spawn(
+                name,
+                Schedule::every(seconds(interval)).woken_by(wake.clone()),
+                step,
+            );
+            wake.notify_one();
+        }
+        let interval = (self.node.limits.rebuild_after / 4).clamp(seconds(1), seconds(30));
+        self.spawn("lost-drives", Schedule::every(interval), |manager| {
+            Box::pin(async move {
+                let abandoned = manager.packer.declare_lost().await?;
+                manager.remove_if_empty(&abandoned).await?;
+                Ok(JobProgress::Idle)
+            })
+        });
+    }
+
+    /// Checks this node's drives, and then reports on them.
+    async fn probed_report(&self) -> wire::NodeDrives {
+        let paths = self.local.paths();
+        let probes = paths.iter().map(|path| async move {
+            // The outcome is part of the drive's health.
+            _ = clock::timeout(PROBE_TIMEOUT, path.drive.probe()).await;
+        });
+        join_all(probes).await;
+        if !self.local.unattached().is_empty() {
+            self.wake_monitor.notify_one();
+        }
+        self.local.report()
+    }
+
+    /// Serves a request from another node, or from this one.
+    pub fn answer(self: &Arc<Self>, asked: wire::Ask) -> BoxFuture<'_, wire::Answer> {
+        Box::pin(async move {
+            let unknown =
+                DriveError::Unavailable("this node does not support the request".to_owned());
+            let answer = match asked.what {
+                Some(what) => self.serve(what).await,
+                None => Err(unknown),
+            };
+            answer.unwrap_or_else(|error| error_answer(&error))
+        })
+    }
+
+    async fn serve(self: &Arc<Self>, what: What) -> Result<wire::Answer, DriveError> {
+        fn failed(error: impl ToString) -> DriveError {
+            DriveError::Unavailable(error.to_string())
+        }
+        let mut answer = wire::Answer::default();
+        if matches!(what, What::Survey(_) | What::Flush(_) | What::Purge(_)) {
+            // The operator may have changed a drive a moment ago, through another node.
+            self.node.drives().reload_map().await.map_err(failed)?;
+            self.start_pack_jobs();
+        }
+        match what {
+            What::Report(report) if report.probe => {
+                answer.report = Some(self.probed_report().await)
+            }
+            What::Report(_) => answer.report = Some(self.local.report()),
+            What::Add(add) => answer.number = self.add_here(add).await.map_err(failed)?,
+            What::Survey(survey) => {
+                answer.surveys = self.survey_led(&survey).await.map_err(failed)?
+            }
+            What::Flush(flush) => {
+                answer.flushes = self.packer.flush(&flush).await.map_err(failed)?
+            }
+            What::Purge(_) => answer.purged_groups = self.packer.purge().await.map_err(failed)?,
+            What::Check(check) if check.files.is_empty() => {
+                self.local
+                    .paths()
+                    .iter()
+                    .for_each(|path| path.drive.suspect_everything());
+            }
+            of_drive => return self.node.drives().serve(of_drive).await,
+        }
+        Ok(answer)
+    }
+
+    /// Sends a request to every node, including this one.
+    async fn ask_all(
+        self: &Arc<Self>,
+        what: What,
+        timeout: Duration,
+    ) -> Vec<Result<wire::Answer, DriveError>> {
+        let others = self.node.other_nodes().into_iter();
+        let others = others.map(|node| self.node.drives().ask(node, what.clone(), timeout));
+        let (own, mut answers) =
+            futures::join!(Box::pin(self.serve(what.clone())), join_all(others));
+        answers.push(own);
+        answers
+    }
+}

@@ -1,0 +1,272 @@
+//! What all work on drives needs from its node, and the reports of the other nodes.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::disk::Disk;
+use minikv_base::ids::{NodeId, PackId, VShard};
+use minikv_base::types::KvError;
+use minikv_cluster::group::Group;
+use minikv_cluster::pack::{DriveMap, Drives};
+use minikv_cluster::shard::router::Router;
+use minikv_cluster::store::log_failed;
+use minikv_proto::drive::{self as wire, ask::What};
+use minikv_proto::entry::{self, change_packs::Change};
+use minikv_proto::row;
+use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
+use minikv_state::entry::Body;
+use minikv_storage::drive::{BLOCK_BYTES, CELL_BLOCKS, DriveError};
+use minikv_storage::log::Log;
+
+use crate::plan::topology::{NodeReports, Topology};
+
+/// A node that takes longer to report counts as offline.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The drives that a node is started with.
+#[derive(Clone, Default)]
+pub struct DriveOptions {
+    /// An empty or missing directory is formatted, unless the node has had a drive there.
+    pub paths: Vec<PathBuf>,
+    /// Use the widest scheme with this many parity fragments, unless an operator has set a scheme.
+    pub parity: Option<usize>,
+    /// Read the drives on this disk, and never write to them. For reading a stopped store.
+    pub read_only: Option<Arc<dyn Disk>>,
+}
+
+impl std::fmt::Debug for DriveOptions {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut shown = f.debug_struct("DriveOptions");
+        shown
+            .field("paths", &self.paths)
+            .field("parity", &self.parity);
+        shown.finish_non_exhaustive()
+    }
+}
+
+/// Sizes and delays of packing and rebuilding.
+#[derive(Clone, Copy, Debug)]
+pub struct PackLimits {
+    /// The largest pack, unless a single run is larger. A shard is packed once it has a quarter of this.
+    pub pack_bytes: u64,
+    /// All loose data is packed once some of it has waited this long.
+    pub pack_after: Duration,
+    /// A drive's fragments are rebuilt once it has been offline this long.
+    pub rebuild_after: Duration,
+    /// How often each drive's files are compared with the rows.
+    pub check_every: Duration,
+    /// Smaller in tests.
+    pub block_bytes: u32,
+    pub cell_blocks: u32,
+}
+
+impl Default for PackLimits {
+    fn default() -> PackLimits {
+        PackLimits {
+            pack_bytes: 1 << 30,
+            pack_after: Duration::from_secs(4 * 3600),
+            rebuild_after: Duration::from_secs(30 * 60),
+            check_every: Duration::from_secs(24 * 3600),
+            block_bytes: BLOCK_BYTES,
+            cell_blocks: CELL_BLOCKS,
+        }
+    }
+}
+
+/// This start of the node.
+pub struct NodeBoot {
+    pub number: u64,
+    pub nonce: u128,
+    /// Whether a start with this number and nonce is known not to be in this data directory's past.
+    pub is_foreign: Box<dyn Fn(u64, u128) -> bool + Send + Sync>,
+}
+
+/// The parts of a node that drives use.
+pub struct NodeContext {
+    pub disk: Arc<dyn Disk>,
+    pub data_dir: PathBuf,
+    pub cluster: u128,
+    pub id: NodeId,
+    pub boot: NodeBoot,
+    /// Whether the node has never had a peer. If it has, peers detect an old data directory.
+    pub is_alone: bool,
+    pub router: Arc<Router>,
+    pub log: Arc<Log>,
+    /// Whether entries are acknowledged before they are fsynced.
+    pub has_relaxed_fsync: bool,
+    pub options: DriveOptions,
+    pub limits: PackLimits,
+    pub release_after: Duration,
+    pub scrub_every: Duration,
+}
+
+/// Builds this node's own report.
+pub(crate) type OwnReport = Box<dyn Fn() -> wire::NodeDrives + Send + Sync>;
+
+/// See the file header.
+pub(crate) struct DriveNode {
+    pub context: NodeContext,
+    /// Whether loose data takes up much of the data directory's free space.
+    pub is_filling: AtomicBool,
+    /// Whether this node's data directory has space, or is gaining some.
+    pub is_freeing: AtomicBool,
+    pub own_report: std::sync::OnceLock<OwnReport>,
+    reports: tokio::sync::Mutex<Option<(Instant, NodeReports)>>,
+}
+
+impl std::ops::Deref for DriveNode {
+    type Target = NodeContext;
+
+    fn deref(&self) -> &NodeContext {
+        &self.context
+    }
+}
+
+pub(crate) fn drive_failed(error: DriveError) -> KvError {
+    match error {
+        DriveError::Damaged(what) => KvError::Damaged(what),
+        DriveError::Unavailable(why) => KvError::Unavailable(why),
+    }
+}
+
+/// Commits an entry. Anything but success is an error.
+pub(crate) async fn commit(group: &Group, body: Body) -> Result<Done, KvError> {
+    match group.propose_idempotent(body).await? {
+        ApplyResult::Done(done) => Ok(done),
+        ApplyResult::Refused(refusal) => Err(refusal.into()),
+        ApplyResult::TryAgain(again) => Err(KvError::Unavailable(format!("{}: {again}", group.id))),
+    }
+}
+
+pub(crate) async fn change_packs(
+    group: &Group,
+    vshard: VShard,
+    pack: Option<PackId>,
+    change: Change,
+) -> Result<Done, KvError> {
+    let change = entry::ChangePacks {
+        vshard: u32::from(vshard.0),
+        pack: pack.map(PackId::to_row),
+        change: Some(change),
+    };
+    commit(group, Body::ChangePacks(change)).await
+}
+
+impl DriveNode {
+    pub(crate) fn new(context: NodeContext) -> DriveNode {
+        DriveNode {
+            context,
+            is_filling: AtomicBool::new(false),
+            is_freeing: AtomicBool::new(true),
+            own_report: std::sync::OnceLock::new(),
+            reports: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub(crate) fn drives(&self) -> &Arc<Drives> {
+        &self.router.drives
+    }
+
+    pub(crate) fn group_of(&self, vshard: VShard) -> Result<Arc<Group>, KvError> {
+        self.router.groups.get(self.router.map().home(vshard).group)
+    }
+
+    /// The data groups that this node leads. Damaged rows may hide references, so a group that has
+    /// any is left alone.
+    pub(crate) fn led_groups(&self) -> Vec<Arc<Group>> {
+        let groups = self.router.groups.data();
+        groups
+            .filter(|group| group.leads() && !group.has_unreadable_rows())
+            .collect()
+    }
+
+    /// Makes the committed entries durable before files are created or deleted because of them.
+    pub(crate) async fn sync_log(&self) -> Result<(), KvError> {
+        if self.has_relaxed_fsync {
+            self.log.sync().await.map_err(log_failed)?;
+        }
+        Ok(())
+    }
+
+    /// The nodes of the cluster other than this one.
+    pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
+        let cache = &self.router.cluster_cache;
+        cache.with(|known| known.present().filter(|node| *node != self.id).collect())
+    }
+
+    /// The reports of all nodes. Those of other nodes are at most `max_age` old.
+    pub(crate) async fn reports(&self, max_age: Duration) -> NodeReports {
+        let asked = clock::now();
+        let mut cached = self.reports.lock().await;
+        if cached.as_ref().is_none_or(|(at, _)| *at + max_age < asked) {
+            *cached = Some((clock::now(), self.request_reports(false).await));
+        }
+        let mut reports = cached
+            .as_ref()
+            .map(|(_, reports)| reports.clone())
+            .unwrap_or_default();
+        if let Some(own) = self.own_report.get().filter(|_| !self.id.is_gateway()) {
+            reports.insert(self.id, own());
+        }
+        reports
+    }
+
+    /// The current reports of the other nodes. With `probe`, they check their drives first.
+    pub(crate) async fn request_reports(&self, probe: bool) -> NodeReports {
+        let asked = self.other_nodes().into_iter().map(|node| async move {
+            let answer =
+                self.drives()
+                    .ask(node, What::Report(wire::Report { probe }), REPORT_TIMEOUT);
+            Some((node, answer.await.ok()?.report?))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    pub(crate) fn topology_of(&self, map: &DriveMap, reports: &NodeReports) -> Topology {
+        self.router
+            .cluster_cache
+            .with(|cluster| Topology::new(map, cluster, reports))
+    }
+
+    /// The drives, with reports that are at most `max_age` old.
+    pub(crate) async fn topology(&self, max_age: Duration) -> Result<Topology, KvError> {
+        let map = self.drives().refresh_map().await?;
+        Ok(self.topology_of(&map, &self.reports(max_age).await))
+    }
+
+    /// Whether any node's data directory is filling up.
+    pub(crate) async fn is_any_filling(&self, max_age: Duration) -> bool {
+        self.is_filling.load(Ordering::Relaxed)
+            || self
+                .reports(max_age)
+                .await
+                .values()
+                .any(|report| report.filling)
+    }
+
+    /// Changes drive rows, unless they differ from `map` by now. Returns whether it did.
+    pub(crate) async fn change_drives(
+        &self,
+        map: &DriveMap,
+        drives: Vec<row::Drive>,
+        choice: Option<row::SchemeChoice>,
+    ) -> Result<bool, KvError> {
+        let revision = map.settings.revision;
+        let body = Body::ChangeDrives(entry::ChangeDrives {
+            revision,
+            drives,
+            choice,
+        });
+        let changed = match self.router.directory()?.propose_idempotent(body).await? {
+            ApplyResult::Done(_) => true,
+            ApplyResult::TryAgain(TryAgain::StaleEpoch(_)) => false,
+            other => return Err(KvError::Unavailable(format!("group 0: {other}"))),
+        };
+        self.drives().reload_map().await?;
+        Ok(changed)
+    }
+}

@@ -1,0 +1,140 @@
+//! How many more failures each pack survives, and the totals of a group.
+
+use std::collections::BTreeMap;
+
+use minikv_base::ids::{DriveId, GroupId};
+use minikv_proto::drive::{DriveUse, GroupSurvey};
+use minikv_proto::row::DriveState;
+use minikv_state::packs::tolerance::survivable;
+use minikv_state::read::{self, StoredPack};
+use minikv_storage::engine::{EngineError, View};
+
+use super::scheme;
+use super::topology::{DriveInfo, Topology};
+
+/// The drive of a slot, if group 0 knows it.
+pub(super) fn drive_of<'a>(
+    topology: &'a Topology,
+    pack: &StoredPack,
+    slot: usize,
+) -> Option<&'a DriveInfo> {
+    topology.drives.get(&pack.file(slot)?.0)
+}
+
+/// The drive of a slot, if its fragment can be read now.
+fn readable<'a>(topology: &'a Topology, pack: &StoredPack, slot: usize) -> Option<&'a DriveInfo> {
+    drive_of(topology, pack, slot).filter(|drive| drive.is_online && !pack.row.slots[slot].damaged)
+}
+
+/// How many fragments beyond k can be read now. `None` if the pack is unreadable.
+pub fn margin(topology: &Topology, pack: &StoredPack) -> Option<usize> {
+    let slots = 0..pack.row.slots.len();
+    let readable = slots
+        .filter_map(|slot| readable(topology, pack, slot))
+        .count();
+    readable.checked_sub(pack.layout.scheme.data())
+}
+
+/// Whether a fragment must be rebuilt or moved. A drive that is merely offline keeps its fragments.
+pub fn must_move(topology: &Topology, pack: &StoredPack, slot: usize) -> bool {
+    let stays = |drive: &DriveInfo| {
+        drive.state == DriveState::Active
+            && minikv_base::planted!("offline-drive-is-lost", drive.is_online, true)
+    };
+    pack.row.slots[slot].damaged || !drive_of(topology, pack, slot).is_some_and(stays)
+}
+
+/// How many devices, and how many nodes, may fail before more than `margin` of these drives are lost.
+pub fn tolerance(drives: &[&DriveInfo], margin: usize) -> (u32, u32) {
+    let device = |drive: &&DriveInfo| {
+        (
+            drive.node,
+            minikv_base::planted!(
+                "drives-on-one-device-counted-twice",
+                drive.id.0,
+                drive.device
+            ),
+        )
+    };
+    let devices = survivable(drives.iter().map(device), margin);
+    let nodes = survivable(drives.iter().map(|drive| drive.node), margin);
+    (devices as u32, nodes as u32)
+}
+
+/// The lower of two numbers, of which either may be missing.
+pub fn lowest(a: Option<u32>, b: Option<u32>) -> Option<u32> {
+    a.into_iter().chain(b).min()
+}
+
+/// Sums up the packs of a group. Reads every pack row.
+pub fn survey(
+    view: &dyn View,
+    group: GroupId,
+    topology: &Topology,
+) -> Result<GroupSurvey, EngineError> {
+    let mut survey = GroupSurvey {
+        group: u32::from(group.0),
+        ..GroupSurvey::default()
+    };
+    let (target, mut uses) = (scheme::target(topology), BTreeMap::new());
+    for owned in read::vshards(view)? {
+        survey.loose_bytes +=
+            read::packing(view, owned.vshard)?.map_or(0, |packing| packing.loose_bytes);
+        for pack in read::packs(view, owned.vshard) {
+            let pack = pack?;
+            if pack.row.sealed {
+                add_pack(&mut survey, &mut uses, topology, &pack);
+                if target.is_some_and(|target| target != pack.layout.scheme) {
+                    survey.converting_bytes += pack.attached_bytes();
+                }
+            }
+        }
+    }
+    survey.drives = uses.into_values().collect();
+    Ok(survey)
+}
+
+fn add_pack(
+    survey: &mut GroupSurvey,
+    uses: &mut BTreeMap<DriveId, DriveUse>,
+    topology: &Topology,
+    pack: &StoredPack,
+) {
+    let (bytes, scheme) = (pack.attached_bytes(), pack.layout.scheme);
+    survey.packs += 1;
+    survey.packed_bytes += bytes;
+    let drives: Vec<&DriveInfo> = (0..scheme.width())
+        .filter_map(|slot| readable(topology, pack, slot))
+        .collect();
+    for slot in 0..scheme.width() {
+        let Some((drive, _)) = pack.file(slot) else {
+            continue;
+        };
+        let used = uses.entry(drive).or_default();
+        used.drive = drive.0;
+        used.fragments += 1;
+        used.bytes += pack.file_len();
+        survey.fragment_bytes += pack.file_len();
+        if bytes > 0 && must_move(topology, pack, slot) {
+            used.rebuild_bytes += pack.file_len();
+        }
+        if drives.iter().filter(|other| other.id != drive).count() < scheme.data() {
+            used.essential_bytes += bytes;
+        }
+    }
+    if bytes == 0 {
+        return;
+    }
+    let margin = margin(topology, pack);
+    match margin {
+        None => survey.unreadable_bytes += bytes,
+        Some(margin) if margin < scheme.parity() => survey.degraded_bytes += bytes,
+        Some(_) => {}
+    }
+    if (0..scheme.width()).any(|slot| must_move(topology, pack, slot)) {
+        survey.rebuilding_bytes += bytes;
+    }
+    let (devices, nodes) = tolerance(&drives, margin.unwrap_or(0));
+    survey.drive_tolerance = lowest(survey.drive_tolerance, Some(devices));
+    survey.node_tolerance = lowest(survey.node_tolerance, Some(nodes));
+}

@@ -1,0 +1,17 @@
+//! Decisions about packs, as pure functions of the rows and the drives.
+//!
+//! | file | decides |
+//! |---|---|
+//! | `topology` | nothing: it describes the drives and what packs must survive |
+//! | `placement` | which drives get the fragments of a pack |
+//! | `scheme` | the scheme of new packs |
+//! | `health` | how many more failures each pack survives |
+//! | `tasks` | which packs to drop, rebuild, repack or rebalance |
+
+pub mod health;
+pub mod placement;
+pub mod scheme;
+pub mod tasks;
+#[cfg(test)]
+mod tests;
+pub mod topology;

@@ -1,0 +1,140 @@
+//! Chooses the scheme of new packs.
+
+use minikv_proto::row;
+use minikv_state::packs::tolerance::Tolerance;
+use minikv_storage::erasure::Scheme;
+
+use super::placement::spread_over;
+use super::topology::{DriveInfo, Topology};
+
+/// The automatic schemes, best first. There are few of them, because every change converts all packs.
+const AUTOMATIC: [(usize, usize); 11] = [
+    (10, 4),
+    (8, 4),
+    (8, 3),
+    (6, 3),
+    (4, 2),
+    (3, 2),
+    (2, 2),
+    (2, 1),
+    (1, 2),
+    (1, 1),
+    (1, 0),
+];
+
+/// What the operator asked for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum SchemeChoice {
+    #[default]
+    Auto,
+    /// The widest scheme with this many parity fragments.
+    Parity(usize),
+    Fixed(Scheme),
+}
+
+impl SchemeChoice {
+    pub fn of_row(choice: Option<row::SchemeChoice>) -> SchemeChoice {
+        let choice = choice.unwrap_or_default();
+        let fixed = choice
+            .scheme
+            .and_then(|scheme| Scheme::new(scheme.data as usize, scheme.parity as usize));
+        match (fixed, choice.parity) {
+            (Some(scheme), _) => SchemeChoice::Fixed(scheme),
+            (None, Some(parity)) => SchemeChoice::Parity(parity as usize),
+            (None, None) => SchemeChoice::Auto,
+        }
+    }
+
+    pub fn to_row(self) -> row::SchemeChoice {
+        let mut choice = row::SchemeChoice::default();
+        match self {
+            SchemeChoice::Auto => {}
+            SchemeChoice::Parity(parity) => choice.parity = Some(parity as u32),
+            SchemeChoice::Fixed(scheme) => {
+                let (data, parity) = (scheme.data() as u32, scheme.parity() as u32);
+                choice.scheme = Some(row::Scheme { data, parity });
+            }
+        }
+        choice
+    }
+}
+
+pub fn fits(scheme: Scheme, drives: &[&DriveInfo], needed: Tolerance) -> bool {
+    drives.len() >= scheme.width() && spread_over(drives, scheme, needed).is_some()
+}
+
+/// The best automatic scheme for these drives.
+pub fn automatic(drives: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
+    let mut schemes = AUTOMATIC
+        .iter()
+        .filter_map(|(data, parity)| Scheme::new(*data, *parity));
+    schemes.find(|scheme| {
+        // A fourth parity fragment is worth its cost if the pack then survives a node and a drive,
+        // or if the overhead stays as low as that of 8+3.
+        let tested = match (scheme.parity(), needed.nodes) {
+            (4, 0) if scheme.data() == 8 => None,
+            (4, 1..) => Scheme::new(scheme.data() + 1, 3),
+            _ => Some(*scheme),
+        };
+        tested.is_some_and(|tested| fits(tested, drives, needed))
+    })
+}
+
+/// The widest scheme with this parity that fits.
+pub fn widest(parity: usize, drives: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
+    let mut schemes = (1..=Scheme::MAX_DATA)
+        .rev()
+        .filter_map(|data| Scheme::new(data, parity));
+    schemes.find(|scheme| fits(*scheme, drives, needed))
+}
+
+/// The scheme that all packs should have. `None` if the drives cannot hold the chosen one.
+pub fn target(topology: &Topology) -> Option<Scheme> {
+    let (drives, needed) = (topology.counted(), topology.needed);
+    match topology.choice {
+        SchemeChoice::Auto => automatic(&drives, needed),
+        SchemeChoice::Parity(parity) => widest(parity, &drives, needed),
+        SchemeChoice::Fixed(scheme) => Some(scheme).filter(|scheme| fits(*scheme, &drives, needed)),
+    }
+}
+
+/// The scheme for loose data when too few drives can take the target scheme and a data directory
+/// is filling up. Such packs are converted later.
+pub fn fallback(available: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
+    automatic(available, needed).filter(|scheme| scheme.parity() > 0)
+}
+
+/// Explains why the drives cannot hold the chosen scheme, or returns `None` if they can.
+pub fn why_not(topology: &Topology) -> Option<String> {
+    if target(topology).is_some() {
+        return None;
+    }
+    let (drives, needed) = (topology.counted(), topology.needed);
+    let (wanted, parity) = match topology.choice {
+        SchemeChoice::Auto => ("any scheme".to_owned(), None),
+        SchemeChoice::Parity(parity) => (format!("{parity} parity fragments"), Some(parity)),
+        SchemeChoice::Fixed(scheme) => (format!("the scheme {scheme}"), Some(scheme.parity())),
+    };
+    let mut nodes: Vec<u64> = drives.iter().map(|drive| drive.node).collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    let plural =
+        |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    let mut why = format!(
+        "{} on {} cannot hold {wanted}",
+        plural(drives.len(), "drive"),
+        plural(nodes.len(), "node")
+    );
+    if needed.nodes > 0 {
+        why += &format!(" and survive the loss of {}", plural(needed.nodes, "node"));
+    }
+    if needed.zones > 0 {
+        why += &format!(" or {}", plural(needed.zones, "zone"));
+    }
+    let largest = parity.and_then(|parity| widest(parity, &drives, needed));
+    Some(match largest.or_else(|| automatic(&drives, needed)) {
+        Some(largest) => format!("{why}; the largest scheme that fits is {largest}"),
+        None if needed.nodes > 0 => format!("{why}; add drives to more nodes"),
+        None => format!("{why}; add a drive"),
+    })
+}

@@ -1,0 +1,299 @@
+//! Decides what a group's packs need, from one scan of their rows.
+//!
+//! Always true:
+//! * each list has a bounded length. What does not fit is found by the next scan;
+//! * no move takes a pack below the tolerance that it needs, or lower than it already is.
+
+use std::collections::BTreeMap;
+
+use minikv_base::ids::{DriveId, PackId};
+use minikv_proto::entry::Domains;
+use minikv_state::packs::tolerance::Tolerance;
+use minikv_state::read::{self, StoredPack};
+use minikv_storage::engine::{EngineError, View};
+use minikv_storage::erasure::Scheme;
+
+use super::health::{drive_of, margin, must_move};
+use super::placement::{self, Purpose, Spread, hash, rank};
+use super::topology::{DriveInfo, Topology};
+
+const MAX_TASKS: usize = 256;
+/// This many packs of similar size are merged into one.
+const MERGED_AT_ONCE: usize = 16;
+
+/// New drives for some slots of a pack.
+pub type SlotMoves = Vec<(usize, DriveId)>;
+
+pub struct TaskInputs<'a> {
+    pub topology: &'a Topology,
+    pub needed: Tolerance,
+    /// Packs with another scheme are converted.
+    pub convert_to: Option<Scheme>,
+    pub pack_bytes: u64,
+    /// Whether there is time to merge small packs.
+    pub merges: bool,
+    pub seed: u64,
+}
+
+#[derive(Default, Debug)]
+pub struct PackTasks {
+    /// Packs without live bytes. They are dropped unless they are being written.
+    pub empty: Vec<StoredPack>,
+    /// Packs with pending placements, which are abandoned unless they are being written.
+    pub pending: Vec<StoredPack>,
+    /// Packs with fragments to rebuild or move, those with the fewest fragments first.
+    pub repairs: Vec<StoredPack>,
+    /// Packs of one shard to rewrite as one, the most urgent first.
+    pub repacks: Vec<Vec<StoredPack>>,
+    pub rebalance: Vec<(StoredPack, SlotMoves)>,
+}
+
+impl PackTasks {
+    pub fn is_empty(&self) -> bool {
+        let lens = [
+            self.empty.len(),
+            self.pending.len(),
+            self.repairs.len(),
+            self.repacks.len(),
+            self.rebalance.len(),
+        ];
+        lens == [0; 5]
+    }
+}
+
+/// Keeps the `MAX_TASKS` items with the lowest keys.
+struct Lowest<T>(BTreeMap<(u64, u64), T>);
+
+impl<T> Lowest<T> {
+    fn insert(&mut self, key: (u64, u64), item: impl FnOnce() -> T) {
+        if self.0.len() < MAX_TASKS || self.0.last_key_value().is_some_and(|(last, _)| key < *last)
+        {
+            self.0.insert(key, item());
+        }
+        if self.0.len() > MAX_TASKS {
+            self.0.pop_last();
+        }
+    }
+}
+
+pub fn domains_of(topology: &Topology, pack: &StoredPack) -> Vec<Domains> {
+    let drives = (0..pack.row.slots.len()).map(|slot| pack.file(slot).map(|(drive, _)| drive));
+    drives.map(|drive| topology.domains(drive)).collect()
+}
+
+/// The share of garbage, in percent, from which a pack is rewritten. It falls with the free space.
+fn garbage_threshold(topology: &Topology) -> u64 {
+    let online = topology.drives.values().filter(|drive| drive.is_online);
+    let (free, capacity) = online.fold((0, 1), |(free, all), drive| {
+        (
+            free + u128::from(drive.free),
+            all + u128::from(drive.capacity),
+        )
+    });
+    ((free * 100 / capacity) as u64).clamp(5, 25)
+}
+
+pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineError> {
+    let (topology, mut tasks) = (inputs.topology, PackTasks::default());
+    let (mut repairs, mut repacks, mut healthy) = (
+        Lowest(BTreeMap::new()),
+        Lowest(BTreeMap::new()),
+        Lowest(BTreeMap::new()),
+    );
+    let (threshold, mut used) = (garbage_threshold(topology), BTreeMap::new());
+    let shuffled = |PackId(id): PackId| hash(id.index, inputs.seed ^ u64::from(id.incarnation));
+    for owned in read::vshards(view)? {
+        let mut rewrites = Lowest(BTreeMap::new());
+        let mut small: BTreeMap<u32, Vec<StoredPack>> = BTreeMap::new();
+        for pack in read::packs(view, owned.vshard) {
+            let pack = pack?;
+            let has_pending = pack.row.slots.iter().any(|slot| slot.pending.is_some());
+            if has_pending && tasks.pending.len() < MAX_TASKS {
+                tasks.pending.push(pack.clone());
+            }
+            if pack.row.live == 0 && tasks.empty.len() < MAX_TASKS {
+                tasks.empty.push(pack.clone());
+            }
+            if pack.attached_bytes() == 0 {
+                continue;
+            }
+            for (drive, _) in pack.live_files() {
+                *used.entry(drive).or_insert(0) += pack.file_len();
+            }
+            let (scheme, tie) = (pack.layout.scheme, shuffled(pack.id));
+            // An unreadable pack comes last: it can be repaired only if a damaged file is intact after all.
+            let urgency = margin(topology, &pack).map_or(u64::MAX, |margin| margin as u64);
+            let is_spread = Tolerance::of_pack(&domains_of(topology, &pack), scheme.parity())
+                .covers(inputs.needed);
+            let is_converted = inputs.convert_to.is_some_and(|target| target != scheme);
+            let is_hurt = (0..scheme.width()).any(|slot| must_move(topology, &pack, slot));
+            if is_hurt || !(is_spread || is_converted) {
+                repairs.insert((urgency, tie), || pack.clone());
+            }
+            let live_share = pack.attached_bytes().min(pack.layout.len) * 100 / pack.layout.len;
+            if urgency == u64::MAX {
+                continue;
+            } else if is_converted || 100 - live_share >= threshold {
+                let key = if is_hurt { urgency } else { 100 + live_share };
+                rewrites.insert((key, tie), || pack.clone());
+            } else if inputs.merges && pack.layout.len < inputs.pack_bytes / MERGED_AT_ONCE as u64 {
+                // Merging only packs of similar size rewrites each byte a few times at most.
+                let class = small
+                    .entry(pack.layout.len.ilog(MERGED_AT_ONCE as u64))
+                    .or_default();
+                class.push(pack.clone());
+                if class.len() == MERGED_AT_ONCE {
+                    let merged = std::mem::take(class);
+                    repacks.insert((1000, tie), || merged);
+                }
+            }
+            if !is_hurt && is_spread && !is_converted && !has_pending {
+                healthy.insert((0, tie), || pack);
+            }
+        }
+        for (key, batch) in batches(rewrites, inputs.pack_bytes) {
+            repacks.insert(key, || batch);
+        }
+    }
+    tasks.repairs = repairs.0.into_values().collect();
+    tasks.repacks = repacks.0.into_values().collect();
+    tasks.rebalance = rebalance(inputs, healthy.0.into_values(), used);
+    Ok(tasks)
+}
+
+/// Groups packs whose runs fit into one pack, each group under the key of its first.
+fn batches(packs: Lowest<StoredPack>, pack_bytes: u64) -> Vec<((u64, u64), Vec<StoredPack>)> {
+    let (mut batches, mut bytes): (Vec<(_, Vec<StoredPack>)>, u64) = (Vec::new(), 0);
+    for (key, pack) in packs.0 {
+        bytes += pack.attached_bytes();
+        match batches.last_mut() {
+            Some((_, batch)) if bytes <= pack_bytes && batch.len() < MERGED_AT_ONCE => {
+                batch.push(pack)
+            }
+            _ => {
+                bytes = pack.attached_bytes();
+                batches.push((key, vec![pack]));
+            }
+        }
+    }
+    batches
+}
+
+/// The moves that restore a pack's fragments and its spread, as far as the drives allow.
+pub fn repair_moves(
+    topology: &Topology,
+    pack: &StoredPack,
+    needed: Tolerance,
+    seed: u64,
+) -> SlotMoves {
+    let scheme = pack.layout.scheme;
+    let before = domains_of(topology, pack);
+    let least = needed.lower(Tolerance::of_pack(&before, scheme.parity()));
+    let candidates = placement::candidates(topology, pack.file_len(), Purpose::Maintenance);
+    let ranked = rank(&candidates, seed, |drive| drive.free);
+    let attempt = |goal: Tolerance| {
+        let mut spread = Spread::new(scheme, goal);
+        let (mut hurt, mut crowded) = (Vec::new(), Vec::new());
+        let mut ranked = ranked.clone();
+        for slot in 0..scheme.width() {
+            let drive = drive_of(topology, pack, slot);
+            match drive.filter(|_| !must_move(topology, pack, slot)) {
+                Some(drive) if spread.admits(drive) => spread.add(drive),
+                Some(_) => crowded.push(slot),
+                None => hurt.push(slot),
+            }
+        }
+        let mut moves = SlotMoves::new();
+        for slot in hurt.into_iter().chain(crowded) {
+            // A slot that finds no drive stays where it is, so no other slot may take its drive.
+            let is_taken = |drive: &&DriveInfo| {
+                let holds = |other: usize| before[other].drive == drive.id.0;
+                (0..scheme.width()).any(|other| other != slot && holds(other))
+            };
+            let free: Vec<&DriveInfo> = ranked
+                .iter()
+                .copied()
+                .filter(|drive| !is_taken(drive))
+                .collect();
+            if let Some(drive) = spread.add_best(&free) {
+                ranked.retain(|other| other.id != drive.id);
+                moves.push((slot, drive.id));
+            }
+        }
+        let mut after = before.clone();
+        for (slot, drive) in &moves {
+            after[*slot] = topology.domains(Some(*drive));
+        }
+        moves.sort_unstable();
+        let reached = Tolerance::of_pack(&after, scheme.parity());
+        (!moves.is_empty() && reached.covers(goal)).then_some(moves)
+    };
+    attempt(needed)
+        .or_else(|| attempt(least))
+        .unwrap_or_default()
+}
+
+/// Moves fragments from the fullest drives to those that hold much less than the average.
+///
+/// `used` counts only this group's fragments, and every move evens those out. So the groups need not
+/// coordinate, and no fragment moves back and forth.
+fn rebalance(
+    inputs: &TaskInputs,
+    packs: impl Iterator<Item = StoredPack>,
+    mut used: BTreeMap<DriveId, u64>,
+) -> Vec<(StoredPack, SlotMoves)> {
+    let topology = inputs.topology;
+    let fill = |bytes: u64, drive: &DriveInfo| bytes as f64 / drive.capacity as f64;
+    let online: Vec<&DriveInfo> = topology
+        .counted()
+        .into_iter()
+        .filter(|drive| drive.is_online)
+        .collect();
+    let total =
+        |of: fn(&DriveInfo) -> u64| online.iter().map(|drive| of(drive) as f64).sum::<f64>();
+    let average = total(|drive| drive.fragment_bytes) / total(|drive| drive.capacity);
+    let mut underused =
+        placement::candidates(topology, inputs.pack_bytes.min(1 << 20), Purpose::NewData);
+    underused.retain(|drive| fill(drive.fragment_bytes, drive) < 0.9 * average);
+    let mut planned = Vec::new();
+    for pack in packs.take_while(|_| !underused.is_empty()) {
+        let (scheme, len) = (pack.layout.scheme, pack.file_len());
+        let drives: Vec<&DriveInfo> = (0..scheme.width())
+            .filter_map(|slot| drive_of(topology, &pack, slot))
+            .collect();
+        let bytes = |drive: &DriveInfo| used.get(&drive.id).copied().unwrap_or(0);
+        let mut slots: Vec<usize> = (0..drives.len()).collect();
+        slots.retain(|slot| {
+            drives[*slot].is_online && fill(drives[*slot].fragment_bytes, drives[*slot]) > average
+        });
+        slots.sort_by(|a, b| {
+            fill(bytes(drives[*b]), drives[*b]).total_cmp(&fill(bytes(drives[*a]), drives[*a]))
+        });
+        let found = slots.into_iter().find_map(|slot| {
+            let (from, mut spread) = (drives[slot], Spread::new(scheme, inputs.needed));
+            drives
+                .iter()
+                .filter(|other| other.id != from.id)
+                .for_each(|other| spread.add(other));
+            let (zone, node, device) = spread.load(from);
+            let better = underused.iter().filter(|to| {
+                let load = spread.load(to);
+                spread.admits(to)
+                    && to.free > 2 * len
+                    && load.0 <= zone
+                    && load.1 <= node
+                    && load.2 <= device
+                    && fill(bytes(to) + len, to) <= fill(bytes(from).saturating_sub(len), from)
+            });
+            let to = better.min_by(|a, b| fill(bytes(a), a).total_cmp(&fill(bytes(b), b)))?;
+            Some((slot, from.id, to.id))
+        });
+        if let Some((slot, from, to)) = found {
+            used.entry(from)
+                .and_modify(|bytes| *bytes = bytes.saturating_sub(len));
+            *used.entry(to).or_insert(0) += len;
+            planned.push((pack, vec![(slot, to)]));
+        }
+    }
+    planned
+}

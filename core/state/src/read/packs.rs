@@ -1,0 +1,286 @@
+//! Reads of the rows about drives and packs, and the verdict on a fragment file.
+
+use bytes::Bytes;
+use minikv_base::ids::{DriveId, PackId, StageId, VShard};
+use minikv_base::types::content::{ChunkRun, Malformed};
+use minikv_proto::row;
+use minikv_storage::drive::{FragmentName, PackLayout};
+use minikv_storage::engine::{EngineError, View};
+
+use super::{row, rows, sound};
+use crate::keys;
+use crate::write_set::damaged;
+
+/// The drive settings. Their revision is 0 if the cluster has never had a drive.
+pub fn drive_settings(view: &dyn View) -> Result<row::DriveSettings, EngineError> {
+    Ok(row(view, &keys::drive_settings())?.unwrap_or_default())
+}
+
+/// All drives, including removed ones.
+pub fn drives(view: &dyn View) -> Result<Vec<row::Drive>, EngineError> {
+    rows(view, keys::drives(), |_, drive| Some(drive)).collect()
+}
+
+/// `None` if the shard has not started packing.
+pub fn packing(view: &dyn View, vshard: VShard) -> Result<Option<row::Packing>, EngineError> {
+    row(view, &keys::packing(vshard))
+}
+
+/// The runs that wait to be packed, oldest first.
+pub fn loose_runs(
+    view: &dyn View,
+    vshard: VShard,
+) -> impl Iterator<Item = Result<ChunkRun, EngineError>> + '_ {
+    rows(view, keys::loose_runs(vshard), |_, run| {
+        ChunkRun::of_row(&run).ok()
+    })
+}
+
+pub fn is_loose(view: &dyn View, run: &ChunkRun) -> Result<bool, EngineError> {
+    Ok(view.get(&keys::loose(run.vshard, run.stage))?.is_some())
+}
+
+/// Whether the run is in a pack, so that no member needs its frames.
+pub fn is_packed(view: &dyn View, run: &ChunkRun) -> Result<bool, EngineError> {
+    minikv_base::planted!("frames-needed-only-if-loose" => if packing(view, run.vshard)?.is_some() {
+        return Ok(!is_loose(view, run)?);
+    });
+    minikv_base::planted!("packed-frames-fetched-back" => return Ok(false));
+    Ok(view.get(&keys::extent(run.vshard, run.stage))?.is_some())
+}
+
+/// Where a packed run is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RunExtent {
+    pub run: ChunkRun,
+    pub pack: PackId,
+    pub offset: u64,
+}
+
+fn extent_of_row(extent: row::Extent) -> Result<RunExtent, Malformed> {
+    Ok(RunExtent {
+        run: ChunkRun::of_row(&extent.run.ok_or(Malformed("no run"))?)?,
+        pack: PackId::of_row(extent.pack.as_ref())?,
+        offset: extent.offset,
+    })
+}
+
+pub fn extent(
+    view: &dyn View,
+    vshard: VShard,
+    stage: StageId,
+) -> Result<Option<RunExtent>, EngineError> {
+    let key = keys::extent(vshard, stage);
+    let found = row(view, &key)?;
+    found
+        .map(|extent| sound(&key, extent_of_row(extent)))
+        .transpose()
+}
+
+pub fn extents(
+    view: &dyn View,
+    vshard: VShard,
+) -> impl Iterator<Item = Result<RunExtent, EngineError>> + '_ {
+    rows(view, keys::extents(vshard), |_, extent| {
+        extent_of_row(extent).ok()
+    })
+}
+
+/// A pack's row. It has one slot for each fragment of its scheme.
+#[derive(Clone, PartialEq, Debug)]
+pub struct StoredPack {
+    pub vshard: VShard,
+    pub id: PackId,
+    pub layout: PackLayout,
+    pub row: row::Pack,
+}
+
+impl StoredPack {
+    fn of_row(vshard: VShard, id: PackId, row: row::Pack) -> Result<StoredPack, Malformed> {
+        let layout = PackLayout::of_row(row.layout.as_ref())?;
+        if row.slots.len() != layout.scheme.width() {
+            return Err(Malformed("slots of a pack"));
+        }
+        Ok(StoredPack {
+            vshard,
+            id,
+            layout,
+            row,
+        })
+    }
+
+    /// The drive and name of a slot's current file.
+    pub fn file(&self, slot: usize) -> Option<(DriveId, FragmentName)> {
+        let placement = self.row.slots.get(slot)?.current?;
+        Some(self.file_at(slot, &placement))
+    }
+
+    pub fn file_at(
+        &self,
+        slot: usize,
+        placement: &row::FragmentPlacement,
+    ) -> (DriveId, FragmentName) {
+        let name = FragmentName::new(self.vshard, self.id, slot, placement);
+        (DriveId(placement.drive), name)
+    }
+
+    /// The current and the pending files.
+    pub fn live_files(&self) -> impl Iterator<Item = (DriveId, FragmentName)> + '_ {
+        let slots = self.row.slots.iter().enumerate();
+        slots.flat_map(move |(at, slot)| {
+            let placements = slot.current.iter().chain(&slot.pending);
+            placements.map(move |placement| self.file_at(at, placement))
+        })
+    }
+
+    /// The length of each fragment file.
+    pub fn file_len(&self) -> u64 {
+        self.layout.body_len() + u64::from(self.row.trailer_len)
+    }
+
+    /// Bytes of the runs whose extent is in this pack.
+    pub fn attached_bytes(&self) -> u64 {
+        self.row.live.saturating_sub(self.row.moved)
+    }
+}
+
+pub fn pack(
+    view: &dyn View,
+    vshard: VShard,
+    id: PackId,
+) -> Result<Option<StoredPack>, EngineError> {
+    let key = keys::pack(vshard, id);
+    let found = row(view, &key)?;
+    found
+        .map(|row| sound(&key, StoredPack::of_row(vshard, id, row)))
+        .transpose()
+}
+
+pub fn packs(
+    view: &dyn View,
+    vshard: VShard,
+) -> impl Iterator<Item = Result<StoredPack, EngineError>> + '_ {
+    rows(view, keys::packs(vshard), move |key: &Bytes, row| {
+        StoredPack::of_row(vshard, keys::parse_pack(key)?, row).ok()
+    })
+}
+
+/// A packed run and its pack.
+#[derive(Clone, PartialEq, Debug)]
+pub struct PackedRun {
+    pub extent: RunExtent,
+    pub pack: StoredPack,
+}
+
+/// `None` if the run is not packed.
+pub fn packed_run(
+    view: &dyn View,
+    vshard: VShard,
+    stage: StageId,
+) -> Result<Option<PackedRun>, EngineError> {
+    let Some(extent) = extent(view, vshard, stage)? else {
+        return Ok(None);
+    };
+    let missing = || {
+        damaged(
+            &keys::pack(vshard, extent.pack),
+            "a referenced pack is missing",
+        )
+    };
+    let pack = pack(view, vshard, extent.pack)?.ok_or_else(missing)?;
+    Ok(Some(PackedRun { extent, pack }))
+}
+
+/// The files of a shard that a drive should hold, each with its length.
+pub fn fragments_on(
+    view: &dyn View,
+    vshard: VShard,
+    drive: DriveId,
+) -> impl Iterator<Item = Result<(FragmentName, u64), EngineError>> + '_ {
+    rows(
+        view,
+        keys::fragments_on(vshard, drive),
+        move |key, fragment: row::Fragment| {
+            let (pack, slot) = keys::parse_fragment(key)?;
+            let name = FragmentName::new(vshard, pack, slot.into(), &fragment.placement?);
+            Some((name, fragment.file_len))
+        },
+    )
+}
+
+/// The previous location of a run that was attached to a pack.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SupersededRun {
+    /// The entry that attached it, and its position in that entry.
+    pub index: u64,
+    pub ordinal: u32,
+    pub run: ChunkRun,
+    /// `None`: its frames in the data directories.
+    pub pack: Option<PackId>,
+}
+
+/// The superseded locations, oldest first, starting with those of the entry at `index`.
+pub fn superseded(
+    view: &dyn View,
+    index: u64,
+) -> impl Iterator<Item = Result<SupersededRun, EngineError>> + '_ {
+    rows(
+        view,
+        keys::superseded_from(index),
+        |key, old: row::Superseded| {
+            let (index, ordinal) = keys::parse_superseded(key)?;
+            let pack = old.pack.as_ref().map(|pack| PackId::of_row(Some(pack)));
+            Some(SupersededRun {
+                index,
+                ordinal,
+                run: ChunkRun::of_row(&old.run?).ok()?,
+                pack: pack.transpose().ok()?,
+            })
+        },
+    )
+}
+
+/// What the owning group says about a fragment file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FileVerdict {
+    /// It is the current file of a sealed pack's slot.
+    Current {
+        /// The row says already that it must be rebuilt.
+        damaged: bool,
+    },
+    /// It is being written.
+    Pending,
+    /// No row refers to it, but a recovery may have discarded the entries that did.
+    Orphan,
+    /// No row refers to it, and none ever will.
+    Garbage,
+}
+
+/// The verdict on a file that existed before this view was taken. The view must be linearizable, so
+/// that it includes the entry that placed the file.
+pub fn file_verdict(
+    view: &dyn View,
+    drive: DriveId,
+    name: &FragmentName,
+) -> Result<FileVerdict, EngineError> {
+    let group: row::Group = row(view, &keys::the_group())?.unwrap_or_default();
+    if let Some(pack) = pack(view, name.vshard, name.pack)? {
+        let slot = usize::from(name.slot);
+        if pack.row.sealed && pack.file(slot) == Some((drive, *name)) {
+            return Ok(FileVerdict::Current {
+                damaged: pack.row.slots[slot].damaged,
+            });
+        }
+        let is_pending = pack.live_files().any(|file| file == (drive, *name));
+        if minikv_base::planted!("pending-fragment-is-garbage", false, is_pending) {
+            return Ok(FileVerdict::Pending);
+        }
+    }
+    let is_judged = name.incarnation == group.incarnation
+        || (name.incarnation < group.incarnation && group.purged == group.incarnation);
+    if minikv_base::planted!("orphans-deleted-after-recovery", true, is_judged) {
+        Ok(FileVerdict::Garbage)
+    } else {
+        Ok(FileVerdict::Orphan)
+    }
+}

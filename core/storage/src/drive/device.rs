@@ -1,0 +1,343 @@
+//! One path that is, or may become, a drive: its threads, its identity and its health.
+//!
+//! Always true:
+//! * all I/O, including `open` and `statvfs`, runs on the drive's own threads and has a deadline;
+//! * an error takes only this drive out of service;
+//! * a file counts as missing or corrupt only if the drive's label is readable at that moment.
+//!   Otherwise an unmounted disk would look like the loss of all its files.
+//!
+//! Elsewhere: fragment files (`read`, `write`), when a drive is probed or attached (`minikv-drives`).
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use minikv_base::env::disk::{DirLock, Disk, Open};
+use minikv_base::ids::DriveId;
+use minikv_proto::drive::Label;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::label::{self, DriveContents};
+use super::queue::IoQueue;
+use super::read::OpenFiles;
+use super::write::Uploads;
+use super::{DriveError, FragmentName};
+
+const READ_THREADS: usize = 4;
+const WRITE_THREADS: usize = 2;
+/// Long enough for a sleeping hard disk to spin up.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// With more suspect files than this, all files are checked instead.
+const MAX_SUSPECTS: usize = 4096;
+
+/// What is known about a drive. Reading it does no I/O.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DriveHealth {
+    /// The drive that was last attached at this path.
+    pub id: Option<DriveId>,
+    /// Why it cannot be read.
+    pub offline: Option<String>,
+    /// Why it takes no new fragments.
+    pub read_only: Option<String>,
+    pub capacity: u64,
+    pub free: u64,
+    /// See `Disk::device`.
+    pub device: u64,
+    pub errors: u64,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+    /// Bytes in fragment files, as of the last listing and the changes since.
+    pub fragment_bytes: u64,
+}
+
+pub struct Drive {
+    pub(super) state: Arc<DriveState>,
+    reads: IoQueue,
+    writes: IoQueue,
+}
+
+/// The part of a drive that its threads use.
+pub(super) struct DriveState {
+    pub disk: Arc<dyn Disk>,
+    pub path: PathBuf,
+    pub health: Mutex<DriveHealth>,
+    pub files: OpenFiles,
+    pub uploads: Uploads,
+    lock: Mutex<Option<Box<dyn DirLock>>>,
+    suspects: Mutex<Suspects>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct Suspects {
+    names: BTreeSet<FragmentName>,
+    everything: bool,
+}
+
+impl Drive {
+    /// Does no I/O. The drive is offline until it is attached.
+    pub fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Drive {
+        let health = DriveHealth {
+            offline: Some("it has not been opened yet".to_owned()),
+            ..DriveHealth::default()
+        };
+        Drive {
+            state: Arc::new(DriveState {
+                disk,
+                path,
+                health: Mutex::new(health),
+                files: OpenFiles::default(),
+                uploads: Uploads::default(),
+                lock: Mutex::default(),
+                suspects: Mutex::default(),
+                changed: Notify::new(),
+            }),
+            reads: IoQueue::new("drive-read", READ_THREADS),
+            writes: IoQueue::new("drive-write", WRITE_THREADS),
+        }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.state.path
+    }
+
+    pub fn health(&self) -> DriveHealth {
+        self.state.health.lock().clone()
+    }
+
+    /// The drive's ID, while it is online.
+    pub fn online_id(&self) -> Option<DriveId> {
+        let health = self.state.health.lock();
+        health.id.filter(|_| health.offline.is_none())
+    }
+
+    /// Finds out what is stored at the path, without writing to it.
+    pub async fn inspect(&self) -> Result<DriveContents, DriveError> {
+        let state = self.state.clone();
+        let inspect = async move {
+            label::inspect(&*state.disk, &state.path).map_err(|error| unreadable(&error))
+        };
+        self.on_read_thread(Box::pin(inspect)).await
+    }
+
+    /// Turns an empty directory into a drive. The label is durable when this returns.
+    pub async fn format(&self, new: Label) -> Result<(), DriveError> {
+        let state = self.state.clone();
+        let format = async move {
+            let (disk, path) = (&*state.disk, &state.path);
+            disk.create_dir_all(path)?;
+            let _lock = disk.lock(&path.join(label::LOCK))?;
+            if label::inspect(disk, path)? != DriveContents::Empty {
+                return Err(io::Error::other("it is no longer empty"));
+            }
+            // The directory may be new. Its parent may belong to another user, and then it is not.
+            match disk.sync_dir(path.parent().unwrap_or(path)).await {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
+                synced => synced?,
+            }
+            label::write(disk, path, &new).await
+        };
+        let failed = |error| DriveError::Unavailable(format!("it cannot be formatted: {error}"));
+        self.on_write_thread(Box::pin(async move { format.await.map_err(failed) }))
+            .await
+    }
+
+    /// Brings the drive online, and replaces its label with `current`, which has the same ID. A
+    /// drive that cannot be written is still read.
+    pub async fn attach(&self, current: Label) -> Result<(), DriveError> {
+        let (id, state) = (DriveId(current.drive), self.state.clone());
+        self.state.health.lock().id = Some(id);
+        let was_offline = self.online_id().is_none();
+        let open = async move {
+            state.lock.lock().take();
+            state.probe()?;
+            match state.disk.lock(&state.path.join(label::LOCK)) {
+                Ok(lock) => *state.lock.lock() = Some(lock),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return Err(state.take_offline("another process is using it".to_owned()));
+                }
+                Err(error) => return Ok(Some(state.write_failed(&error))),
+            }
+            Ok(None)
+        };
+        if self.on_read_thread(Box::pin(open)).await?.is_none() {
+            let state = self.state.clone();
+            let prepare = async move {
+                let prepared = async {
+                    label::write(&*state.disk, &state.path, &current).await?;
+                    state.uploads.reset(&state).await
+                };
+                prepared.await.map_err(|error| state.write_failed(&error))
+            };
+            if self.on_write_thread(Box::pin(prepare)).await.is_ok() {
+                self.state.health.lock().read_only = None;
+            }
+        }
+        self.state.health.lock().offline = None;
+        // Files may have been lost, or could not be deleted, in the meantime.
+        if was_offline || self.health().read_only.is_none() {
+            self.suspect_everything();
+        }
+        Ok(())
+    }
+
+    /// Brings the drive online without writing to it or locking it.
+    pub fn attach_read_only(&self, id: DriveId) {
+        let mut health = self.state.health.lock();
+        (health.id, health.offline) = (Some(id), None);
+        health.read_only = Some("it was opened for reading only".to_owned());
+    }
+
+    /// Takes the drive out of service, and closes its files so that it can be unmounted.
+    pub fn detach(&self, why: String) {
+        self.state.take_offline(why);
+        self.state.lock.lock().take();
+    }
+
+    /// Like `detach`, without a warning.
+    pub fn close(&self) {
+        let why = "the node is stopping".to_owned();
+        self.state.health.lock().offline = Some(why.clone());
+        self.detach(why);
+    }
+
+    /// Reads the label and the free space. The drive goes offline if that fails.
+    pub async fn probe(&self) -> Result<(), DriveError> {
+        self.require_online()?;
+        let state = self.state.clone();
+        self.on_read_thread(Box::pin(async move { state.probe() }))
+            .await
+    }
+
+    /// Asks for a file to be compared with the rows: it may be corrupt, or no longer needed.
+    pub fn suspect(&self, name: FragmentName) {
+        self.state.suspect(name);
+    }
+
+    /// Asks for all files to be compared with the rows.
+    pub fn suspect_everything(&self) {
+        self.state.suspects.lock().everything = true;
+        self.state.changed.notify_one();
+    }
+
+    /// The suspect files, and whether all files are suspect.
+    pub fn take_suspects(&self) -> (BTreeSet<FragmentName>, bool) {
+        let Suspects { names, everything } = std::mem::take(&mut *self.state.suspects.lock());
+        (names, everything)
+    }
+
+    /// Resolves when a file has become suspect. Supports one waiting task.
+    pub async fn has_suspects(&self) {
+        self.state.changed.notified().await;
+    }
+
+    pub fn set_fragment_bytes(&self, bytes: u64) {
+        self.state.health.lock().fragment_bytes = bytes;
+    }
+
+    pub(super) fn require_online(&self) -> Result<(), DriveError> {
+        match &self.state.health.lock().offline {
+            Some(why) => Err(DriveError::Unavailable(why.clone())),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn on_read_thread<T: Send + 'static>(
+        &self,
+        work: BoxFuture<'static, Result<T, DriveError>>,
+    ) -> Result<T, DriveError> {
+        let finished = self.reads.run(READ_TIMEOUT, work).await;
+        finished.unwrap_or_else(|| {
+            self.state.health.lock().errors += 1;
+            Err(self.state.take_offline("it is not responding".to_owned()))
+        })
+    }
+
+    pub(super) async fn on_write_thread<T: Send + 'static>(
+        &self,
+        work: BoxFuture<'static, Result<T, DriveError>>,
+    ) -> Result<T, DriveError> {
+        let finished = self.writes.run(WRITE_TIMEOUT, work).await;
+        finished.unwrap_or_else(|| Err(self.state.write_failed(&ErrorKind::TimedOut.into())))
+    }
+}
+
+fn unreadable(error: &io::Error) -> DriveError {
+    DriveError::Unavailable(format!("it cannot be read: {error}"))
+}
+
+impl DriveState {
+    /// Checks that the path still holds this drive, and measures its free space.
+    pub(super) fn probe(&self) -> Result<(), DriveError> {
+        let (disk, path) = (&*self.disk, &self.path);
+        let probed = label::inspect(disk, path).and_then(|contents| {
+            if let Ok(file) = disk.open(&path.join(label::LABEL), Open::Read) {
+                // The page cache can outlive the device.
+                file.read_uncached_at(&mut [0], 0)?;
+            }
+            Ok((contents, disk.space(path)?, disk.device(path)?))
+        });
+        let mut health = self.health.lock();
+        let why = match probed {
+            Ok((DriveContents::Labeled(found), space, device))
+                if Some(DriveId(found.drive)) == health.id =>
+            {
+                (health.capacity, health.free) = (space.capacity, space.free);
+                health.device = device;
+                return Ok(());
+            }
+            Ok((DriveContents::Labeled(_), ..)) => "it now holds a different drive".to_owned(),
+            Ok((DriveContents::Unusable(what), ..)) => what,
+            Ok((DriveContents::Empty, ..)) => "the directory is empty".to_owned(),
+            Err(error) => unreadable(&error).to_string(),
+        };
+        health.errors += 1;
+        drop(health);
+        Err(self.take_offline(why))
+    }
+
+    fn take_offline(&self, why: String) -> DriveError {
+        if self.health.lock().offline.replace(why.clone()).is_none() {
+            tracing::warn!(path = %self.path.display(), why, "a drive went offline");
+        }
+        self.files.clear();
+        DriveError::Unavailable(why)
+    }
+
+    /// Classifies a file that could not be read or verified.
+    pub(super) fn read_failed(&self, name: FragmentName, what: String) -> DriveError {
+        self.files.close(&name);
+        if let Err(offline) = self.probe() {
+            return offline;
+        }
+        DriveError::Damaged(format!("{}: {what}", name.path(&self.path).display()))
+    }
+
+    pub(super) fn write_failed(&self, error: &io::Error) -> DriveError {
+        let why = format!("it cannot be written: {error}");
+        let mut health = self.health.lock();
+        health.errors += 1;
+        if crate::mirrored_file::is_full(error) {
+            health.free = 0;
+        }
+        if health.read_only.replace(why.clone()).is_none() {
+            tracing::warn!(path = %self.path.display(), why, "a drive takes no new fragments");
+        }
+        DriveError::Unavailable(why)
+    }
+
+    pub(super) fn suspect(&self, name: FragmentName) {
+        let mut suspects = self.suspects.lock();
+        if suspects.names.len() < MAX_SUSPECTS {
+            suspects.names.insert(name);
+        } else {
+            suspects.everything = true;
+        }
+        self.changed.notify_one();
+    }
+}

@@ -1,0 +1,78 @@
+//! The label that identifies a drive, and what else a directory may turn out to be.
+//!
+//! Always true: a directory that holds another program's files is never reported as empty.
+
+use std::io;
+use std::path::Path;
+
+use minikv_base::env::disk::Disk;
+use minikv_proto::drive::Label;
+use prost::Message;
+
+use crate::mirrored_file::{MirroredFile, MirroredRead};
+
+const FORMAT: u32 = 1;
+const MAGIC: [u8; 8] = *b"minikvDL";
+pub(super) const LABEL: &str = "label";
+pub(super) const LOCK: &str = "lock";
+/// The data directory of a cluster member that was given only drives, on its first drive.
+pub const DATA_DIR_ON_DRIVE: &str = "minikv-data";
+/// What a drive may hold before it has a label.
+const IGNORED: [&str; 5] = ["lost+found", LOCK, "label.new", "mirror", DATA_DIR_ON_DRIVE];
+
+/// What is stored at a path.
+#[derive(Clone, PartialEq, Debug)]
+pub enum DriveContents {
+    /// Nothing, or the directory does not exist.
+    Empty,
+    Labeled(Label),
+    /// Anything else. The text describes it.
+    Unusable(String),
+}
+
+fn file(drive: &Path) -> MirroredFile {
+    MirroredFile::new(drive, LABEL, MAGIC)
+}
+
+pub(super) fn inspect(disk: &dyn Disk, drive: &Path) -> io::Result<DriveContents> {
+    let unusable = |what: &str| Ok(DriveContents::Unusable(what.to_owned()));
+    match file(drive).read(disk)? {
+        MirroredRead::Intact { bodies, .. } => {
+            // If the copies differ, the first is the newer one.
+            let body = bodies
+                .into_iter()
+                .next()
+                .filter(|body| body.format == FORMAT);
+            match body.and_then(|body| Label::decode(body.bytes).ok()) {
+                Some(label) if label.drive != 0 => Ok(DriveContents::Labeled(label)),
+                _ => unusable("its label was written by a newer version of minikv"),
+            }
+        }
+        MirroredRead::Damaged(_) => unusable("its label is corrupt"),
+        MirroredRead::Absent => {
+            let names = match disk.names(drive) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+                names => names?,
+            };
+            if names.iter().any(|name| name == ".minio.sys") {
+                return unusable("it holds MinIO's files; copy them with `minikv import`");
+            }
+            match names
+                .iter()
+                .find(|name| !IGNORED.iter().any(|known| *name == known))
+            {
+                Some(name) => unusable(&format!(
+                    "it has no label and is not empty: it contains {name:?}"
+                )),
+                None => Ok(DriveContents::Empty),
+            }
+        }
+    }
+}
+
+/// Writes the label. It is durable when this returns.
+pub(super) async fn write(disk: &dyn Disk, drive: &Path, label: &Label) -> io::Result<()> {
+    file(drive)
+        .write(disk, FORMAT, &label.encode_to_vec())
+        .await
+}

@@ -1,0 +1,36 @@
+//! A drive: a disk that holds only a label and immutable fragment files (docs/formats/drive.md).
+//!
+//! | file | |
+//! |---|---|
+//! | `name`, `layout`, `trailer` | the format of fragment files (pure) |
+//! | `encoder` | turns the bytes of a pack into fragments (pure) |
+//! | `label` | identifies a drive, and tells an empty directory from a foreign one |
+//! | `queue` | the threads of one drive |
+//! | `device` | a drive's state and health |
+//! | `read`, `write` | I/O on fragment files |
+//!
+//! A drive decides nothing. Elsewhere: which files it should hold (`state::packs`), which paths are
+//! drives (`minikv-drives`).
+
+mod device;
+mod encoder;
+mod error;
+mod label;
+mod layout;
+mod name;
+mod queue;
+mod read;
+#[cfg(test)]
+mod tests;
+mod trailer;
+mod write;
+
+pub use device::{Drive, DriveHealth};
+pub use encoder::{PackEncoder, WrongParity};
+pub use error::DriveError;
+pub use label::{DATA_DIR_ON_DRIVE, DriveContents};
+pub use layout::{
+    BLOCK_BYTES, BLOCKS_PER_READ, CELL_BLOCKS, FragmentRange, PackLayout, SlotBlocks,
+};
+pub use name::FragmentName;
+pub use trailer::PackTrailer;

@@ -1,0 +1,59 @@
+//! A bounded queue of blocking I/O, and the threads that serve it.
+//!
+//! Always true:
+//! * a hanging disk blocks only these threads. Callers give up at their deadline;
+//! * work whose caller has given up is not started;
+//! * the threads end when the queue is dropped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use minikv_base::env::{clock, task};
+use tokio::sync::{Mutex, mpsc, oneshot};
+
+const MAX_QUEUED: usize = 128;
+
+type Work = BoxFuture<'static, ()>;
+
+pub(super) struct IoQueue(mpsc::Sender<Work>);
+
+impl IoQueue {
+    pub(super) fn new(name: &str, threads: usize) -> IoQueue {
+        let (sender, receiver) = mpsc::channel::<Work>(MAX_QUEUED);
+        let receiver = Arc::new(Mutex::new(receiver));
+        for _ in 0..threads {
+            let receiver = receiver.clone();
+            task::spawn_thread(name, async move {
+                loop {
+                    let Some(work) = receiver.lock().await.recv().await else {
+                        return;
+                    };
+                    work.await;
+                }
+            });
+        }
+        IoQueue(sender)
+    }
+
+    /// Returns `None` if the work did not finish in time. It may still finish later.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        work: BoxFuture<'static, T>,
+    ) -> Option<T> {
+        let (sender, result) = oneshot::channel();
+        let work = Box::pin(async move {
+            if !sender.is_closed() {
+                // The caller may have given up in the meantime.
+                _ = sender.send(work.await);
+            }
+        });
+        let finished = async {
+            self.0.send(work).await.ok()?;
+            result.await.ok()
+        };
+        let timeout = minikv_base::planted!("drive-io-without-deadline", Duration::MAX, timeout);
+        clock::timeout(timeout, finished).await.ok().flatten()
+    }
+}

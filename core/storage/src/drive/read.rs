@@ -1,0 +1,324 @@
+//! Reads, verifies and lists the fragment files of a drive.
+//!
+//! Always true: every block that is returned has passed verification, and a file that fails it
+//! becomes suspect.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minikv_base::env::disk::{File, Open};
+use minikv_base::env::{clock, task};
+use minikv_base::ids::VShard;
+use parking_lot::Mutex;
+
+use super::device::DriveState;
+use super::layout::{BLOCK_BYTES, BLOCKS_PER_READ, SlotBlocks};
+use super::name::{self, FRAGMENTS};
+use super::trailer::FOOTER;
+use super::{Drive, DriveError, FragmentName, PackTrailer};
+
+const MAX_OPEN_FILES: usize = 64;
+
+/// Recently read files. A read of cached pages through one of them needs no thread.
+#[derive(Default)]
+pub(super) struct OpenFiles(Mutex<RecentFiles>);
+
+#[derive(Default)]
+struct RecentFiles {
+    /// Each file with the value of `uses` when it was last used.
+    files: BTreeMap<FragmentName, (Arc<dyn File>, u64)>,
+    uses: u64,
+}
+
+impl OpenFiles {
+    fn get(&self, name: &FragmentName) -> Option<Arc<dyn File>> {
+        let RecentFiles { files, uses } = &mut *self.0.lock();
+        let (file, used) = files.get_mut(name)?;
+        *uses += 1;
+        *used = *uses;
+        Some(file.clone())
+    }
+
+    fn insert(&self, name: FragmentName, file: Arc<dyn File>) {
+        let mut recent = self.0.lock();
+        let oldest = recent.files.iter().min_by_key(|(_, (_, used))| *used);
+        let evicted = oldest.map(|(name, _)| *name);
+        let evicted = evicted.filter(|_| recent.files.len() >= MAX_OPEN_FILES);
+        let evicted = evicted.and_then(|name| recent.files.remove(&name));
+        let uses = recent.uses;
+        recent.files.insert(name, (file, uses));
+        // Closing a file can block.
+        drop(recent);
+        drop(evicted);
+    }
+
+    pub(super) fn close(&self, name: &FragmentName) {
+        let closed = self.0.lock().files.remove(name);
+        drop(closed);
+    }
+
+    pub(super) fn clear(&self) {
+        let closed = std::mem::take(&mut self.0.lock().files);
+        drop(closed);
+    }
+}
+
+/// Blocks of one file, and how to verify them.
+#[derive(Clone, Copy)]
+struct BlockRead {
+    blocks: SlotBlocks,
+    offset: u64,
+}
+
+impl BlockRead {
+    fn new(name: &FragmentName, block_bytes: u32, offset: u64) -> BlockRead {
+        let blocks = SlotBlocks {
+            pack: name.pack,
+            slot: name.slot,
+            block_bytes,
+        };
+        BlockRead { blocks, offset }
+    }
+
+    fn check(&self, buffer: &[u8], read: io::Result<usize>) -> Result<(), String> {
+        if read.map_err(|error| error.to_string())? < buffer.len() {
+            return Err("the file is too short".to_owned());
+        }
+        let verified = self.blocks.verify(self.offset, buffer);
+        verified.map_err(|at| format!("checksum mismatch at offset {at}"))
+    }
+}
+
+impl Drive {
+    /// Reads whole blocks, including their checksums.
+    pub async fn read_blocks(
+        &self,
+        name: FragmentName,
+        block_bytes: u32,
+        range: Range<u64>,
+    ) -> Result<Vec<u8>, DriveError> {
+        self.require_online()?;
+        let len = range.end.saturating_sub(range.start);
+        if !(1..=BLOCK_BYTES).contains(&block_bytes)
+            || len > BLOCKS_PER_READ * u64::from(block_bytes)
+        {
+            return Err(DriveError::Unavailable(
+                "invalid range of blocks".to_owned(),
+            ));
+        }
+        let (mut buffer, read) = (
+            vec![0; len as usize],
+            BlockRead::new(&name, block_bytes, range.start),
+        );
+        let open = self.state.files.get(&name);
+        if let Some(cached) = open
+            .as_ref()
+            .and_then(|file| file.try_read_at(&mut buffer, read.offset))
+            && read.check(&buffer, cached).is_ok()
+        {
+            self.state.health.lock().read_bytes += len;
+            return Ok(buffer);
+        }
+        let state = self.state.clone();
+        self.on_read_thread(Box::pin(async move {
+            let verified = async {
+                let file = match open {
+                    Some(file) => file,
+                    None => {
+                        let file = state.open(&name)?;
+                        // Readers prefetch, and a small range must not pull in its neighbors.
+                        file.expect_random_reads();
+                        state.files.insert(name, file.clone());
+                        file
+                    }
+                };
+                file.readable().await;
+                let result = file.read_at(&mut buffer, read.offset);
+                read.check(&buffer, result)
+            };
+            verified
+                .await
+                .map_err(|what| state.suspect_after(name, what))?;
+            state.health.lock().read_bytes += len;
+            Ok(buffer)
+        }))
+        .await
+    }
+
+    /// Reads the trailer as it is stored. It has passed verification.
+    pub async fn read_trailer(&self, name: FragmentName) -> Result<Bytes, DriveError> {
+        self.require_online()?;
+        let state = self.state.clone();
+        self.on_read_thread(Box::pin(async move {
+            let read = state.open_with_trailer(&name).await;
+            let (_, _, bytes) = read.map_err(|what| state.suspect_after(name, what))?;
+            Ok(bytes.into())
+        }))
+        .await
+    }
+
+    /// Reads a whole file from the device, bypassing the page cache, and returns its length. It
+    /// pauses for as long as it reads, so that clients have the drive half of the time.
+    pub async fn verify(&self, name: FragmentName) -> Result<u64, DriveError> {
+        self.require_online()?;
+        let state = self.state.clone();
+        let opened = self.on_read_thread(Box::pin(async move {
+            let read = state.open_with_trailer(&name).await;
+            read.map_err(|what| state.count_damage(name, what))
+        }));
+        let (file, PackTrailer { layout, .. }, trailer) = opened.await?;
+        for blocks in layout.block_ranges() {
+            let (state, file, began) = (self.state.clone(), file.clone(), clock::now());
+            let range = layout.file_range(&blocks);
+            let read = BlockRead::new(&name, layout.block_bytes(), range.start);
+            self.on_read_thread(Box::pin(async move {
+                let mut buffer = vec![0; (range.end - range.start) as usize];
+                file.readable().await;
+                let result = file.read_uncached_at(&mut buffer, read.offset);
+                state.health.lock().read_bytes += buffer.len() as u64;
+                let checked = read.check(&buffer, result);
+                checked.map_err(|what| state.count_damage(name, what))
+            }))
+            .await?;
+            task::yield_now().await;
+            clock::sleep(began.elapsed()).await;
+        }
+        Ok(layout.body_len() + trailer.len() as u64)
+    }
+
+    /// The files of a shard, each with its length. Files with other names are ignored.
+    pub async fn list(&self, vshard: VShard) -> Result<Vec<(FragmentName, u64)>, DriveError> {
+        self.require_online()?;
+        let state = self.state.clone();
+        self.on_read_thread(Box::pin(async move {
+            let entries = state.listing(state.disk.list(&name::directory(&state.path, vshard)))?;
+            let files = entries.into_iter().filter_map(|entry| {
+                let name = FragmentName::parse(vshard, entry.path.file_name()?.to_str()?)?;
+                Some((name, entry.len))
+            });
+            Ok(files.collect())
+        }))
+        .await
+    }
+
+    /// For each shard, the file that was placed last. Works before the drive is attached, and reads
+    /// only directories.
+    pub async fn newest_files(&self) -> Result<Vec<FragmentName>, DriveError> {
+        let state = self.state.clone();
+        let shards = self.on_read_thread(Box::pin(async move {
+            let names = names_in(&state, &state.path.join(FRAGMENTS))?;
+            let shards = names
+                .iter()
+                .filter_map(|name| u8::from_str_radix(name, 16).ok());
+            Ok(shards.map(VShard).collect::<Vec<_>>())
+        }));
+        let mut newest = Vec::new();
+        for vshard in shards.await? {
+            let state = self.state.clone();
+            let last = self.on_read_thread(Box::pin(async move {
+                let names = names_in(&state, &name::directory(&state.path, vshard))?;
+                let names = names
+                    .iter()
+                    .filter_map(|name| FragmentName::parse(vshard, name));
+                Ok(names.max_by_key(|name| (name.incarnation, name.index)))
+            }));
+            newest.extend(last.await?);
+        }
+        Ok(newest)
+    }
+
+    /// Closes the files that were kept open for reading.
+    pub async fn close_files(&self) -> Result<(), DriveError> {
+        if self.state.files.0.lock().files.is_empty() {
+            return Ok(());
+        }
+        let state = self.state.clone();
+        self.on_read_thread(Box::pin(async move {
+            state.files.clear();
+            Ok(())
+        }))
+        .await
+    }
+}
+
+fn names_in(state: &DriveState, dir: &std::path::Path) -> Result<Vec<String>, DriveError> {
+    match state.disk.names(dir) {
+        Ok(names) => Ok(names
+            .into_iter()
+            .filter_map(|name| name.into_string().ok())
+            .collect()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(DriveError::Unavailable(format!(
+            "it cannot be listed: {error}"
+        ))),
+    }
+}
+
+impl DriveState {
+    fn open(&self, name: &FragmentName) -> Result<Arc<dyn File>, String> {
+        let opened = self.disk.open(&name.path(&self.path), Open::Read);
+        opened.map_err(|error| match error.kind() {
+            ErrorKind::NotFound => MISSING.to_owned(),
+            _ => error.to_string(),
+        })
+    }
+
+    async fn open_with_trailer(
+        &self,
+        name: &FragmentName,
+    ) -> Result<(Arc<dyn File>, PackTrailer, Vec<u8>), String> {
+        let file = self.open(name)?;
+        file.readable().await;
+        let len = file.len().map_err(|error| error.to_string())?;
+        let read_end = |buffer: &mut [u8]| {
+            let at = len
+                .checked_sub(buffer.len() as u64)
+                .ok_or("the file is too short")?;
+            file.read_uncached_at(buffer, at)
+                .map_err(|error| error.to_string())
+        };
+        let mut footer = [0; FOOTER];
+        read_end(&mut footer)?;
+        let mut bytes =
+            vec![0; PackTrailer::len_from_footer(&footer).map_err(|what| what.to_string())?];
+        read_end(&mut bytes)?;
+        let trailer = PackTrailer::decode(&bytes).map_err(|what| what.to_string())?;
+        if trailer.pack != name.pack || trailer.layout.body_len() + bytes.len() as u64 != len {
+            return Err("the trailer belongs to another file".to_owned());
+        }
+        Ok((file, trailer, bytes))
+    }
+
+    /// An empty listing is believed only if the drive is still there.
+    fn listing<T>(&self, listed: io::Result<Vec<T>>) -> Result<Vec<T>, DriveError> {
+        self.probe()?;
+        match listed {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                self.health.lock().errors += 1;
+                Err(DriveError::Unavailable(format!(
+                    "it cannot be listed: {error}"
+                )))
+            }
+            listed => Ok(listed.unwrap_or_default()),
+        }
+    }
+
+    fn count_damage(&self, name: FragmentName, what: String) -> DriveError {
+        // A reader with an outdated row may ask for a file that has moved.
+        self.health.lock().errors += u64::from(what != MISSING);
+        self.read_failed(name, what)
+    }
+
+    fn suspect_after(&self, name: FragmentName, what: String) -> DriveError {
+        let error = self.count_damage(name, what);
+        if matches!(error, DriveError::Damaged(_)) {
+            self.suspect(name);
+        }
+        error
+    }
+}
+
+const MISSING: &str = "the file is missing";

@@ -1,0 +1,285 @@
+//! Writes and deletes the fragment files of a drive.
+//!
+//! ```text
+//!   tmp/NAME: piece, piece, ... ── fsync ── rename into fragments/ ── fsync the directory ── acknowledge
+//! ```
+//! Always true:
+//! * the last piece is acknowledged only when the file and its name are durable, even if an earlier
+//!   attempt has already renamed it;
+//! * pieces are accepted only in order and by the process that took the first one, so a crash cannot
+//!   leave a hole in a file that is acknowledged later;
+//! * a piece that arrives twice is written once;
+//! * nothing is created unless the drive's label was just read. Otherwise the files of an unmounted
+//!   drive would fill the root file system.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::disk::{Disk, File, Open};
+use minikv_base::ids::VShard;
+use parking_lot::Mutex;
+
+use super::device::DriveState;
+use super::name::{self, FRAGMENTS};
+use super::{Drive, DriveError, FragmentName};
+
+const TMP: &str = "tmp";
+/// Files of at least this length bypass the page cache.
+const DIRECT_FROM: u64 = 256 << 10;
+/// The most files that bypass the page cache at once, because each has a buffer of 2 MiB.
+const MAX_DIRECT: usize = 3;
+/// Bytes between two fsyncs, so that the last one is quick.
+const SYNC_EVERY: u64 = 32 << 20;
+/// An upload that has received nothing for this long is deleted.
+const ABANDON_AFTER: Duration = Duration::from_secs(120);
+
+/// The files that are being written.
+#[derive(Default)]
+pub(super) struct Uploads {
+    open: Mutex<BTreeMap<FragmentName, (Instant, Arc<tokio::sync::Mutex<Upload>>)>>,
+    /// Shards whose directory is known to be durable.
+    directories: Mutex<BTreeSet<VShard>>,
+}
+
+#[derive(Default)]
+enum Upload {
+    #[default]
+    New,
+    Writing {
+        file: Arc<dyn File>,
+        written: u64,
+    },
+    Durable,
+    Failed(DriveError),
+}
+
+struct Piece {
+    name: FragmentName,
+    file_len: u64,
+    offset: u64,
+    bytes: Bytes,
+}
+
+fn remove_if_present(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    match disk.remove(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+impl Uploads {
+    /// Deletes the unfinished files of an earlier process, or of this one before the drive went
+    /// offline.
+    pub(super) async fn reset(&self, drive: &DriveState) -> io::Result<()> {
+        self.open.lock().clear();
+        self.directories.lock().clear();
+        let (disk, tmp) = (&*drive.disk, drive.path.join(TMP));
+        disk.create_dir_all(&tmp)?;
+        disk.create_dir_all(&drive.path.join(FRAGMENTS))?;
+        for name in disk.names(&tmp)? {
+            remove_if_present(disk, &tmp.join(name))?;
+        }
+        disk.sync_dir(&drive.path).await
+    }
+}
+
+impl Drive {
+    /// Writes the next piece of a file. After the last piece, the file is durable.
+    pub async fn write(
+        &self,
+        name: FragmentName,
+        file_len: u64,
+        offset: u64,
+        bytes: Bytes,
+    ) -> Result<(), DriveError> {
+        self.require_online()?;
+        if let Some(why) = self.health().read_only {
+            return Err(DriveError::Unavailable(why));
+        }
+        if offset.saturating_add(bytes.len() as u64) > file_len {
+            return Err(DriveError::Unavailable(
+                "invalid piece of a fragment".to_owned(),
+            ));
+        }
+        let piece = Piece {
+            name,
+            file_len,
+            offset,
+            bytes,
+        };
+        let state = self.state.clone();
+        self.on_write_thread(Box::pin(async move { state.write(piece).await }))
+            .await
+    }
+
+    /// Deletes a file. If a crash undoes that, the next listing finds the file again.
+    pub async fn remove(&self, name: FragmentName) -> Result<(), DriveError> {
+        self.require_online()?;
+        let state = self.state.clone();
+        self.on_write_thread(Box::pin(async move {
+            let path = name.path(&state.path);
+            state.files.close(&name);
+            let len = state
+                .disk
+                .open(&path, Open::Read)
+                .and_then(|file| file.len());
+            remove_if_present(&*state.disk, &path).map_err(|error| state.write_failed(&error))?;
+            let mut health = state.health.lock();
+            let len = len.unwrap_or(0);
+            health.fragment_bytes = health.fragment_bytes.saturating_sub(len);
+            health.free = health.capacity.min(health.free + len);
+            Ok(())
+        }))
+        .await
+    }
+
+    /// Deletes the files whose writers have stopped. Does no I/O if there are none.
+    pub async fn remove_abandoned(&self) -> Result<(), DriveError> {
+        let abandoned: Vec<_> = {
+            let mut open = self.state.uploads.open.lock();
+            let is_idle =
+                |_: &FragmentName, (used, _): &mut (Instant, _)| used.elapsed() >= ABANDON_AFTER;
+            open.extract_if(.., is_idle).collect()
+        };
+        if abandoned.is_empty() {
+            return Ok(());
+        }
+        let state = self.state.clone();
+        self.on_write_thread(Box::pin(async move {
+            for (name, _upload) in abandoned {
+                let removed = remove_if_present(&*state.disk, &state.draft(&name));
+                removed.map_err(|error| state.write_failed(&error))?;
+            }
+            Ok(())
+        }))
+        .await
+    }
+}
+
+impl DriveState {
+    fn draft(&self, name: &FragmentName) -> PathBuf {
+        self.path.join(TMP).join(name.to_string())
+    }
+
+    async fn write(&self, piece: Piece) -> Result<(), DriveError> {
+        let upload = {
+            let mut open = self.uploads.open.lock();
+            let (used, upload) = open
+                .entry(piece.name)
+                .or_insert_with(|| (clock::now(), Arc::default()));
+            *used = clock::now();
+            upload.clone()
+        };
+        let mut upload = upload.lock().await;
+        let result = self.advance(&mut upload, &piece).await;
+        if let Err(error) = &result {
+            // A failed fsync must never be followed by an acknowledgment, so duplicates fail too.
+            *upload = Upload::Failed(error.clone());
+            if let Err(error) = remove_if_present(&*self.disk, &self.draft(&piece.name)) {
+                tracing::debug!(%error, "an unfinished fragment stays until its drive is attached again");
+            }
+        } else if matches!(*upload, Upload::Durable) {
+            self.uploads.open.lock().remove(&piece.name);
+        }
+        result
+    }
+
+    async fn advance(&self, upload: &mut Upload, piece: &Piece) -> Result<(), DriveError> {
+        let failed = |error: io::Error| self.write_failed(&error);
+        if matches!(upload, Upload::New) {
+            self.probe()?;
+            *upload = self.begin(piece).await?;
+        }
+        let (file, written) = match upload {
+            Upload::Writing { file, written } => (file, written),
+            Upload::Failed(error) => return Err(error.clone()),
+            Upload::New | Upload::Durable => return Ok(()),
+        };
+        let end = piece.offset + piece.bytes.len() as u64;
+        if end <= *written {
+            return Ok(());
+        }
+        if piece.offset != *written {
+            return Err(out_of_order());
+        }
+        let parts = std::slice::from_ref(&piece.bytes);
+        file.write_at(parts, piece.offset).await.map_err(failed)?;
+        *written = end;
+        self.health.lock().written_bytes += piece.bytes.len() as u64;
+        if end == piece.file_len {
+            file.end_appends();
+            file.set_len(end).map_err(failed)?;
+            let synced =
+                minikv_base::planted!("fragment-not-fsynced", Ok(()), file.sync_data().await);
+            synced.map_err(failed)?;
+            self.publish(&piece.name).await.map_err(failed)?;
+            // The disk may have been unmounted or wiped during the upload.
+            self.probe()?;
+            self.health.lock().fragment_bytes += end;
+            *upload = Upload::Durable;
+        } else if end / SYNC_EVERY > piece.offset / SYNC_EVERY {
+            file.sync_data().await.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    async fn begin(&self, piece: &Piece) -> Result<Upload, DriveError> {
+        let failed = |error: io::Error| self.write_failed(&error);
+        let (disk, name) = (&*self.disk, &piece.name);
+        match disk.open(&name.path(&self.path), Open::Read) {
+            Ok(_) => {
+                // The process that renamed it may have died before it fsynced the directory.
+                minikv_base::planted!("existing-fragment-not-fsynced" => return Ok(Upload::Durable));
+                let directory = name::directory(&self.path, name.vshard);
+                disk.sync_dir(&directory).await.map_err(failed)?;
+                return Ok(Upload::Durable);
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(failed(error)),
+        }
+        if piece.offset > 0 {
+            return Err(out_of_order());
+        }
+        let file = disk
+            .open(&self.draft(name), Open::CreateNew)
+            .map_err(failed)?;
+        // Whole pages, because a direct write ends with one.
+        file.allocate(piece.file_len.next_multiple_of(4096))
+            .map_err(failed)?;
+        if piece.file_len >= DIRECT_FROM && self.uploads.open.lock().len() <= MAX_DIRECT {
+            file.expect_appends();
+        }
+        Ok(Upload::Writing { file, written: 0 })
+    }
+
+    async fn publish(&self, name: &FragmentName) -> io::Result<()> {
+        let (disk, directory) = (&*self.disk, name::directory(&self.path, name.vshard));
+        let path = name.path(&self.path);
+        let is_known = self.uploads.directories.lock().contains(&name.vshard);
+        // A known directory may have been deleted since.
+        if !is_known || disk.rename(&self.draft(name), &path).is_err() {
+            disk.open(&self.draft(name), Open::Read)?;
+            disk.create_dir_all(&directory)?;
+            disk.sync_dir(&self.path.join(FRAGMENTS)).await?;
+            disk.sync_dir(&self.path).await?;
+            self.uploads.directories.lock().insert(name.vshard);
+            disk.rename(&self.draft(name), &path)?;
+        }
+        minikv_base::planted!("fragment-name-not-fsynced" => return Ok(()));
+        if let Err(error) = disk.sync_dir(&directory).await {
+            // Otherwise a retry would find the file, and trust a second fsync.
+            remove_if_present(disk, &path)?;
+            return Err(error);
+        }
+        Ok(())
+    }
+}
+
+fn out_of_order() -> DriveError {
+    DriveError::Unavailable("an earlier piece of the fragment was lost".to_owned())
+}
