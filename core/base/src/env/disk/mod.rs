@@ -14,6 +14,7 @@
 //!   unknown. Never retry it.
 
 mod memory;
+mod path;
 mod real;
 
 use std::ffi::OsString;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 pub use memory::MemoryDisk;
+pub use path::DiskPath;
 pub use real::RealDisk;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,6 +63,14 @@ pub trait Disk: Send + Sync + 'static {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>>;
     /// No error if the directory exists.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
+    /// Like `Open::CreateNew`, but with these permissions instead of 0600, if the disk has permissions.
+    fn create_with_mode(&self, path: &Path, _mode: u32) -> io::Result<Arc<dyn File>> {
+        self.open(path, Open::CreateNew)
+    }
+    /// Like `create_dir_all`, but with these permissions, if the disk has permissions.
+    fn create_dir_with_mode(&self, path: &Path, _mode: u32) -> io::Result<()> {
+        self.create_dir_all(path)
+    }
     /// Replaces an existing file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file or an empty directory. Open handles stay readable.
@@ -90,6 +100,11 @@ pub trait Disk: Send + Sync + 'static {
     /// Locks a file for this process, creating it if needed. Fails with `WouldBlock` if another
     /// process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
+    /// The real paths of the current copies of `path`, or `None` if it is not mirrored. A mirrored
+    /// path exists only on this disk, and its copies must not be written directly.
+    fn mirror_copies(&self, _path: &Path) -> Option<Vec<PathBuf>> {
+        None
+    }
 }
 
 /// An open file. All offsets and lengths in bytes.
@@ -106,6 +121,21 @@ pub trait File: Send + Sync + 'static {
     /// neither hides damage on the device nor fills up with data that is read only once.
     fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.read_at(buf, at)
+    }
+    /// Whether `read_intact` has copies to read.
+    fn is_mirrored(&self) -> bool {
+        false
+    }
+    /// Reads a range from every copy of a mirrored file, bypassing the page cache, and returns the
+    /// first that `is_intact` accepts. Later reads return these bytes too, and the other copies are
+    /// repaired. Returns `None` if no copy is accepted, or if the file is not mirrored.
+    fn read_intact(
+        &self,
+        _at: u64,
+        _len: usize,
+        _is_intact: &dyn Fn(&[u8]) -> bool,
+    ) -> Option<Bytes> {
+        None
     }
     /// Resolves when the device serves reads. A real device blocks inside the read instead, so this
     /// only lets a simulated one be slow or hang.

@@ -22,7 +22,7 @@ mod direct;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,9 +69,7 @@ impl Disk for RealDisk {
             Open::ReadWrite => {
                 options.write(true);
             }
-            Open::CreateNew => {
-                options.write(true).create_new(true).mode(0o600);
-            }
+            Open::CreateNew => return self.create_with_mode(path, 0o600),
         }
         let file = options.open(path)?;
         // Linux opens a directory for reading, but no read would succeed.
@@ -83,6 +81,19 @@ impl Disk for RealDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path)
+    }
+
+    fn create_with_mode(&self, path: &Path, mode: u32) -> io::Result<Arc<dyn File>> {
+        let mut options = fs::OpenOptions::new();
+        options.read(true).write(true).create_new(true).mode(mode);
+        Ok(Arc::new(RealFile::new(options.open(path)?)))
+    }
+
+    fn create_dir_with_mode(&self, path: &Path, mode: u32) -> io::Result<()> {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(mode)
+            .create(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
