@@ -128,6 +128,12 @@ pub static ALL: &[PlantedBug] = &[
     bug("learner-counts-as-member", "a claim counts the copy of a learner", Unit("state", "tests::members::replacement_counts_only_once_it_has_every_chunk")),
     bug("openraft-before-the-state", "openraft changes the voters before the state has", Unit("cluster", "leader::membership::tests::change_that_is_no_longer_wanted_is_undone")),
     bug("rehosted-votes-at-once", "a member that came back empty votes at once", Integration("members::rejoining::member_that_rejoins_empty_does_not_elect_a_stale_candidate")),
+    // Mirrored data directory
+    bug("mirror-damage-not-retried", "a checksum error is not retried on another leg", Unit("storage", "mirror::tests::damage::log_is_read_from_another_leg_and_repaired")),
+    bug("mirror-leg-counts-before-its-copy", "a new leg is in sync before its files are copied", Unit("storage", "mirror::tests::changes::new_leg_is_equal_although_files_change_during_the_copy")),
+    bug("mirror-leg-not-struck-out", "an fsync returns while the labels still list a failed leg", Unit("storage", "mirror::tests::faults::failed_leg_that_returns_alone_does_not_look_current")),
+    bug("mirror-legs-not-compared", "legs are not made equal after a crash", Unit("storage", "mirror::tests::crashes::crash_during_writes_leaves_equal_legs_with_all_synced_data")),
+    bug("mirror-starts-with-half", "half of the labels suffice for a start", Unit("storage", "mirror::tests::starts::half_of_the_drives_start_only_with_confirmation")),
     // Disks and damage
     bug("brought-back-to-any-checkpoint", "a repaired member gets a state that may be older than what it had acknowledged", Integration("scrub::member_with_a_damaged_log_is_repaired_and_votes_again")),
     bug("brought-back-with-the-old-vote", "a repaired member keeps the vote that it remembers", Integration("scrub::member_that_lost_its_vote_continues_in_an_unused_term")),

@@ -41,6 +41,8 @@ mod jobs_tests;
 mod lifecycle_tests;
 #[cfg(test)]
 mod lost_majority_tests;
+#[cfg(test)]
+mod mirror_tests;
 mod options;
 mod peer_requests;
 mod proposal_dedup;

@@ -53,12 +53,12 @@ fn slow(disk: &SimDisk) {
 /// One writer's history of one key: the last acknowledged value, and later values that may have
 /// been stored.
 #[derive(Clone, Debug, Default)]
-struct KeyHistory {
+pub(super) struct KeyHistory {
     acknowledged: Option<Bytes>,
     maybe: Vec<Option<Bytes>>,
 }
 
-type History = Arc<Mutex<BTreeMap<String, KeyHistory>>>;
+pub(super) type History = Arc<Mutex<BTreeMap<String, KeyHistory>>>;
 
 fn value(writer: u64, step: u64, len: usize) -> Bytes {
     let seed = writer * 1000 + step;
@@ -68,7 +68,7 @@ fn value(writer: u64, step: u64, len: usize) -> Bytes {
 }
 
 /// Overwrites and deletes its own few keys, small and large, until it is killed.
-async fn writer(kv: Kv, bucket: Bucket, number: u64, history: History) {
+pub(super) async fn writer(kv: Kv, bucket: Bucket, number: u64, history: History) {
     for step in 0..u64::MAX {
         let key = format!("key-{number}-{}", step % 3);
         let delete = random::below(5) == 0;
@@ -105,7 +105,7 @@ async fn writer(kv: Kv, bucket: Bucket, number: u64, history: History) {
 }
 
 /// Every key holds the last acknowledged value, or a later write that got no response.
-async fn check(kv: &Kv, bucket: &Bucket, history: &History) {
+pub(super) async fn check(kv: &Kv, bucket: &Bucket, history: &History) {
     let known = history.lock().clone();
     let listed = keys(kv, bucket).await;
     for (key, known) in known {

@@ -138,6 +138,15 @@ async fn open(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
     if options.engine == EngineKind::Rocksdb && !cfg!(feature = "rocksdb") {
         return Err(StartError::NotBuilt);
     }
+    let has_own_files = matches!(options.engine, EngineKind::Sled | EngineKind::Rocksdb);
+    if has_own_files && env.disk.mirror_copies(&options.data_dir).is_some() {
+        return Err(StartError::Io {
+            what: "cannot use this engine with a mirrored data directory".to_owned(),
+            cause: io::Error::other(
+                "sled and RocksDB write their files directly; use the default engine, or a separate data directory",
+            ),
+        });
+    }
     let disk = env.disk.clone();
     let mut footprint = StartCleanup::before(&*disk, &options.data_dir);
     let mut begun = StartupResources::default();

@@ -7,4 +7,5 @@ pub mod drive;
 pub mod engine;
 pub mod erasure;
 pub mod log;
+pub mod mirror;
 pub mod mirrored_file;

@@ -214,8 +214,19 @@ impl Run {
     fn read_block(&self, kind: BlockKind, at: u64, len: usize) -> Result<Bytes, EngineError> {
         self.first_good(|copy| {
             let block = self.read_copy(copy, at, len, CACHED)?;
-            unseal(kind, self.meta.id, at, &block)
+            unseal(kind, self.meta.id, at, &block).or_else(|bad| {
+                let block = self.intact_block(copy, kind, at, len).ok_or(bad)?;
+                unseal(kind, self.meta.id, at, &block)
+            })
         })
+    }
+
+    /// On a mirrored disk: the block from any leg that has it intact. Checks every leg, and has the others repaired.
+    fn intact_block(&self, copy: usize, kind: BlockKind, at: u64, len: usize) -> Option<Bytes> {
+        let file = self.copies.read().get(copy).cloned().flatten()?;
+        let is_intact =
+            |block: &[u8]| unseal(kind, self.meta.id, at, &Bytes::copy_from_slice(block)).is_ok();
+        file.read_intact(at, len, &is_intact)
     }
 
     fn first_good<T>(
@@ -255,6 +266,9 @@ impl Run {
             return Err(bad(&format!(
                 "its {len} bytes extend past the end of the file"
             )));
+        }
+        if let Some(block) = self.intact_block(copy, kind, at, len) {
+            return Ok(block);
         }
         let block = self.read_copy(copy, at, len, read)?;
         unseal(kind, self.meta.id, at, &block)?;

@@ -82,6 +82,12 @@ fn header_page(file: &dyn File) -> io::Result<HeaderPage> {
     file.expect_random_reads();
     let mut page = vec![0; FIRST_BATCH as usize];
     file.read_at(&mut page, 0)?;
+    let is_good = |page: &[u8]| matches!(SegmentHeader::of_page(page), HeaderPage::Good(_));
+    if !is_good(&page)
+        && let Some(intact) = file.read_intact(0, page.len(), &is_good)
+    {
+        return Ok(SegmentHeader::of_page(&intact));
+    }
     Ok(SegmentHeader::of_page(&page))
 }
 
@@ -238,7 +244,12 @@ fn standing_at_start(
     let io = |error: std::io::Error| io_error("reading", &segment.path, error);
     let mut window = Window::new(segment, Stream::Meta);
     let at = Position::new(segment.number, FIRST_BATCH);
-    let Some(bytes) = window.get(FIRST_BATCH, batch::HEADER).map_err(io)? else {
+    let is_batch =
+        |bytes: &[u8]| BatchHeader::decode(bytes, Stream::Meta, at, log_dir.log_id).is_ok();
+    let Some(bytes) = window
+        .get_intact(FIRST_BATCH, batch::HEADER, is_batch)
+        .map_err(io)?
+    else {
         return Ok(None);
     };
     let Ok(header) = BatchHeader::decode(bytes, Stream::Meta, at, log_dir.log_id) else {
@@ -250,7 +261,10 @@ fn standing_at_start(
     let mut set = Vec::new();
     let mut at = header.records();
     while at < header.end() {
-        let record = window.get(at.offset(), record::HEADER).map_err(io)?;
+        let is_record = |bytes: &[u8]| RecordHeader::decode(bytes, at).is_ok();
+        let record = window
+            .get_intact(at.offset(), record::HEADER, is_record)
+            .map_err(io)?;
         let record = record.map(|bytes| RecordHeader::decode(bytes, at));
         let Some(Ok(record)) = record.filter(|record| {
             record.is_ok_and(|record| {
@@ -261,8 +275,9 @@ fn standing_at_start(
             return Ok(Some(Err(())));
         };
         let from = at.offset() + record::HEADER as u32 + record.payload_len;
-        let head = window.get(from, record.head_len as usize).map_err(io)?;
-        let head = head.filter(|head| crc32c(head) == record.head_crc);
+        let is_intact = |head: &[u8]| crc32c(head) == record.head_crc;
+        let head = window.get_intact(from, record.head_len as usize, is_intact);
+        let head = head.map_err(io)?.filter(|head| is_intact(head));
         match head.and_then(|head| Standing::decode(&Bytes::copy_from_slice(head))) {
             Some(standing) => set.push(standing),
             None => return Ok(Some(Err(()))),

@@ -72,7 +72,7 @@ mod segment;
 mod shared;
 mod spare;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod window;
 mod writer;
 

@@ -11,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
 use minikv_base::env::task;
 use minikv_base::ids::GroupId;
 
@@ -78,6 +79,44 @@ async fn bytes_at(shared: &Shared, segment: &Segment, at: u32, len: usize) -> io
         let read = file.read_at(buf.room(), u64::from(at))?;
         Ok(buf.filled(read))
     })
+    .await
+}
+
+/// On a mirrored disk: the bytes of a copy that `is_intact` accepts. Checks every copy, and has the others repaired.
+async fn intact_bytes_at(
+    segment: &Segment,
+    at: u32,
+    len: usize,
+    is_intact: impl Fn(&[u8]) -> bool + Send + 'static,
+) -> Option<Bytes> {
+    if !segment.file.is_mirrored() {
+        return None;
+    }
+    let file = Arc::clone(&segment.file);
+    task::blocking(move || file.read_intact(u64::from(at), len, &is_intact)).await
+}
+
+fn is_item(place: LogLocation, item: LogItem) -> impl Fn(&[u8]) -> bool {
+    move |bytes| verify(Bytes::copy_from_slice(bytes), place, &item).is_ok()
+}
+
+/// On a mirrored disk: the payload of an item from any intact copy.
+async fn intact_item(segment: &Segment, place: LogLocation, item: &LogItem) -> Option<Bytes> {
+    let (at, len) = (place.position.offset(), HEADER + place.len as usize);
+    let record = intact_bytes_at(segment, at, len, is_item(place, *item)).await?;
+    Some(record.slice(HEADER..))
+}
+
+/// On a mirrored disk: the record of an entry from any intact copy.
+async fn intact_entry(segment: &Segment, group: GroupId, one: OnDisk) -> Option<Bytes> {
+    let is_intact =
+        move |record: &[u8]| verify_entry(record, group, &one, EntryPart::Whole).is_ok();
+    intact_bytes_at(
+        segment,
+        one.slot.position.offset(),
+        len(&one) as usize,
+        is_intact,
+    )
     .await
 }
 
@@ -182,8 +221,13 @@ pub(super) async fn read(
 ) -> Result<Bytes, ReadError> {
     let (segment, len) = find(shared, place).await?;
     let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
-    verify(bytes.map_err(io_failed)?, place, item)
-        .inspect_err(|_| note_truncation(shared, &segment))
+    let verified = verify(bytes.map_err(io_failed)?, place, item);
+    if verified.is_err()
+        && let Some(intact) = intact_item(&segment, place, item).boxed().await
+    {
+        return Ok(intact);
+    }
+    verified.inspect_err(|_| note_truncation(shared, &segment))
 }
 
 pub(super) async fn read_uncached(
@@ -192,6 +236,9 @@ pub(super) async fn read_uncached(
     item: &LogItem,
 ) -> Result<Bytes, ReadError> {
     let (segment, len) = find(shared, place).await?;
+    if let Some(intact) = intact_item(&segment, place, item).await {
+        return Ok(intact);
+    }
     let bytes = uncached_bytes_at(shared, &segment, place.position.offset(), len).await;
     verify(bytes.map_err(io_failed)?, place, item)
         .inspect_err(|_| note_truncation(shared, &segment))
@@ -212,7 +259,11 @@ pub(super) fn read_blocking(
         .file
         .read_at(&mut buf, u64::from(place.position.offset()));
     buf.truncate(read.map_err(io_failed)?);
-    verify(buf.freeze(), place, item)
+    verify(buf.freeze(), place, item).or_else(|error| {
+        let at = u64::from(place.position.offset());
+        let intact = segment.file.read_intact(at, len, &is_item(place, *item));
+        Ok(intact.ok_or(error)?.slice(HEADER..))
+    })
 }
 
 /// The meta segment that holds a position. `None`: it does not exist.
@@ -290,7 +341,12 @@ async fn read_entries(
             let record = bytes
                 .get(from..from + len(one) as usize)
                 .unwrap_or_default();
-            let entry = verify_entry(record, group, one, part);
+            let mut entry = verify_entry(record, group, one, part);
+            if !entry.as_ref().is_ok_and(|entry| !entry.payload_damaged)
+                && let Some(intact) = intact_entry(&segment, group, *one).boxed().await
+            {
+                entry = verify_entry(&intact, group, one, part);
+            }
             entries.push(entry.map_err(|what| damaged(one.id.index, what))?);
         }
     }
@@ -333,6 +389,9 @@ pub(super) async fn is_whole(
     let Some(segment) = meta_segment(shared, start).await? else {
         return Ok(false);
     };
+    if intact_entry(&segment, group, *one).await.is_some() {
+        return Ok(true);
+    }
     let record = uncached_bytes_at(shared, &segment, start.offset(), len(one) as usize).await;
     let record = record
         .map_err(|error| LogError::io(format!("reading {}", segment.path.display()), error))?;

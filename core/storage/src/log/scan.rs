@@ -219,6 +219,12 @@ impl<'a> Scan<'a> {
         let mut any = false;
         loop {
             let here = Position::new(segment.number, at);
+            // Not in `batch_at`, which is also called where no batch is expected.
+            let is_batch = |bytes: &[u8]| {
+                let header = BatchHeader::decode(bytes, self.stream, here, self.log_id);
+                header.is_ok_and(|header| self.continues(&header, segment))
+            };
+            window.get_intact(at, batch::HEADER, is_batch).map_err(io)?;
             let found = match self.batch_at(window, segment, at)? {
                 Some(header) => Some(header),
                 None => self.find_batch(window, segment, at).map_err(io)?,
@@ -295,12 +301,17 @@ impl<'a> Scan<'a> {
     ) -> Result<Option<RecordHeader>, LogError> {
         let io =
             |error: std::io::Error| LogError::io(format!("reading {}", window_name(at)), error);
-        let Some(bytes) = window.get(at.offset(), record::HEADER).map_err(io)? else {
-            return Ok(None);
-        };
         let fits = |header: &RecordHeader| {
             stamps.contains(&header.stamp)
                 && u64::from(at.offset()) + header.len() as u64 <= u64::from(end.offset())
+        };
+        let is_intact =
+            |bytes: &[u8]| RecordHeader::decode(bytes, at).is_ok_and(|header| fits(&header));
+        let Some(bytes) = window
+            .get_intact(at.offset(), record::HEADER, is_intact)
+            .map_err(io)?
+        else {
+            return Ok(None);
         };
         match RecordHeader::decode(bytes, at) {
             Ok(header) => Ok(Some(header).filter(fits)),
@@ -319,7 +330,9 @@ impl<'a> Scan<'a> {
         let io = |error: std::io::Error| io_error("reading", &segment.path, error);
         let rows = header.position.offset() + batch::HEADER as u32;
         let bytes = window
-            .get(rows, batch::ROW * header.count as usize)
+            .get_intact(rows, batch::ROW * header.count as usize, |bytes| {
+                header.table(bytes).is_some()
+            })
             .map_err(io)?;
         let table = bytes.and_then(|bytes| header.table(bytes));
         if table.is_none() {
@@ -396,7 +409,8 @@ impl<'a> Scan<'a> {
                 record.subject,
                 RecordSubject::Vote { .. } | RecordSubject::Standing { .. }
             );
-            Ok(match window.get(at, len as usize).map_err(io)? {
+            let bytes = window.get_intact(at, len as usize, |bytes| crc32c(bytes) == crc);
+            Ok(match bytes.map_err(io)? {
                 Some(bytes) if crc32c(bytes) == crc => (
                     true,
                     if keeps {

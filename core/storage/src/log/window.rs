@@ -59,6 +59,24 @@ impl<'a> Window<'a> {
         Ok(self.buf.get(from..from + len))
     }
 
+    /// Like `get`, but if the file is mirrored and `is_intact` rejects the bytes, takes them from another copy.
+    pub(super) fn get_intact(
+        &mut self,
+        at: u32,
+        len: usize,
+        is_intact: impl Fn(&[u8]) -> bool,
+    ) -> io::Result<Option<&[u8]>> {
+        let file = &self.segment.file;
+        if file.is_mirrored()
+            && self.get(at, len)?.is_some_and(|bytes| !is_intact(bytes))
+            && let Some(intact) = file.read_intact(u64::from(at), len, &is_intact)
+        {
+            let from = at as usize - self.start;
+            self.buf[from..from + len].copy_from_slice(&intact);
+        }
+        self.get(at, len)
+    }
+
     fn fill(&mut self, at: usize, len: usize) -> io::Result<()> {
         let end = (at + len).min(self.segment.length as usize);
         self.start = at / PAGE * PAGE;

@@ -11,7 +11,7 @@ mod damaging;
 mod figures;
 mod full_disk;
 mod growing;
-mod harness;
+pub(crate) mod harness;
 mod layout;
 mod many_segments;
 mod writing;

@@ -1,0 +1,129 @@
+//! A crash before every change to any drive, as a kill and as power cuts that affect each drive differently.
+
+use minikv_base::env::random;
+use minikv_sim::{MountHealth, PowerCut, run};
+
+use super::*;
+
+fn crashes(state: &SimMounts) -> [SimMounts; 3] {
+    [
+        state.after_kill(),
+        state.after_power_cut(|_, _| PowerCut::None),
+        state.after_power_cut(|_, _| PowerCut::Random(random::u64())),
+    ]
+}
+
+/// The states during `work`, and the one after it.
+async fn states_during(machine: &SimMounts, work: impl Future) -> Vec<SimMounts> {
+    machine.record_states();
+    work.await;
+    let mut states = machine.take_states();
+    states.push(machine.after_kill());
+    states
+}
+
+#[test]
+fn interrupted_creation_is_completed() {
+    run(1, async {
+        let machine = machine(3);
+        for state in states_during(&machine, open(&machine, 3)).await {
+            for crashed in crashes(&state) {
+                assert_equal_legs(&crashed, &*open(&crashed, 3).await, 3);
+            }
+        }
+    });
+}
+
+#[test]
+fn crash_during_writes_leaves_equal_legs_with_all_synced_data() {
+    run(1, async {
+        let machine = stopped_store(3).await;
+        let mirror = open(&machine, 3).await;
+        let log = create(&mirror, "log");
+        log.allocate(20_000).unwrap();
+        write(&*log, &[1; 5_000], 0).await.unwrap();
+        log.sync_data().await.unwrap();
+        mirror.sync_dir(mirror.data_dir()).await.unwrap();
+        let work = async {
+            write(&*log, &[2; 9_000], 5_000).await.unwrap();
+            put(&mirror, "a", b"other").await.unwrap();
+            mirror.close().await.unwrap();
+        };
+        for state in states_during(&machine, work).await {
+            for crashed in crashes(&state) {
+                let mirror = open(&crashed, 3).await;
+                assert_eq!(get(&mirror, "log")[..5_000], [1; 5_000]);
+                assert!(
+                    [b"first", b"other"]
+                        .iter()
+                        .any(|value| get(&mirror, "a") == *value)
+                );
+                assert_equal_legs(&crashed.after_power_cut(|_, _| PowerCut::None), &mirror, 3);
+            }
+        }
+    });
+}
+
+#[test]
+fn crash_during_recovery_loses_nothing_even_with_a_drive() {
+    run(1, async {
+        let machine = stopped_store(3).await;
+        let mirror = open(&machine, 3).await;
+        write(&*create(&mirror, "unsynced"), &[1; 9_000], 0)
+            .await
+            .unwrap();
+        let machine = machine.after_power_cut(|at, _| {
+            if at == drive(2) {
+                PowerCut::All
+            } else {
+                PowerCut::None
+            }
+        });
+        for state in states_during(&machine, open(&machine, 3)).await {
+            for (lost, crashed) in (1..).zip(crashes(&state)) {
+                crashed.wipe(drive(lost)).unwrap();
+                let mirror = open(&crashed, 3).await;
+                assert_eq!(get(&mirror, "a"), b"first");
+                assert_equal_legs(&crashed, &mirror, 2);
+            }
+        }
+    });
+}
+
+/// Whatever drives are missing after the crash, a start either fails or has the acknowledged data.
+#[test]
+fn crash_during_a_change_of_drives_never_serves_old_data() {
+    run(1, async {
+        let machine = machine(5);
+        let mirror = open(&machine, 4).await;
+        put(&mirror, "a", b"first").await.unwrap();
+        machine.set_health("/d1", MountHealth::Failing).unwrap();
+        put(&mirror, "a", b"second").await.unwrap();
+        let work = async {
+            mirror.maintain(&drives(3..=5), 3).await.unwrap();
+            mirror.forget(&drive(1)).await.unwrap();
+            mirror.forget(&drive(2)).await.unwrap();
+        };
+        let mut started = 0;
+        for state in states_during(&machine, work).await {
+            let [whole, crashed @ ..] = crashes(&state);
+            assert_eq!(get(&open(&whole, 4).await, "a"), b"second");
+            for crashed in crashed {
+                for _ in 0..2 {
+                    crashed
+                        .set_health(drive(1 + random::below(5)), MountHealth::Failing)
+                        .unwrap();
+                }
+                let Ok(mirror) = try_open(&crashed, 5).await else {
+                    continue;
+                };
+                started += 1;
+                assert_eq!(get(&mirror, "a"), b"second");
+                put(&mirror, "a", b"third").await.unwrap();
+                // The drives that missed this start return, with whatever labels they have.
+                assert_eq!(get(&open(&crashed.after_kill(), 5).await, "a"), b"third");
+            }
+        }
+        assert!(started > 50, "{started}");
+    });
+}

@@ -1,0 +1,127 @@
+//! Bit rot and unreadable sectors on single legs.
+
+use minikv_base::env::Env;
+use minikv_sim::{Fault, OpKind, run};
+
+use super::*;
+use crate::log::tests::harness::{self, G1, Waiting};
+use crate::log::{CompleteUpTo, Log, Recovered};
+
+async fn open_log(mirror: &Arc<MirroredDisk>) -> (Arc<Log>, Recovered) {
+    let (env, dir) = (Env::alone(mirror.clone()), mirror.data_dir().join("log"));
+    mirror.create_dir_all(&dir).unwrap();
+    let opened = Log::open(
+        &env,
+        &dir,
+        harness::small(),
+        CompleteUpTo::default(),
+        &mut |_| {},
+    )
+    .await;
+    opened.unwrap()
+}
+
+/// Overwrites the start of every segment on one drive.
+fn damage_segments(machine: &SimMounts, number: u64) {
+    let disk = machine.disk(drive(number)).unwrap();
+    for (path, bytes) in leg(machine, &drive(number)) {
+        if path.extension().is_some_and(|extension| extension == "seg") {
+            let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+            disk.overwrite(path, 0, &vec![0x55; used + 1]).unwrap();
+        }
+    }
+}
+
+#[test]
+fn log_is_read_from_another_leg_and_repaired() {
+    run(1, async {
+        let machine = machine(2);
+        let mirror = open(&machine, 2).await;
+        let (log, _) = open_log(&mirror).await;
+        let entries: Vec<_> = (1..=4)
+            .map(|index| harness::entry(1, index, 40, 500))
+            .collect();
+        log.appended(G1, entries.clone()).await.unwrap();
+        let place = log.framed(1, 5_000).await.unwrap();
+        log.close().await.unwrap();
+        drop(log);
+        mirror.close().await.unwrap();
+
+        damage_segments(&machine, 1);
+        let mirror = open(&machine, 2).await;
+        let (log, recovered) = open_log(&mirror).await;
+        assert!(recovered.damage.is_empty(), "{:?}", recovered.damage);
+        let item = harness::frame_item(1);
+        assert_eq!(
+            log.read(place, &item).await.unwrap(),
+            harness::frame(1, 5_000).bytes
+        );
+        mirror.maintain(&drives(1..=2), 2).await.unwrap();
+
+        // The repaired leg is now the only intact one. Only a scrub reads the other.
+        damage_segments(&machine, 2);
+        assert_eq!(log.all(G1).await.unwrap(), entries);
+        let repaired = mirror.status().repaired;
+        log.read_uncached(place, &item).await.unwrap();
+        mirror.maintain(&drives(1..=2), 2).await.unwrap();
+        assert_eq!(mirror.status().repaired, repaired + 1);
+    });
+}
+
+#[test]
+fn unreadable_range_is_read_from_another_leg_and_rewritten() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let mirror = open(&machine, 2).await;
+        let first = machine.disk("/d1").unwrap();
+        first.overwrite("/mirror/data/a", 0, b"xxxxx").unwrap();
+        first.set_cold(true);
+        first.fail_next(OpKind::Read, Fault::Eio);
+        assert_eq!(get(&mirror, "a"), b"first");
+        assert_eq!(get(&mirror, "a"), b"first");
+        mirror.maintain(&drives(1..=2), 2).await.unwrap();
+        assert_equal_legs(&machine, &mirror, 2);
+    });
+}
+
+#[test]
+fn repair_does_not_undo_a_later_write() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let mirror = open(&machine, 2).await;
+        machine
+            .disk("/d1")
+            .unwrap()
+            .flip_bit("/mirror/data/a", 0, 0)
+            .unwrap();
+        let file = mirror
+            .open(&mirror.data_dir().join("a"), Open::ReadWrite)
+            .unwrap();
+        assert_eq!(
+            file.read_intact(0, 5, &|bytes| bytes == b"first").unwrap(),
+            "first"
+        );
+        write(&*file, b"later", 0).await.unwrap();
+        mirror.maintain(&drives(1..=2), 2).await.unwrap();
+        assert_eq!(get(&mirror, "a"), b"later");
+        assert_equal_legs(&machine, &mirror, 2);
+    });
+}
+
+#[test]
+fn start_outvotes_bit_rot_on_the_first_leg() {
+    run(1, async {
+        let stopped = stopped_store(3).await;
+        let (clean, _running) = (stopped.after_kill(), open(&stopped, 3).await);
+        for machine in [clean, stopped.after_kill()] {
+            machine
+                .disk("/d1")
+                .unwrap()
+                .flip_bit("/mirror/data/a", 0, 0)
+                .unwrap();
+            let mirror = open(&machine, 3).await;
+            assert_eq!(get(&mirror, "a"), b"first");
+            assert_equal_legs(&machine, &mirror, 3);
+        }
+    });
+}

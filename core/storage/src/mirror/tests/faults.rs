@@ -1,0 +1,162 @@
+//! Drives that fail, hang or fill up while the mirror runs.
+
+use std::time::Duration;
+
+use minikv_base::env::clock;
+use minikv_sim::{Fault, MountHealth, OpKind, run};
+
+use super::*;
+
+#[test]
+fn failed_leg_that_returns_alone_does_not_look_current() {
+    run(1, async {
+        let machine = stopped_store(6).await;
+        let mirror = open(&machine, 6).await;
+        machine.set_health("/d1", MountHealth::Failing).unwrap();
+        put(&mirror, "a", b"second").await.unwrap();
+        let machine = machine.after_kill();
+        machine.unmount("/d2").unwrap();
+        machine.unmount("/d3").unwrap();
+        let error = try_open(&machine, 6).await.unwrap_err();
+        assert!(
+            matches!(error, MirrorError::OnlyOutdatedCopy { .. }),
+            "{error}"
+        );
+        let mirror = open_with(&machine, &drives(1..=6), accepting_loss())
+            .await
+            .unwrap();
+        assert_eq!(get(&mirror, "a"), b"first");
+    });
+}
+
+#[test]
+fn fsync_fails_while_too_few_labels_can_be_written() {
+    run(1, async {
+        let machine = stopped_store(3).await;
+        let mirror = open(&machine, 3).await;
+        machine.set_health("/d1", MountHealth::ReadOnly).unwrap();
+        machine.unmount("/d2").unwrap();
+        let error = put(&mirror, "b", b"").await.unwrap_err().to_string();
+        assert!(error.contains("only 1 of 3 drives"), "{error}");
+        assert_eq!(machine.list(&drive(2)).unwrap(), []);
+        machine.heal("/d1").unwrap();
+        put(&mirror, "c", b"").await.unwrap();
+    });
+}
+
+#[test]
+fn hanging_leg_delays_one_fsync_and_rejoins_later() {
+    run(1, async {
+        let machine = stopped_store(3).await;
+        let mirror = open(&machine, 3).await;
+        machine.set_health("/d1", MountHealth::Hanging).unwrap();
+        let start = clock::now();
+        for version in 0..5 {
+            put(&mirror, "a", &[version]).await.unwrap();
+        }
+        assert_eq!(
+            start.elapsed().as_secs(),
+            MirrorOptions::default().deadline.as_secs()
+        );
+        clock::sleep(Duration::from_secs(60)).await;
+        let error = mirror
+            .maintain(&drives(1..=3), 3)
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("/d1: the drive is not responding"),
+            "{error}"
+        );
+        machine.heal("/d1").unwrap();
+        clock::sleep(Duration::from_secs(120)).await;
+        mirror.maintain(&drives(1..=3), 3).await.unwrap();
+        assert_equal_legs(&machine, &mirror, 3);
+        assert_eq!(mirror.status().problems, []);
+    });
+}
+
+#[test]
+fn legs_are_synced_in_parallel_and_stay_if_all_are_slow() {
+    run(1, async {
+        let machine = machine(3);
+        let mirror = open(&machine, 3).await;
+        let file = create(&mirror, "f");
+        for path in drives(1..=3) {
+            machine
+                .set_health(path, MountHealth::Slow(Duration::from_secs(50)))
+                .unwrap();
+        }
+        let start = clock::now();
+        file.sync_data().await.unwrap();
+        assert_eq!(start.elapsed().as_secs(), 50);
+        assert_equal_legs(&machine, &mirror, 3);
+    });
+}
+
+#[test]
+fn full_leg_fails_the_write_and_stays_equal() {
+    run(1, async {
+        let machine = machine(3);
+        let mirror = open(&machine, 3).await;
+        let (file, full) = (create(&mirror, "f"), machine.disk("/d2").unwrap());
+        let assert_full = |result: io::Result<()>| {
+            assert_eq!(result.unwrap_err().kind(), io::ErrorKind::StorageFull);
+            assert_equal_legs(&machine, &mirror, 3);
+        };
+        full.set_capacity((128 + 40) << 10);
+        assert_eq!(mirror.space(mirror.data_dir()).unwrap().free, 40 << 10);
+        assert_full(file.allocate(1 << 20));
+        assert_full(write(&*file, &[1; 100_000], 0).await);
+        full.fail_next(OpKind::Write, Fault::Partial(100));
+        assert_full(write(&*file, &[2; 9_000], 0).await);
+        full.fail_next(OpKind::Create, Fault::Enospc);
+        assert_full(
+            mirror
+                .open(&mirror.data_dir().join("g"), Open::CreateNew)
+                .map(drop),
+        );
+        // The full drive still takes the label, without which there would be no quorum.
+        machine.set_health("/d1", MountHealth::Failing).unwrap();
+        file.sync_data().await.unwrap();
+    });
+}
+
+#[test]
+fn leg_that_loses_an_open_file_is_struck_out_at_its_next_fsync() {
+    run(1, async {
+        let machine = machine(3);
+        let mirror = open(&machine, 3).await;
+        let (kept, removed) = (create(&mirror, "kept"), create(&mirror, "removed"));
+        mirror.remove(&mirror.data_dir().join("removed")).unwrap();
+        removed.sync_data().await.unwrap();
+        assert_equal_legs(&machine, &mirror, 3);
+        machine.remove(Path::new("/d1/mirror/data/kept")).unwrap();
+        kept.sync_data().await.unwrap();
+        assert_eq!(mirror.status().in_sync(), drives([2, 3]));
+        machine.wipe("/d2").unwrap();
+        mirror.maintain(&drives([3]), 1).await.unwrap();
+        assert_eq!(
+            mirror.status().in_sync(),
+            drives([3]),
+            "noticed without a write"
+        );
+    });
+}
+
+#[test]
+fn failure_of_all_legs_stops_writes_until_the_next_start() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let mirror = open(&machine, 2).await;
+        for (_, disk) in machine.mounts() {
+            disk.fail_next(OpKind::Sync, Fault::Eio);
+        }
+        put(&mirror, "b", b"1").await.unwrap_err();
+        put(&mirror, "c", b"1").await.unwrap_err();
+        mirror.close().await.unwrap_err();
+        let mirror = open(&machine, 2).await;
+        assert!(mirror.status().recovered);
+        assert_equal_legs(&machine, &mirror, 2);
+    });
+}

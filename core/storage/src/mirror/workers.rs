@@ -1,0 +1,240 @@
+//! Runs I/O on several drives in parallel, with a deadline.
+//!
+//! A real drive blocks inside the system call, so each operation runs on one of the drive's threads while the caller
+//! blocks on a channel. That needs no runtime. A simulation uses tasks and virtual time instead.
+//!
+//! Always true: while an operation that missed its deadline is still running, its drive rejects all others. A late
+//! write therefore never overtakes a newer one, and a hanging drive does not accumulate threads.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Weak, mpsc};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use minikv_base::env::{clock, sim, task};
+use parking_lot::{Condvar, Mutex};
+
+use super::rules::Outcome;
+
+/// A thread exits after this long without work.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// The threads of one drive.
+#[derive(Default)]
+pub(super) struct Workers {
+    queue: Mutex<Queue>,
+    queued: Condvar,
+    /// Tokens of the operations that missed their deadline. Each is alive until its operation ends.
+    overdue: Mutex<Vec<Weak<()>>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    jobs: VecDeque<BoxFuture<'static, ()>>,
+    idle: usize,
+}
+
+/// One operation on one drive.
+pub(super) struct Job<T> {
+    workers: Arc<Workers>,
+    work: BoxFuture<'static, io::Result<T>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Deadline {
+    pub after: Duration,
+    /// The time starts once one of the first `pacers` jobs has completed on a working drive, or all of them have
+    /// failed. This way, legs that are all slow are not struck out. With 0, it starts immediately.
+    pub pacers: usize,
+}
+
+impl Workers {
+    pub(super) fn job<T>(
+        self: &Arc<Self>,
+        work: impl Future<Output = io::Result<T>> + Send + 'static,
+    ) -> Job<T> {
+        Job {
+            workers: self.clone(),
+            work: work.boxed(),
+        }
+    }
+
+    /// Drops `value` without waiting, because closing a file can block.
+    pub(super) fn discard(self: &Arc<Self>, value: impl Send + 'static) {
+        if !sim::active() {
+            self.submit(async move { drop(value) }.boxed());
+        }
+    }
+
+    fn is_hanging(&self) -> bool {
+        let mut overdue = self.overdue.lock();
+        overdue.retain(|token| token.strong_count() > 0);
+        !overdue.is_empty()
+    }
+
+    fn submit(self: &Arc<Self>, job: BoxFuture<'static, ()>) {
+        let mut queue = self.queue.lock();
+        queue.jobs.push_back(job);
+        if queue.idle >= queue.jobs.len() {
+            self.queued.notify_one();
+            return;
+        }
+        drop(queue);
+        let workers = self.clone();
+        task::spawn_thread("mirror-io", async move {
+            while let Some(job) = workers.next() {
+                job.await;
+            }
+        });
+    }
+
+    fn next(&self) -> Option<BoxFuture<'static, ()>> {
+        let mut queue = self.queue.lock();
+        while queue.jobs.is_empty() {
+            queue.idle += 1;
+            let waited = self.queued.wait_for(&mut queue, IDLE);
+            queue.idle -= 1;
+            if waited.timed_out() {
+                break;
+            }
+        }
+        queue.jobs.pop_front()
+    }
+}
+
+fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the drive is not responding")
+}
+
+/// The results of jobs that run in parallel.
+struct Pending<T> {
+    results: Vec<Option<io::Result<T>>>,
+    tokens: Vec<(Arc<Workers>, Weak<()>)>,
+    deadline: Deadline,
+    expires: Option<clock::Instant>,
+}
+
+type Numbered<T> = BoxFuture<'static, (usize, io::Result<T>)>;
+
+impl<T: Send + 'static> Pending<T> {
+    fn start(
+        jobs: Vec<Job<T>>,
+        deadline: Deadline,
+        mut spawn: impl FnMut(&Arc<Workers>, Numbered<T>),
+    ) -> Pending<T> {
+        let (mut results, mut tokens) = (Vec::new(), Vec::new());
+        for (number, Job { workers, work }) in jobs.into_iter().enumerate() {
+            let token = Arc::new(());
+            tokens.push((workers.clone(), Arc::downgrade(&token)));
+            if workers.is_hanging() {
+                results.push(Some(Err(timed_out())));
+                continue;
+            }
+            results.push(None);
+            let numbered = async move {
+                let result = work.await;
+                drop(token);
+                (number, result)
+            };
+            spawn(&workers, numbered.boxed());
+        }
+        Pending {
+            results,
+            tokens,
+            deadline,
+            expires: None,
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.results.iter().all(Option::is_some)
+    }
+
+    fn time_left(&mut self) -> Duration {
+        let pacers = &self.results[..self.deadline.pacers];
+        let works = |result: &io::Result<T>| Outcome::of(result) != Outcome::Failed;
+        if pacers.iter().all(Option::is_some) || pacers.iter().flatten().any(works) {
+            self.expires
+                .get_or_insert(clock::now() + self.deadline.after);
+        }
+        self.expires
+            .map_or(Duration::MAX, |expires| expires - clock::now())
+    }
+
+    fn finish(self) -> Vec<io::Result<T>> {
+        let finish =
+            |(result, (workers, token)): (Option<io::Result<T>>, (Arc<Workers>, Weak<()>))| {
+                result.unwrap_or_else(|| {
+                    workers.overdue.lock().push(token);
+                    Err(timed_out())
+                })
+            };
+        self.results
+            .into_iter()
+            .zip(self.tokens)
+            .map(finish)
+            .collect()
+    }
+}
+
+/// Runs jobs that write or fsync. The results are in the order of the jobs.
+pub(super) async fn run<T: Send + 'static>(
+    jobs: Vec<Job<T>>,
+    deadline: Deadline,
+) -> Vec<io::Result<T>> {
+    if !sim::active() {
+        return call(jobs, deadline);
+    }
+    let mut tasks = FuturesUnordered::new();
+    let mut pending = Pending::start(jobs, deadline, |_, work| tasks.push(task::spawn(work)));
+    while !pending.is_complete() {
+        let next = match pending.time_left() {
+            Duration::MAX => Ok(tasks.next().await),
+            left => clock::timeout(left, tasks.next()).await,
+        };
+        let Ok(Some(Ok((number, result)))) = next else {
+            break;
+        };
+        pending.results[number] = Some(result);
+    }
+    pending.finish()
+}
+
+/// Runs jobs that do not await anything, and blocks until they are done.
+pub(super) fn call<T: Send + 'static>(jobs: Vec<Job<T>>, deadline: Deadline) -> Vec<io::Result<T>> {
+    let (sender, receiver) = mpsc::channel();
+    let mut pending = Pending::start(jobs, deadline, |workers, work| {
+        let sender = sender.clone();
+        // The receiver is gone if the deadline has passed.
+        let work = work.map(move |result| drop(sender.send(result)));
+        if sim::active() {
+            work.now_or_never();
+        } else {
+            workers.submit(work.boxed());
+        }
+    });
+    drop(sender);
+    while !pending.is_complete() {
+        let Ok((number, result)) = receiver.recv_timeout(pending.time_left()) else {
+            break;
+        };
+        pending.results[number] = Some(result);
+    }
+    pending.finish()
+}
+
+impl<T: Send + 'static> Job<T> {
+    /// Runs a job that writes or fsyncs.
+    pub(super) async fn run(self, after: Duration) -> io::Result<T> {
+        let mut results = run(vec![self], Deadline { after, pacers: 0 }).await;
+        results.swap_remove(0)
+    }
+
+    /// Runs a job that does not await anything.
+    pub(super) fn call(self, after: Duration) -> io::Result<T> {
+        call(vec![self], Deadline { after, pacers: 0 }).swap_remove(0)
+    }
+}
