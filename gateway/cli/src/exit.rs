@@ -23,6 +23,12 @@ pub enum Exit {
     Config = 78,
 }
 
+impl From<minikv_server::data_dir::MirrorError> for Failure {
+    fn from(error: minikv_server::data_dir::MirrorError) -> Failure {
+        Failure::new(Exit::Precondition, error.to_string())
+    }
+}
+
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
         ExitCode::from(exit as u8)

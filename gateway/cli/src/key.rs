@@ -3,8 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use futures::executor::block_on;
+use minikv_base::env::disk::DiskPath;
 use minikv_model::config::{Environment, home, sources};
 use minikv_model::object::encryption::ring::{KeyRing, NamedKey, RingError};
+use minikv_server::data_dir::{Access, DataDir};
 use minikv_server::keyring::{self, FIRST_KEY, KeyringError, new_key};
 
 use super::exit::{Exit, Failure};
@@ -59,41 +62,54 @@ struct KeyringArgs {
 }
 
 impl KeyringArgs {
-    fn path(&self) -> Result<PathBuf, Failure> {
+    /// Calls `work` with the key ring's file.
+    fn with_file<T>(
+        &self,
+        access: Access,
+        work: impl FnOnce(&DiskPath) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let environment = Environment::of_process();
         if let Some(named) = &self.keyring {
-            return Ok(named.clone());
+            return work(&named.into());
         }
         if let Some(named) = environment.get("MINIKV_KEYRING") {
-            let expanded = home::expand("MINIKV_KEYRING", named.as_ref(), &environment);
-            return Ok(expanded?);
+            return work(&home::expand("MINIKV_KEYRING", named.as_ref(), &environment)?.into());
         }
-        let data_dir = sources::data_dir(self.data_dir.as_deref(), &environment)?;
-        Ok(keyring::path(&data_dir, None))
+        let path = sources::data_dir(self.data_dir.as_deref(), &environment)?;
+        let data_dir = block_on(DataDir::of_stopped_node(&path, access))?;
+        let done = work(&keyring::file_in(&data_dir.root, None));
+        let closed = block_on(data_dir.close());
+        done.and_then(|done| Ok(closed.map(|()| done)?))
+    }
+
+    fn change(
+        &self,
+        how: impl FnOnce(Option<KeyRing>) -> Result<KeyRing, RingError>,
+    ) -> Result<KeyRing, Failure> {
+        self.with_file(Access::Write, |file| {
+            keyring::change(file, how).map_err(failed)
+        })
     }
 }
 
 pub fn run(args: &KeyArgs, output: Output) -> Result<(), Failure> {
     let ring = match &args.what {
-        KeyCommand::List { place } => {
-            let path = place.path()?;
-            keyring::read(&path).map_err(failed)?.ok_or_else(|| {
-                Failure::new(Exit::NotFound, format!("no key ring {}", path.display()))
+        KeyCommand::List { place } => place.with_file(Access::Read, |file| {
+            keyring::read(file).map_err(failed)?.ok_or_else(|| {
+                Failure::new(Exit::NotFound, format!("no key ring {}", file.display()))
                     .fix("start a server there first, or specify another location: --data-dir DIR or --keyring FILE")
-            })?
-        }
-        KeyCommand::Add { name, place } => keyring::change(&place.path()?, |ring| match ring {
+            })
+        })?,
+        KeyCommand::Add { name, place } => place.change(|ring| match ring {
             None => KeyRing::new(name, new_key()),
             Some(mut ring) => ring.add(name, new_key()).map(|()| ring),
-        })
-        .map_err(failed)?,
-        KeyCommand::Rotate { name, place } => keyring::change(&place.path()?, |ring| {
+        })?,
+        KeyCommand::Rotate { name, place } => place.change(|ring| {
             let absent = || RingError::Absent(name.clone().unwrap_or(FIRST_KEY.to_owned()));
             let mut ring = ring.ok_or_else(absent)?;
             let name = name.clone().unwrap_or(ring.current_name().to_owned());
             ring.rotate(&name, new_key()).map(|()| ring)
-        })
-        .map_err(failed)?,
+        })?,
     };
     output.answer(|| text(&ring), || json(&ring))
 }

@@ -6,10 +6,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use minikv_base::env::Env;
 use minikv_base::ids::GroupId;
 use minikv_model::config::{Environment, sources};
 use minikv_node::{NodeOptions, RecoverError, Recovery, StartError, recover, recover_all};
+use minikv_server::data_dir::{Access, DataDir};
 use minikv_server::lock_holder;
 
 use super::exit::{Exit, Failure, chain};
@@ -45,8 +45,9 @@ pub fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|cause| Failure::io("cannot start", &cause))?;
-    let options = NodeOptions::new(&data_dir);
-    let (env, accept) = (Env::real(), args.accept_loss);
+    let dir = runtime.block_on(DataDir::of_stopped_node(&data_dir, Access::Write))?;
+    let options = NodeOptions::new(&dir.root.path);
+    let (env, accept) = (dir.env(), args.accept_loss);
     let done = match args.group {
         Some(group) => {
             let done = runtime.block_on(recover(env, options, GroupId(group), accept));
@@ -54,8 +55,10 @@ pub fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         }
         None => runtime.block_on(recover_all(env, options, accept)),
     };
+    let closed = runtime.block_on(dir.close());
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     let all = done.map_err(|error| failure(&error, &data_dir))?;
+    closed?;
     if accept && let Some(damaged) = all.iter().find(|one| !one.damaged_files.is_empty()) {
         return Err(state_is_damaged(damaged));
     }

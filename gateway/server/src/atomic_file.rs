@@ -1,29 +1,41 @@
 //! Writes small files atomically: temporary file, fsync, then rename.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
+
+use bytes::Bytes;
+use minikv_base::env::disk::{DiskPath, File};
+use zeroize::Zeroizing;
 
 /// Writes the file with these permissions, which apply from its creation. The file is durable when
 /// this returns.
-pub fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+pub fn write(path: impl Into<DiskPath>, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let DiskPath { disk, path } = path.into();
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
     let beside = Path::new(&beside);
     // Remove any temporary file left by a crash, because it could have different permissions.
-    match std::fs::remove_file(beside) {
+    match disk.remove(beside) {
         Err(cause) if cause.kind() != io::ErrorKind::NotFound => return Err(cause),
         _ => {}
     }
-    let mut out = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(beside)?;
-    out.write_all(bytes)?;
-    out.sync_all()?;
-    std::fs::rename(beside, path)?;
+    fill(&*disk.create_with_mode(beside, mode)?, bytes)?;
+    disk.rename(beside, &path)?;
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
+    wait(disk.sync_dir(dir.unwrap_or(Path::new("."))))
+}
+
+/// Durably replaces the contents of an open file, in place.
+pub(crate) fn fill(file: &dyn File, bytes: &[u8]) -> io::Result<()> {
+    // The bytes may be keys.
+    let parts = [Bytes::from_owner(Zeroizing::new(bytes.to_vec()))];
+    wait(file.write_at(&parts, 0))?;
+    file.set_len(bytes.len() as u64)?;
+    wait(file.sync_data())
+}
+
+/// Blocks on a disk operation. Without `unconstrained`, a lock inside it could yield to the tokio task that this call
+/// is blocking, and never be woken.
+fn wait<T>(operation: impl Future<Output = T>) -> T {
+    futures::executor::block_on(tokio::task::coop::unconstrained(operation))
 }

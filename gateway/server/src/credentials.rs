@@ -7,11 +7,12 @@
 //! * only the owner can read the file, from the moment it is created;
 //! * the file is replaced atomically (temporary file, then rename), except on a full disk.
 
-use std::fs::{OpenOptions, Permissions};
-use std::io::{self, Write};
+use std::fs::Permissions;
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use minikv_base::env::disk::{DiskPath, Open};
 use minikv_model::config::Secret;
 use serde::{Deserialize, Serialize};
 
@@ -55,9 +56,13 @@ pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("credentials.toml")
 }
 
+pub(crate) fn file_in(data_dir: &DiskPath) -> DiskPath {
+    data_dir.with_path(path(&data_dir.path))
+}
+
 /// `None` when there is no such file.
-pub fn read(data_dir: &Path) -> io::Result<Option<CredentialsFile>> {
-    match std::fs::read_to_string(path(data_dir)) {
+pub fn read(data_dir: impl Into<DiskPath>) -> io::Result<Option<CredentialsFile>> {
+    match file_in(&data_dir.into()).read_to_string() {
         Ok(text) => toml::from_str(&text).map(Some).map_err(|cause| {
             io::Error::new(io::ErrorKind::InvalidData, cause.message().to_owned())
         }),
@@ -67,7 +72,8 @@ pub fn read(data_dir: &Path) -> io::Result<Option<CredentialsFile>> {
 }
 
 /// Writes the file if its content has changed.
-pub fn write(data_dir: &Path, file: &CredentialsFile) -> io::Result<()> {
+pub fn write(data_dir: impl Into<DiskPath>, file: &CredentialsFile) -> io::Result<()> {
+    let data_dir = &data_dir.into();
     if matches!(read(data_dir), Ok(Some(there)) if there == *file) {
         return Ok(());
     }
@@ -84,7 +90,7 @@ pub fn write(data_dir: &Path, file: &CredentialsFile) -> io::Result<()> {
         "{HEAD}\n{}",
         toml::to_string(&written).map_err(io::Error::other)?
     );
-    let path = path(data_dir);
+    let path = file_in(data_dir);
     match atomic_file::write(&path, text.as_bytes(), 0o600) {
         Err(cause) if is_full(&cause) => {
             // The server must start even on a full disk. Otherwise users could not delete anything
@@ -108,12 +114,16 @@ fn is_full(error: &io::Error) -> bool {
 
 /// Overwrites in place to reuse the file's block. A file torn by a crash is rewritten at the next
 /// start.
-fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).open(path)?;
-    file.set_permissions(Permissions::from_mode(0o600))?;
-    file.write_all(bytes)?;
-    file.set_len(bytes.len() as u64)?;
-    file.sync_all()
+fn overwrite(path: &DiskPath, bytes: &[u8]) -> io::Result<()> {
+    let file = path.disk.open(&path.path, Open::ReadWrite)?;
+    for copy in path
+        .disk
+        .mirror_copies(&path.path)
+        .unwrap_or_else(|| vec![path.path.clone()])
+    {
+        std::fs::set_permissions(copy, Permissions::from_mode(0o600))?;
+    }
+    atomic_file::fill(&*file, bytes)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use minikv_storage::log::LogError;
 
 use super::cluster::keyring_sync::SharedRingError;
 use super::cluster::membership::MemberError;
+use super::data_dir::MirrorError;
 use super::keyring::KeyringError;
 use super::lock_holder;
 use super::tls::renew::SourceError;
@@ -69,6 +70,15 @@ pub enum ServeError {
         #[source]
         cause: std::io::Error,
     },
+}
+
+impl From<MirrorError> for ServeError {
+    fn from(error: MirrorError) -> ServeError {
+        ServeError::Io {
+            what: "cannot open the data directory".to_owned(),
+            cause: std::io::Error::other(error),
+        }
+    }
 }
 
 impl ServeError {

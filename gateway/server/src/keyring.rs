@@ -5,7 +5,7 @@
 //! * only the owner can read the file, from the moment it is created. It is replaced atomically,
 //!   and is durable before any of its keys is used to encrypt;
 //! * every change holds a lock on the directory, so concurrent `minikv key` commands cannot lose a
-//!   key;
+//!   key. A mirrored directory needs none, because only one process can open it;
 //! * if the file becomes unreadable, a running server keeps its current ring, and the `key-ring`
 //!   job reports a failure until the file can be read again.
 
@@ -15,11 +15,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use minikv_base::env::disk::DiskPath;
 use minikv_base::jobs::JobError;
 use minikv_model::config::text_file;
 use minikv_model::object::encryption::keys::MasterKey;
 use minikv_model::object::encryption::ring::{KeyRing, RingError};
-use minikv_model::object::text::Syntax;
+use minikv_model::object::text::{self, Syntax};
 use minikv_service::ops::{OpContext, random_key};
 use rustix::fs::FlockOperation;
 
@@ -64,6 +65,11 @@ pub fn path(data_dir: &Path, named: Option<&Path>) -> PathBuf {
     self::named(named).map_or_else(|| data_dir.join("keyring.toml"), Path::to_owned)
 }
 
+/// Like [`path`], but on the data directory's disk.
+pub fn file_in(data_dir: &DiskPath, named: Option<&Path>) -> DiskPath {
+    data_dir.with_path(path(&data_dir.path, named))
+}
+
 /// An empty setting, as in the example file, counts as unset.
 fn named(setting: Option<&Path>) -> Option<&Path> {
     setting.filter(|named| !named.as_os_str().is_empty())
@@ -83,12 +89,14 @@ pub fn check(named: Option<&Path>) -> Result<(), KeyringError> {
 }
 
 /// `None` when there is no such file.
-pub fn read(path: &Path) -> Result<Option<KeyRing>, KeyringError> {
+pub fn read(file: impl Into<DiskPath>) -> Result<Option<KeyRing>, KeyringError> {
+    let file = file.into();
+    let path = &file.path;
     let io = |cause| KeyringError::Io {
         path: path.to_owned(),
         cause,
     };
-    let text = match text_file::read(path, Syntax::Toml) {
+    let text = match read_text(&file) {
         Ok(text) => text,
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(cause) => return Err(io(cause)),
@@ -100,21 +108,38 @@ pub fn read(path: &Path) -> Result<Option<KeyRing>, KeyringError> {
     Ok(Some(ring))
 }
 
+fn read_text(file: &DiskPath) -> io::Result<zeroize::Zeroizing<String>> {
+    // A configured ring may be a pipe, which a `Disk` cannot read.
+    if !file.is_mirrored() {
+        return text_file::read(&file.path, Syntax::Toml);
+    }
+    let bytes = zeroize::Zeroizing::new(file.read()?);
+    let text = text::read(&bytes, Syntax::Toml)
+        .map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
+    Ok(text.into_owned().into())
+}
+
 /// The ring that a server starts with. Only the first start creates one, and only in the data directory: a new ring could not decrypt
 /// what the old one encrypted.
-pub fn open(data_dir: &Path, named: Option<&Path>) -> Result<KeyRing, KeyringError> {
-    let path = path(data_dir, named);
-    match read(&path)? {
+pub fn open(data_dir: impl Into<DiskPath>, named: Option<&Path>) -> Result<KeyRing, KeyringError> {
+    let data_dir = data_dir.into();
+    let file = file_in(&data_dir, named);
+    let path = file.path.clone();
+    match read(&file)? {
         Some(ring) => {
-            warn_if_open(&path);
+            warn_if_open(&file.real_path());
             Ok(ring)
         }
         None if is_named(named) => Err(KeyringError::Missing(path)),
-        // The first start writes the credentials file after the ring. If only the credentials file
-        // exists, the ring was lost.
-        None if credentials::path(data_dir).exists() => Err(KeyringError::Lost(path)),
         None => {
-            let ring = change(&path, |ring| match ring {
+            // The first start writes the credentials file after the ring. If only the credentials
+            // file exists, the ring was lost.
+            match credentials::file_in(&data_dir).try_exists() {
+                Ok(false) => {}
+                Ok(true) => return Err(KeyringError::Lost(path)),
+                Err(cause) => return Err(KeyringError::Io { path, cause }),
+            }
+            let ring = change(&file, |ring| match ring {
                 // Another process created it.
                 Some(ring) => Ok(ring),
                 None => KeyRing::new(FIRST_KEY, new_key()),
@@ -131,9 +156,11 @@ pub fn new_key() -> MasterKey {
 
 /// Changes the file under the lock. The change is durable when this returns.
 pub fn change(
-    path: &Path,
+    file: impl Into<DiskPath>,
     how: impl FnOnce(Option<KeyRing>) -> Result<KeyRing, RingError>,
 ) -> Result<KeyRing, KeyringError> {
+    let file = file.into();
+    let path = &file.path;
     let io = |cause: io::Error| KeyringError::Io {
         path: path.to_owned(),
         cause,
@@ -142,9 +169,11 @@ pub fn change(
         .parent()
         .filter(|dir| !dir.as_os_str().is_empty())
         .unwrap_or(Path::new("."));
-    let dir = File::open(dir).map_err(io)?;
-    rustix::fs::flock(&dir, FlockOperation::LockExclusive).map_err(|cause| io(cause.into()))?;
-    let ring = how(read(path)?).map_err(|cause| KeyringError::Bad {
+    let _lock = (!file.is_mirrored())
+        .then(|| lock(dir))
+        .transpose()
+        .map_err(io)?;
+    let ring = how(read(&file)?).map_err(|cause| KeyringError::Bad {
         path: path.to_owned(),
         cause,
     })?;
@@ -154,8 +183,14 @@ pub fn change(
     for part in [HEAD, "\n", &keys] {
         text.push_str(part);
     }
-    atomic_file::write(path, text.as_bytes(), 0o600).map_err(io)?;
+    atomic_file::write(&file, text.as_bytes(), 0o600).map_err(io)?;
     Ok(ring)
+}
+
+fn lock(dir: &Path) -> io::Result<File> {
+    let dir = File::open(dir)?;
+    rustix::fs::flock(&dir, FlockOperation::LockExclusive)?;
+    Ok(dir)
 }
 
 fn warn_if_open(path: &Path) {

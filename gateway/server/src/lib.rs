@@ -21,6 +21,7 @@ pub mod cluster;
 pub mod connection;
 mod connection_rejection;
 pub mod credentials;
+pub mod data_dir;
 pub mod descriptors;
 pub mod error;
 mod forwarded;
@@ -55,6 +56,7 @@ use banner::{Banner, Ready};
 use cluster::initial::Port;
 use cluster::{ClusterNode, keyring_sync, membership, waiting};
 use credentials::CredentialsFile;
+use data_dir::DataDir;
 pub use error::ServeError;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, join5, select};
@@ -68,7 +70,7 @@ use minikv_admin::http::demo::Demo;
 use minikv_admin::http::health::Probes;
 use minikv_admin::http::metrics::Metrics;
 use minikv_admin::http::{HttpState, router};
-use minikv_base::env::Env;
+use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::Credentials;
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::users::DEMO_TENANT;
@@ -119,6 +121,43 @@ pub fn run(
     ready: Ready,
     read_again: ReadAgain,
 ) -> BoxFuture<'static, Result<(), ServeError>> {
+    run_in(loaded, ready, read_again, None)
+}
+
+/// Like [`run`], but uses `data_dir`, if given, instead of the configured directory.
+pub fn run_in(
+    loaded: LoadedConfig,
+    ready: Ready,
+    read_again: ReadAgain,
+    mut data_dir: Option<DataDir>,
+) -> BoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(async move {
+        let served = start_and_serve(loaded, ready, read_again, &mut data_dir).await;
+        // After a failed fsync, nothing more is written.
+        if let Some(data_dir) = data_dir
+            && !matches!(served, Err(ServeError::LogFailed(_)))
+        {
+            let closed = tokio::time::timeout(CLOSE_TIMEOUT, data_dir.close()).await;
+            let closed = closed.map_err(|error| error.to_string());
+            if let Err(error) = closed.and_then(|closed| closed.map_err(|error| error.to_string()))
+            {
+                tracing::warn!(
+                    error,
+                    "the data directory was not closed cleanly; the next start compares its copies"
+                );
+            }
+        }
+        served
+    })
+}
+
+/// Leaves the data directory in `opened`, for the caller to close.
+fn start_and_serve(
+    loaded: LoadedConfig,
+    ready: Ready,
+    read_again: ReadAgain,
+    opened: &mut Option<DataDir>,
+) -> BoxFuture<'_, Result<(), ServeError>> {
     Box::pin(async move {
         let started = Instant::now();
         let config = &loaded.config;
@@ -159,6 +198,12 @@ pub fn run(
             None => None,
         };
 
+        let data_dir = match opened.take() {
+            Some(given) => given,
+            None => DataDir::of_server(config).await?,
+        };
+        let data_dir = &*opened.insert(data_dir);
+
         // Join only after the ports are bound, so that a server that cannot start does not become a
         // cluster member.
         let member = {
@@ -172,7 +217,7 @@ pub fn run(
                 listener: &http,
                 tls,
             };
-            let member = pin!(membership::of(&loaded, &port));
+            let member = pin!(membership::of_in(&loaded, &port, &data_dir.root));
             match select(&mut process.signal, member).await {
                 Either::Left((signal, _)) => {
                     tracing::info!(signal, "stopped before this server joined a cluster");
@@ -192,9 +237,9 @@ pub fn run(
                 }
                 None => None,
             };
-        let node = start_node(&loaded, cluster.as_ref()).await?;
+        let node = start_node(&loaded, cluster.as_ref(), data_dir).await?;
         if let Some(cluster) = &cluster {
-            cluster.open(&node, config);
+            cluster.open_in(&node, config, data_dir.root.clone());
         }
         match config.role {
             ServerRole::Node => {
@@ -204,11 +249,11 @@ pub fn run(
                 tracing::info!(descriptors, "this gateway has joined its cluster")
             }
         }
-        let served = match certificate(config, files) {
+        let served = match certificate(config, &data_dir.root, files) {
             Ok(secure) => {
                 serve(
                     config,
-                    &node,
+                    (&node, data_dir),
                     cluster.as_ref(),
                     [s3, http],
                     keys,
@@ -252,14 +297,18 @@ struct Secure {
 }
 
 /// Opens the local CA under the data directory lock, so that two servers cannot each create one.
-fn certificate(config: &Config, files: Option<WatchedCertificate>) -> Result<Secure, SourceError> {
+fn certificate(
+    config: &Config,
+    data_dir: &DiskPath,
+    files: Option<WatchedCertificate>,
+) -> Result<Secure, SourceError> {
     if config.tls != TlsMode::Auto {
         return Ok(Secure {
             watched: files,
             ca_cert: None,
         });
     }
-    let authority = Authority::open(&config.data_dir, tls::renew::now())?;
+    let authority = Authority::open(data_dir, tls::renew::now())?;
     let ca_cert = Some(authority.ca_cert().to_owned());
     let watched = WatchedCertificate::begin(CertificateSource::Auto(
         Box::new(authority),
@@ -280,7 +329,7 @@ fn start_tls(watched: &WatchedCertificate, config: &Config) -> Result<Tls, Serve
 
 async fn serve(
     config: &Config,
-    node: &Arc<Node>,
+    (node, dir): (&Arc<Node>, &DataDir),
     cluster: Option<&ClusterNode>,
     ports: [TcpListener; 2],
     keys: Option<TcpListener>,
@@ -297,7 +346,7 @@ async fn serve(
     let probes = Probes::new(node.clone());
     let ([s3, http], root) = match cluster {
         Some(_) => {
-            let waited = waiting::for_majority(&probes, ports, config, tls.clone());
+            let waited = waiting::for_majority_in(&probes, ports, config, &dir.root, tls.clone());
             let (waited, refused) = (pin!(waited), pin!(refused(node)));
             match select(&mut signal, select(waited, refused)).await {
                 Either::Left(_) => return Ok(()),
@@ -319,11 +368,11 @@ async fn serve(
     let [s3_endpoint, http_endpoint] = listening.map(|addr| endpoint(addr, tls.is_some()));
     let is_ring_shared = cluster.is_some() && !keyring::is_named(config.keyring.as_deref());
     // A gateway has no data directory.
-    let data_dir = (config.role == ServerRole::Node).then_some(&*config.data_dir);
+    let data_dir = (config.role == ServerRole::Node).then_some(&dir.root);
     let ring = match (is_ring_shared, data_dir) {
         (true, Some(data_dir)) => keyring_sync::share(&node.kv(), data_dir).await?,
         (true, None) => keyring_sync::read(&node.kv()).await?,
-        (false, _) => keyring::open(&config.data_dir, config.keyring.as_deref())?,
+        (false, _) => keyring::open(&dir.root, config.keyring.as_deref())?,
     };
 
     let metrics = Arc::new(Metrics::default());
@@ -333,7 +382,7 @@ async fn serve(
             days: config.audit_days,
             bytes: config.audit_bytes,
         };
-        Audit::start(GatewayStore::local(node.kv()), node.id(), data_dir, keep)
+        Audit::start_in(GatewayStore::local(node.kv()), node.id(), data_dir, keep)
     });
     let hosts = Hosts::new(&config.domains, tls.is_some());
     let named = Arc::new(move |host: &str, path: &str| audited::named(&hosts, host, path));
@@ -363,7 +412,8 @@ async fn serve(
     let outbound = operations.outbound().clone();
     let delivering = tokio::spawn(outbound.clone().run(operations.region_name()));
     let replicating = tokio::spawn(replication::run(operations.clone()));
-    let mut users = Users::new(node.kv(), operations.clone(), data_dir, &root.access_key);
+    let mut users = Users::new(node.kv(), operations.clone(), None, &root.access_key)
+        .with_data_dir(data_dir.cloned());
     users.replace(config).await?;
     let reload = Reload {
         hangups: process.hangups,
@@ -377,16 +427,19 @@ async fn serve(
     };
     tokio::spawn(reload.run());
     if is_ring_shared {
-        let data_dir = data_dir.map(Path::to_owned);
-        tokio::spawn(keyring_sync::follow(
+        let data_dir = data_dir.cloned();
+        tokio::spawn(keyring_sync::follow_in(
             node.kv(),
             data_dir,
             operations.clone(),
             ring,
         ));
     } else {
-        let ring = keyring::path(&config.data_dir, config.keyring.as_deref());
-        tokio::spawn(keyring::watch(ring, operations.clone()));
+        let ring = keyring::file_in(&dir.root, config.keyring.as_deref());
+        // No other process can change a mirrored file.
+        if !ring.is_mirrored() {
+            tokio::spawn(keyring::watch(ring.path, operations.clone()));
+        }
     }
     let tokens = Tokens::of(&root.access_key, &root.secret_key);
     let gate = Gate::new(operations.keys().clone(), tokens)
@@ -581,14 +634,16 @@ fn absolute(path: &Path) -> PathBuf {
 async fn start_node(
     loaded: &LoadedConfig,
     cluster: Option<&ClusterNode>,
+    data_dir: &DataDir,
 ) -> Result<Arc<Node>, ServeError> {
     let mut options = node_options(loaded);
+    options.data_dir.clone_from(&data_dir.root.path);
     let env = match cluster {
         Some(cluster) => {
             cluster.set(&mut options);
-            cluster.env()
+            cluster.env_on(data_dir.root.disk.clone())
         }
-        None => Env::real(),
+        None => data_dir.env(),
     };
     Node::start(env, options)
         .await
@@ -598,13 +653,13 @@ async fn start_node(
 /// Creates the bucket `demo` at the first start, and writes the credentials file at every start.
 /// That file marks the first start as complete, so that a deleted `demo` bucket is not recreated.
 async fn first_start(
-    data_dir: &Path,
+    data_dir: &DiskPath,
     is_founder: bool,
     s3: &S3Port,
     root: &Credentials,
     file: &CredentialsFile,
 ) -> Result<(), ServeError> {
-    let path = credentials::path(data_dir);
+    let path = credentials::file_in(data_dir);
     let cannot = |cause| ServeError::Io {
         what: format!("cannot write {}", path.display()),
         cause,

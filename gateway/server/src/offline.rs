@@ -11,14 +11,13 @@
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_admin::http::health::Probes;
 use minikv_base::env::Env;
-use minikv_base::env::disk::{DirLock, MemoryDisk, RealDisk};
+use minikv_base::env::disk::{DirLock, DiskPath, MemoryDisk};
 use minikv_cluster::kv::Credentials;
 use minikv_model::config::{Config, LoadedConfig};
 use minikv_model::object::encryption::ring::KeyRing;
@@ -29,6 +28,7 @@ use minikv_node::{
 
 use super::admission::RequestLimiter;
 use super::cluster::membership;
+use super::data_dir::{Access, DataDir};
 use super::s3_port::S3Port;
 use super::shutdown::{Stopper, stopper};
 use super::{ServeError, descriptors, keyring, listener, lock_holder};
@@ -82,21 +82,26 @@ pub struct OfflineServer {
 /// Starts an offline server. Only the data directory and key ring settings are used.
 pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, OfflineServerError>> {
     Box::pin(async move {
-        let dir = &loaded.config.data_dir;
-        let stored = stored_node(&RealDisk, dir).map_err(ServeError::Start)?;
+        let opened = DataDir::of_stopped_node(&loaded.config.data_dir, Access::Read).await;
+        let data_dir = opened.map_err(ServeError::from)?.root;
+        let dir = &data_dir.path;
+        let stored = stored_node(&*data_dir.disk, dir).map_err(ServeError::Start)?;
         let stored =
             stored.ok_or_else(|| OfflineServerError::NoStore(dir.display().to_string()))?;
-        let lock = keep_servers_out(dir)?;
+        let lock = keep_servers_out(&data_dir)?;
         descriptors::raise_limit();
-        let disk = MemoryDisk::over(Arc::new(RealDisk), dir).map_err(|cause| ServeError::Io {
-            what: format!("cannot read {}", dir.display()),
-            cause,
-        })?;
+        let disk =
+            MemoryDisk::over(data_dir.disk.clone(), dir).map_err(|cause| ServeError::Io {
+                what: format!("cannot read {}", dir.display()),
+                cause,
+            })?;
         let env = Env::alone(Arc::new(disk));
         let mut options = NodeOptions::new(dir);
         options.limits.compact_every = NEVER;
         options.limits.sweep_every = NEVER;
-        if let Some(member) = membership::stored(loaded, &stored).map_err(ServeError::Member)? {
+        if let Some(member) =
+            membership::stored_in(loaded, &stored, &data_dir).map_err(ServeError::Member)?
+        {
             options.cluster = Some(member.how);
             options.presence = member.presence;
         }
@@ -124,7 +129,7 @@ pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, Offli
                 node = start().await.map_err(ServeError::Start)?;
             }
         }
-        let (address, root, stopper) = listen(node, &loaded.config).await?;
+        let (address, root, stopper) = listen(node, &loaded.config, &data_dir).await?;
         Ok(OfflineServer {
             address,
             root,
@@ -138,15 +143,15 @@ pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, Offli
 
 /// Locks the data directory, so that no server can start on it. Returns `None` if the disk is
 /// mounted read-only, because no server can run on it then.
-fn keep_servers_out(dir: &Path) -> Result<Option<Box<dyn DirLock>>, OfflineServerError> {
-    match lock(&RealDisk, dir) {
+fn keep_servers_out(dir: &DiskPath) -> Result<Option<Box<dyn DirLock>>, OfflineServerError> {
+    match lock(&*dir.disk, &dir.path) {
         Ok(lock) => Ok(Some(lock)),
         Err(StartError::Io { cause, .. }) if cause.kind() == ErrorKind::ReadOnlyFilesystem => {
             Ok(None)
         }
         Err(StartError::InUse { dir: name }) => Err(OfflineServerError::Running {
             dir: name,
-            holder: lock_holder::of(dir),
+            holder: lock_holder::of(&dir.path),
         }),
         Err(error) => Err(ServeError::Start(error).into()),
     }
@@ -169,10 +174,11 @@ async fn give_up_others(node: &Node) -> Result<(), OfflineServerError> {
 async fn listen(
     node: Arc<Node>,
     given: &Config,
+    data_dir: &DiskPath,
 ) -> Result<(SocketAddr, Credentials, Stopper), ServeError> {
     let root = node.kv().root_credentials().await?;
     keyring::check(given.keyring.as_deref())?;
-    let ring = match keyring::read(&keyring::path(&given.data_dir, given.keyring.as_deref()))? {
+    let ring = match keyring::read(keyring::file_in(data_dir, given.keyring.as_deref()))? {
         Some(ring) => ring,
         // Without a key ring, use a random key. Reading an encrypted object then returns an
         // explicit error.

@@ -10,12 +10,12 @@
 //!
 //! Elsewhere: which samples are kept, and for how long (`tenancy::history`).
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use minikv_admin::http::metrics::Metrics;
+use minikv_base::env::disk::DiskPath;
 use minikv_base::env::{clock, task};
 use minikv_base::jobs::JobError;
 use minikv_model::auth::caller::Caller;
@@ -39,11 +39,11 @@ pub struct UsageSampler {
     /// Whether there are samples that have not been written to the file.
     is_new: AtomicBool,
     /// `None` on a gateway.
-    path: Option<PathBuf>,
+    path: Option<DiskPath>,
 }
 
-fn read(path: &Path) -> History {
-    let text = match std::fs::read(path) {
+fn read(path: &DiskPath) -> History {
+    let text = match path.read() {
         Ok(text) => text,
         Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => return History::default(),
         Err(cause) => {
@@ -63,10 +63,10 @@ impl UsageSampler {
     pub fn new(
         operations: OpContext,
         metrics: Arc<Metrics>,
-        data_dir: Option<&Path>,
+        data_dir: Option<&DiskPath>,
     ) -> Arc<UsageSampler> {
         let path = data_dir.map(|dir| dir.join(FILE));
-        let history = path.as_deref().map(read).unwrap_or_default();
+        let history = path.as_ref().map(read).unwrap_or_default();
         Arc::new(UsageSampler {
             history: Arc::new(Mutex::new(history)),
             counted: Mutex::new((0, operations.now_ms() / 1_000)),
@@ -146,10 +146,10 @@ mod tests {
     #[test]
     fn damaged_file_does_not_prevent_startup() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(FILE);
+        let path = DiskPath::from(dir.path().join(FILE));
         assert_eq!(read(&path), History::default());
         for damaged in ["", "{\"samples\":[{", "[]", "\u{0}"] {
-            std::fs::write(&path, damaged).unwrap();
+            std::fs::write(&path.path, damaged).unwrap();
             assert_eq!(read(&path), History::default(), "{damaged}");
         }
     }

@@ -3,13 +3,12 @@
 //! Always true: after a failure, the directory is empty again. After a crash, no server will start
 //! on it, and rerunning the command starts over.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 
 use clap::Args;
 use futures::{StreamExt, TryStreamExt};
 use indicatif::BinaryBytes;
-use minikv_base::env::Env;
 use minikv_model::config::Environment;
 use minikv_model::config::sources;
 use minikv_model::object::encryption::ring::KeyRing;
@@ -17,6 +16,7 @@ use minikv_model::object::etag::unhex;
 use minikv_node::backup::{Restore, RestoreError};
 use minikv_node::{ClusterVersion, NodeOptions, StartError};
 use minikv_proto::backup::GroupAt;
+use minikv_server::data_dir::{Access, DataDir};
 use minikv_server::keyring;
 
 use super::bucket::BackupBucketArgs;
@@ -76,10 +76,11 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
         let what = format!("backup {name} is missing objects that were damaged when it was taken");
         return Err(Failure::new(Exit::Failure, what).fix(OR_ACCEPT));
     }
-    let mut restore = begin(&backup, &dir).await?;
+    let data_dir = DataDir::of_stopped_node(&dir, Access::Create).await?;
+    let mut restore = begin(&backup, &data_dir).await?;
     let filled = async {
         restore.check_room(backup.bytes())?;
-        write_keyring(&backup, &dir)?;
+        write_keyring(&backup, &data_dir)?;
         fill(&mut restore, &place, &backup, args.accept_loss, output).await
     };
     let is_whole = match until_stopped(filled, "run the same command again to start over").await {
@@ -90,6 +91,7 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
         }
     };
     restore.finish().await?;
+    data_dir.close().await?;
     let (size, dir) = (BinaryBytes(backup.bytes()), dir.display());
     let mut text = format!("restored backup {name}: {size} of objects\n");
     text.push_str(&format!("start it: minikv server --data-dir {dir}"));
@@ -108,7 +110,7 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     output.answer(|| text, || json)
 }
 
-async fn begin(backup: &Manifest, dir: &Path) -> Result<Restore, RestoreError> {
+async fn begin(backup: &Manifest, dir: &DataDir) -> Result<Restore, RestoreError> {
     let groups = backup.store.groups.iter().map(|at| {
         let digest = unhex::<16>(&at.digest).ok_or(RestoreError::OtherRows(at.group))?;
         Ok(GroupAt {
@@ -121,12 +123,12 @@ async fn begin(backup: &Manifest, dir: &Path) -> Result<Restore, RestoreError> {
     });
     let groups = groups.collect::<Result<_, RestoreError>>()?;
     let version = ClusterVersion(backup.store.cluster_version);
-    Restore::begin(Env::real(), NodeOptions::new(dir), version, groups).await
+    Restore::begin(dir.env(), NodeOptions::new(&dir.root.path), version, groups).await
 }
 
-fn write_keyring(backup: &Manifest, dir: &Path) -> Result<(), Failure> {
+fn write_keyring(backup: &Manifest, dir: &DataDir) -> Result<(), Failure> {
     if let Some(text) = &backup.store.keyring {
-        keyring::change(&keyring::path(dir, None), |_| KeyRing::parse(text))
+        keyring::change(keyring::file_in(&dir.root, None), |_| KeyRing::parse(text))
             .map_err(|error| Failure::new(Exit::Failure, error.to_string()))?;
     }
     Ok(())

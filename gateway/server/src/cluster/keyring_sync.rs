@@ -12,10 +12,11 @@
 //!   key;
 //! * keys are only ever added.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minikv_base::env::disk::DiskPath;
 use minikv_base::jobs::JobError;
 use minikv_cluster::kv::{Kv, KvError, SharedSecret};
 use minikv_model::object::encryption::ring::{KeyRing, RingError};
@@ -45,8 +46,8 @@ pub enum SharedRingError {
 
 /// Returns the cluster's ring, merged with this node's keys. On return, the merged ring is stored
 /// on a majority of disks and in this node's file.
-pub async fn share(kv: &Kv, data_dir: &Path) -> Result<KeyRing, SharedRingError> {
-    let path = keyring::path(data_dir, None);
+pub async fn share(kv: &Kv, data_dir: impl Into<DiskPath>) -> Result<KeyRing, SharedRingError> {
+    let path = keyring::file_in(&data_dir.into(), None);
     for _ in 0..8 {
         let own = keyring::read(&path)?;
         let found = kv.secret(SharedSecret::KEYRING).await?;
@@ -103,7 +104,17 @@ fn parse(text: &[u8]) -> Result<KeyRing, RingError> {
 }
 
 /// Keeps the file, group 0 and the running server in sync. `data_dir` is `None` for a gateway.
-pub async fn follow(kv: Kv, data_dir: Option<PathBuf>, ops: OpContext, mut used: KeyRing) {
+pub async fn follow(kv: Kv, data_dir: Option<PathBuf>, ops: OpContext, used: KeyRing) {
+    follow_in(kv, data_dir.map(DiskPath::from), ops, used).await;
+}
+
+/// Like [`follow`], but on any disk.
+pub(crate) async fn follow_in(
+    kv: Kv,
+    data_dir: Option<DiskPath>,
+    ops: OpContext,
+    mut used: KeyRing,
+) {
     let job = kv.jobs().register("key-ring");
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -11,6 +11,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use minikv_base::env::disk::DiskPath;
 use zeroize::Zeroizing;
 
 use crate::atomic_file;
@@ -30,10 +31,14 @@ pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("node.pem")
 }
 
+fn file_in(data_dir: &DiskPath) -> DiskPath {
+    data_dir.with_path(path(&data_dir.path))
+}
+
 impl MemberFile {
     /// Returns `None` if the file does not exist.
-    pub fn read(data_dir: &Path) -> io::Result<Option<MemberFile>> {
-        let text = match std::fs::read_to_string(path(data_dir)) {
+    pub fn read(data_dir: impl Into<DiskPath>) -> io::Result<Option<MemberFile>> {
+        let text = match file_in(&data_dir.into()).read_to_string() {
             Ok(text) => Zeroizing::new(text),
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(cause) => return Err(cause),
@@ -55,7 +60,7 @@ impl MemberFile {
         }
     }
 
-    pub fn write(&self, data_dir: &Path) -> io::Result<()> {
+    pub fn write(&self, data_dir: impl Into<DiskPath>) -> io::Result<()> {
         let parts = [
             self.key.as_str(),
             &self.certificate,
@@ -63,7 +68,7 @@ impl MemberFile {
             &self.authority_key,
         ];
         let text = Zeroizing::new(parts.concat());
-        atomic_file::write(&path(data_dir), text.as_bytes(), 0o600)
+        atomic_file::write(file_in(&data_dir.into()), text.as_bytes(), 0o600)
     }
 
     /// Whether a cluster has admitted this node.

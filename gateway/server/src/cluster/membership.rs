@@ -17,10 +17,9 @@
 //! * `node.pem` is created under the directory lock. Otherwise a concurrently starting process
 //!   could replace the key with which this one joins.
 
-use std::path::Path;
 use std::time::Duration;
 
-use minikv_base::env::disk::RealDisk;
+use minikv_base::env::disk::DiskPath;
 use minikv_base::env::random;
 use minikv_model::config::{Config, Fsync, ListenAddr, LoadedConfig, Secret, ServerRole};
 use minikv_net::{Authority, JoinError, JoinReply, JoinRequest, NetError, NodeKey};
@@ -124,13 +123,13 @@ pub(super) fn given(setting: &Option<String>) -> Option<&str> {
 }
 
 /// Reads the node identity stored in a directory.
-fn look(dir: &Path) -> Result<(Option<StoredNode>, Option<MemberFile>), MemberError> {
+fn look(dir: &DiskPath) -> Result<(Option<StoredNode>, Option<MemberFile>), MemberError> {
     let file = MemberFile::read(dir).map_err(unusable(dir))?;
-    Ok((stored_node(&RealDisk, dir)?, file))
+    Ok((stored_node(&*dir.disk, &dir.path)?, file))
 }
 
-fn unusable(dir: &Path) -> impl FnOnce(std::io::Error) -> MemberError {
-    let path = member_file::path(dir).display().to_string();
+fn unusable(dir: &DiskPath) -> impl FnOnce(std::io::Error) -> MemberError {
+    let path = member_file::path(&dir.path).display().to_string();
     move |cause| MemberError::File { path, cause }
 }
 
@@ -140,11 +139,19 @@ pub async fn of(
     loaded: &LoadedConfig,
     port: &Port<'_>,
 ) -> Result<Option<ClusterMember>, MemberError> {
+    of_in(loaded, port, &DiskPath::from(&loaded.config.data_dir)).await
+}
+
+/// Like [`of`], but with the data directory on any disk.
+pub(crate) async fn of_in(
+    loaded: &LoadedConfig,
+    port: &Port<'_>,
+    dir: &DiskPath,
+) -> Result<Option<ClusterMember>, MemberError> {
     let config = &loaded.config;
     if config.role == ServerRole::Gateway {
         return gateway::join(loaded).await.map(Some);
     }
-    let dir = &config.data_dir;
     let presence = Presence {
         address: match given(&config.advertise_addr) {
             Some(address) => parse_address(address)?,
@@ -187,8 +194,8 @@ pub async fn of(
     }
     let _lock = match may_begin {
         true => {
-            std::fs::create_dir_all(dir).map_err(unusable(dir))?;
-            let lock = lock(&RealDisk, dir)?;
+            dir.disk.create_dir_all(&dir.path).map_err(unusable(dir))?;
+            let lock = lock(&*dir.disk, &dir.path)?;
             // Read the directory again under the lock, because another process might have just
             // finished starting in it.
             (stored, file) = look(dir)?;
@@ -199,20 +206,20 @@ pub async fn of(
     let member = match (stored, file) {
         (Some(node), Some(file)) if file.is_member() => resume(loaded, &node, file, presence),
         (Some(node), _) if node.joined || node.has_peers => {
-            let path = member_file::path(dir).display().to_string();
+            let path = member_file::path(&dir.path).display().to_string();
             return Err(MemberError::NoMemberFile(path, node.node));
         }
         (Some(_), _) if !join.is_empty() => {
             return Err(MemberError::NotEmpty(dir.display().to_string()));
         }
         (None, file) if !join.is_empty() => {
-            join_with(join, loaded, file, presence, replaces).await?
+            join_with(join, loaded, dir, file, presence, replaces).await?
         }
         (None, Some(file)) if file.is_member() && file.authority_key.is_empty() => {
             return Err(MemberError::NotJoined(dir.display().to_string()));
         }
         _ if presence.address.is_empty() => return Ok(None),
-        (stored, _) => found(loaded, stored.as_ref(), presence, max_initial_version)?,
+        (stored, _) => found(loaded, dir, stored.as_ref(), presence, max_initial_version)?,
     };
     Ok(Some(member))
 }
@@ -246,7 +253,15 @@ pub fn stored(
     loaded: &LoadedConfig,
     node: &StoredNode,
 ) -> Result<Option<ClusterMember>, MemberError> {
-    let dir = &loaded.config.data_dir;
+    stored_in(loaded, node, &DiskPath::from(&loaded.config.data_dir))
+}
+
+/// Like [`stored`], but with the data directory on any disk.
+pub(crate) fn stored_in(
+    loaded: &LoadedConfig,
+    node: &StoredNode,
+    dir: &DiskPath,
+) -> Result<Option<ClusterMember>, MemberError> {
     let file = MemberFile::read(dir).map_err(unusable(dir))?;
     let file = file.filter(MemberFile::is_member);
     Ok(file.map(|file| resume(loaded, node, file, Presence::default())))
@@ -297,6 +312,7 @@ fn founder(cluster: u128, node: u64) -> Cluster {
 /// Makes the store in this directory, or a new one, the first node of a cluster.
 fn found(
     loaded: &LoadedConfig,
+    dir: &DiskPath,
     stored: Option<&StoredNode>,
     presence: Presence,
     max_initial_version: Option<ClusterVersion>,
@@ -319,7 +335,7 @@ fn found(
         authority: authority.certificate_pem().to_owned(),
         authority_key: Zeroizing::new(authority_key.unwrap_or_default().to_owned()),
     };
-    keep(&file, &loaded.config.data_dir)?;
+    keep(&file, dir)?;
     Ok(ClusterMember {
         file,
         cluster,
@@ -338,7 +354,7 @@ fn found(
     })
 }
 
-fn keep(file: &MemberFile, dir: &Path) -> Result<(), MemberError> {
+fn keep(file: &MemberFile, dir: &DiskPath) -> Result<(), MemberError> {
     file.write(dir).map_err(unusable(dir))
 }
 
@@ -414,12 +430,12 @@ impl JoinTarget {
 async fn join_with(
     join: &str,
     loaded: &LoadedConfig,
+    dir: &DiskPath,
     file: Option<MemberFile>,
     presence: Presence,
     replaces: Option<u64>,
 ) -> Result<ClusterMember, MemberError> {
     let config = &loaded.config;
-    let dir = &config.data_dir;
     let invited = JoinTarget::of(join, config)?;
     if matches!(invited.token.admits, JoinRole::Gateways { .. }) {
         return Err(TokenError::ForGateways.into());
@@ -520,7 +536,9 @@ fn or_machine(zone: String) -> String {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use std::net::SocketAddr;
+    use std::path::Path;
 
+    use minikv_base::env::disk::RealDisk;
     use minikv_model::config::sources::ConfigArguments;
     use minikv_model::config::{Environment, load};
     use minikv_net::JoinAdmission;

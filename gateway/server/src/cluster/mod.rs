@@ -23,7 +23,6 @@ pub mod membership;
 pub mod token;
 pub mod waiting;
 
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ use member_file::MemberFile;
 use membership::ClusterMember;
 use minikv_admin::http::cluster::ClusterView;
 use minikv_base::env::Env;
-use minikv_base::env::disk::{Disk, MemoryDisk, RealDisk};
+use minikv_base::env::disk::{Disk, DiskPath, MemoryDisk, RealDisk};
 use minikv_base::ids::NodeId;
 use minikv_base::jobs::{Job, JobError};
 use minikv_model::config::Config;
@@ -84,9 +83,14 @@ impl ClusterNode {
     }
 
     pub fn env(&self) -> Env {
+        self.env_on(Arc::new(RealDisk))
+    }
+
+    /// Like `env`, but a node uses `disk`.
+    pub(crate) fn env_on(&self, disk: Arc<dyn Disk>) -> Env {
         let disk: Arc<dyn Disk> = match self.is_gateway() {
             true => Arc::new(MemoryDisk::default()),
-            false => Arc::new(RealDisk),
+            false => disk,
         };
         Env {
             disk,
@@ -139,6 +143,11 @@ impl ClusterNode {
 
     /// Call this once the store is open. Starts admitting new nodes and renewing certificates.
     pub fn open(&self, node: &Arc<Node>, config: &Config) {
+        self.open_in(node, config, DiskPath::from(&config.data_dir));
+    }
+
+    /// Like `open`, but with the data directory on any disk.
+    pub(crate) fn open_in(&self, node: &Arc<Node>, config: &Config, data_dir: DiskPath) {
         let renewal = node.kv().jobs().register("node-certificate");
         if self.is_gateway() {
             let (key, network) = (self.member.file.key.clone(), Arc::downgrade(&self.network));
@@ -152,7 +161,7 @@ impl ClusterNode {
         let keeper = CertificateRenewer {
             node: Arc::downgrade(node),
             network: Arc::downgrade(&self.network),
-            data_dir: config.data_dir.clone(),
+            data_dir,
             id: self.member.node,
         };
         tokio::spawn(keeper.run(renewal));
@@ -163,7 +172,7 @@ impl ClusterNode {
 struct CertificateRenewer {
     node: Weak<Node>,
     network: Weak<ClusterNetwork>,
-    data_dir: PathBuf,
+    data_dir: DiskPath,
     id: u64,
 }
 

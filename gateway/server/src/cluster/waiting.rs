@@ -19,6 +19,7 @@ use minikv_admin::http::bearer::Tokens;
 use minikv_admin::http::cluster::{ClusterStatus, StatusOptions};
 use minikv_admin::http::health::Probes;
 use minikv_admin::http::recover;
+use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::{Credentials, KvError};
 use minikv_model::auth::access_key::KeyStore;
 use minikv_model::auth::principal::Principal;
@@ -100,7 +101,7 @@ fn unavailable() -> Response<Body> {
 }
 
 /// A gate that accepts the root keys known without group 0. `None` if no keys are known.
-pub(super) fn local_gate(config: &Config) -> Option<Gate> {
+pub(super) fn local_gate(config: &Config, data_dir: &DiskPath) -> Option<Gate> {
     let (keys, mut tokens) = (KeyStore::new(), None);
     let mut take = |access_key: &str, secret_key: &str| {
         keys.put(access_key, secret_key, Principal::root(access_key));
@@ -110,7 +111,7 @@ pub(super) fn local_gate(config: &Config) -> Option<Gate> {
     {
         take(access_key, secret_key.expose());
     }
-    if let Ok(Some(file)) = credentials::read(&config.data_dir) {
+    if let Ok(Some(file)) = credentials::read(data_dir) {
         take(&file.access_key, file.secret_key.expose());
     }
     Some(Gate::new(Arc::new(keys), tokens?))
@@ -132,6 +133,24 @@ pub async fn for_majority(
     probes: &Probes,
     ports: [TcpListener; 2],
     config: &Config,
+    tls: Option<Tls>,
+) -> io::Result<([TcpListener; 2], Credentials)> {
+    for_majority_in(
+        probes,
+        ports,
+        config,
+        &DiskPath::from(&config.data_dir),
+        tls,
+    )
+    .await
+}
+
+/// Like [`for_majority`], but with the data directory on any disk.
+pub(crate) async fn for_majority_in(
+    probes: &Probes,
+    ports: [TcpListener; 2],
+    config: &Config,
+    data_dir: &DiskPath,
     tls: Option<Tls>,
 ) -> io::Result<([TcpListener; 2], Credentials)> {
     let node = probes.node();
@@ -164,7 +183,7 @@ pub async fn for_majority(
     let [s3, http] = ports;
     let ((s3, s3_twin), (http, http_twin)) = (twin(s3)?, twin(http)?);
     let (stopper, stop) = stopper();
-    let gate = local_gate(config).map(Arc::new);
+    let gate = local_gate(config, data_dir).map(Arc::new);
     for (port, gate) in [(s3_twin, None), (http_twin, gate)] {
         let probes = probes.clone();
         let handler = Waiting { probes, gate };

@@ -11,13 +11,12 @@
 //! * a lost key is never replaced silently, because clients would no longer trust the server;
 //! * the CA signs only certificates of this server, for this machine's names and the configured ones.
 
-use std::fs::DirBuilder;
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use minikv_base::env::disk::DiskPath;
 use minikv_model::config::Config;
 use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
@@ -65,30 +64,30 @@ pub struct Authority {
 
 impl Authority {
     /// Opens the CA of this data directory, or creates one. `now` is in Unix time.
-    pub fn open(data_dir: &Path, now: u64) -> Result<Authority, AuthorityError> {
-        let dir = data_dir.join("tls");
-        let io = |path: &Path| {
-            let path = path.to_owned();
+    pub fn open(data_dir: impl Into<DiskPath>, now: u64) -> Result<Authority, AuthorityError> {
+        let dir = data_dir.into().join("tls");
+        let io = |file: &DiskPath| {
+            let path = file.path.clone();
             move |cause| AuthorityError::Io { path, cause }
         };
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(&dir)
+        dir.disk
+            .create_dir_with_mode(&dir.path, 0o755)
             .map_err(io(&dir))?;
         let path = dir.join("ca.pem");
-        let cert = match std::fs::read(&path) {
+        let cert = match path.read() {
             Ok(pem) => Some(pem),
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => None,
             Err(cause) => return Err(io(&path)(cause)),
         };
         let key_path = dir.join("ca-key.pem");
-        let key = match std::fs::read_to_string(&key_path) {
+        let key = match key_path.read_to_string() {
             Ok(text) => KeyPair::from_pem(&text).map_err(|_| AuthorityError::InvalidKey {
-                path: key_path.clone(),
+                path: key_path.path.clone(),
             })?,
             Err(cause) if cause.kind() == io::ErrorKind::NotFound && cert.is_some() => {
-                return Err(AuthorityError::LostKey { path: key_path });
+                return Err(AuthorityError::LostKey {
+                    path: key_path.path,
+                });
             }
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => {
                 let key = KeyPair::generate()?;
@@ -107,7 +106,7 @@ impl Authority {
             let cert = params.self_signed(&key)?;
             atomic_file::write(&path, cert.pem().as_bytes(), 0o644).map_err(io(&path))?;
         }
-        let ca_cert = std::fs::canonicalize(&path).map_err(io(&path))?;
+        let ca_cert = std::fs::canonicalize(path.real_path()).map_err(io(&path))?;
         Ok(Authority {
             issuer: Issuer::new(params, key),
             ca_cert,

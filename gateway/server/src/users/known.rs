@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use minikv_base::env::disk::DiskPath;
 use minikv_model::config::User;
 use serde::{Deserialize, Serialize};
 
@@ -40,8 +41,9 @@ pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("users.toml")
 }
 
-pub fn read(path: &Path) -> io::Result<All> {
-    let text = match std::fs::read(path) {
+pub fn read(path: impl Into<DiskPath>) -> io::Result<All> {
+    let path = path.into();
+    let text = match path.read() {
         Ok(text) => text,
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(All::new()),
         Err(cause) => return Err(cause),
@@ -54,8 +56,9 @@ pub fn read(path: &Path) -> io::Result<All> {
 }
 
 /// Writes the file if its content has changed.
-pub fn write(path: &Path, all: &All) -> io::Result<()> {
-    if read(path)? == *all {
+pub fn write(path: impl Into<DiskPath>, all: &All) -> io::Result<()> {
+    let path = path.into();
+    if read(&path)? == *all {
         return Ok(());
     }
     let text = toml::to_string(all).map_err(io::Error::other)?;

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use known::KnownUser;
 use lost::OrphanedBuckets;
+use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::{Kv, KvError};
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::{Config, ConfigError, User, check};
@@ -38,7 +39,7 @@ pub struct Users {
     operations: OpContext,
     /// Where earlier users are recorded. A gateway records none, because the nodes detect users who
     /// would lose buckets.
-    data_dir: Option<PathBuf>,
+    data_dir: Option<DiskPath>,
     /// Root's access key.
     root: String,
     /// Access keys that are in use.
@@ -50,19 +51,30 @@ impl Users {
         Users {
             kv,
             operations,
-            data_dir: data_dir.map(Path::to_owned),
+            data_dir: data_dir.map(DiskPath::from),
             root: root.to_owned(),
             keys: Vec::new(),
         }
+    }
+
+    /// Like the argument of `new`, but on any disk.
+    pub fn with_data_dir(self, data_dir: Option<DiskPath>) -> Users {
+        Users { data_dir, ..self }
     }
 
     /// Replaces the current users with these.
     pub async fn replace(&mut self, config: &Config) -> Result<(), UsersError> {
         check::users(config, Some(&self.root))?;
         let users = &config.users;
-        let path = self.data_dir.as_deref().map(known::path);
+        let path = self
+            .data_dir
+            .as_ref()
+            .map(|dir| dir.with_path(known::path(&dir.path)));
         let io = |cause| {
-            let path = path.clone().unwrap_or_default();
+            let path = path
+                .as_ref()
+                .map(|file| file.path.clone())
+                .unwrap_or_default();
             UsersError::Io { path, cause }
         };
         let mut known = match &path {

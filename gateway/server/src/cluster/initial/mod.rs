@@ -179,7 +179,8 @@ pub(super) async fn meet_with_version(
     let this = random::u64();
     let answering = BootstrapHandler {
         this,
-        gate: Arc::new(local_gate(config).ok_or(InitialError::Keys)?),
+        // A new node has no credentials file yet, on whatever disk.
+        gate: Arc::new(local_gate(config, &(&config.data_dir).into()).ok_or(InitialError::Keys)?),
         secret: secret_key.clone(),
     };
     let (stopper, stop) = stopper();

@@ -82,7 +82,10 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
             }
             lines.add_missing(now, "AuditRecordsLost", losses.unreported(audit.lost()));
             if lines.text().len() > seen {
-                if let Some(cause) = journal.append(&mut file, at_ms, &lines.text()[seen..]) {
+                if let Some(cause) = journal
+                    .append(&mut file, at_ms, &lines.text()[seen..])
+                    .await
+                {
                     let why = format!("cannot write the audit journal: {cause}");
                     buffered = Err(JobError::transient(why));
                 }

@@ -5,20 +5,16 @@
 //! are not fsynced, so a power loss loses the records that the store did not have.
 //!
 //! Always true: a file that cannot be written delays nothing. Its records are also in memory.
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "real files; simulated gateways have no data directory"
-)]
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
+use minikv_base::env::disk::{DiskPath, File, Open};
+
 pub struct Journal {
-    dir: Option<PathBuf>,
+    dir: Option<DiskPath>,
     /// Ensures that a failure is logged only once.
     is_failing: AtomicBool,
 }
@@ -30,7 +26,7 @@ pub struct Leftover {
 }
 
 impl Journal {
-    pub fn open(data_dir: Option<&Path>) -> (Journal, Vec<Leftover>) {
+    pub fn open(data_dir: Option<&DiskPath>) -> (Journal, Vec<Leftover>) {
         let in_dir = |dir| Journal {
             dir,
             is_failing: AtomicBool::new(false),
@@ -38,7 +34,7 @@ impl Journal {
         let Some(dir) = data_dir.map(|data_dir| data_dir.join("audit")) else {
             return (in_dir(None), Vec::new());
         };
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        let made = dir.disk.create_dir_with_mode(&dir.path, 0o700);
         match made.and_then(|()| read(&dir)) {
             Ok(left) => (in_dir(Some(dir)), left),
             Err(cause) => {
@@ -48,26 +44,32 @@ impl Journal {
         }
     }
 
-    fn path(&self, at_ms: u64) -> Option<PathBuf> {
+    fn path(&self, at_ms: u64) -> Option<DiskPath> {
         Some(self.dir.as_ref()?.join(format!("{at_ms:013}.jsonl")))
     }
 
     /// Appends lines to the file for `at_ms`. Returns the error, which is already logged.
-    pub fn append(&self, file: &mut Option<File>, at_ms: u64, text: &[u8]) -> Option<io::Error> {
+    pub async fn append(
+        &self,
+        file: &mut Option<Arc<dyn File>>,
+        at_ms: u64,
+        text: &[u8],
+    ) -> Option<io::Error> {
         let path = self.path(at_ms)?;
-        let added = match file {
-            Some(file) => file.write_all(text),
-            None => {
-                let mut options = OpenOptions::new();
-                let made = options.create(true).append(true).mode(0o600).open(&path);
-                made.and_then(|made| file.insert(made).write_all(text))
-            }
+        let add = async {
+            let file = match file {
+                Some(file) => file,
+                None => file.insert(open_or_create(&path)?),
+            };
+            file.write_at(&[Bytes::copy_from_slice(text)], file.len()?)
+                .await
         };
+        let added = add.await;
         self.check(&path, &added);
         added.err()
     }
 
-    fn check(&self, path: &Path, done: &io::Result<()>) {
+    fn check(&self, path: &DiskPath, done: &io::Result<()>) {
         let Err(cause) = done else {
             self.is_failing.store(false, Ordering::Relaxed);
             return;
@@ -80,26 +82,35 @@ impl Journal {
     /// Removes a file whose records are in the store.
     pub fn remove(&self, at_ms: u64) {
         let Some(path) = self.path(at_ms) else { return };
-        match std::fs::remove_file(&path) {
+        match path.disk.remove(&path.path) {
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
             removed => self.check(&path, &removed),
         }
     }
 }
 
-fn read(dir: &Path) -> io::Result<Vec<Leftover>> {
+fn open_or_create(path: &DiskPath) -> io::Result<Arc<dyn File>> {
+    match path.disk.open(&path.path, Open::CreateNew) {
+        Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists => {
+            path.disk.open(&path.path, Open::ReadWrite)
+        }
+        created => created,
+    }
+}
+
+fn read(dir: &DiskPath) -> io::Result<Vec<Leftover>> {
     let mut left = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
-        let path = entry?.path();
+    for entry in dir.disk.list(&dir.path)? {
+        let path = entry.path;
         if path.ends_with("last") {
             // Earlier versions kept the name of an object here.
-            std::fs::remove_file(&path)?;
+            dir.disk.remove(&path)?;
             continue;
         }
         let name = path.file_name().and_then(|name| name.to_str());
         let at_ms = name.and_then(|name| name.strip_suffix(".jsonl")?.parse().ok());
         let Some(at_ms) = at_ms else { continue };
-        let mut text = std::fs::read(&path)?;
+        let mut text = dir.with_path(path).read()?;
         // The last line may be truncated.
         let end = text.iter().rposition(|byte| *byte == b'\n');
         text.truncate(end.map_or(0, |end| end + 1));
@@ -109,7 +120,7 @@ fn read(dir: &Path) -> io::Result<Vec<Leftover>> {
     Ok(left)
 }
 
-fn warn(path: &Path, cause: &io::Error) {
+fn warn(path: &DiskPath, cause: &io::Error) {
     let path = path.display();
     tracing::warn!(%path, %cause, "cannot use the audit journal; records that are not in the store yet will be lost if this process is killed");
 }
@@ -119,20 +130,21 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    #[test]
-    fn killed_process_leaves_its_complete_lines() {
+    #[tokio::test]
+    async fn killed_process_leaves_its_complete_lines() {
         let dir = tempfile::tempdir().unwrap();
-        let (journal, left) = Journal::open(Some(dir.path()));
+        let dir = DiskPath::from(dir.path());
+        let (journal, left) = Journal::open(Some(&dir));
         assert!(left.is_empty());
         let mut file = None;
-        journal.append(&mut file, 5, b"{\"a\":1}\n");
-        journal.append(&mut file, 5, b"{\"a\":2}\n{\"a\":");
-        journal.append(&mut None, 3, b"{}\n");
-        let (journal, left) = Journal::open(Some(dir.path()));
+        journal.append(&mut file, 5, b"{\"a\":1}\n").await;
+        journal.append(&mut file, 5, b"{\"a\":2}\n{\"a\":").await;
+        journal.append(&mut None, 3, b"{}\n").await;
+        let (journal, left) = Journal::open(Some(&dir));
         let left: Vec<_> = left.iter().map(|one| (one.at_ms, &*one.text)).collect();
         assert_eq!(left, [(3, &b"{}\n"[..]), (5, b"{\"a\":1}\n{\"a\":2}\n")]);
         journal.remove(3);
         journal.remove(5);
-        assert!(Journal::open(Some(dir.path())).1.is_empty());
+        assert!(Journal::open(Some(&dir)).1.is_empty());
     }
 }

@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use journal::Journal;
+use minikv_base::env::disk::DiskPath;
 use minikv_base::env::{clock, task};
 use minikv_cluster::kv::Kv;
 use parking_lot::Mutex;
@@ -81,6 +82,16 @@ impl Audit {
         store: GatewayStore,
         node: u64,
         data_dir: Option<&Path>,
+        keep: AuditRetention,
+    ) -> Audit {
+        Audit::start_in(store, node, data_dir.map(DiskPath::from).as_ref(), keep)
+    }
+
+    /// Like `start`, but with the data directory on any disk.
+    pub fn start_in(
+        store: GatewayStore,
+        node: u64,
+        data_dir: Option<&DiskPath>,
         keep: AuditRetention,
     ) -> Audit {
         let (journal, left) = Journal::open(data_dir);
