@@ -38,8 +38,8 @@ pub fn margin(topology: &Topology, pack: &StoredPack) -> Option<usize> {
 /// Whether a fragment must be rebuilt or moved. A drive that is merely offline keeps its fragments.
 pub fn must_move(topology: &Topology, pack: &StoredPack, slot: usize) -> bool {
     let stays = |drive: &DriveInfo| {
+        minikv_base::planted!("offline-drive-is-lost" => if !drive.is_online { return false });
         drive.state == DriveState::Active
-            && minikv_base::planted!("offline-drive-is-lost", drive.is_online, true)
     };
     pack.row.slots[slot].damaged || !drive_of(topology, pack, slot).is_some_and(stays)
 }

@@ -53,7 +53,7 @@ impl IoQueue {
             self.0.send(work).await.ok()?;
             result.await.ok()
         };
-        let timeout = minikv_base::planted!("drive-io-without-deadline", Duration::MAX, timeout);
+        minikv_base::planted!("drive-io-without-deadline" => return finished.await);
         clock::timeout(timeout, finished).await.ok().flatten()
     }
 }

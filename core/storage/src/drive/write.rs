@@ -38,10 +38,12 @@ const SYNC_EVERY: u64 = 32 << 20;
 /// An upload that has received nothing for this long is deleted.
 const ABANDON_AFTER: Duration = Duration::from_secs(120);
 
+type SharedUpload = Arc<tokio::sync::Mutex<Upload>>;
+
 /// The files that are being written.
 #[derive(Default)]
 pub(super) struct Uploads {
-    open: Mutex<BTreeMap<FragmentName, (Instant, Arc<tokio::sync::Mutex<Upload>>)>>,
+    open: Mutex<BTreeMap<FragmentName, (Instant, SharedUpload)>>,
     /// Shards whose directory is known to be durable.
     directories: Mutex<BTreeSet<VShard>>,
 }

@@ -165,18 +165,14 @@ impl<T: Send + 'static> Pending<T> {
     }
 
     fn finish(self) -> Vec<io::Result<T>> {
-        let finish =
-            |(result, (workers, token)): (Option<io::Result<T>>, (Arc<Workers>, Weak<()>))| {
-                result.unwrap_or_else(|| {
-                    workers.overdue.lock().push(token);
-                    Err(timed_out())
-                })
-            };
-        self.results
-            .into_iter()
-            .zip(self.tokens)
-            .map(finish)
-            .collect()
+        let results = self.results.into_iter().zip(self.tokens);
+        let finished = results.map(|(result, (workers, token))| {
+            result.unwrap_or_else(|| {
+                workers.overdue.lock().push(token);
+                Err(timed_out())
+            })
+        });
+        finished.collect()
     }
 }
 
