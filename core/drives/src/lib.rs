@@ -19,6 +19,7 @@ pub mod plan;
 
 pub use local::known::behind_incarnation;
 pub use local::open::{DrivesAhead, OpenDrivesError};
+pub use manager::{DamagedFragment, FragmentCheck, known_paths};
 pub use manager::{
     DriveCommandError, DriveCondition, DriveManager, DriveMetrics, DriveStatus, ErasureStatus,
     FlushMark, FlushProgress, FoundDrives,

@@ -17,9 +17,9 @@ use super::cluster_tests::Nodes;
 use super::tests::{get, make_bucket, put};
 use super::{Node, NodeOptions, sim_tests};
 
-const OBJECTS: u64 = 30;
+pub(super) const OBJECTS: u64 = 30;
 
-fn with_drives(options: &mut NodeOptions, count: usize) {
+pub(super) fn with_drives(options: &mut NodeOptions, count: usize) {
     options.drives.paths = (1..=count)
         .map(|n| PathBuf::from(format!("/mnt/d{n}")))
         .collect();
@@ -27,12 +27,12 @@ fn with_drives(options: &mut NodeOptions, count: usize) {
     options.limits.packs.cell_blocks = 8;
 }
 
-fn content(n: u64) -> Bytes {
+pub(super) fn content(n: u64) -> Bytes {
     let words = (0..1300 + n * 777).map(|at| (at ^ n << 20).wrapping_mul(0x9e37_79b9) as u32);
     words.flat_map(u32::to_le_bytes).collect()
 }
 
-async fn fill(node: &Node) -> Bucket {
+pub(super) async fn fill(node: &Node) -> Bucket {
     let bucket = make_bucket(&node.kv(), "b").await;
     for n in 0..OBJECTS {
         put(&node.kv(), &bucket, &format!("key-{n}"), content(n)).await;
@@ -40,7 +40,7 @@ async fn fill(node: &Node) -> Bucket {
     bucket
 }
 
-async fn read_all(node: &Node, bucket: &Bucket) {
+pub(super) async fn read_all(node: &Node, bucket: &Bucket) {
     for n in 0..OBJECTS {
         assert!(
             get(&node.kv(), bucket, &format!("key-{n}")).await == content(n),
@@ -49,7 +49,7 @@ async fn read_all(node: &Node, bucket: &Bucket) {
     }
 }
 
-async fn flush(node: &Node) {
+pub(super) async fn flush(node: &Node) {
     let mut mark = FlushMark::default();
     for _ in 0..100 {
         let progress = node.drives().flush(mark).await.unwrap();
@@ -62,7 +62,10 @@ async fn flush(node: &Node) {
     panic!("the flush did not finish: {:#?}", node.status().await.jobs);
 }
 
-async fn wait_for(node: &Node, is_reached: impl Fn(&ErasureStatus) -> bool) -> ErasureStatus {
+pub(super) async fn wait_for(
+    node: &Node,
+    is_reached: impl Fn(&ErasureStatus) -> bool,
+) -> ErasureStatus {
     let deadline = clock::now() + Duration::from_secs(90);
     loop {
         let status = node.drives().status().await.unwrap();
@@ -78,7 +81,7 @@ async fn wait_for(node: &Node, is_reached: impl Fn(&ErasureStatus) -> bool) -> E
     }
 }
 
-async fn six_drives(seed: u64) -> (SimMounts, Arc<Node>) {
+pub(super) async fn six_drives(seed: u64) -> (SimMounts, Arc<Node>) {
     let (machine, mut options) = (SimMounts::new(sim_tests::disk(seed)), sim_tests::options());
     with_drives(&mut options, 6);
     for (n, path) in (1..).zip(&options.drives.paths) {
@@ -88,7 +91,7 @@ async fn six_drives(seed: u64) -> (SimMounts, Arc<Node>) {
     (machine, node)
 }
 
-fn fragment_files(machine: &SimMounts) -> usize {
+pub(super) fn fragment_files(machine: &SimMounts) -> usize {
     let files = machine
         .mounts()
         .into_iter()

@@ -17,6 +17,8 @@
 
 mod background;
 pub mod backup;
+#[cfg(test)]
+mod backup_drives_tests;
 mod boot;
 #[cfg(test)]
 mod changes_tests;
@@ -52,6 +54,8 @@ mod quota_tests;
 mod read_tests;
 mod recover;
 #[cfg(test)]
+mod recover_drives_tests;
+#[cfg(test)]
 mod rejected_start_tests;
 mod running;
 #[cfg(test)]
@@ -71,12 +75,14 @@ mod ttl_tests;
 #[cfg(test)]
 mod unlink_tests;
 mod upkeep;
+#[cfg(test)]
+mod upkeep_drives_tests;
 
 pub use background::ScrubCounts;
 pub use boot::identity::{StoredNode, stored_node};
 pub use cluster::{
     ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move, NodeOverview, Overview,
-    Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused, VersionStatus,
+    Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused, UnreadableObjects, VersionStatus,
 };
 pub use consistency_check::GroupSessions;
 pub use gateways::{Gateway, GatewayTokens};

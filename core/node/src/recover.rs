@@ -59,6 +59,8 @@ pub struct Recovery {
     /// Whether the tail of the log is lost. If so, more entries may have been acknowledged than
     /// `lost` lists.
     pub more_may_be_lost: bool,
+    /// Whether the drives have seen a later state of the group than the data directory holds.
+    pub is_behind_drives: bool,
     /// The log segments that were found missing or truncated, one line each.
     pub lost_segments: Vec<String>,
     /// The group's SSTables that are damaged in both copies. Discarding entries does not repair
@@ -222,7 +224,7 @@ async fn examine(
         if (1..=behind).contains(&recovery.incarnation) {
             let why = "the drives are newer than the data directory, so later changes are lost";
             recovery.trouble.get_or_insert_with(|| why.to_owned());
-            recovery.more_may_be_lost = true;
+            (recovery.more_may_be_lost, recovery.is_behind_drives) = (true, true);
         }
         let lost = storage.recovered.lost.iter();
         recovery.lost_segments = lost.map(ToString::to_string).collect();
@@ -270,6 +272,7 @@ async fn look(group: &Group, directory: Option<&Group>) -> Result<Recovery, Reco
         trouble,
         lost: Vec::new(),
         more_may_be_lost: group.log.group_damage(group.id).tail_lost,
+        is_behind_drives: false,
         lost_segments: Vec::new(),
         damaged_files: damaged_files.into_iter().map(|one| one.file).collect(),
         accepted: false,

@@ -102,7 +102,7 @@ impl Node {
         env: Env,
         options: NodeOptions,
     ) -> BoxFuture<'static, Result<Arc<Node>, StartError>> {
-        Box::pin(start::start(env, options))
+        Box::pin(start::start(env, options, start::StartPurpose::Serve))
     }
 
     pub(super) fn new(parts: NodeComponents) -> Arc<Node> {

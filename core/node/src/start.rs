@@ -55,9 +55,20 @@ use super::storage::{self, Storage, checkpoint_limits, is_place_of};
 use super::transport::Transport;
 use super::{Cluster, EngineKind, NodeOptions, StartError, background};
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum StartPurpose {
+    Serve,
+    /// A restore holds the directory's lock, and adds the data of its rows (`backup::onto_drives`).
+    Restore,
+}
+
 /// Starts a node on a thread of its own, because it reads and writes files.
-pub(super) async fn start(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
-    let started = task::spawn_thread("node-start", open(env, options)).await;
+pub(super) async fn start(
+    env: Env,
+    options: NodeOptions,
+    purpose: StartPurpose,
+) -> Result<Arc<Node>, StartError> {
+    let started = task::spawn_thread("node-start", open(env, options, purpose)).await;
     started.unwrap_or_else(|error| {
         Err(StartError::Io {
             what: "startup was interrupted".to_owned(),
@@ -134,7 +145,11 @@ impl StartupResources {
     }
 }
 
-async fn open(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
+async fn open(
+    env: Env,
+    options: NodeOptions,
+    purpose: StartPurpose,
+) -> Result<Arc<Node>, StartError> {
     if options.engine == EngineKind::Rocksdb && !cfg!(feature = "rocksdb") {
         return Err(StartError::NotBuilt);
     }
@@ -150,10 +165,10 @@ async fn open(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
     let disk = env.disk.clone();
     let mut footprint = StartCleanup::before(&*disk, &options.data_dir);
     let mut begun = StartupResources::default();
-    let opened = open_directory(env, options, &mut footprint, &mut begun).await;
+    let opened = open_directory(env, options, purpose, &mut footprint, &mut begun).await;
     if opened.is_err() {
         let lock = begun.lock.take();
-        match footprint.is_new() {
+        match footprint.is_new() || purpose == StartPurpose::Restore {
             true => begun.stop().await,
             // Drop the resources as if the process had been killed. The next start recovers.
             false => drop(begun),
@@ -166,6 +181,7 @@ async fn open(env: Env, options: NodeOptions) -> Result<Arc<Node>, StartError> {
 async fn open_directory(
     env: Env,
     options: NodeOptions,
+    purpose: StartPurpose,
     footprint: &mut StartCleanup,
     begun: &mut StartupResources,
 ) -> Result<Arc<Node>, StartError> {
@@ -174,9 +190,11 @@ async fn open_directory(
     make_directory(disk, dir)
         .await
         .map_err(StartError::io("create the data directory", dir))?;
-    begun.lock = Some(lock(disk, dir)?);
-    if footprint.locked(disk)? {
-        storage::check_room_for_new(disk, &options)?;
+    if purpose == StartPurpose::Serve {
+        begun.lock = Some(lock(disk, dir)?);
+        if footprint.locked(disk)? {
+            storage::check_room_for_new(disk, &options)?;
+        }
     }
     let (cluster, disk_name) = (options.cluster.as_ref(), &options.presence.disk);
     let (groups, newest) = (options.data_groups, options.newest_version);
@@ -327,7 +345,10 @@ async fn open_directory(
     if !options.drives.paths.is_empty() {
         footprint.keep();
     }
-    let drives = drives.open().await?;
+    let drives = match purpose {
+        StartPurpose::Serve => drives.open().await?,
+        StartPurpose::Restore => drives.open_for_restore().await?,
+    };
     _ = host.drives.set(drives.clone());
     let kv = Kv::new(Inner {
         router: router.clone(),
@@ -362,7 +383,10 @@ async fn open_directory(
         drives,
         transport,
     });
-    background::start(&node);
+    match purpose {
+        StartPurpose::Serve => background::start(&node),
+        StartPurpose::Restore => background::start_for_restore(&node),
+    }
     Ok(node)
 }
 

@@ -961,6 +961,27 @@ pub struct MissingCopies {
 pub struct Survey {
     #[prost(uint64, repeated, tag = "1")]
     pub lost: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, optional, tag = "2")]
+    pub count: ::core::option::Option<CountUnreadable>,
+}
+/// Requests the packed objects of these groups that cannot be read with only these drives.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountUnreadable {
+    #[prost(uint32, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<u32>,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub drives: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnreadableObjects {
+    #[prost(uint64, tag = "1")]
+    pub objects: u64,
+    /// Bytes of the objects in packs with too few fragments.
+    #[prost(uint64, tag = "2")]
+    pub pack_bytes: u64,
+    /// Not all rows were read, so the figures are lower bounds.
+    #[prost(bool, tag = "3")]
+    pub partial: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Surveyed {
@@ -975,6 +996,12 @@ pub struct Surveyed {
     /// All nodes that it knows of and that have not been removed.
     #[prost(uint64, repeated, tag = "4")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
+    /// The IDs of the drives that are online on this node.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub drives: ::prost::alloc::vec::Vec<u64>,
+    /// The response to `Survey.count`.
+    #[prost(message, optional, tag = "6")]
+    pub unreadable: ::core::option::Option<UnreadableObjects>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupCopy {

@@ -38,6 +38,7 @@ mod interleaved;
 pub mod keepalive;
 pub(crate) mod laggards;
 pub mod leader_memory;
+pub mod log_end;
 pub mod other_nodes;
 pub mod propose;
 pub mod read;

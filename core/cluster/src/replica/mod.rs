@@ -59,6 +59,7 @@ pub(crate) mod snapshot_sender;
 
 pub(crate) use self::apply::{CommittedEntry, EntryError, Round};
 pub use self::checkpoints::CheckpointLimits;
+pub(crate) use self::pending::PendingRows;
 pub use self::snapshot_sender::SnapshotError;
 
 /// A payload's location is kept for this long after its last row is gone, because a reader looks up

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `backfill` | starts packing in a shard, and queues the runs that were stored earlier |
 //! | `pack_loose` | decides when loose runs are packed |
+//! | `on_request` | packs given runs during a restore |
 //! | `write` | writes one pack |
 //! | `release` | releases superseded locations, and tracks the space in the data directory |
 //! | `maintain` | drops, repairs, repacks and rebalances |
@@ -18,6 +19,7 @@ mod backfill;
 mod lost;
 mod maintain;
 mod moves;
+mod on_request;
 mod pack_loose;
 mod reattach;
 mod release;

@@ -112,7 +112,7 @@ impl Packer {
     }
 
     /// Returns whether it wrote a pack.
-    async fn pack_shard(
+    pub(super) async fn pack_shard(
         &self,
         group: Arc<Group>,
         vshard: VShard,

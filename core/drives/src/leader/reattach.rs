@@ -76,6 +76,13 @@ impl Packer {
         Ok(())
     }
 
+    /// Like the next round of maintenance, but without any other work.
+    pub(crate) async fn reattach_now(&self) -> Result<(), KvError> {
+        let mut history = self.maintenance.lock().await;
+        self.reattach_if_needed(&self.node.led_groups(), &mut history)
+            .await
+    }
+
     /// Gives up the orphans of the groups that this node leads, and returns those groups.
     pub(crate) async fn purge(&self) -> Result<Vec<u32>, KvError> {
         let _history = self.maintenance.lock().await;

@@ -84,7 +84,7 @@ impl Packer {
     }
 
     /// Returns whether more items are due.
-    async fn release_in(&self, group: &Group, is_urgent: bool) -> Result<bool, KvError> {
+    pub(super) async fn release_in(&self, group: &Group, is_urgent: bool) -> Result<bool, KvError> {
         let delay = self.node.release_after.min(MAX_DELAY);
         let rested = self.space.lock().applied_before(group, delay);
         let mut due = Vec::new();

@@ -41,6 +41,8 @@ struct ShardFiles {
     bytes: u64,
     /// The files that the rows refer to.
     current: Vec<FragmentName>,
+    /// Those of them that are missing or truncated, each with a description.
+    damaged: BTreeMap<FragmentName, String>,
 }
 
 struct DriveChecker<'a> {
@@ -99,30 +101,43 @@ pub(super) async fn run(local: Weak<LocalDrives>, path: Weak<DrivePath>) {
     }
 }
 
-/// Reads every file of a drive that the rows refer to, and reports the damaged ones to their groups.
-/// Returns the bytes read, and a description of each damaged file.
-pub(crate) async fn scrub_now(
+/// Compares one shard's files on a drive with the rows, and reports the damaged ones to their group.
+/// With `deep`, it reads every file and passes its length to `on_read`. Returns the damaged files,
+/// each with a description.
+pub(crate) async fn check_now(
     node: &DriveNode,
-    path: &DrivePath,
-) -> Result<(u64, Vec<String>), KvError> {
-    let (mut bytes, mut damaged) = (0, Vec::new());
-    let Some(id) = path
-        .drive
-        .online_id()
-        .filter(|id| node.drives().local(*id).is_some())
-    else {
-        return Ok((bytes, damaged));
-    };
+    (path, id): (&DrivePath, DriveId),
+    vshard: VShard,
+    deep: bool,
+    on_read: &(dyn Fn(u64) + Sync),
+) -> Result<BTreeMap<FragmentName, String>, KvError> {
     let checker = DriveChecker { node, path, id };
-    for vshard in (0..=u8::MAX).map(VShard) {
-        for name in checker.compare(vshard).await?.current {
-            match checker.verify(name).await? {
-                Ok(len) => bytes += len,
-                Err(what) => damaged.push(what),
+    let ShardFiles {
+        current,
+        mut damaged,
+        ..
+    } = checker.compare(vshard).await?;
+    let to_read = if deep || current.is_empty() {
+        current
+    } else {
+        let known_damage = checker.query(vshard, |view| {
+            let mut names = Vec::new();
+            for name in &current {
+                if read::file_verdict(view, id, name)? == (FileVerdict::Current { damaged: true }) {
+                    names.push(*name);
+                }
             }
+            Ok(names)
+        });
+        known_damage.await?
+    };
+    for name in to_read {
+        match checker.verify(name).await? {
+            Ok(len) => on_read(len),
+            Err(what) => _ = damaged.insert(name, what),
         }
     }
-    Ok((bytes, damaged))
+    Ok(damaged)
 }
 
 impl DriveChecker<'_> {
@@ -272,6 +287,7 @@ impl DriveChecker<'_> {
         let mut files = ShardFiles {
             bytes: listed.values().sum(),
             current: expected.keys().copied().collect(),
+            damaged: BTreeMap::new(),
         };
         let mut orphans = (0, 0);
         for (name, verdict) in verdicts {
@@ -287,7 +303,8 @@ impl DriveChecker<'_> {
         for (name, len) in expected {
             if listed.get(&name) != Some(&len) {
                 // The file may be newer than the listing.
-                _ = self.verify(name).await?;
+                let what = self.verify(name).await?.err();
+                files.damaged.extend(what.map(|what| (name, what)));
             }
         }
         Ok(files)

@@ -4,9 +4,13 @@
 //! | file | |
 //! |---|---|
 //! | `commands` | add, replace, drain and remove drives; set the scheme; flush; purge |
+//! | `inspect` | checks this node's fragments for `minikv verify` |
+//! | `restore` | packs on request, for `minikv restore` |
 //! | `status` | the state of all drives and packs, and this node's metrics |
 
 mod commands;
+mod inspect;
+mod restore;
 mod status;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,17 +20,18 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use minikv_base::env::clock;
 use minikv_base::jobs::{JobError, JobProgress, Schedule};
-use minikv_base::types::KvError;
 use minikv_cluster::pack::error_answer;
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_storage::drive::DriveError;
 use tokio::sync::Notify;
 
 pub use self::commands::{DriveCommandError, FlushMark, FlushProgress};
+pub use self::inspect::{DamagedFragment, FragmentCheck};
+pub use self::restore::known_paths;
 pub use self::status::{DriveCondition, DriveMetrics, DriveStatus, ErasureStatus};
 use crate::leader::Packer;
 use crate::local::open::{Inspection, OpenDrivesError};
-use crate::local::{LocalDrives, check, known};
+use crate::local::{LocalDrives, known};
 use crate::node::{DriveNode, NodeContext};
 
 const MONITOR_INTERVAL: Duration = Duration::from_secs(5);
@@ -121,24 +126,6 @@ impl DriveManager {
     /// Whether packing has recently been racing to free space in a data directory.
     pub fn is_short_of_space(&self) -> bool {
         self.packer.is_short_of_space()
-    }
-
-    /// Reads all fragments on this node's drives, and starts the rebuild of damaged ones. Returns
-    /// the bytes read, and a description of each damaged file.
-    pub fn scrub_now(&self) -> BoxFuture<'_, Result<(u64, Vec<String>), KvError>> {
-        Box::pin(async move {
-            let paths = self.local.paths();
-            let (mut bytes, mut damaged) = (0, Vec::new());
-            for scrubbed in
-                join_all(paths.iter().map(|path| check::scrub_now(&self.node, path))).await
-            {
-                let (read, mut found) = scrubbed?;
-                bytes += read;
-                damaged.append(&mut found);
-            }
-            self.packer.wake.maintain.notify_one();
-            Ok((bytes, damaged))
-        })
     }
 
     fn spawn(self: &Arc<Self>, name: &'static str, schedule: Schedule, step: JobStep) {

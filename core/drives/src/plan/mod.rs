@@ -6,10 +6,12 @@
 //! | `placement` | which drives get the fragments of a pack |
 //! | `scheme` | the scheme of new packs |
 //! | `health` | how many more failures each pack survives |
+//! | `readable` | whether a run can be read from given drives |
 //! | `tasks` | which packs to drop, rebuild, repack or rebalance |
 
 pub mod health;
 pub mod placement;
+pub mod readable;
 pub mod scheme;
 pub mod tasks;
 #[cfg(test)]

@@ -161,6 +161,10 @@ impl Topology {
         known.map_or_else(unknown, DriveInfo::domains)
     }
 
+    pub fn is_online(&self, drive: DriveId) -> bool {
+        self.drives.get(&drive).is_some_and(|drive| drive.is_online)
+    }
+
     pub fn counted(&self) -> Vec<&DriveInfo> {
         self.drives
             .values()

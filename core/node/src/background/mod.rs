@@ -87,6 +87,16 @@ pub(super) fn start(node: &Arc<Node>) {
     });
 }
 
+/// Starts only the work that neither deletes nor reads objects.
+pub(super) fn start_for_restore(node: &Arc<Node>) {
+    let (checkpoints, jobs) = (node.checkpoints.clone(), node.router.jobs.clone());
+    let merging = node.merger.clone().run_as_job(jobs.clone());
+    node.keep(task::spawn_thread("merger", merging));
+    node.keep(task::spawn(async move { checkpoints.run(jobs).await }));
+    let job = node.router.jobs.register("cluster-version");
+    node.keep(task::spawn(upgrade::run(Arc::downgrade(&node.host), job)));
+}
+
 /// The schedule of a job that may free disk space.
 fn freeing_space(node: &Arc<Node>, interval: Duration) -> Schedule {
     let log = Arc::downgrade(&node.log);

@@ -5,7 +5,8 @@
 //! * none of it is stored on disk or in a group's state. A crash ends the backup and leaves nothing
 //!   behind;
 //! * no segment is deleted while anything is held (`background::compaction`), so data that is
-//!   dropped in the meantime stays readable. Likewise, leaders release no packed run;
+//!   dropped in the meantime stays readable. Likewise, leaders release no packed run. If one
+//!   does, the backup fails;
 //! * whichever process dies, commands wait at most `MAX_PAUSE`, and an idle backup ends after
 //!   `HOLD_FOR`.
 
@@ -17,7 +18,7 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::task;
-use minikv_base::ids::GroupId;
+use minikv_base::ids::{ChunkId, GroupId};
 use minikv_base::types::KvError;
 use minikv_cluster::chunk::fetch::{self, NotFetched};
 use minikv_cluster::group::Group;
@@ -26,8 +27,10 @@ use minikv_cluster::group::leader_memory::LeaderMemory;
 use minikv_cluster::pack::all_packed_runs;
 use minikv_cluster::replica::AppliedMark;
 use minikv_cluster::store::ReadItemError;
+use minikv_drives::plan::readable::{Readability, readability};
 use minikv_proto::backup::{self as wire, Answer, GroupAt, ask::What};
 use minikv_state::entry::crc64;
+use minikv_state::read;
 use minikv_storage::engine::location_index::LocationIndexView;
 use minikv_storage::engine::location_key::LocationKey;
 use minikv_storage::engine::{EngineError, View, unreadable};
@@ -84,6 +87,16 @@ impl Drop for PackedRunsPin {
 impl Held {
     fn marks(&self) -> impl Iterator<Item = &GroupAt> {
         self.groups.iter().map(|(at, _)| at)
+    }
+
+    /// Whether the chunk's run was packed at backup time.
+    fn was_packed(&self, chunk: &ChunkId) -> Result<bool, KvError> {
+        let group = u32::from(chunk.stage.group.0);
+        let Some((_, view)) = self.groups.iter().find(|(at, _)| at.group == group) else {
+            return Ok(false);
+        };
+        let extent = read::extent(&**view, chunk.vshard, chunk.stage);
+        Ok(extent.map_err(unreadable)?.is_some())
     }
 }
 
@@ -303,28 +316,66 @@ async fn item(host: &GroupHost, held: &Held, item: LogItem) -> Result<Option<Byt
     }
     let group = host.router.groups.get(item.group())?;
     if host.router.drives.exist()
-        && let Some(bytes) = packed(host, &group, item).await?
+        && let FromPack::Packed(bytes) = packed(host, held, &group, item).await?
     {
-        return Ok(Some(bytes));
+        return Ok(bytes);
     }
     match fetch::item(&group, item).await {
         Ok(bytes) => Ok(Some(bytes)),
         // The run may have been packed in the meantime.
-        Err(NotFetched::NobodyHasThem) => packed(host, &group, item).await,
+        Err(NotFetched::NobodyHasThem) => match packed(host, held, &group, item).await? {
+            FromPack::Packed(bytes) => Ok(bytes),
+            FromPack::NotPacked => Ok(None),
+        },
         Err(NotFetched::NotAnswered) => Err(KvError::Unavailable(format!(
             "{item} is not on this node, and a node that may have it is not responding"
         ))),
     }
 }
 
-/// Reads a frame from its run's pack. `None` if the run is not packed, or is lost.
-async fn packed(host: &GroupHost, group: &Group, item: LogItem) -> Result<Option<Bytes>, KvError> {
+enum FromPack {
+    /// `None`: too few of the pack's fragments are online and intact.
+    Packed(Option<Bytes>),
+    NotPacked,
+}
+
+/// Reads a frame from the pack that its run is in now.
+async fn packed(
+    host: &GroupHost,
+    held: &Held,
+    group: &Group,
+    item: LogItem,
+) -> Result<FromPack, KvError> {
     let LogItem::Frame { chunk, frame } = item else {
-        return Ok(None);
+        return Ok(FromPack::NotPacked);
     };
     match host.router.drives.read_frame(group, &chunk, frame).await {
-        Ok(bytes) => Ok(bytes),
-        Err(ReadItemError::Absent(_) | ReadItemError::Other(KvError::Damaged(_))) => Ok(None),
+        Ok(Some(bytes)) => Ok(FromPack::Packed(Some(bytes))),
+        Ok(None) | Err(ReadItemError::Absent(_)) if held.was_packed(&chunk)? => {
+            Err(KvError::Unavailable(format!(
+                "the leader of {} lost contact with this backup, and released data that was deleted after the backup began",
+                group.id
+            )))
+        }
+        Ok(None) | Err(ReadItemError::Absent(_)) => Ok(FromPack::NotPacked),
+        Err(ReadItemError::Other(KvError::Damaged(_))) => Ok(FromPack::Packed(None)),
+        // A store that has lost drives needs a backup of its other objects more than ever.
+        Err(ReadItemError::Other(_)) if lacks_fragments(host, group, &chunk).await? => {
+            Ok(FromPack::Packed(None))
+        }
         Err(ReadItemError::Other(error)) => Err(error),
     }
+}
+
+async fn lacks_fragments(
+    host: &GroupHost,
+    group: &Group,
+    chunk: &ChunkId,
+) -> Result<bool, KvError> {
+    let at = group.query(|view| read::packed_run(view, chunk.vshard, chunk.stage));
+    let (Some(at), Some(drives)) = (at.await?, host.drives.get()) else {
+        return Ok(false);
+    };
+    let topology = drives.topology(Duration::from_secs(1)).await?;
+    Ok(readability(&at, |drive| topology.is_online(drive)) != Readability::Readable)
 }

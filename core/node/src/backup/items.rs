@@ -1,8 +1,10 @@
 //! Which rows a backup contains, and which data they need. Pure.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use minikv_base::ids::GroupId;
-use minikv_base::types::content::Content;
+use minikv_base::ids::{GroupId, StageId};
+use minikv_base::types::content::{ChunkRun, Content};
 use minikv_cluster::shard::map::ShardMap;
 use minikv_cluster::store::items_of;
 use minikv_proto::backup::Row;
@@ -49,4 +51,15 @@ pub fn needed_by(row: &Row) -> Result<Vec<BackupItemRef>, EngineError> {
         }
     }
     Ok(needed)
+}
+
+/// The runs of the versions and parts in these rows, each with the key of a row that references it.
+pub(super) fn runs_of(rows: &[Row]) -> Result<BTreeMap<StageId, (Bytes, ChunkRun)>, EngineError> {
+    let mut runs = BTreeMap::new();
+    for Row { key, row } in rows {
+        if let Some(Content::Chunks(run)) = read::final_content_of_row(key, row.clone())? {
+            runs.insert(run.stage, (key.clone(), run));
+        }
+    }
+    Ok(runs)
 }

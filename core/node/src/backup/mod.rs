@@ -6,19 +6,22 @@
 //!   holds          state that a node holds for a backup: rows, and the locations of their data
 //!   items          which bytes a row needs
 //!   restore        a new data directory from rows and bytes
+//!   onto_drives    the second half of a restore with drives: packs the bytes as they arrive
 //! ```
 //! Elsewhere: backup files and reuse of an earlier backup's data (the CLI); the rationale
 //! (`docs/decisions/backups.md`).
 
 mod holds;
 mod items;
+mod onto_drives;
 mod point_in_time;
 mod restore;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub(super) use holds::{Holds, answer};
 pub use items::{BackupItemRef, needed_by, spaces_of};
+pub use onto_drives::RestoreOntoDrives;
 pub use point_in_time::BackupPoint;
 pub(super) use restore::MARKER as RESTORE_MARKER;
 pub use restore::{Restore, RestoreError};

@@ -5,11 +5,11 @@
 //!   lock ─ marker ─ rows and bytes, in any order ─ digests compared ─ checkpoints ─ logs start after them ─ identity ─ marker removed
 //! ```
 //! Always true:
-//! * only an empty directory, or one with an interrupted restore, is filled;
+//! * only an empty directory, or one with an interrupted restore, is filled. The same holds for drives;
 //! * no server starts while the marker exists, and everything is durable before it is removed;
 //! * each group has exactly the backup's rows: their digest matches the group's original digest.
 //!
-//! Elsewhere: which rows change (`state::restored`). All calls may block on a real disk.
+//! Elsewhere: which rows change (`state::restored`), packing (`onto_drives`). All calls may block on a real disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,13 +23,17 @@ use minikv_base::ids::GroupId;
 use minikv_cluster::group::Group;
 use minikv_cluster::group::checkpoint::Backpressure;
 use minikv_cluster::raft::types::{mark_of_single_voter, vote_in_unused_term};
+use minikv_drives::{DriveCommandError, known_paths};
 use minikv_proto::backup::{GroupAt, Row};
 use minikv_state::restored::NewCluster;
+use minikv_storage::drive::{self, Drive, DriveContents};
 use minikv_storage::engine::digest::row_hash;
 use minikv_storage::engine::{EngineBatch, EngineError};
 use minikv_storage::log::{Frame, LogError, LogId, LogItem};
 
 use super::holds::item_named;
+use super::items::runs_of;
+use super::onto_drives::RestoreOntoDrives;
 use crate::boot::identity::{self, Identity};
 use crate::boot::number;
 use crate::cluster::group_data::remove_all;
@@ -47,6 +51,12 @@ pub(crate) const MARKER: &str = "minikv-restore.unfinished";
 pub enum RestoreError {
     #[error("{0} is not empty; restore into an empty directory")]
     NotEmpty(PathBuf),
+    #[error("cannot restore onto {path}: {why}; a restore needs empty drives")]
+    DriveNotEmpty { path: PathBuf, why: String },
+    #[error("cannot erase the unfinished restore on {path}: {cause}")]
+    DriveNotErased { path: PathBuf, cause: io::Error },
+    #[error("cannot restore onto the drives: {0}")]
+    Drives(#[from] DriveCommandError),
     #[error("the backup has cluster version {0}; restore it with a newer minikv")]
     Newer(ClusterVersion),
     #[error("the disk of {dir} is too small: {needed_mib} MiB more are needed")]
@@ -63,8 +73,12 @@ pub enum RestoreError {
     Io(#[from] io::Error),
 }
 
-/// A data directory that is being filled. It ends with `finish` or `abandon`.
+/// A data directory that is being filled. It ends with `finish`, `onto_drives` or `abandon`.
 pub struct Restore {
+    env: Env,
+    options: NodeOptions,
+    /// Bytes of the large objects in the rows so far. Counted only if there are drives.
+    run_bytes: u64,
     claim: Claim,
     identity: Identity,
     version: ClusterVersion,
@@ -82,15 +96,17 @@ struct Filled {
 }
 
 /// A locked directory whose contents all belong to this restore.
-struct Claim {
+pub(super) struct Claim {
     disk: Arc<dyn Disk>,
-    dir: PathBuf,
+    pub dir: PathBuf,
+    drives: Vec<PathBuf>,
     footprint: StartCleanup,
     lock: Box<dyn DirLock>,
 }
 
 impl Claim {
-    async fn take(disk: Arc<dyn Disk>, dir: &Path) -> Result<Claim, RestoreError> {
+    async fn take(disk: Arc<dyn Disk>, options: &NodeOptions) -> Result<Claim, RestoreError> {
+        let dir = &options.data_dir;
         let footprint = StartCleanup::before(&*disk, dir);
         make_directory(&*disk, dir).await?;
         let lock = lock(&*disk, dir)?;
@@ -106,6 +122,7 @@ impl Claim {
         let claim = Claim {
             disk,
             dir,
+            drives: options.drives.paths.clone(),
             footprint,
             lock,
         };
@@ -113,19 +130,44 @@ impl Claim {
         Ok(claim)
     }
 
-    async fn clear(&self) -> io::Result<()> {
+    /// Erases the drives that this restore, or an interrupted one, has formatted.
+    async fn erase_drives(&self) -> Result<(), RestoreError> {
+        let disk = &*self.disk;
+        // Drives are formatted only after the identity is durable.
+        let Ok(Some(node)) = identity::stored_node(disk, &self.dir) else {
+            return Ok(());
+        };
+        let mut paths = self.drives.clone();
+        // A crash can leave this file incomplete. The listed drives are erased all the same.
+        paths.extend(known_paths(disk, &self.dir).unwrap_or_default());
+        for path in paths {
+            let erased = drive::erase(disk, &path, node.cluster).await;
+            erased.map_err(|cause| RestoreError::DriveNotErased { path, cause })?;
+        }
+        Ok(())
+    }
+
+    async fn clear(&self) -> Result<(), RestoreError> {
+        // First, because only the identity tells which drives belong to this restore.
+        self.erase_drives().await?;
         for (path, is_dir) in files_in(&*self.disk, &self.dir)? {
             match is_dir {
                 true => remove_all(&*self.disk, &path)?,
                 false => self.disk.remove(&path)?,
             }
         }
-        self.disk.sync_dir(&self.dir).await
+        Ok(self.disk.sync_dir(&self.dir).await?)
     }
 
-    async fn give_back(self) {
+    /// Lets a server start on the directory.
+    pub(super) async fn complete(self) -> Result<(), RestoreError> {
+        self.disk.remove(&self.dir.join(MARKER))?;
+        Ok(self.disk.sync_dir(&self.dir).await?)
+    }
+
+    pub(super) async fn give_back(self) {
         let cleared = self.clear().await;
-        if let Err(error) = cleared.and_then(|()| self.disk.remove(&self.dir.join(MARKER))) {
+        if let Err(error) = cleared.and_then(|()| Ok(self.disk.remove(&self.dir.join(MARKER))?)) {
             tracing::warn!(%error, "the restore left files in {}", self.dir.display());
         }
         self.footprint.remove(&*self.disk, Some(self.lock)).await;
@@ -157,7 +199,7 @@ impl Restore {
         if count < groups.len().max(2) {
             return Err(RestoreError::OtherRows(count as u32));
         }
-        let claim = Claim::take(env.disk.clone(), &options.data_dir).await?;
+        let claim = Claim::take(env.disk.clone(), &options).await?;
         let storage = match open_storage(&env, &options).await {
             Ok(storage) => storage,
             Err(error) => {
@@ -166,6 +208,9 @@ impl Restore {
             }
         };
         let mut restore = Restore {
+            env,
+            options: options.clone(),
+            run_bytes: 0,
             claim,
             identity: identity::draw(count as u16 - 1, None, &[]),
             version,
@@ -197,17 +242,16 @@ impl Restore {
 
     /// Fails unless `bytes` fit and leave the free space that a server needs.
     pub fn check_room(&self, bytes: u64) -> Result<(), RestoreError> {
-        let room = self.storage.log.measure_room()?;
-        match (room.soft_mark + bytes).saturating_sub(room.free) {
-            0 => Ok(()),
-            needed => Err(RestoreError::NoRoom {
-                dir: self.claim.dir.clone(),
-                needed_mib: needed.div_ceil(1 << 20),
-            }),
-        }
+        check_room(&self.storage, &self.claim.dir, bytes)
     }
 
     pub async fn add_rows(&mut self, group: u32, rows: Vec<Row>) -> Result<(), RestoreError> {
+        if !self.options.drives.paths.is_empty() {
+            self.run_bytes += runs_of(&rows)?
+                .values()
+                .map(|(_, run)| run.len)
+                .sum::<u64>();
+        }
         let cluster = self.new_cluster();
         let filled = self.groups.get_mut(group as usize);
         let filled = filled.ok_or(RestoreError::OtherRows(group))?;
@@ -225,33 +269,8 @@ impl Restore {
     /// Adds items as (name, data) pairs. Skips items that are already present, because several rows
     /// may reference the same one.
     pub async fn add_items(&mut self, items: Vec<(Bytes, Bytes)>) -> Result<(), RestoreError> {
-        let (log, places) = (&self.storage.log, &self.storage.store.places);
-        let mut new = BTreeMap::new();
-        for (name, bytes) in items {
-            let item = item_named(&name)?;
-            if places.get(&item)?.is_none() {
-                new.insert(name, (item, bytes));
-            }
-        }
-        self.check_room(new.values().map(|(_, bytes)| bytes.len() as u64).sum())?;
-        let writes = new.into_values().map(|(item, bytes)| async move {
-            let written = match item {
-                LogItem::Payload(id) => log.append_payloads(vec![(id, bytes)]).await?,
-                LogItem::Frame { chunk, frame } => {
-                    let frame = Frame {
-                        chunk,
-                        frame,
-                        bytes,
-                    };
-                    log.append_frames(vec![frame]).await?
-                }
-            };
-            let place = written.places.first().ok_or(LogError::Closed)?;
-            places.insert(&item, *place)?;
-            Ok::<_, RestoreError>(())
-        });
-        // Run concurrently, so that they share fsyncs.
-        futures::future::try_join_all(writes).await?;
+        let new = absent_items(&self.storage, items)?;
+        write_items(&self.storage, &self.claim.dir, new).await?;
         self.checkpoint_if_due().await
     }
 
@@ -284,9 +303,18 @@ impl Restore {
             self.abandon().await;
             return Err(error);
         }
-        let Claim { disk, dir, .. } = &self.claim;
-        disk.remove(&dir.join(MARKER))?;
-        Ok(disk.sync_dir(dir).await?)
+        self.claim.complete().await
+    }
+
+    /// Continues on the drives from the options, once all rows have been added. After an error, the
+    /// directory and the drives are empty again.
+    pub async fn onto_drives(mut self) -> Result<RestoreOntoDrives, RestoreError> {
+        if let Err(error) = self.make_durable().await {
+            self.abandon().await;
+            return Err(error);
+        }
+        drop((self.groups, self.storage));
+        RestoreOntoDrives::begin(self.env, self.options, self.claim, self.run_bytes).await
     }
 
     async fn make_durable(&mut self) -> Result<(), RestoreError> {
@@ -337,7 +365,74 @@ impl Restore {
 }
 
 async fn open_storage(env: &Env, options: &NodeOptions) -> Result<Storage, RestoreError> {
+    for path in &options.drives.paths {
+        let why = match Drive::new(env.disk.clone(), path.clone()).inspect().await {
+            Ok(DriveContents::Empty) => continue,
+            Ok(DriveContents::Labeled(_)) => "it is a drive of another store".to_owned(),
+            Ok(DriveContents::Unusable(what)) => what,
+            Err(error) => error.to_string(),
+        };
+        let path = path.clone();
+        return Err(RestoreError::DriveNotEmpty { path, why });
+    }
     check_room_for_new(&*env.disk, options)?;
     make_inner_directories(&*env.disk, &options.data_dir).await?;
     Ok(Storage::open(env, options).await?)
+}
+
+pub(super) fn check_room(storage: &Storage, dir: &Path, bytes: u64) -> Result<(), RestoreError> {
+    let room = storage.log.measure_room()?;
+    match (room.soft_mark + bytes).saturating_sub(room.free) {
+        0 => Ok(()),
+        needed => Err(RestoreError::NoRoom {
+            dir: dir.to_owned(),
+            needed_mib: needed.div_ceil(1 << 20),
+        }),
+    }
+}
+
+/// Those of these (name, data) pairs that are not stored yet.
+pub(super) fn absent_items(
+    storage: &Storage,
+    items: Vec<(Bytes, Bytes)>,
+) -> Result<BTreeMap<LogItem, Bytes>, RestoreError> {
+    let mut absent = BTreeMap::new();
+    for (name, bytes) in items {
+        let item = item_named(&name)?;
+        if storage.store.places.get(&item)?.is_none() {
+            absent.insert(item, bytes);
+        }
+    }
+    Ok(absent)
+}
+
+pub(super) async fn write_items(
+    storage: &Storage,
+    dir: &Path,
+    items: BTreeMap<LogItem, Bytes>,
+) -> Result<(), RestoreError> {
+    check_room(
+        storage,
+        dir,
+        items.values().map(|bytes| bytes.len() as u64).sum(),
+    )?;
+    let (log, places) = (&storage.log, &storage.store.places);
+    let writes = items.into_iter().map(|(item, bytes)| async move {
+        let written = match item {
+            LogItem::Payload(id) => log.append_payloads(vec![(id, bytes)]).await?,
+            LogItem::Frame { chunk, frame } => {
+                let frame = Frame {
+                    chunk,
+                    frame,
+                    bytes,
+                };
+                log.append_frames(vec![frame]).await?
+            }
+        };
+        let place = written.places.first().ok_or(LogError::Closed)?;
+        places.insert(&item, *place)?;
+        Ok::<_, RestoreError>(())
+    });
+    // Run concurrently, so that they share fsyncs.
+    futures::future::try_join_all(writes).await.map(drop)
 }

@@ -23,13 +23,13 @@ use crate::tests::{get, keys, make_bucket, new, put};
 use crate::{Node, StartError};
 
 #[derive(Clone)]
-struct Backup {
-    moment: BackupPoint,
-    rows: Vec<(u32, Vec<Row>)>,
-    items: Vec<(Bytes, Bytes)>,
+pub(crate) struct Backup {
+    pub moment: BackupPoint,
+    pub rows: Vec<(u32, Vec<Row>)>,
+    pub items: Vec<(Bytes, Bytes)>,
 }
 
-async fn read_all(node: &Node, moment: BackupPoint) -> Backup {
+pub(crate) async fn read_all(node: &Node, moment: BackupPoint) -> Backup {
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for at in &moment.groups {
         for space in spaces_of(GroupId(at.group as u16), 2) {
@@ -69,7 +69,7 @@ async fn filled(backup: Backup, disk: &SimDisk) -> Result<Restore, RestoreError>
     Ok(restore)
 }
 
-async fn restored(backup: Backup, disk: &SimDisk) -> Arc<Node> {
+pub(crate) async fn restored(backup: Backup, disk: &SimDisk) -> Arc<Node> {
     filled(backup, disk).await.unwrap().finish().await.unwrap();
     let node = Node::start(disk.env(), options()).await.unwrap();
     assert_eq!(node.wrong_digests().unwrap(), [""; 0]);

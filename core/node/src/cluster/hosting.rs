@@ -545,7 +545,7 @@ impl NodeService for Weak<GroupHost> {
         let host = self.upgrade();
         Box::pin(async move {
             let host = host.ok_or(HostError::Stopping)?;
-            Ok(recover::survey(&host, &asked.lost).await)
+            Ok(recover::survey(&host, asked).await)
         })
     }
 

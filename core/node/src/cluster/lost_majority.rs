@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_proto::peer;
 
+use super::UnreadableObjects;
+
 /// New node IDs start at the next thousand, because lost nodes may have admitted nodes that no
 /// survivor knows about.
 const IDS_LEFT_OUT: u64 = 1_000;
@@ -33,6 +35,8 @@ pub struct RecoveryPlan {
     /// The nodes that continue.
     pub survivors: Vec<u64>,
     pub groups: Vec<RecoveredGroup>,
+    /// `None` if nothing is affected. Only a preview counts them.
+    pub unreadable: Option<UnreadableObjects>,
     pub(crate) next_node: u64,
 }
 
@@ -151,6 +155,7 @@ pub(crate) fn plan(
         lost: lost.iter().copied().collect(),
         survivors,
         groups,
+        unreadable: None,
         next_node: (highest.copied().unwrap_or(0) / IDS_LEFT_OUT + 1) * IDS_LEFT_OUT + 1,
     })
 }
@@ -161,25 +166,46 @@ enum Fate {
     NoCopy,
 }
 
+type NodeCopy<'a> = (u64, &'a peer::GroupCopy);
+
+fn copies_of(group: u16, said: &BTreeMap<u64, peer::Surveyed>) -> Vec<NodeCopy<'_>> {
+    let copies = said.iter().filter_map(|(node, survey)| {
+        let mut copies = survey.copies.iter();
+        Some((*node, copies.find(|copy| copy.group == u32::from(group))?))
+    });
+    copies.collect()
+}
+
+/// The copy with the most advanced log. On a tie, the lower node ID wins.
+fn most_advanced<'a>(copies: &[NodeCopy<'a>]) -> Option<NodeCopy<'a>> {
+    copies.iter().copied().max_by_key(|(node, copy)| {
+        let last = copy.last.unwrap_or_default();
+        (last.term, last.index, std::cmp::Reverse(*node))
+    })
+}
+
+/// The data groups of which each survivor has the most advanced copy. Includes the groups that keep
+/// their majority, because their packs may be on any node.
+pub(crate) fn best_copies(
+    data_groups: u16,
+    said: &BTreeMap<u64, peer::Surveyed>,
+) -> BTreeMap<u64, Vec<u32>> {
+    let mut by_node: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
+    for group in 1..=data_groups {
+        if let Some((node, _)) = most_advanced(&copies_of(group, said)) {
+            by_node.entry(node).or_default().push(group.into());
+        }
+    }
+    by_node
+}
+
 fn recovered_group(
     group: u16,
     left: &BTreeSet<u64>,
     said: &BTreeMap<u64, peer::Surveyed>,
 ) -> Result<Fate, RecoveryRefused> {
-    let copies = said.iter().filter_map(|(node, survey)| {
-        let mut copies = survey.copies.iter();
-        Some((*node, copies.find(|copy| copy.group == u32::from(group))?))
-    });
-    let copies: Vec<(u64, &peer::GroupCopy)> = copies.collect();
-    let end = |copy: &peer::GroupCopy| {
-        let last = copy.last.unwrap_or_default();
-        (last.term, last.index)
-    };
-    // On a tie, the lower ID wins.
-    let best = copies
-        .iter()
-        .max_by_key(|(node, copy)| (end(copy), std::cmp::Reverse(*node)));
-    let Some((node, best)) = best.copied() else {
+    let copies = copies_of(group, said);
+    let Some((node, best)) = most_advanced(&copies) else {
         return Ok(Fate::NoCopy);
     };
     if is_majority(&best.voters, left) {

@@ -10,6 +10,7 @@
 //!   drain_and_remove    operator commands: list, drain, remove, upgrade
 //!   overview            the actual state of all nodes and groups;  report: what each node contributes to it
 //!   lost_majority       plans how the survivors continue without the lost nodes;  recover: executes the plan
+//!   unreadable          counts the packed objects that the survivors cannot read
 //!   rebalance           spreads leaders and groups evenly across the nodes
 //!   upgrade             raises the cluster version, after which older builds are rejected
 //! ```
@@ -31,6 +32,7 @@ mod rebalance;
 pub(crate) mod recover;
 pub(super) mod replicas;
 mod report;
+mod unreadable;
 pub(crate) mod upgrade;
 
 pub use drain_and_remove::{ClusterError, ClusterNode};
@@ -38,4 +40,5 @@ pub(crate) use host_error::HostError;
 pub use lost_majority::{RecoveredGroup, RecoveryPlan, RecoveryRefused};
 pub use overview::{DiskOverview, GroupOverview, NodeOverview, Overview};
 pub use rebalance::{Handover, Move, Rebalance};
+pub use unreadable::UnreadableObjects;
 pub use upgrade::VersionStatus;

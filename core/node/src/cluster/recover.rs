@@ -42,7 +42,8 @@ use minikv_storage::log::EntryPart;
 
 use super::drain_and_remove::change_state;
 use super::hosting::GroupHost;
-use super::lost_majority::{RecoveryPlan, RecoveryRefused, is_majority, list, plan};
+use super::lost_majority::{RecoveryPlan, RecoveryRefused, best_copies, is_majority, list, plan};
+use super::unreadable::{self, COUNT_TIME, UnreadableObjects};
 use super::{HostError, RecoveredGroup, upgrade};
 use crate::Node;
 use crate::boot::exchange::BootExchange;
@@ -67,7 +68,13 @@ impl Node {
         &'a self,
         lost: &'a [u64],
     ) -> BoxFuture<'a, Result<RecoveryPlan, RecoveryRefused>> {
-        Box::pin(async move { plan_for(&self.host, lost).await })
+        Box::pin(async move {
+            let (mut plan, surveys) = plan_for(&self.host, lost).await?;
+            let unreadable = count_unreadable(&self.host, &surveys).await;
+            plan.unreadable =
+                Some(unreadable).filter(|found| found.objects > 0 || found.is_partial);
+            Ok(plan)
+        })
     }
 
     /// All other known nodes, except those that were removed or declared lost.
@@ -88,7 +95,7 @@ impl Node {
             // Run in a separate task, so that it continues if the caller stops waiting.
             let done = task::spawn(async move {
                 let _alone = host.recovering.lock().await;
-                let plan = plan_for(&host, &lost).await?;
+                let (plan, _) = plan_for(&host, &lost).await?;
                 if plan.incarnation != incarnation {
                     return Err(RecoveryRefused::Changed);
                 }
@@ -119,8 +126,11 @@ fn present(host: &GroupHost) -> BTreeSet<u64> {
     all.into_iter().map(|node| node.0).collect()
 }
 
-/// Surveys all nodes that are not listed as lost.
-async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, RecoveryRefused> {
+/// Surveys all nodes that are not listed as lost. Returns the plan, and their responses.
+async fn plan_for(
+    host: &Arc<GroupHost>,
+    lost: &[u64],
+) -> Result<(RecoveryPlan, BTreeMap<u64, peer::Surveyed>), RecoveryRefused> {
     let this = host.identity.node.0;
     let lost: BTreeSet<u64> = lost.iter().copied().collect();
     let mut said: BTreeMap<u64, peer::Surveyed> = BTreeMap::new();
@@ -130,10 +140,11 @@ async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, R
     if lost.contains(&this) {
         return Err(RecoveryRefused::AsksItself(this));
     }
-    said.insert(
-        this,
-        survey(host, &lost.iter().copied().collect::<Vec<_>>()).await,
-    );
+    let request = peer::Survey {
+        lost: lost.iter().copied().collect(),
+        count: None,
+    };
+    said.insert(this, survey(host, request.clone()).await);
     loop {
         let known = said.values().flat_map(|survey| &survey.nodes).copied();
         let known: BTreeSet<u64> = known.collect();
@@ -152,18 +163,17 @@ async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, R
             .into_iter()
             .filter(|node| !lost.contains(node) && !said.contains_key(node));
         let asked = unasked.map(|node| {
-            let lost = lost.iter().copied().collect();
             let answer = ask(
                 host,
                 node,
-                ask::What::Survey(peer::Survey { lost }),
+                ask::What::Survey(request.clone()),
                 SURVEY_TIMEOUT,
             );
             async move { (node, answer.await) }
         });
         let answers = join_all(asked).await;
         if answers.is_empty() {
-            return plan(this, &lost, host.identity.data_groups, &said);
+            return Ok((plan(this, &lost, host.identity.data_groups, &said)?, said));
         }
         for (node, answer) in answers {
             let why = match answer {
@@ -177,6 +187,41 @@ async fn plan_for(host: &Arc<GroupHost>, lost: &[u64]) -> Result<RecoveryPlan, R
             return Err(RecoveryRefused::Silent { node, why });
         }
     }
+}
+
+/// Has each data group's most advanced copy count what the survivors' drives cannot supply.
+async fn count_unreadable(
+    host: &GroupHost,
+    surveys: &BTreeMap<u64, peer::Surveyed>,
+) -> UnreadableObjects {
+    let drives: Vec<u64> = surveys
+        .values()
+        .flat_map(|survey| &survey.drives)
+        .copied()
+        .collect();
+    let best = best_copies(host.identity.data_groups, surveys).into_iter();
+    let counts = best.map(|(node, groups)| {
+        let drives = drives.clone();
+        let count = peer::CountUnreadable { groups, drives };
+        async move {
+            if node == host.identity.node.0 {
+                return unreadable::count(host, count).await;
+            }
+            let request = ask::What::Survey(peer::Survey {
+                lost: Vec::new(),
+                count: Some(count),
+            });
+            match ask(host, node, request, 2 * COUNT_TIME).await {
+                // A build that does not count cannot be in a cluster with drives.
+                Ok(reply::What::Surveyed(said)) => {
+                    UnreadableObjects::of_wire(said.unreadable.unwrap_or_default())
+                }
+                _ => UnreadableObjects::UNKNOWN,
+            }
+        }
+    });
+    let counts = join_all(counts).await.into_iter();
+    counts.fold(UnreadableObjects::default(), UnreadableObjects::and)
 }
 
 async fn ask(
@@ -195,9 +240,9 @@ async fn ask(
     }
 }
 
-/// This node's state for each group, and which of the `lost` nodes respond to it.
-pub(crate) async fn survey(host: &Arc<GroupHost>, lost: &[u64]) -> peer::Surveyed {
-    let asked = lost.iter().map(|node| async move {
+/// This node's state for each group, its drives, and which of the lost nodes respond to it.
+pub(crate) async fn survey(host: &Arc<GroupHost>, request: peer::Survey) -> peer::Surveyed {
+    let asked = request.lost.iter().map(|node| async move {
         let question = ask::What::Directory(peer::Directory {});
         let answer = ask(host, *node, question, LOST_TIMEOUT).await;
         answer.is_ok().then_some(*node)
@@ -207,7 +252,17 @@ pub(crate) async fn survey(host: &Arc<GroupHost>, lost: &[u64]) -> peer::Surveye
     for group in host.router.groups.all() {
         copies.push(copy_of(&group).await);
     }
+    let drives = match host.drives.get() {
+        Some(drives) => drives.online_drives().await,
+        None => Vec::new(),
+    };
+    let unreadable = match request.count {
+        Some(count) => Some(unreadable::count(host, count).await.to_wire()),
+        None => None,
+    };
     peer::Surveyed {
+        drives: drives.into_iter().map(|drive| drive.0).collect(),
+        unreadable,
         answering,
         copies,
         incarnation: match &host.boots {

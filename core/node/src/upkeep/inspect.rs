@@ -10,6 +10,8 @@
 //! * data counts as missing only if a row still references it after the location lookup failed;
 //! * damaged data that no row references is harmless, and is not reported;
 //! * data on the list of missing copies is being fetched, and does not count as damage.
+//!
+//! Elsewhere: drives, and the objects that are packed on them (`drives`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,12 +23,14 @@ use minikv_base::types::{KvError, Usage};
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::store::repair_queue::ReferencedData;
 use minikv_cluster::store::{LocalStore, ReadItemError, items_of};
+use minikv_drives::DamagedFragment;
+use minikv_drives::plan::topology::Topology;
 use minikv_state::keys;
-use minikv_state::read;
+use minikv_state::read::{self, PackedRun};
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::log::{LogItem, Stream};
 
-use super::{DamageReport, MAX_REPORTED, Phase, UpkeepProgress};
+use super::{DamageReport, MAX_REPORTED, Phase, UpkeepProgress, drives};
 use crate::Node;
 use crate::background::ScrubFinding;
 
@@ -58,6 +62,11 @@ pub(super) enum DamageSubject {
     File(String),
     /// The group does not serve here.
     Group(GroupId),
+    /// The drive with this number is offline.
+    Drive(u64),
+    Fragment(DamagedFragment),
+    /// Packed data that could not be checked.
+    Unchecked,
 }
 
 /// The findings up to the report limit, and the number of further ones.
@@ -68,8 +77,13 @@ pub(super) struct InspectionResult {
     waits: Vec<String>,
 }
 
-/// Items that do not verify, with the reason.
-type DamagedItems = Arc<BTreeMap<LogItem, String>>;
+/// What the rows are compared with.
+struct KnownDamage {
+    /// Items that do not verify, with the reason.
+    items: BTreeMap<LogItem, String>,
+    /// Without it, packed runs are skipped.
+    topology: Option<Arc<Topology>>,
+}
 
 /// A row that references damaged or missing data.
 struct Suspect {
@@ -192,7 +206,24 @@ impl Node {
                 object: None,
             });
         }
-        self.compare(run, Arc::new(items), &mut inspected).await;
+        let mut on_drives = self.inspect_drives(run, deep).await;
+        inspected.waits.append(&mut on_drives.waits);
+        on_drives
+            .drives
+            .into_iter()
+            .for_each(|found| inspected.add(found));
+        let topology = on_drives.topology;
+        self.compare(
+            run,
+            Arc::new(KnownDamage { items, topology }),
+            &mut inspected,
+        )
+        .await;
+        // Last, so that files that are rebuilt anyway do not crowd unreadable objects out of the report.
+        on_drives
+            .fragments
+            .into_iter()
+            .for_each(|found| inspected.add(found));
         let (more, waits) = (inspected.more, std::mem::take(&mut inspected.waits));
         run.note(|report| (report.more_damage, report.waits) = (more, waits));
         Ok(inspected)
@@ -202,7 +233,7 @@ impl Node {
     async fn compare(
         &self,
         run: &UpkeepProgress,
-        items: DamagedItems,
+        known: Arc<KnownDamage>,
         inspected: &mut InspectionResult,
     ) {
         let mut usage = Usage::default();
@@ -219,12 +250,16 @@ impl Node {
                 run.progress(Phase::Comparing, objects, usage.versions);
                 run.note(|report| report.objects = objects);
             };
-            let compared = self.compare_group(&group, &items, inspected, &mut seen);
+            let compared = self.compare_group(&group, &known, inspected, &mut seen);
             let Err(error) = compared.await else { continue };
             // The damaged file is already reported. Without its rows, damaged items cannot be
             // mapped to objects.
             tracing::warn!(group = %group.id, %error, "could not check rows against the stored data");
-            for (item, why) in items.iter().filter(|(item, _)| item.group() == group.id) {
+            for (item, why) in known
+                .items
+                .iter()
+                .filter(|(item, _)| item.group() == group.id)
+            {
                 inspected.add(DamageFinding {
                     subject: DamageSubject::Damaged(ScrubFinding::Item(*item)),
                     what: why.clone(),
@@ -236,8 +271,8 @@ impl Node {
 
     async fn compare_group(
         &self,
-        group: &Group,
-        items: &DamagedItems,
+        group: &Arc<Group>,
+        known: &Arc<KnownDamage>,
         inspected: &mut InspectionResult,
         seen: &mut (dyn FnMut(u64) + Send),
     ) -> Result<(), EngineError> {
@@ -257,13 +292,13 @@ impl Node {
             let view: Arc<dyn View> = replica.view().into();
             let mut next = Some(keys::all_of_vshard(vshard).from);
             while let Some(from) = next {
-                let (view, store, bad) = (view.clone(), replica.store.clone(), items.clone());
+                let (view, store, bad) = (view.clone(), replica.store.clone(), known.clone());
                 let this = replica.node.0;
                 let page = task::blocking(move || look(&*view, &store, this, vshard, from, &bad));
                 let page = page.await?;
                 seen(page.objects);
                 for suspect in page.suspects {
-                    if let Some(found) = self.confirm(group, vshard, suspect, items).await? {
+                    if let Some(found) = self.confirm(group, vshard, suspect, known).await? {
                         inspected.add(found);
                     }
                 }
@@ -278,10 +313,10 @@ impl Node {
     /// the lookup.
     async fn confirm(
         &self,
-        group: &Group,
+        group: &Arc<Group>,
         vshard: VShard,
         suspect: Suspect,
-        items: &DamagedItems,
+        known: &KnownDamage,
     ) -> Result<Option<DamageFinding>, EngineError> {
         let Suspect { row, named, what } = suspect;
         let view = group.replica.view();
@@ -291,7 +326,7 @@ impl Node {
                 &group.replica.store,
                 group.replica.node.0,
                 &named,
-                items,
+                known,
             )?
             .is_none()
         {
@@ -300,7 +335,13 @@ impl Node {
         let Some((bucket, key)) = read::object_of_row(&*view, vshard, &row)? else {
             return Ok(None);
         };
+        let packed = packed_run(&*view, &named)?;
         drop(view);
+        if let (Some(at), Some(topology)) = (packed, &known.topology)
+            && self.can_read_packed(group, &at, topology).await
+        {
+            return Ok(None);
+        }
         let object = Some(self.name_of(bucket, &key).await);
         let group = group.id;
         let subject = DamageSubject::Content {
@@ -356,6 +397,16 @@ impl Node {
                 Some(group) => matches!(group.status(), MemberStatus::Serving { .. }),
                 None => true,
             },
+            DamageSubject::Drive(number) => {
+                let local = self.drives.metrics().drives;
+                local
+                    .iter()
+                    .any(|(of, report)| *of == Some(*number) && report.offline.is_empty())
+            }
+            DamageSubject::Fragment(fragment) => {
+                matches!(self.drives.is_replaced(fragment).await, Ok(true))
+            }
+            DamageSubject::Unchecked => false,
             DamageSubject::Content {
                 group,
                 row,
@@ -369,6 +420,15 @@ impl Node {
                     Ok(true) => {}
                     Ok(false) => return true,
                     Err(_) => return false,
+                }
+                let Ok(packed) = packed_run(&*group.replica.view(), named) else {
+                    return false;
+                };
+                if let Some(at) = packed {
+                    let Ok(Some(topology)) = self.drive_topology().await else {
+                        return false;
+                    };
+                    return self.can_read_packed(&group, &at, &topology).await;
                 }
                 for item in items_of_named(named) {
                     if !self.reads(item, false).await {
@@ -412,7 +472,7 @@ fn look(
     this: u64,
     vshard: VShard,
     from: Bytes,
-    items: &BTreeMap<LogItem, String>,
+    known: &KnownDamage,
 ) -> Result<Page, EngineError> {
     let (mut objects, mut suspects) = (0, Vec::new());
     for (rows, found) in view.scan(&from, &keys::object_rows(vshard).to).enumerate() {
@@ -420,7 +480,7 @@ fn look(
         let named = ReferencedData::by_row(vshard, &key, row)?;
         objects += u64::from(!named.is_empty());
         for named in named {
-            if let Some(what) = faults(view, store, this, &named, items)? {
+            if let Some(what) = faults(view, store, this, &named, known)? {
                 let row = key.clone();
                 suspects.push(Suspect { row, named, what });
             }
@@ -453,6 +513,16 @@ fn names(
     }
 }
 
+pub(super) fn packed_run(
+    view: &dyn View,
+    named: &ReferencedData,
+) -> Result<Option<PackedRun>, EngineError> {
+    match named {
+        ReferencedData::Run(run) => read::packed_run(view, run.vshard, run.stage),
+        ReferencedData::Payload(_) => Ok(None),
+    }
+}
+
 fn items_of_named(named: &ReferencedData) -> Vec<LogItem> {
     match named {
         ReferencedData::Payload(payload) => vec![LogItem::Payload(*payload)],
@@ -466,18 +536,17 @@ fn faults(
     store: &LocalStore,
     this: u64,
     named: &ReferencedData,
-    items: &BTreeMap<LogItem, String>,
+    known: &KnownDamage,
 ) -> Result<Option<String>, EngineError> {
-    if let ReferencedData::Run(run) = named
-        && read::is_packed(view, run)?
-    {
-        return Ok(None);
+    if let Some(at) = packed_run(view, named)? {
+        let topology = known.topology.as_ref();
+        return Ok(topology.and_then(|topology| drives::suspicion(&at, topology)));
     }
     let (mut first, mut more) = (None, 0);
     // The chunks that are being fetched. This list is loaded only if an item is missing.
     let mut awaited = None;
     for item in items_of_named(named) {
-        let what = match (items.get(&item), store.locate(&item)?) {
+        let what = match (known.items.get(&item), store.locate(&item)?) {
             (Some(why), _) => why.clone(),
             (None, Some((_, None))) => continue,
             (None, Some((_, Some(lost)))) => format!("{item}: {lost}"),

@@ -13,6 +13,7 @@
 //! `repair`).
 
 mod compact;
+mod drives;
 mod inspect;
 mod repair;
 

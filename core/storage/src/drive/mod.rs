@@ -8,12 +8,14 @@
 //! | `queue` | the threads of one drive |
 //! | `device` | a drive's state and health |
 //! | `read`, `write` | I/O on fragment files |
+//! | `erase` | empties a drive again |
 //!
 //! A drive decides nothing. Elsewhere: which files it should hold (`state::packs`), which paths are
 //! drives (`minikv-drives`).
 
 mod device;
 mod encoder;
+mod erase;
 mod error;
 mod label;
 mod layout;
@@ -27,6 +29,7 @@ mod write;
 
 pub use device::{Drive, DriveHealth};
 pub use encoder::{PackEncoder, WrongParity};
+pub use erase::erase;
 pub use error::DriveError;
 pub use label::{DATA_DIR_ON_DRIVE, DriveContents};
 pub use layout::{

@@ -28,7 +28,7 @@ use super::device::DriveState;
 use super::name::{self, FRAGMENTS};
 use super::{Drive, DriveError, FragmentName};
 
-const TMP: &str = "tmp";
+pub(super) const TMP: &str = "tmp";
 /// Files of at least this length bypass the page cache.
 const DIRECT_FROM: u64 = 256 << 10;
 /// The most files that bypass the page cache at once, because each has a buffer of 2 MiB.
