@@ -130,11 +130,15 @@ impl Drive {
         let state = self.state.clone();
         let format = async move {
             let (disk, path) = (&*state.disk, &state.path);
+            let require_empty = || match label::inspect(disk, path)? {
+                DriveContents::Empty => Ok(()),
+                _ => Err(io::Error::other("it is no longer empty")),
+            };
+            // Also before the lock, whose file must not be left among another program's.
+            require_empty()?;
             disk.create_dir_all(path)?;
             let _lock = disk.lock(&path.join(label::LOCK))?;
-            if label::inspect(disk, path)? != DriveContents::Empty {
-                return Err(io::Error::other("it is no longer empty"));
-            }
+            require_empty()?;
             // The directory may be new. Its parent may belong to another user, and then it is not.
             match disk.sync_dir(path.parent().unwrap_or(path)).await {
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => {}

@@ -9,7 +9,7 @@ use minikv_base::env::disk::Disk;
 use minikv_proto::drive::Label;
 use prost::Message;
 
-use crate::mirrored_file::{MirroredFile, MirroredRead};
+use crate::mirrored_file::{Body, MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvDL";
@@ -30,6 +30,26 @@ pub enum DriveContents {
     Unusable(String),
 }
 
+impl DriveContents {
+    /// What a drive is if this is the only copy of its label.
+    pub fn of_label(bytes: &[u8]) -> DriveContents {
+        of_body(file(Path::new("")).decode(bytes).ok())
+    }
+}
+
+/// `None`: no copy of the label is intact.
+fn of_body(body: Option<Body>) -> DriveContents {
+    let Some(body) = body else {
+        return DriveContents::Unusable("its label is corrupt".to_owned());
+    };
+    match Label::decode(body.bytes) {
+        Ok(label) if body.format == FORMAT && label.drive != 0 => DriveContents::Labeled(label),
+        _ => {
+            DriveContents::Unusable("its label was written by a newer version of minikv".to_owned())
+        }
+    }
+}
+
 fn file(drive: &Path) -> MirroredFile {
     MirroredFile::new(drive, LABEL, MAGIC)
 }
@@ -37,18 +57,9 @@ fn file(drive: &Path) -> MirroredFile {
 pub(super) fn inspect(disk: &dyn Disk, drive: &Path) -> io::Result<DriveContents> {
     let unusable = |what: &str| Ok(DriveContents::Unusable(what.to_owned()));
     match file(drive).read(disk)? {
-        MirroredRead::Intact { bodies, .. } => {
-            // If the copies differ, the first is the newer one.
-            let body = bodies
-                .into_iter()
-                .next()
-                .filter(|body| body.format == FORMAT);
-            match body.and_then(|body| Label::decode(body.bytes).ok()) {
-                Some(label) if label.drive != 0 => Ok(DriveContents::Labeled(label)),
-                _ => unusable("its label was written by a newer version of minikv"),
-            }
-        }
-        MirroredRead::Damaged(_) => unusable("its label is corrupt"),
+        // If the copies differ, the first is the newer one.
+        MirroredRead::Intact { bodies, .. } => Ok(of_body(bodies.into_iter().next())),
+        MirroredRead::Damaged(_) => Ok(of_body(None)),
         MirroredRead::Absent => {
             let names = match disk.names(drive) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),

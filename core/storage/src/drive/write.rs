@@ -44,8 +44,9 @@ type SharedUpload = Arc<tokio::sync::Mutex<Upload>>;
 #[derive(Default)]
 pub(super) struct Uploads {
     open: Mutex<BTreeMap<FragmentName, (Instant, SharedUpload)>>,
-    /// Shards whose directory is known to be durable.
-    directories: Mutex<BTreeSet<VShard>>,
+    /// Shards whose directory is known to be durable. Held while a file is published, because a failed
+    /// fsync of a directory may also lose the entries of another thread.
+    directories: tokio::sync::Mutex<BTreeSet<VShard>>,
 }
 
 #[derive(Default)]
@@ -74,15 +75,25 @@ fn remove_if_present(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     }
 }
 
+/// Creates a directory. An empty one may be left from a failed fsync of its parent, and then no later
+/// fsync makes it durable. One with files is durable, because they were added after that fsync.
+fn create_again_if_empty(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    if disk.names(directory).is_ok_and(|names| names.is_empty()) {
+        disk.remove(directory)?;
+    }
+    disk.create_dir_all(directory)
+}
+
 impl Uploads {
     /// Deletes the unfinished files of an earlier process, or of this one before the drive went
     /// offline.
     pub(super) async fn reset(&self, drive: &DriveState) -> io::Result<()> {
         self.open.lock().clear();
-        self.directories.lock().clear();
+        let mut directories = self.directories.lock().await;
+        directories.clear();
         let (disk, tmp) = (&*drive.disk, drive.path.join(TMP));
         disk.create_dir_all(&tmp)?;
-        disk.create_dir_all(&drive.path.join(FRAGMENTS))?;
+        create_again_if_empty(disk, &drive.path.join(FRAGMENTS))?;
         for name in disk.names(&tmp)? {
             remove_if_present(disk, &tmp.join(name))?;
         }
@@ -181,8 +192,11 @@ impl DriveState {
         let result = self.advance(&mut upload, &piece).await;
         if let Err(error) = &result {
             // A failed fsync must never be followed by an acknowledgment, so duplicates fail too.
-            *upload = Upload::Failed(error.clone());
-            if let Err(error) = remove_if_present(&*self.disk, &self.draft(&piece.name)) {
+            let failed = std::mem::replace(&mut *upload, Upload::Failed(error.clone()));
+            let has_draft = !matches!(failed, Upload::Writing { file, .. } if file.is_deleted());
+            if has_draft
+                && let Err(error) = remove_if_present(&*self.disk, &self.draft(&piece.name))
+            {
                 tracing::debug!(%error, "an unfinished fragment stays until its drive is attached again");
             }
         } else if matches!(*upload, Upload::Durable) {
@@ -219,6 +233,11 @@ impl DriveState {
             let synced =
                 minikv_base::planted!("fragment-not-fsynced", Ok(()), file.sync_data().await);
             synced.map_err(failed)?;
+            if file.is_deleted() {
+                // The upload was given up while it hung. Its name may belong to a later one by now.
+                self.probe()?;
+                return Err(out_of_order());
+            }
             self.publish(&piece.name).await.map_err(failed)?;
             // The disk may have been unmounted or wiped during the upload.
             self.probe()?;
@@ -262,14 +281,16 @@ impl DriveState {
     async fn publish(&self, name: &FragmentName) -> io::Result<()> {
         let (disk, directory) = (&*self.disk, name::directory(&self.path, name.vshard));
         let path = name.path(&self.path);
-        let is_known = self.uploads.directories.lock().contains(&name.vshard);
+        let mut directories = self.uploads.directories.lock().await;
+        let is_known = directories.contains(&name.vshard);
         // A known directory may have been deleted since.
         if !is_known || disk.rename(&self.draft(name), &path).is_err() {
             disk.open(&self.draft(name), Open::Read)?;
-            disk.create_dir_all(&directory)?;
+            directories.remove(&name.vshard);
+            create_again_if_empty(disk, &directory)?;
             disk.sync_dir(&self.path.join(FRAGMENTS)).await?;
             disk.sync_dir(&self.path).await?;
-            self.uploads.directories.lock().insert(name.vshard);
+            directories.insert(name.vshard);
             disk.rename(&self.draft(name), &path)?;
         }
         minikv_base::planted!("fragment-name-not-fsynced" => return Ok(()));

@@ -132,6 +132,12 @@ impl Label {
     }
 }
 
+/// Parses a label and encodes it again, for the fuzzer. `None` if it is not valid.
+#[doc(hidden)]
+pub fn reencode_label(bytes: &[u8]) -> Option<Vec<u8>> {
+    Label::decode(bytes).ok()?.encode()
+}
+
 /// The format and the body, if the checksum matches.
 fn unwrap_frame(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let mut header = bytes.strip_prefix(MAGIC)?;

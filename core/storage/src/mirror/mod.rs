@@ -41,6 +41,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use error::MirrorError;
+#[doc(hidden)]
+pub use label::reencode_label;
 use legs::Mirror;
 use minikv_base::env::disk::Disk;
 use minikv_base::env::task;
