@@ -195,8 +195,16 @@ mod tests {
         75..=75,
         100..=111,
     ];
-    const OF_LATER_VERSIONS: &[std::ops::RangeInclusive<u32>] =
-        &[14..=14, 46..=48, 80..=80, 82..=82, 84..=84, 90..=92];
+    const OF_LATER_VERSIONS: &[std::ops::RangeInclusive<u32>] = &[
+        14..=14,
+        46..=48,
+        80..=80,
+        82..=82,
+        84..=84,
+        90..=92,
+        112..=112,
+        120..=122,
+    ];
 
     /// A replica with an older build stops permanently at an unknown kind.
     #[test]

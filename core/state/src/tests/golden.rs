@@ -705,7 +705,7 @@ fn file_of(body: &Body) -> &'static str {
     }
 }
 
-const KINDS: usize = 56;
+const KINDS: usize = 60;
 
 pub(super) fn target() -> Option<wire::Target> {
     Some(wire::Target {
@@ -805,7 +805,7 @@ pub(super) fn all_entries() -> Vec<Body> {
     let vshard = u32::from(V.0);
     let of_tenant = Some(AccountId::Tenant(TenantId(5)).to_wire());
     let of_bucket = Some(AccountId::Bucket(B).to_wire());
-    vec![
+    let mut entries = vec![
         Body::FormGroup(wire::FormGroup {
             members: vec![1, 300],
             vshards: vec![0, 255],
@@ -1078,7 +1078,9 @@ pub(super) fn all_entries() -> Vec<Body> {
             state: row::NodeState::Draining as i32,
             forced: true,
         }),
-    ]
+    ];
+    entries.extend(super::golden_packs::entries());
+    entries
 }
 
 #[test]

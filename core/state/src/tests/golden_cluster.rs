@@ -158,7 +158,7 @@ fn golden_entries_of_a_change_of_members() {
     check_bodies(bodies);
 }
 
-fn check_bodies(bodies: impl IntoIterator<Item = (&'static str, Body)>) {
+pub(super) fn check_bodies(bodies: impl IntoIterator<Item = (&'static str, Body)>) {
     for (name, body) in bodies {
         let entry = Entry {
             now_ms: 1_700_000_000_123,

@@ -18,7 +18,12 @@ fn as_they_are(w: &World, nodes: &[u64]) -> Vec<InLife> {
     nodes.iter().map(in_life).collect()
 }
 
-fn claim(w: &mut World, b: BucketId, key: &str, nodes: &[u64]) -> (StageId, ApplyResult) {
+pub(super) fn claim(
+    w: &mut World,
+    b: BucketId,
+    key: &str,
+    nodes: &[u64],
+) -> (StageId, ApplyResult) {
     let stage = w.open_stage(b, key, 10, None);
     let holders = as_they_are(w, nodes);
     (stage, claim_of(w, b, key, stage, &holders))
@@ -80,7 +85,7 @@ fn said_by_a_member(w: &mut World, stage: StageId, node: u64, since_index: u64) 
 }
 
 /// One node to three: two learners, both admitted, one change of openraft's membership.
-fn three_members(w: &mut World) {
+pub(super) fn three_members(w: &mut World) {
     for node in [2, 3] {
         let entered = learner(w, node);
         assert_eq!(

@@ -10,6 +10,8 @@ mod changes;
 #[cfg(test)]
 mod delete_bucket;
 #[cfg(test)]
+mod drives;
+#[cfg(test)]
 mod duplicate_delivery;
 #[cfg(test)]
 mod fuzzed_entries;
@@ -21,6 +23,8 @@ mod golden_changes;
 mod golden_cluster;
 #[cfg(test)]
 mod golden_lock;
+#[cfg(test)]
+mod golden_packs;
 #[cfg(test)]
 mod golden_ttl;
 #[cfg(test)]
@@ -39,6 +43,12 @@ mod members;
 mod model;
 #[cfg(test)]
 mod objects;
+#[cfg(test)]
+mod pack_helpers;
+#[cfg(test)]
+mod packed_runs;
+#[cfg(test)]
+mod packs;
 #[cfg(test)]
 mod quorum_recovery;
 #[cfg(test)]

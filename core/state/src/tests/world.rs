@@ -55,6 +55,8 @@ pub struct World {
     /// The data that this node holds as a result of the applied entries.
     payloads: BTreeSet<PayloadId>,
     runs: BTreeSet<StageId>,
+    /// The runs that were ever attached to a pack. Their frames go at the first of two releases.
+    packed: BTreeSet<StageId>,
     pub facts: BTreeMap<BucketId, row::Facts>,
     /// Whether every entry is applied twice.
     pub twice: bool,
@@ -82,6 +84,7 @@ impl World {
             digest: 0,
             payloads: BTreeSet::new(),
             runs: BTreeSet::new(),
+            packed: BTreeSet::new(),
             facts: BTreeMap::new(),
             twice: true,
             log: None,
@@ -161,11 +164,15 @@ impl World {
         for run in &applied.claimed {
             self.runs.insert(run.stage);
         }
+        let superseded = read::superseded(&self.rows, index);
+        self.packed
+            .extend(superseded.map(|old| old.unwrap().run.stage));
         for dropped in &applied.dropped {
             match dropped {
                 Dropped::Payload(id) => assert!(self.payloads.remove(id), "{id:?} dropped twice"),
                 Dropped::Chunks(run) => {
-                    assert!(self.runs.remove(&run.stage), "{run:?} dropped twice")
+                    let is_known = self.runs.remove(&run.stage) || self.packed.contains(&run.stage);
+                    assert!(is_known, "{run:?} dropped twice")
                 }
                 Dropped::Stage(_, id) => {
                     self.runs.remove(id);
@@ -250,6 +257,8 @@ impl World {
             Reference::Payload(id) | Reference::FreePayload(id) => {
                 payloads.insert(id);
             }
+            Reference::Free(run)
+                if self.packed.contains(&run.stage) && !self.runs.contains(&run.stage) => {}
             Reference::Chunks(run) | Reference::Free(run) => {
                 runs.insert(run.stage);
             }
