@@ -102,3 +102,72 @@ impl LocalDrives {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use minikv_sim::SimDisk;
+
+    use super::*;
+
+    const GOLDEN: &str = include_str!("golden/drives.hex");
+
+    fn read_from(bytes: &[u8]) -> io::Result<KnownDrives> {
+        let disk = SimDisk::new(1);
+        disk.plant("/data/drives", bytes)?;
+        read(&disk, Path::new("/data"))
+    }
+
+    #[test]
+    fn file_matches_the_golden_file_and_the_documentation() {
+        let digits: String = GOLDEN.split_whitespace().collect();
+        let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+        let golden: Vec<u8> = (0..digits.len()).step_by(2).map(byte).collect();
+        let in_use = KnownDrive {
+            path: "/mnt/d1".to_owned(),
+            drive: 0x0102_0304_0506_0708,
+            removed: false,
+            scrubbed_ms: 1_700_000_000_123,
+            scrub_from: 42,
+        };
+        let removed = KnownDrive {
+            path: "/mnt/d2".to_owned(),
+            drive: 9,
+            removed: true,
+            ..KnownDrive::default()
+        };
+        let known = KnownDrives {
+            drives: vec![in_use, removed],
+            behind_incarnation: 3,
+        };
+        assert_eq!(read_from(&golden).unwrap(), known);
+        assert_eq!(
+            file(Path::new("")).encode(FORMAT, &known.encode_to_vec()),
+            golden
+        );
+        assert!(include_str!("../../../../docs/formats/data-dir.md").contains(GOLDEN));
+    }
+
+    /// Without its paths, every unmounted drive would be formatted.
+    #[test]
+    fn damaged_or_newer_file_is_not_taken_for_an_empty_one() {
+        assert!(read_from(b"minikvDR").is_err());
+        assert!(read_from(&file(Path::new("")).encode(FORMAT + 1, b"")).is_err());
+    }
+
+    #[test]
+    fn file_holds_the_most_drives_with_the_longest_paths() {
+        let largest = KnownDrive {
+            path: "x".repeat(MAX_PATH),
+            drive: u64::MAX,
+            removed: true,
+            scrubbed_ms: u64::MAX,
+            scrub_from: u32::MAX,
+        };
+        let known = KnownDrives {
+            drives: vec![largest; MAX_DRIVES],
+            behind_incarnation: u32::MAX,
+        };
+        let bytes = file(Path::new("")).encode(FORMAT, &known.encode_to_vec());
+        assert_eq!(read_from(&bytes).unwrap(), known);
+    }
+}

@@ -105,6 +105,30 @@ impl<'a> Spread<'a> {
         *self.devices.entry((drive.node, drive.device)).or_default() += 1;
     }
 
+    /// Replaces `old` with the best of `ranked`, which may be the same drive. Changes nothing if none
+    /// is admitted.
+    pub(super) fn replace(
+        &mut self,
+        old: Option<&'a DriveInfo>,
+        ranked: &[&'a DriveInfo],
+    ) -> Option<&'a DriveInfo> {
+        old.into_iter().for_each(|old| self.remove(old));
+        let best = self.add_best(ranked);
+        if let (Some(old), None) = (old, best) {
+            self.add(old);
+        }
+        best
+    }
+
+    fn remove(&mut self, drive: &'a DriveInfo) {
+        if let Some(at) = self.drives.iter().position(|id| *id == drive.id) {
+            self.drives.swap_remove(at);
+            *self.zones.entry(&drive.zone).or_default() -= 1;
+            *self.nodes.entry(drive.node).or_default() -= 1;
+            *self.devices.entry((drive.node, drive.device)).or_default() -= 1;
+        }
+    }
+
     /// Adds the best of `ranked`. Among equals, the first wins.
     pub(super) fn add_best(&mut self, ranked: &[&'a DriveInfo]) -> Option<&'a DriveInfo> {
         let admitted = ranked.iter().copied().filter(|drive| self.admits(drive));
@@ -156,14 +180,13 @@ pub fn place<'a>(
     if candidates.len() <= COPYSETS_FROM * scheme.width() {
         return spread_over(&rank(candidates, seed, |drive| drive.free), scheme, needed);
     }
-    // Each drive's ID seeds one set, so a drive is in about k + m of them.
+    // Each drive's ID seeds one set, so a drive is in about k + m of them. It is first in its own,
+    // because with a narrow scheme some drives would otherwise be in none.
     let sets = (0..COPYSET_CHOICES).filter_map(|choice| {
         let anchor = candidates[(hash(choice, seed) % candidates.len() as u64) as usize];
-        spread_over(
-            &rank(candidates, anchor.id.0, |drive| drive.capacity),
-            scheme,
-            needed,
-        )
+        let mut ranked = rank(candidates, anchor.id.0, |drive| drive.capacity);
+        ranked.insert(0, anchor);
+        spread_over(&ranked, scheme, needed)
     });
     let free_share = |set: &Vec<&DriveInfo>| -> u128 {
         let shares = set

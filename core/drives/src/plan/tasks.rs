@@ -194,7 +194,6 @@ pub fn repair_moves(
     let attempt = |goal: Tolerance| {
         let mut spread = Spread::new(scheme, goal);
         let (mut hurt, mut crowded) = (Vec::new(), Vec::new());
-        let mut ranked = ranked.clone();
         for slot in 0..scheme.width() {
             let drive = drive_of(topology, pack, slot);
             match drive.filter(|_| !must_move(topology, pack, slot)) {
@@ -203,22 +202,20 @@ pub fn repair_moves(
                 None => hurt.push(slot),
             }
         }
+        // A slot that finds no drive stays where it is, so it counts there until it has found one.
+        let mut waiting: Vec<usize> = hurt.into_iter().chain(crowded).collect();
+        let old_drive = |slot: usize| drive_of(topology, pack, slot);
+        for drive in waiting.iter().filter_map(|slot| old_drive(*slot)) {
+            spread.add(drive);
+        }
         let mut moves = SlotMoves::new();
-        for slot in hurt.into_iter().chain(crowded) {
-            // A slot that finds no drive stays where it is, so no other slot may take its drive.
-            let is_taken = |drive: &&DriveInfo| {
-                let holds = |other: usize| before[other].drive == drive.id.0;
-                (0..scheme.width()).any(|other| other != slot && holds(other))
-            };
-            let free: Vec<&DriveInfo> = ranked
-                .iter()
-                .copied()
-                .filter(|drive| !is_taken(drive))
-                .collect();
-            if let Some(drive) = spread.add_best(&free) {
-                ranked.retain(|other| other.id != drive.id);
-                moves.push((slot, drive.id));
-            }
+        // Each move can make room for a slot that had found no drive before.
+        while let Some((at, drive)) = waiting
+            .iter()
+            .enumerate()
+            .find_map(|(at, slot)| Some((at, spread.replace(old_drive(*slot), &ranked)?)))
+        {
+            moves.push((waiting.remove(at), drive.id));
         }
         let mut after = before.clone();
         for (slot, drive) in &moves {
