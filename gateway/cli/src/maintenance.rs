@@ -27,7 +27,7 @@ Examples:
   minikv verify --deep                       also read and check every byte
   minikv verify --deep --json | jq .damage
 
-Checks only the node that you connect to. The exit code is 1 if any data is corrupt or missing; `minikv repair` repairs data that has \
+Checks only the node that you connect to, and its drives. The exit code is 1 if any data is corrupt or missing, or a drive is offline; `minikv repair` repairs data that has \
 another copy. If you interrupt the command, the check continues on the server; run the command again to see its progress.")]
 pub struct VerifyArgs {
     /// Read and check every byte, leaving at least half of the disk time to clients
@@ -43,7 +43,7 @@ Examples:
   minikv repair
 
 Reads every byte on the node that you connect to, and restores corrupt or missing data from its mirror copy on the same disk or from \
-other nodes. If anything cannot be repaired, the command explains what to do and exits with code 1. If you interrupt the command, the \
+other nodes. Damaged fragments on its drives are rebuilt from the other fragments. Nothing is deleted. If anything cannot be repaired, the command explains what to do and exits with code 1. If you interrupt the command, the \
 repair continues on the server.")]
 pub struct RepairArgs {
     #[command(flatten)]

@@ -107,6 +107,12 @@ fn report(all: &[Recovery], group: Option<u16>) -> String {
     report.extend(all.iter().map(text));
     if all.iter().any(|one| one.accepted) {
         report.push_str("Start the server.\n");
+        if all.iter().any(|one| one.is_behind_drives) {
+            report.push_str(
+                "Then run `minikv verify`, which lists the objects whose data was deleted after this copy of the data directory was made.\n\
+                 The data of newer objects stays on the drives until you run `minikv drive purge`.\n",
+            );
+        }
     } else if all.iter().any(|one| one.trouble.is_some())
         && all.iter().all(|one| one.damaged_files.is_empty())
     {
@@ -171,6 +177,7 @@ fn json(recovery: &Recovery) -> serde_json::Value {
         "trouble": recovery.trouble,
         "lost": lost.collect::<Vec<_>>(),
         "more_may_be_lost": recovery.more_may_be_lost,
+        "behind_drives": recovery.is_behind_drives,
         "lost_segments": recovery.lost_segments,
         "damaged_files": recovery.damaged_files,
         "accepted": recovery.accepted,

@@ -8,7 +8,7 @@ use std::io::{IsTerminal, Write};
 
 use clap::Args;
 use http::Method;
-use minikv_admin::http::recover::{PATH, Recovery};
+use minikv_admin::http::recover::{PATH, Recovery, UnreadableObjects};
 use minikv_model::object::dates::rfc3339;
 use minikv_server::cluster::address::parse_node;
 use serde_json::json;
@@ -18,6 +18,9 @@ use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::Output;
+use super::status::size;
+
+const MOVE_DRIVES: &str = "if drives of the lost nodes are intact, move them to a surviving node and run `minikv drive add PATH`";
 
 pub const HELP: &str = "\
 Examples:
@@ -26,7 +29,10 @@ Examples:
   minikv cluster recover --lost 2,3 --yes         for scripts: confirm that the lost nodes are off and will stay off
 
 Run this command on a surviving node while its server is running. It fails if a lost node still responds or if a majority of the nodes \
-remains. To replace a lost node afterward: minikv server --join TOKEN@HOST:9002 --replace 2";
+remains. To replace a lost node afterward: minikv server --join TOKEN@HOST:9002 --replace 2
+
+With erasure coding, the surviving nodes may hold too few fragments of some objects. The command counts those objects before it acts. \
+They are not deleted, and become readable again if you add the drives of the lost nodes to a surviving node.";
 
 #[derive(Args, Debug)]
 pub struct RecoverClusterArgs {
@@ -61,10 +67,13 @@ pub async fn run(args: RecoverClusterArgs, output: Output) -> Result<(), Failure
             output.hint("nothing was changed", &again);
             return Ok(());
         }
+    } else if let Some(unreadable) = &plan.unreadable {
+        output.warn(&Failure::new(Exit::Failure, unreadable_text(unreadable)).fix(MOVE_DRIVES));
     }
     let incarnation = plan.incarnation.to_string();
     let run = call(Method::POST).query("incarnation", &incarnation);
-    let done: Recovery = ask(&args.target, run).await?;
+    let mut done: Recovery = ask(&args.target, run).await?;
+    done.unreadable = plan.unreadable;
     output.answer(|| done_text(&done), || json!(done))
 }
 
@@ -112,16 +121,39 @@ fn text(plan: &Recovery) -> String {
     text.push_str(
         "Each time is that of the last surviving write. A group with no later writes has lost nothing.\n",
     );
+    if let Some(unreadable) = &plan.unreadable {
+        let what = unreadable_text(unreadable);
+        text.push_str(&format!(
+            "\nWARNING: {what}.\nThey are not deleted: {MOVE_DRIVES}.\n"
+        ));
+    }
     text
 }
 
-fn done_text(done: &Recovery) -> String {
+fn unreadable_text(unreadable: &UnreadableObjects) -> String {
+    if unreadable.pack_bytes == 0 {
+        return "the fragments on the surviving nodes could not be counted, so objects may be unreadable".to_owned();
+    }
     format!(
+        "{}{} object{} cannot be read, because too few fragments are on the surviving nodes ({} of objects are in the affected packs)",
+        if unreadable.partial { "at least " } else { "" },
+        unreadable.objects,
+        if unreadable.objects == 1 { "" } else { "s" },
+        size(unreadable.pack_bytes)
+    )
+}
+
+fn done_text(done: &Recovery) -> String {
+    let mut text = format!(
         "The cluster continues with nodes {}. Nodes {} can never rejoin.\nTo replace them, run the command that `minikv cluster token` prints and add --replace {}\n",
         list(&done.survivors, ", "),
         list(&done.lost, ", "),
         done.lost.first().copied().unwrap_or_default()
-    )
+    );
+    if done.unreadable.is_some() {
+        text.push_str("`minikv verify` lists the objects that cannot be read.\n");
+    }
+    text
 }
 
 #[cfg(test)]
@@ -144,6 +176,11 @@ mod tests {
             lost: vec![2, 3],
             survivors: vec![1],
             groups: vec![group(0, Some(1_767_225_600_000), 0), group(1, None, 2)],
+            unreadable: Some(UnreadableObjects {
+                objects: 7,
+                pack_bytes: 1 << 30,
+                partial: true,
+            }),
         };
         let text = text(&plan);
         assert!(
@@ -152,5 +189,6 @@ mod tests {
         );
         assert!(text.contains("group 0   2026-01-01T00:00:00"), "{text}");
         assert!(text.contains("2 large objects"), "{text}");
+        assert!(text.contains("at least 7 objects cannot be read"), "{text}");
     }
 }

@@ -7,6 +7,7 @@
 //! Always true:
 //! * everything written by startup, recovery and takeover stays in memory. The disk may therefore
 //!   be full or mounted read-only, and a node can rejoin its cluster afterward;
+//! * the node's drives are only read: they are neither locked nor labeled, and no file is deleted;
 //! * nothing is sent anywhere: no events, no replication, no messages to other nodes.
 
 use std::io::ErrorKind;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use minikv_admin::http::health::Probes;
 use minikv_base::env::Env;
-use minikv_base::env::disk::{DirLock, DiskPath, MemoryDisk};
+use minikv_base::env::disk::{DirLock, DiskPath, MemoryDisk, RealDisk};
 use minikv_cluster::kv::Credentials;
 use minikv_model::config::{Config, LoadedConfig};
 use minikv_model::object::encryption::ring::KeyRing;
@@ -28,7 +29,7 @@ use minikv_node::{
 
 use super::admission::RequestLimiter;
 use super::cluster::membership;
-use super::data_dir::{Access, DataDir};
+use super::data_dir::{Access, DataDir, MirrorError};
 use super::s3_port::S3Port;
 use super::shutdown::{Stopper, stopper};
 use super::{ServeError, descriptors, keyring, listener, lock_holder};
@@ -83,7 +84,14 @@ pub struct OfflineServer {
 pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, OfflineServerError>> {
     Box::pin(async move {
         let opened = DataDir::of_stopped_node(&loaded.config.data_dir, Access::Read).await;
-        let data_dir = opened.map_err(ServeError::from)?.root;
+        let opened = opened.map_err(|error| match error {
+            MirrorError::InUse(drive) => OfflineServerError::Running {
+                dir: drive.display().to_string(),
+                holder: None,
+            },
+            error => ServeError::from(error).into(),
+        })?;
+        let data_dir = opened.root;
         let dir = &data_dir.path;
         let stored = stored_node(&*data_dir.disk, dir).map_err(ServeError::Start)?;
         let stored =
@@ -99,6 +107,7 @@ pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, Offli
         let mut options = NodeOptions::new(dir);
         options.limits.compact_every = NEVER;
         options.limits.sweep_every = NEVER;
+        options.drives.read_only = Some(Arc::new(RealDisk));
         if let Some(member) =
             membership::stored_in(loaded, &stored, &data_dir).map_err(ServeError::Member)?
         {

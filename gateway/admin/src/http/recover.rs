@@ -27,6 +27,20 @@ pub struct Recovery {
     /// The surviving nodes.
     pub survivors: Vec<u64>,
     pub groups: Vec<GroupToRecover>,
+    /// The objects that have too few fragments on the drives of the surviving nodes. Absent if there
+    /// are none. Only GET counts them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<UnreadableObjects>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct UnreadableObjects {
+    /// Each version, and each multipart upload in progress, counts as one.
+    pub objects: u64,
+    /// Bytes of the objects in packs with too few fragments. Some small ones are still readable.
+    pub pack_bytes: u64,
+    /// The count ended early, so there may be more.
+    pub partial: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -57,6 +71,11 @@ impl From<RecoveryPlan> for Recovery {
             lost: plan.lost,
             survivors: plan.survivors,
             groups: groups.collect(),
+            unreadable: plan.unreadable.map(|found| UnreadableObjects {
+                objects: found.objects,
+                pack_bytes: found.pack_bytes,
+                partial: found.is_partial,
+            }),
         }
     }
 }

@@ -142,7 +142,12 @@ async fn all(
                 }
                 Ok(false) => done.there += 1,
                 // The other objects would fail too.
-                Err(failure) if failure.exit == Exit::Unavailable => return Err(failure),
+                Err(failure)
+                    if failure.exit == Exit::Unavailable
+                        && !is_served(client, bucket, object).await =>
+                {
+                    return Err(failure);
+                }
                 Err(mut failure) => {
                     done.failed += 1;
                     failure.what = format!("{bucket}/{}: {}", visible(&object.key), failure.what);
@@ -156,6 +161,15 @@ async fn all(
             return Ok(done);
         }
     }
+}
+
+/// Whether the server still responds for this object. If so, only its data is unavailable, as when
+/// too many of its drives are offline.
+async fn is_served(client: &CliClient, bucket: &str, object: &Object) -> bool {
+    let call = ClientCall::new(Method::HEAD)
+        .bucket(bucket)
+        .key(&object.key);
+    client.send(call.once()).await.is_ok()
 }
 
 /// `None` if the listing entry cannot be parsed.
