@@ -51,7 +51,7 @@ use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
 /// A target: its name, which is also its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
-pub const TARGETS: [Target; 23] = [
+pub const TARGETS: [Target; 27] = [
     ("access_policy", access_policy),
     ("answers", answers),
     ("aws_chunked", aws_chunked),
@@ -60,11 +60,15 @@ pub const TARGETS: [Target; 23] = [
     ("conditions", conditions),
     ("copy_source", copy_source),
     ("cors", cors_rules),
+    ("drive_label", drive_label),
     ("form", form),
     ("form_signature", form_signature),
+    ("fragment_name", fragment_name),
+    ("fragment_trailer", fragment_trailer),
     ("inputs", empty_and_repeated),
     ("metadata", user_metadata),
     ("minio_body", minio_body),
+    ("mirror_label", mirror_label),
     ("policy", policy),
     ("range", range),
     ("records", records),
@@ -950,5 +954,79 @@ pub fn rows(data: &[u8]) {
                 .encode(),
             read.encode()
         );
+    }
+}
+
+/// Appends a CRC32C, so that mutated input gets past the checksum of a file.
+fn with_crc32c(mut bytes: Vec<u8>) -> Vec<u8> {
+    let step = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78);
+    let add = |crc: u32, byte: &u8| (0..8).fold(crc ^ u32::from(*byte), step);
+    let crc = !bytes.iter().fold(u32::MAX, add);
+    bytes.extend_from_slice(&crc.to_be_bytes());
+    bytes
+}
+
+/// A label of format 1 with this body and a valid checksum.
+fn label_file(magic: &[u8; 8], body: &[u8]) -> Vec<u8> {
+    let (format, len) = (1u32.to_be_bytes(), (body.len() as u32).to_be_bytes());
+    with_crc32c([&magic[..], &format, &len, body].concat())
+}
+
+/// The label of a drive, as a whole file and as its body.
+pub fn drive_label(data: &[u8]) {
+    use minikv_core::drive::DriveContents;
+    for file in [data, &label_file(b"minikvDL", data)] {
+        match DriveContents::of_label(file) {
+            DriveContents::Empty => panic!("a drive with a label would be formatted"),
+            DriveContents::Labeled(label) => assert_ne!(label.drive, 0),
+            DriveContents::Unusable(_) => {}
+        }
+    }
+}
+
+/// The label of a mirrored data directory, as a whole file and as its body.
+pub fn mirror_label(data: &[u8]) {
+    use minikv_core::mirror::reencode_label;
+    for file in [data, &label_file(b"minikvMR", data)] {
+        if let Some(again) = reencode_label(file) {
+            assert_eq!(reencode_label(&again), Some(again));
+        }
+    }
+}
+
+/// The name of a fragment file, from a directory or from another node.
+pub fn fragment_name(data: &[u8]) {
+    use std::path::Path;
+
+    use minikv_core::drive::FragmentName;
+    use minikv_core::ids::VShard;
+    if let Some(name) = FragmentName::parse(VShard(0x2a), text(data)) {
+        let path = name.path(Path::new("/drive"));
+        assert_eq!(path.parent(), Some(Path::new("/drive/fragments/2a")));
+        assert_eq!(path.file_name(), Some(text(data).as_ref()));
+    }
+}
+
+/// The trailer of a fragment, as it is stored and as its message.
+pub fn fragment_trailer(data: &[u8]) {
+    use minikv_core::drive::PackTrailer;
+    let (len, format) = ((data.len() as u32).to_be_bytes(), 1u32.to_be_bytes());
+    let mut framed = with_crc32c([data, &len, &format].concat());
+    framed.extend_from_slice(b"minikvFR");
+    for trailer in [data, &framed]
+        .map(PackTrailer::decode)
+        .into_iter()
+        .flatten()
+    {
+        assert_eq!(PackTrailer::decode(&trailer.encode()).unwrap(), trailer);
+        let layout = trailer.layout;
+        for (run, offset) in trailer.offsets() {
+            for part in layout.locate(offset..offset + run.len).take(8) {
+                let stored = layout.file_range(&part.blocks);
+                let checksums = 4 * (part.blocks.end - part.blocks.start);
+                assert!(part.slot < layout.scheme.data());
+                assert!(stored.start + checksums + part.wanted.end as u64 <= stored.end);
+            }
+        }
     }
 }

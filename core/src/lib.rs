@@ -11,4 +11,6 @@ pub use minikv_base::skipped;
 pub use minikv_base::{ids, planted};
 pub use minikv_cluster::{chunk, group, shard};
 pub use minikv_node::drives;
+#[doc(hidden)]
+pub use minikv_storage::{drive, mirror};
 pub use renamed::{engine, env, jobs, kv, log, node, state, steps, txn, types};

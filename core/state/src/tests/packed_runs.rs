@@ -57,7 +57,7 @@ fn runs_are_loose_from_their_claim_until_their_last_reference_is_gone() {
     assert_eq!(s.loose(), [first, second.clone()]);
     s.check();
     s.delete(1);
-    assert_eq!(s.loose(), [second.clone()]);
+    assert_eq!(s.loose(), std::slice::from_ref(&second));
 
     let upload = s.w.create_upload(bucket, &key);
     for number in [1, 2, 2] {
