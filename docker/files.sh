@@ -17,3 +17,5 @@ install -D -m 644 "$here/minikv.toml" "$2/root/etc/minikv/minikv.toml"
 # For HTTPS connections to other servers: import, replication, webhooks.
 install -D -m 644 /etc/ssl/certs/ca-certificates.crt "$2/root/etc/ssl/certs/ca-certificates.crt"
 install -d -m 700 "$2/owned/data"
+# Mount points for drives. A new volume inherits their owner.
+for number in $(seq 16); do install -d -m 700 "$2/owned/data$number"; done

@@ -18,6 +18,7 @@ mod compaction;
 mod console;
 mod disk_full;
 mod docs;
+mod drives;
 mod engines;
 mod export;
 mod first_five_minutes;

@@ -4,6 +4,7 @@ image: { repository: registry.example.com/minikv, tag: "1", pullPolicy: Always }
 imagePullSecrets: [{ name: registry }]
 rootCredentials: { existingSecret: root }
 storage: { size: 1Ti, className: fast }
+drives: { count: 3, size: 8Ti, className: large }
 tls: { existingSecret: certificate, hasCa: true }
 buckets: [photos, backups.2026]
 users: [{ accessKey: ALICESKEY, secretKey: 'with "quotes" and \', tenant: photos }]

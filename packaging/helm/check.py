@@ -37,6 +37,14 @@ def startup_probe_outlasts_any_recovery(_: Resource, resources: list[Resource]) 
     assert seconds > YEAR_SECONDS, f"the startup probe kills a node after {seconds} s of recovery"
 
 
+def every_drive_has_a_volume(nodes: Resource, resources: list[Resource]) -> None:
+    listed = {one["name"]: one.get("value") for one in container(resources)["env"]}.get("MINIKV_DRIVES")
+    claims = [claim["metadata"]["name"] for claim in nodes["spec"]["volumeClaimTemplates"][1:]]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container(resources)["volumeMounts"]}
+    assert listed == (f"/data{{1...{len(claims)}}}" if claims else None), f"the drives {listed} do not match the volumes {claims}"
+    assert [mounts[claim] for claim in claims] == [f"/data{number + 1}" for number in range(len(claims))], f"a drive is not mounted: {mounts}"
+
+
 def job_label_matches_the_alerts(monitor: Resource, resources: list[Resource]) -> None:
     selector = monitor["spec"]["selector"]["matchLabels"].items()
     (service,) = (one["metadata"] for one in resources if one["kind"] == "Service" and selector <= one["metadata"]["labels"].items())
@@ -55,9 +63,9 @@ def ingress_passes_large_uploads(ingress: Resource, resources: list[Resource]) -
 
 
 CHECKS = {
-    "StatefulSet": startup_probe_outlasts_any_recovery,
-    "ServiceMonitor": job_label_matches_the_alerts,
-    "Ingress": ingress_passes_large_uploads,
+    "StatefulSet": [startup_probe_outlasts_any_recovery, every_drive_has_a_volume],
+    "ServiceMonitor": [job_label_matches_the_alerts],
+    "Ingress": [ingress_passes_large_uploads],
 }
 
 
@@ -71,8 +79,8 @@ def main() -> None:
         unchecked -= kinds
         for resource in resources:
             check_schema(resource)
-            if resource["kind"] in CHECKS:
-                CHECKS[resource["kind"]](resource, resources)
+            for check in CHECKS.get(resource["kind"], []):
+                check(resource, resources)
     if unchecked:
         sys.exit(f"no rendered chart has: {', '.join(sorted(unchecked))}")
 

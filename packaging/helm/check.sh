@@ -22,7 +22,7 @@ render all --values "$here/check-values.yaml"
 limit='ingress.annotations.nginx\.org/client-max-body-size=5g'
 render limited --values "$here/check-values.yaml" --set-string "$limit"
 grep -q 'nginx.org/client-max-body-size: 5g' "$rendered/limited.yaml" || { echo "an annotation did not override the chart's default" >&2; exit 1; }
-for wrong in replicas=2 storage.size=big images.tag=x ingress.enabled=true 'buckets={A}'; do
+for wrong in replicas=2 storage.size=big drives.count=-1 images.tag=x ingress.enabled=true 'buckets={A}'; do
   if helm template store "$chart" --set "$wrong" >/dev/null 2>&1; then echo "$wrong was not rejected" >&2; exit 1; fi
 done
-echo "12 passed, 0 failed: the chart"
+echo "14 passed, 0 failed: the chart"

@@ -18,6 +18,7 @@ mod node;
 pub mod plan;
 
 pub use local::known::behind_incarnation;
+pub use local::known::paths_in_use;
 pub use local::open::{DrivesAhead, OpenDrivesError};
 pub use manager::{DamagedFragment, FragmentCheck, known_paths};
 pub use manager::{

@@ -21,6 +21,7 @@ use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
 use minikv_storage::drive::{BLOCK_BYTES, CELL_BLOCKS, DriveError};
 use minikv_storage::log::Log;
+use minikv_storage::mirror::MirroredDisk;
 
 use crate::plan::topology::{NodeReports, Topology};
 
@@ -36,6 +37,8 @@ pub struct DriveOptions {
     pub parity: Option<usize>,
     /// Read the drives on this disk, and never write to them. For reading a stopped store.
     pub read_only: Option<Arc<dyn Disk>>,
+    /// The data directory, if it is mirrored over the drives. Its copies then follow them.
+    pub mirror: Option<Arc<MirroredDisk>>,
 }
 
 impl std::fmt::Debug for DriveOptions {

@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use clap::Args;
 use minikv_model::config::{Environment, Secret, sources};
 use minikv_server::credentials::{self, CredentialsFile};
+use minikv_server::data_dir::locate;
 
 use super::client::endpoint::Endpoint;
 use super::client::trust::Trust;
@@ -108,6 +109,7 @@ impl ServerConnection {
         prefer: Prefer,
     ) -> Result<ServerConnection, Failure> {
         let data_dir = sources::data_dir(args.data_dir.as_deref(), environment)?;
+        let data_dir = locate(&data_dir)?;
         let file = credentials::read(&data_dir).map_err(|cause| {
             Failure::io(
                 format!("cannot read {}", credentials::path(&data_dir).display()),
@@ -156,7 +158,7 @@ impl ServerConnection {
             },
             None => Trust {
                 ca_cert: environment.get("AWS_CA_BUNDLE").map(PathBuf::from),
-                own_ca: file.as_ref().and_then(|f| f.ca_cert.clone()),
+                own_ca: file.as_ref().and_then(|f| own_ca(f, &data_dir)),
                 server_cert: file.as_ref().and_then(|f| f.server_cert.clone()),
             },
         };
@@ -243,6 +245,13 @@ impl ServerConnection {
             .fix("run this command where the server was started, or specify its data directory with --data-dir DIR")
         })
     }
+}
+
+/// In a mirrored data directory, the copy that the file names may have moved to another drive.
+fn own_ca(file: &CredentialsFile, data_dir: &std::path::Path) -> Option<PathBuf> {
+    let (named, here) = (file.ca_cert.clone()?, data_dir.join("tls/ca.pem"));
+    let has_moved = !named.exists() && here.exists();
+    Some(if has_moved { here } else { named })
 }
 
 fn find_keys(

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use minikv_model::config::{Environment, sources};
 use minikv_server::credentials;
+use minikv_server::data_dir::locate;
 
 use super::exit::{Exit, Failure};
 use super::output::Output;
@@ -31,6 +32,7 @@ enum CredentialsCommand {
 pub fn run(args: &CredentialsArgs, output: Output) -> Result<(), Failure> {
     let CredentialsCommand::Show { data_dir } = &args.what;
     let data_dir = sources::data_dir(data_dir.as_deref(), &Environment::of_process())?;
+    let data_dir = locate(&data_dir)?;
     let path = credentials::path(&data_dir);
     let file = credentials::read(&data_dir)
         .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?

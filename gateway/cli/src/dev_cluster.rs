@@ -1,7 +1,8 @@
 //! `minikv dev-cluster`: a whole cluster on this machine, with one process per node.
 //!
 //! ```text
-//!   node i   S3 on base + 10 i, HTTP on the next port, other nodes on the one after; data and `pid` in DIR/node-i, log in DIR/node-i.log
+//!   node i   S3 on base + 10 i, HTTP on the next port, other nodes on the one after; data and `pid` in DIR/node-i, log in DIR/node-i.log,
+//!            drives in DIR/node-i-drive-j
 //! ```
 //! Node 0 founds the cluster, and the others join it. At a restart every node is given the addresses of all members, because the stored
 //! ones are wrong if `--base-port` has changed.
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::future::{Either, select};
 use minikv_base::env::disk::RealDisk;
+use minikv_model::config::drives::MAX_DRIVES;
 use minikv_node::stored_node;
 use minikv_server::cluster::member_file::MemberFile;
 use minikv_server::credentials;
@@ -34,7 +36,7 @@ const PORTS_APART: u16 = 10;
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  minikv dev-cluster 3 --dir ./cluster\n  eval \"$(minikv env --data-dir ./cluster/node-0)\" && aws s3 ls\n  kill -9 $(cat ./cluster/node-1/pid)       the cluster tolerates the loss of any one node\n\nCtrl-C stops all nodes. Run the command again with the same directory to restart the cluster."
+    after_help = "Examples:\n  minikv dev-cluster 3 --dir ./cluster\n  minikv dev-cluster 3 --dir ./cluster --drives 3\n  eval \"$(minikv env --data-dir ./cluster/node-0)\" && aws s3 ls\n  kill -9 $(cat ./cluster/node-1/pid)       the cluster tolerates the loss of any one node\n\nCtrl-C stops all nodes. Run the command again with the same directory to restart the cluster."
 )]
 pub struct DevClusterArgs {
     /// Number of nodes
@@ -46,6 +48,9 @@ pub struct DevClusterArgs {
     /// S3 port of the first node
     #[arg(long, value_name = "PORT", default_value_t = 9000, value_parser = clap::value_parser!(u16).range(1024..=65_000))]
     base_port: u16,
+    /// Number of drives per node, in DIR/node-0-drive-0 and so on
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=MAX_DRIVES as i64))]
+    drives: Option<u16>,
     /// Restart a node when its process exits
     #[arg(long)]
     restart: bool,
@@ -55,6 +60,7 @@ struct DevNode {
     number: u16,
     dir: PathBuf,
     port: u16,
+    drives: Option<u16>,
     /// `NODE=HOST:PORT` of the other nodes that were members when this command started.
     peers: Vec<String>,
     process: Option<Child>,
@@ -110,6 +116,7 @@ impl DevNode {
             .args(["--http-addr", &self.address(1)])
             .args(["--rpc-addr", &self.address(2)])
             .args(["--advertise-addr", &self.address(2)])
+            .env_remove("MINIKV_DRIVES")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -117,6 +124,10 @@ impl DevNode {
             .process_group(0);
         if !self.peers.is_empty() {
             command.args(["--peers", &self.peers.join(",")]);
+        }
+        if let Some(drives) = self.drives {
+            let pattern = format!("{}-drive-{{0...{}}}", self.dir.display(), drives - 1);
+            command.arg(format!("--drives={pattern}"));
         }
         if let Some(join) = join {
             command.env("MINIKV_JOIN", join);
@@ -175,12 +186,21 @@ impl DevNode {
 }
 
 pub async fn run(args: DevClusterArgs, output: Output) -> Result<(), Failure> {
+    let can_be_listed = args
+        .dir
+        .to_str()
+        .is_some_and(|dir| !dir.contains([',', '{', '}']));
+    if args.drives.is_some() && !can_be_listed {
+        let what = "with --drives, the path of --dir must be UTF-8 without commas or braces";
+        return Err(Failure::new(Exit::Usage, what));
+    }
     let signals = Signals::catch().map_err(|cause| Failure::io("cannot catch signals", &cause))?;
     let mut stop = std::pin::pin!(signals.first());
     let node = |number| DevNode {
         number,
         dir: args.dir.join(format!("node-{number}")),
         port: args.base_port + PORTS_APART * number,
+        drives: args.drives,
         peers: Vec::new(),
         process: None,
     };
@@ -322,6 +342,7 @@ mod tests {
             number: 1,
             dir: dir.path().to_owned(),
             port: 9010,
+            drives: None,
             peers: Vec::new(),
             process: None,
         };

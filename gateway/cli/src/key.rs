@@ -76,6 +76,11 @@ impl KeyringArgs {
             return work(&home::expand("MINIKV_KEYRING", named.as_ref(), &environment)?.into());
         }
         let path = sources::data_dir(self.data_dir.as_deref(), &environment)?;
+        if access == Access::Read {
+            // The server may be running.
+            let located = minikv_server::data_dir::locate(&path)?;
+            return work(&keyring::file_in(&DataDir::plain(&located).root, None));
+        }
         let data_dir = block_on(DataDir::of_stopped_node(&path, access))?;
         let done = work(&keyring::file_in(&data_dir.root, None));
         let closed = block_on(data_dir.close());

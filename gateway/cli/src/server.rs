@@ -17,6 +17,8 @@ Examples:
   minikv                                            serve ./minikv-data on localhost only
   minikv server --data-dir /srv/minikv --s3-addr :9000
   minikv server /srv/minikv --address :9000 --console-address :9001       MinIO-style arguments
+  minikv server --data-dir /ssd/minikv --drives '/mnt/d{1...6}'           erasure coding over six drives
+  minikv server '/mnt/d{1...6}'                     the same, with the data directory mirrored over the drives
   minikv server --config minikv.toml
   minikv server --tls auto
   MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root MINIKV_ROOT_ACCESS_KEY=root minikv server
@@ -35,6 +37,9 @@ pub struct ServerArgs {
     /// MinIO-style directory containing public.crt and private.key; without these files, the ports use plain HTTP
     #[arg(short = 'S', long, value_name = "DIR", conflicts_with_all = ["tls-cert", "tls-key"])]
     certs_dir: Option<PathBuf>,
+    /// Start a mirrored data directory although too many drives are missing to know that it is current [env: MINIKV_ACCEPT_DATA_LOSS]
+    #[arg(long)]
+    accept_data_loss: bool,
     /// Print and log only warnings and errors
     #[arg(long)]
     quiet: bool,
@@ -46,7 +51,7 @@ pub struct ServerArgs {
 /// `minikv server`, which also accepts the arguments of `minio server`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ServerCommand {
-    /// Data directory; same as --data-dir
+    /// One directory, same as --data-dir; or several drives, which then also hold the data directory; or the URLs of all drives of a cluster
     #[arg(value_name = "DIR", conflicts_with = "data-dir", value_parser = NonEmptyStringValueParser::new())]
     directories: Vec<String>,
     #[command(flatten)]
@@ -60,6 +65,7 @@ impl ServerArgs {
             flags: self.settings.0.clone(),
             directories: Vec::new(),
             certs_dir: self.certs_dir.clone(),
+            accept_data_loss: self.accept_data_loss,
         }
     }
 }
@@ -129,7 +135,7 @@ impl Args for SettingFlags {
             );
             // `--data-dir "$DIR"` with the variable unset must not fall back to another directory.
             let value: ValueParser = match setting.path {
-                "data-dir" => NonEmptyStringValueParser::new().into(),
+                "data-dir" | "drives" => NonEmptyStringValueParser::new().into(),
                 path if PASTED.contains(&path) => ValueParser::new(pasted_value),
                 _ => ValueParser::string(),
             };
@@ -181,6 +187,8 @@ impl FromArgMatches for SettingFlags {
 fn value_name(path: &str) -> &'static str {
     match path {
         "data-dir" => "DIR",
+        "drives" => "DIR,...",
+        "parity" => "N",
         "keyring" => "FILE",
         "advertise-addr" => "HOST:PORT",
         path if path.ends_with("-addr") => "ADDR",

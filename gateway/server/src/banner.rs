@@ -17,6 +17,13 @@ pub enum Ready {
     Silent,
 }
 
+/// One of this node's drives.
+pub struct BannerDrive {
+    pub path: String,
+    /// Why it is not in full service.
+    pub problem: Option<String>,
+}
+
 pub struct Banner<'a> {
     pub config: &'a Config,
     /// Includes the port that was actually bound.
@@ -31,6 +38,9 @@ pub struct Banner<'a> {
     pub secret_key: Option<&'a str>,
     /// In a cluster, this node's ID and its advertised address.
     pub node: Option<(u64, &'a str)>,
+    pub drives: Vec<BannerDrive>,
+    /// The number of copies of a mirrored data directory.
+    pub mirror_copies: Option<usize>,
     /// Whether bucket `demo` exists.
     pub demo_bucket: bool,
     /// The time from process start until the server can respond.
@@ -114,6 +124,7 @@ minikv {} ready in {} ms
             ),
             None => String::new(),
         };
+        let drives = self.drives_line(&at);
         let console = match self.config.console {
             true => "console in a browser, ",
             false => "",
@@ -125,7 +136,7 @@ minikv {} ready in {} ms
   S3     {}   {s3_on}region {region}
   HTTP   {}   {http_on}{console}/readyz /metrics, minikv status{at}
   Data   {}   engine {engine}, fsync {fsync}
-{tls}{node}  Root   {keys}
+{drives}{tls}{node}  Root   {keys}
 
   eval \"$(minikv env{at})\"
   {aws}
@@ -150,7 +161,24 @@ minikv {} ready in {} ms
                 "\n  WARNING  fsync = {fsync}: a power cut loses writes that were acknowledged\n"
             ));
         }
+        for BannerDrive { path, problem } in &self.drives {
+            if let Some(problem) = problem {
+                text.push_str(&format!("\n  WARNING  drive {path}: {problem}\n"));
+            }
+        }
         text
+    }
+
+    fn drives_line(&self, at: &str) -> String {
+        if self.drives.is_empty() {
+            return String::new();
+        }
+        let online = self.drives.iter().filter(|drive| drive.problem.is_none());
+        let (online, all) = (online.count(), self.drives.len());
+        let mirror = self.mirror_copies.map_or_else(String::new, |copies| {
+            format!(", {copies} with a copy of the data directory")
+        });
+        format!("  Drives {online} of {all} online{mirror}   minikv drive ls{at}\n")
     }
 
     /// The output for `--json`. It never includes the secret.
@@ -169,6 +197,9 @@ minikv {} ready in {} ms
         if let Some((node, _)) = self.node {
             ready["node"] = node.into();
         }
+        if !self.drives.is_empty() {
+            ready["drives"] = self.drives.iter().map(|drive| &*drive.path).collect();
+        }
         ready
     }
 }
@@ -178,6 +209,8 @@ minikv {} ready in {} ms
 fn data_dir_flag(data_dir: &Path) -> String {
     if data_dir == Config::default().data_dir {
         String::new()
+    } else if data_dir.to_string_lossy().contains('{') {
+        format!(" --data-dir '{}'", data_dir.display())
     } else {
         format!(" --data-dir {}", data_dir.display())
     }
@@ -197,6 +230,8 @@ mod tests {
             access_key: "ACCESSKEY",
             secret_key,
             node: None,
+            drives: Vec::new(),
+            mirror_copies: None,
             demo_bucket: true,
             took: Duration::from_millis(42),
         }
@@ -218,6 +253,28 @@ mod tests {
                 .to_string()
                 .contains("TOPSECRET")
         );
+    }
+
+    #[test]
+    fn banner_counts_the_drives_and_names_those_with_a_problem() {
+        let config = Config {
+            data_dir: "/d{1...2}".into(),
+            ..Config::default()
+        };
+        let drives =
+            [("/d1", None), ("/d2", Some("it is empty"))].map(|(path, problem)| BannerDrive {
+                path: path.to_owned(),
+                problem: problem.map(str::to_owned),
+            });
+        let banner = Banner {
+            drives: drives.into(),
+            mirror_copies: Some(1),
+            ..banner(&config, None)
+        };
+        let text = banner.text();
+        let line = "  Drives 1 of 2 online, 1 with a copy of the data directory   minikv drive ls --data-dir '/d{1...2}'\n";
+        assert!(text.contains(line), "{text}");
+        assert!(text.contains("WARNING  drive /d2: it is empty"), "{text}");
     }
 
     #[test]

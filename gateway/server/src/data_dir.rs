@@ -1,16 +1,114 @@
 //! Chooses the disk that holds the data directory, for the server and for commands that open a stopped node.
 //!
+//! ```text
+//!   a data directory is given     there
+//!   only drives are given         where the drives already have it; otherwise mirrored over them on a single node,
+//!                                 and in FIRST-DRIVE/minikv-data on a cluster member
+//! ```
+//! A command's `--data-dir` may be such a list of drives, or one of them.
+//!
 //! Always true: every file in the data directory is accessed through [`DataDir::root`], because a mirrored directory
 //! does not exist on the real file system.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use minikv_base::env::Env;
-use minikv_base::env::disk::DiskPath;
-use minikv_model::config::Config;
+use minikv_base::env::disk::{DiskPath, RealDisk};
+use minikv_model::config::drives::{DATA_DIR_ON_DRIVE, expand};
+use minikv_model::config::{ConfigError, LoadedConfig};
 pub use minikv_storage::mirror::MirrorError;
-use minikv_storage::mirror::MirroredDisk;
+use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
+
+use super::cluster::membership::{MemberError, given};
+use super::drives::{self, DriveSurvey, SURVEY_TIMEOUT};
+use super::error::ServeError;
+
+/// How long a client command waits for a drive. Those with the data directory never sleep.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Where a data directory is.
+enum DataDirLocation {
+    Plain(PathBuf),
+    Mirrored(Vec<PathBuf>),
+    /// These drives hold no data directory yet.
+    Absent(Vec<PathBuf>),
+}
+
+impl DataDirLocation {
+    fn on(drives: &[DriveSurvey]) -> Result<DataDirLocation, MirrorError> {
+        let paths = drives.iter().map(|drive| drive.path.clone()).collect();
+        let mirrors = drives.iter().filter(|drive| drive.has_mirror).count();
+        let mut members = drives.iter().filter(|drive| drive.has_data_dir);
+        // If both kinds are present, one of them is on a foreign drive.
+        match (members.next(), members.next()) {
+            _ if 2 * mirrors > drives.len() => Ok(DataDirLocation::Mirrored(paths)),
+            (Some(one), Some(other)) => Err(MirrorError::SeveralStores(
+                one.path.clone(),
+                other.path.clone(),
+            )),
+            (Some(one), None) => Ok(DataDirLocation::Plain(one.path.join(DATA_DIR_ON_DRIVE))),
+            (None, _) if mirrors > 0 => Ok(DataDirLocation::Mirrored(paths)),
+            (None, _) => Ok(DataDirLocation::Absent(paths)),
+        }
+    }
+
+    /// Interprets the `--data-dir` of a command.
+    fn named_by(path: &Path, timeout: Duration) -> Result<DataDirLocation, MirrorError> {
+        let plain = DataDirLocation::Plain(path.to_owned());
+        if path.exists() {
+            let is_drive = path.join("label").is_file() || path.join("mirror/label").is_file();
+            if !is_drive || path.join("identity").exists() {
+                return Ok(plain);
+            }
+            return DataDirLocation::on(&drives::survey(&[path.to_owned()], timeout));
+        }
+        let list = path
+            .to_str()
+            .filter(|text| text.contains(',') || (text.contains('{') && text.contains("...")));
+        // `/srv/a,b` is more likely a new directory with a comma in its name than two drives.
+        let may_be_one_name = list.is_some_and(|list| {
+            !list.contains('{') && !list.split(',').all(|item| item.starts_with('/'))
+        });
+        match list.map(expand) {
+            Some(Ok(paths)) => match DataDirLocation::on(&drives::survey(&paths, timeout))? {
+                DataDirLocation::Absent(_) if may_be_one_name => Ok(plain),
+                found => Ok(found),
+            },
+            Some(Err(_)) if may_be_one_name => Ok(plain),
+            Some(Err(error)) => Err(MirrorError::Drive {
+                path: path.to_owned(),
+                cause: std::io::Error::other(error),
+            }),
+            None => Ok(plain),
+        }
+    }
+}
+
+/// A directory from which a command can read the files of a running server, such as
+/// `credentials.toml`. It may be a copy in a mirror, so never write there.
+pub fn locate(path: &Path) -> Result<PathBuf, MirrorError> {
+    match DataDirLocation::named_by(path, LOCATE_TIMEOUT)? {
+        DataDirLocation::Plain(dir) => Ok(dir),
+        DataDirLocation::Absent(_) => Ok(path.to_owned()),
+        DataDirLocation::Mirrored(drives) => {
+            let options = MirrorOptions {
+                deadline: LOCATE_TIMEOUT,
+                ..MirrorOptions::default()
+            };
+            // The work runs on a thread of its own, so blocking cannot stall it.
+            futures::executor::block_on(MirroredDisk::locate(Arc::new(RealDisk), &drives, options))
+        }
+    }
+}
+
+/// Where a command may create a temporary file on the same disk as the result of [`locate`].
+pub fn scratch_dir(located: &Path) -> PathBuf {
+    let is_copy = located.ends_with("mirror/data") && located.with_file_name("label").is_file();
+    let drive = located.ancestors().nth(2).filter(|_| is_copy);
+    drive.map_or_else(|| located.to_owned(), |drive| drive.join("tmp"))
+}
 
 /// What a command does with the directory of a stopped node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,13 +128,47 @@ pub struct DataDir {
 
 impl DataDir {
     /// The data directory of a server.
-    pub async fn of_server(config: &Config) -> Result<DataDir, MirrorError> {
-        Ok(DataDir::plain(&config.data_dir))
+    pub async fn of_server(loaded: &LoadedConfig) -> Result<DataDir, ServeError> {
+        if !loaded.drives.hold_data_dir {
+            return Ok(DataDir::plain(&loaded.config.data_dir));
+        }
+        let found = drives::survey(&loaded.drives.paths, SURVEY_TIMEOUT);
+        let paths = match DataDirLocation::on(&found)? {
+            DataDirLocation::Plain(dir) => return Ok(DataDir::plain(&dir)),
+            DataDirLocation::Mirrored(paths) => paths,
+            DataDirLocation::Absent(paths) => match place_new(loaded, &found)? {
+                Some(dir) => return Ok(DataDir::plain(&dir)),
+                None => paths,
+            },
+        };
+        let options = MirrorOptions {
+            accept_loss: loaded.drives.accept_data_loss,
+            ..mirror_options()
+        };
+        Ok(DataDir::open_mirror(&paths, options).await?)
     }
 
     /// The data directory of a stopped node. A plain directory is opened in the same way for any access.
-    pub async fn of_stopped_node(path: &Path, _access: Access) -> Result<DataDir, MirrorError> {
-        Ok(DataDir::plain(path))
+    pub async fn of_stopped_node(path: &Path, access: Access) -> Result<DataDir, MirrorError> {
+        match DataDirLocation::named_by(path, SURVEY_TIMEOUT)? {
+            DataDirLocation::Plain(dir) => Ok(DataDir::plain(&dir)),
+            DataDirLocation::Mirrored(drives) | DataDirLocation::Absent(drives) => {
+                let options = MirrorOptions {
+                    create: access == Access::Create,
+                    read_only: access == Access::Read,
+                    ..mirror_options()
+                };
+                DataDir::open_mirror(&drives, options).await
+            }
+        }
+    }
+
+    async fn open_mirror(
+        drives: &[PathBuf],
+        options: MirrorOptions,
+    ) -> Result<DataDir, MirrorError> {
+        let mirror = MirroredDisk::open(Arc::new(RealDisk), drives, options).await?;
+        Ok(DataDir::mirrored(mirror))
     }
 
     pub fn plain(path: &Path) -> DataDir {
@@ -67,18 +199,58 @@ impl DataDir {
     }
 }
 
+fn mirror_options() -> MirrorOptions {
+    MirrorOptions {
+        accept_loss_hint: "start the server once with --accept-data-loss".to_owned(),
+        ..MirrorOptions::default()
+    }
+}
+
+/// The new data directory on drives that have none, or `None` if it is to be mirrored.
+fn place_new(loaded: &LoadedConfig, found: &[DriveSurvey]) -> Result<Option<PathBuf>, ServeError> {
+    let config = &loaded.config;
+    let first = found.first().ok_or(MirrorError::NoDrives)?;
+    let dir = first.path.join(DATA_DIR_ON_DRIVE);
+    let joins = config
+        .join
+        .as_ref()
+        .is_some_and(|join| !join.expose().is_empty());
+    let may_join = joins || !config.initial_nodes.is_empty();
+    // `initial-nodes` is not enough: the first drive may merely be unmounted.
+    if !(joins || (may_join && given(&config.replace).is_some())) {
+        drives::require_unused(&dir, found).map_err(MemberError::from)?;
+    }
+    if let Some(drive) = found.iter().find(|drive| drive.has_minio_files) {
+        let dir = drive.path.clone();
+        return Err(ConfigError::MinioStore { dir }.into());
+    }
+    if let Some(cluster) = given(&config.cluster).filter(|_| !may_join) {
+        let (dir, cluster) = (config.data_dir.display().to_string(), cluster.to_owned());
+        return Err(MemberError::Empty { dir, cluster }.into());
+    }
+    if !may_join && given(&config.advertise_addr).is_none() {
+        drives::check_parity(loaded, &[found.len()])?;
+        return Ok(None);
+    }
+    drives::check_parity(loaded, &loaded.drives.per_node)?;
+    match &first.obstacle {
+        Some(why) => Err(MirrorError::Drive {
+            path: first.path.clone(),
+            cause: std::io::Error::other(why.clone()),
+        }
+        .into()),
+        None => Ok(Some(dir)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use std::os::unix::fs::PermissionsExt;
-    use std::path::PathBuf;
-    use std::time::Duration;
 
     use futures::future::{Either, select};
-    use minikv_base::env::disk::RealDisk;
     use minikv_model::config::sources::ConfigArguments;
     use minikv_model::config::{Environment, load};
-    use minikv_storage::mirror::MirrorOptions;
 
     use super::*;
     use crate::banner::Ready;

@@ -23,6 +23,7 @@ mod connection_rejection;
 pub mod credentials;
 pub mod data_dir;
 pub mod descriptors;
+pub mod drives;
 pub mod error;
 mod forwarded;
 mod http2;
@@ -52,7 +53,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use admission::RequestLimiter;
-use banner::{Banner, Ready};
+use banner::{Banner, BannerDrive, Ready};
 use cluster::initial::Port;
 use cluster::{ClusterNode, keyring_sync, membership, waiting};
 use credentials::CredentialsFile;
@@ -165,6 +166,11 @@ fn start_and_serve(
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
+        if loaded.drives.accept_data_loss {
+            tracing::warn!(
+                "accept-data-loss is set; remove it after this start, so that a later start does not give up drives that are merely unmounted"
+            );
+        }
         let no_signals = |cause| ServeError::Io {
             what: "cannot catch signals".into(),
             cause,
@@ -200,7 +206,7 @@ fn start_and_serve(
 
         let data_dir = match opened.take() {
             Some(given) => given,
-            None => DataDir::of_server(config).await?,
+            None => DataDir::of_server(&loaded).await?,
         };
         let data_dir = &*opened.insert(data_dir);
 
@@ -520,7 +526,19 @@ async fn serve(
     let known = node.addresses();
     let is_own = |id: u64| id == node.id() && !node.is_gateway();
     let own = known.iter().find(|(id, _)| is_own(*id));
+    let drives = node.drives().metrics().drives.into_iter();
+    let drives = drives.map(|(_, drive)| BannerDrive {
+        problem: [drive.offline, drive.read_only]
+            .into_iter()
+            .find(|why| !why.is_empty()),
+        path: drive.path,
+    });
     let banner = Banner {
+        drives: drives.collect(),
+        mirror_copies: dir
+            .mirror
+            .as_ref()
+            .map(|mirror| mirror.status().in_sync().len()),
         config,
         s3: &s3_endpoint,
         http: &http_endpoint,
@@ -638,6 +656,10 @@ async fn start_node(
 ) -> Result<Arc<Node>, ServeError> {
     let mut options = node_options(loaded);
     options.data_dir.clone_from(&data_dir.root.path);
+    options.drives.mirror.clone_from(&data_dir.mirror);
+    if cluster.is_none() {
+        drives::check_parity_alone(loaded, &data_dir.root)?;
+    }
     let env = match cluster {
         Some(cluster) => {
             cluster.set(&mut options);

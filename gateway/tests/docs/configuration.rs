@@ -29,11 +29,21 @@ struct Topic {
     example: &'static str,
 }
 
-const TOPICS: [Topic; 14] = [
+const TOPICS: [Topic; 15] = [
     Topic {
         title: "Data",
         keys: &["data-dir", "engine", "fsync", "fsync-interval-ms"],
         example: "data-dir = \"/srv/minikv\"\nfsync = \"always\"",
+    },
+    Topic {
+        title: "Drives",
+        keys: &[
+            "drives",
+            "parity",
+            "store.pack-after-seconds",
+            "store.rebuild-after-seconds",
+        ],
+        example: "data-dir = \"/ssd/minikv\"\ndrives = [\"/mnt/d{1...6}\"]\n\n[store]\nrebuild-after-seconds = 3600",
     },
     Topic {
         title: "Addresses",

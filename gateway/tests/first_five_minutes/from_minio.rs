@@ -158,7 +158,7 @@ fn unsupported_minio_settings_fail_startup() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     for (name, value) in [
-        ("MINIO_VOLUMES", "/data{1...4}"),
+        ("MINIO_STORAGE_CLASS_STANDARD", "EC:2"),
         ("MINIO_KMS_SECRET_KEY", "k:AAAA"),
     ] {
         let output = minikv(dir, &["server"]).env(name, value).output().unwrap();

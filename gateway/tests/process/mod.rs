@@ -121,7 +121,8 @@ impl Server {
             .unwrap_or_else(|words| panic!("the server did not start: {words}"))
     }
 
-    fn spawn(dir: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<Server, String> {
+    /// Starts exactly this server, even if the other tests run against five nodes.
+    pub fn spawn(dir: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<Server, String> {
         let mut command = minikv(dir, &["server", "--json"]);
         for port in ["--s3-addr", "--http-addr"] {
             if !args.contains(&port) {

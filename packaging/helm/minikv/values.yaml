@@ -19,6 +19,13 @@ storage:
   # Defaults to the cluster's default storage class. The disk must honor fsync.
   className: ""
 
+# Additional volumes per node that store large objects with erasure coding (docs/drives.md). `storage` then holds metadata, small objects
+# and recent writes.
+drives:
+  count: 0
+  size: 1Ti
+  className: ""
+
 tls:
   # A Secret of type kubernetes.io/tls, used for both ports. Its certificate must include the service's names. A new one is loaded without a restart.
   existingSecret: ""

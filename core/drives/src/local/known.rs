@@ -45,6 +45,15 @@ pub fn behind_incarnation(disk: &dyn Disk, dir: &Path) -> io::Result<u32> {
     Ok(read(disk, dir)?.behind_incarnation)
 }
 
+/// The paths of the drives that the node with this data directory uses, including unlisted ones.
+pub fn paths_in_use(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<std::path::PathBuf>> {
+    let drives = read(disk, dir)?.drives.into_iter();
+    Ok(drives
+        .filter(|one| !one.removed)
+        .map(|one| one.path.into())
+        .collect())
+}
+
 /// Records that `drive` is now at `path`, and nowhere else.
 pub(crate) fn record(
     known: &mut KnownDrives,

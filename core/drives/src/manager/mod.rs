@@ -5,11 +5,13 @@
 //! |---|---|
 //! | `commands` | add, replace, drain and remove drives; set the scheme; flush; purge |
 //! | `inspect` | checks this node's fragments for `minikv verify` |
+//! | `mirror` | keeps the copies of a mirrored data directory on healthy drives |
 //! | `restore` | packs on request, for `minikv restore` |
 //! | `status` | the state of all drives and packs, and this node's metrics |
 
 mod commands;
 mod inspect;
+mod mirror;
 mod restore;
 mod status;
 
@@ -35,6 +37,8 @@ use crate::local::{LocalDrives, known};
 use crate::node::{DriveNode, NodeContext};
 
 const MONITOR_INTERVAL: Duration = Duration::from_secs(5);
+/// A round does no I/O unless something has changed.
+const MIRROR_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a report waits for a drive's label. A drive that takes longer keeps its last state.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -73,6 +77,11 @@ impl FoundDrives {
                 manager.spawn("drive-monitor", schedule, |manager| {
                     Box::pin(manager.monitor())
                 });
+                if manager.node.options.mirror.is_some() {
+                    manager.spawn("data-mirror", Schedule::every(MIRROR_INTERVAL), |manager| {
+                        Box::pin(manager.maintain_mirror())
+                    });
+                }
                 if !manager.local.paths().is_empty() {
                     manager.wake_monitor.notify_one();
                 }
@@ -205,7 +214,9 @@ impl DriveManager {
         if !self.local.unattached().is_empty() {
             self.wake_monitor.notify_one();
         }
-        self.local.report()
+        let mut report = self.local.report();
+        self.report_data_dir(&mut report);
+        report
     }
 
     /// Serves a request from another node, or from this one.

@@ -57,7 +57,7 @@ const DOUBTFUL: [(u64, &str, &str); 6] = [
 ];
 
 pub fn look(data_dir: &Path) -> Vec<Finding> {
-    let dir = nearest(data_dir);
+    let dir = nearest(&minikv_server::data_dir::scratch_dir(data_dir));
     let mut found = vec![room(&dir)];
     found.extend(doubtful_disk(&dir));
     found.extend(copy_on_write(&dir, &data_dir.join("log")));

@@ -5,11 +5,14 @@ use std::ops::RangeInclusive;
 
 use super::error::ConfigError;
 use super::users::is_access_key;
-use super::{Config, IpNetwork, ListenAddr, TlsMode};
+use super::{Config, IpNetwork, ListenAddr, ServerRole, TlsMode};
 use crate::object::origin::is_address;
 
 /// Minimum length of a secret key when the server listens on a non-loopback address.
 const MIN_SECRET_LEN: usize = 8;
+
+/// The most parity fragments that an erasure-coding scheme can have.
+pub const MAX_PARITY: u64 = 8;
 
 /// Secrets that attackers try first.
 const WELL_KNOWN: &[&str] = &[
@@ -109,6 +112,9 @@ pub fn startable(config: &Config) -> Result<(), ConfigError> {
     if ![3, 5].contains(&config.replicas) {
         return Err(ConfigError::InvalidReplicas);
     }
+    if config.parity > 0 && config.drives.is_empty() && config.role == ServerRole::Node {
+        return Err(ConfigError::ParityWithoutDrives);
+    }
     users(config, config.root_access_key.as_deref())?;
     tls(config)?;
     if config.demo {
@@ -159,6 +165,7 @@ fn numbers(config: &Config) -> Result<(), ConfigError> {
     let (limits, store) = (&config.limits, &config.store);
     let numbers = [
         ("fsync-interval-ms", config.fsync_interval_ms, ANY),
+        ("parity", config.parity.into(), 0..=MAX_PARITY),
         ("audit-days", config.audit_days, 1..=36_500),
         ("audit-bytes", config.audit_bytes, 1 << 20..=1 << 50),
         ("limits.connections", limits.connections.into(), ANY),
@@ -202,6 +209,16 @@ fn numbers(config: &Config) -> Result<(), ConfigError> {
             1..=3650,
         ),
         ("store.scrub-days", store.scrub_days, 1..=365),
+        (
+            "store.pack-after-seconds",
+            store.pack_after_seconds,
+            1..=365 * 86_400,
+        ),
+        (
+            "store.rebuild-after-seconds",
+            store.rebuild_after_seconds,
+            1..=365 * 86_400,
+        ),
         (
             "store.lifecycle-day-seconds",
             store.lifecycle_day_seconds,

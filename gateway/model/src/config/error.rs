@@ -4,6 +4,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use super::drives::DriveListError;
 use super::environment::SettingOrigin;
 
 /// A configuration error. It ends the process with exit code 78.
@@ -143,9 +144,20 @@ pub enum ConfigError {
         /// One sentence per variable, including the fix.
         refused: Vec<String>,
     },
+    #[error(transparent)]
+    DriveList(#[from] DriveListError),
     #[error(
-        "{from} specifies {what} ({drives}), but minikv stores its data in one directory on this machine; specify it with --data-dir DIR"
+        "parity is set, but this node has no drives; list them with --drives '/mnt/d{{1...6}}', or remove the setting"
     )]
+    ParityWithoutDrives,
+    #[error("{origin}: {why}; change the parity, or remove the setting to have a scheme chosen")]
+    ParityDoesNotFit { origin: SettingOrigin, why: String },
+    #[error(
+        "{origin}: accept-data-loss cannot be set in the config file, where it would apply to every later start; \
+         start once with --accept-data-loss"
+    )]
+    AcceptDataLossInFile { origin: SettingOrigin },
+    #[error("{from} ({drives}): {what}")]
     Drives {
         /// Where the drives were specified: a variable, or the command line.
         from: String,

@@ -16,6 +16,7 @@
 pub mod check;
 pub mod client_snippets;
 pub mod documented;
+pub mod drives;
 pub mod environment;
 pub mod error;
 pub mod example;
@@ -60,6 +61,15 @@ documented! {
         ///
         /// Under systemd, the default is $STATE_DIRECTORY.
         pub data_dir: PathBuf,
+        /// Directories, one per disk, that store large objects with erasure coding. `/mnt/d{1...6}` stands for six directories.
+        ///
+        /// Objects are written to the data directory first, and moved to the drives in the background. An empty directory is formatted at
+        /// its first use. See docs/drives.md.
+        pub drives: Vec<String>,
+        /// Number of parity fragments, which is the number of drives that may fail; 0 chooses it from the number of drives and nodes.
+        ///
+        /// It applies to the whole cluster, and stays in effect until `minikv erasure set` replaces it.
+        pub parity: u32,
         /// Role of this server: node (stores data) or gateway (serves clients for a cluster and stores nothing on disk).
         ///
         /// A gateway requires `join`, with a token from `minikv cluster token --role gateway`.
@@ -250,6 +260,10 @@ documented! {
         pub upload_expiry_days: u64,
         /// Length of a scrub cycle, in which the scrubber reads all data on the disk and repairs any corruption.
         pub scrub_days: u64,
+        /// Maximum time that a large object stays in the data directory before it is moved to the drives. A busy store moves it sooner.
+        pub pack_after_seconds: u64,
+        /// Time that a drive may be offline before its data is rebuilt on the other drives.
+        pub rebuild_after_seconds: u64,
         /// Length of a day in lifecycle rules. Use values below 86400 only for testing.
         ///
         /// The expiration dates that clients see (x-amz-expiration) always use real days.
@@ -266,6 +280,8 @@ impl Default for StoreConfig {
             release_after_seconds: 900,
             upload_expiry_days: 7,
             scrub_days: 14,
+            pack_after_seconds: 4 * 3600,
+            rebuild_after_seconds: 30 * 60,
             lifecycle_day_seconds: 86_400,
         }
     }
@@ -275,6 +291,8 @@ impl Default for Config {
     fn default() -> Config {
         Config {
             data_dir: PathBuf::from("./minikv-data"),
+            drives: Vec::new(),
+            parity: 0,
             role: ServerRole::default(),
             s3_addr: ListenAddr::loopback(9000),
             http_addr: ListenAddr::loopback(9001),

@@ -13,6 +13,8 @@ use super::{Config, ServerRole, TlsMode};
 /// Settings that apply only to storage nodes.
 const OF_NODES: &[&str] = &[
     "data-dir",
+    "drives",
+    "parity",
     "rpc-addr",
     "advertise-addr",
     "initial-nodes",

@@ -15,16 +15,20 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use toml::{Table, Value};
 
+use super::drives::{self, DriveSettings};
 use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
 use super::nearest::nearest;
 use super::settings::{SECTIONS, Setting, settings};
 use super::telemetry::{self, Telemetry};
-use super::{Config, check, home, kubernetes, minio, role, text_file, users};
+use super::{Config, ServerRole, check, home, kubernetes, minio, role, text_file, users};
 use crate::object::text::Syntax;
+
+const ACCEPT_DATA_LOSS: &str = "MINIKV_ACCEPT_DATA_LOSS";
 
 /// minikv variables that are not settings.
 const OTHER_VARIABLES: &[&str] = &[
+    ACCEPT_DATA_LOSS,
     "MINIKV_BACKUP_ACCESS_KEY",
     "MINIKV_BACKUP_ENDPOINT",
     "MINIKV_BACKUP_SECRET_KEY",
@@ -40,16 +44,18 @@ pub struct ConfigArguments {
     pub config: Option<PathBuf>,
     /// Key and value.
     pub flags: Vec<(&'static str, String)>,
-    /// The data directory as a positional argument, as in MinIO. More than one is rejected.
+    /// The positional arguments, as in MinIO: one data directory, or drives that also hold it.
     pub directories: Vec<String>,
     /// Directory with `public.crt` and `private.key`.
     pub certs_dir: Option<PathBuf>,
+    pub accept_data_loss: bool,
 }
 
 #[derive(Clone, Debug)]
 pub struct LoadedConfig {
     pub config: Config,
     pub telemetry: Telemetry,
+    pub drives: DriveSettings,
     /// The origin of every setting that does not use its default.
     pub origins: BTreeMap<&'static str, SettingOrigin>,
     /// Warnings, for example about variables that look like typos.
@@ -134,6 +140,15 @@ pub fn load(
             *path = home::expand_setting(setting, path, environment, &mut warnings)?;
         }
     }
+    let mut drives =
+        minio::drives::apply(&given.directories, environment, &mut config, &mut origins)?;
+    drives.accept_data_loss = given.accept_data_loss || accepts_data_loss(environment)?;
+    if config.role == ServerRole::Node {
+        drives.paths = drives::paths_of(&config, environment)?;
+    }
+    if !drives.hold_data_dir {
+        drives::check_apart(&config.data_dir, &drives.paths)?;
+    }
     check::startable(&config)?;
     warnings.extend(role::check(&config, &origins)?);
     let origin = origins
@@ -144,9 +159,28 @@ pub fn load(
     Ok(LoadedConfig {
         config,
         telemetry,
+        drives,
         origins,
         warnings,
     })
+}
+
+fn accepts_data_loss(environment: &Environment) -> Result<bool, ConfigError> {
+    let text = environment.get(ACCEPT_DATA_LOSS).unwrap_or("false");
+    boolean(text).ok_or_else(|| ConfigError::BadValue {
+        key: "accept-data-loss".to_owned(),
+        value: format!("`{text}`"),
+        origin: SettingOrigin::Variable(ACCEPT_DATA_LOSS.to_owned()),
+        what: "it must be true or false".to_owned(),
+    })
+}
+
+fn boolean(text: &str) -> Option<bool> {
+    match text.trim() {
+        "true" | "1" | "yes" | "on" => Some(true),
+        "false" | "0" | "no" | "off" => Some(false),
+        _ => None,
+    }
 }
 
 fn from_flags(
@@ -156,8 +190,8 @@ fn from_flags(
 ) -> Result<Layer, ConfigError> {
     let mut flags = Vec::new();
     if !given.directories.is_empty() {
-        let dir = minio::drives::only_one("the command line", &given.directories)?;
-        minio::drives::agree(&dir, environment)?;
+        minio::drives::agree(&given.directories.join(" "), environment)?;
+        let dir = minio::drives::as_data_dir("the command line", &given.directories)?;
         flags.push(("data-dir", dir));
     }
     if let Some(dir) = &given.certs_dir {
@@ -179,7 +213,8 @@ fn from_flags(
     Ok(layer)
 }
 
-/// Resolves only the data directory, the one server setting that client commands use.
+/// Resolves only the data directory, the one server setting that client commands use. If the
+/// directory is on drives, the result is the list of those drives.
 pub fn data_dir(flag: Option<&Path>, environment: &Environment) -> Result<PathBuf, ConfigError> {
     home::expand("data-dir", &given_data_dir(flag, environment)?, environment)
 }
@@ -235,6 +270,9 @@ fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, SettingOrigin)
             Some(setting) => {
                 let value = meant(setting, value, &origin)?;
                 layer.push((setting, value, origin));
+            }
+            None if key == "accept-data-loss" => {
+                return Err(ConfigError::AcceptDataLossInFile { origin });
             }
             None => {
                 let nearest = nearest(&key, settings().iter().map(|s| s.path)).map(str::to_owned);
@@ -337,11 +375,9 @@ fn typed(setting: &Setting, text: &str, origin: &SettingOrigin) -> Result<Value,
             .parse()
             .map(Value::Integer)
             .map_err(|_| refused("it must be a whole number")),
-        Some(Value::Boolean(_)) => match text.trim() {
-            "true" | "1" | "yes" | "on" => Ok(Value::Boolean(true)),
-            "false" | "0" | "no" | "off" => Ok(Value::Boolean(false)),
-            _ => Err(refused("it must be true or false")),
-        },
+        Some(Value::Boolean(_)) => boolean(text)
+            .map(Value::Boolean)
+            .ok_or_else(|| refused("it must be true or false")),
         Some(Value::Array(_)) => {
             let words = text
                 .split(',')

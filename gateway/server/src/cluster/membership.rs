@@ -13,7 +13,8 @@
 //! ```
 //! Always true:
 //! * a directory that contains a store never joins, because its objects would be lost;
-//! * with `--cluster`, an empty directory never creates a new store;
+//! * with `--cluster`, an empty directory never creates a new store, nor does it next to drives
+//!   that are in use;
 //! * `node.pem` is created under the directory lock. Otherwise a concurrently starting process
 //!   could replace the key with which this one joins.
 
@@ -35,6 +36,7 @@ use super::gateway;
 use super::initial::{self, BootstrapDecision, InitialError, Port};
 use super::member_file::{self, MemberFile, blocks};
 use super::token::{JoinRole, JoinToken, TokenError, parse_join};
+use crate::drives::{self, MissingDataDir};
 use crate::tls::renew;
 
 /// How long to keep trying to join. The other nodes might still be starting.
@@ -70,6 +72,8 @@ pub enum MemberError {
         "{0} is missing, so node {1} cannot prove its identity to the cluster. Restore the file, or join with an empty directory: minikv server --join TOKEN@HOST:9002 --replace {1}"
     )]
     NoMemberFile(String, u64),
+    #[error(transparent)]
+    MissingDataDir(#[from] MissingDataDir),
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error(transparent)]
@@ -118,7 +122,7 @@ pub(super) fn names_cluster(text: &str, cluster: u128) -> bool {
 }
 
 /// An empty setting, as in the example file, counts as unset.
-pub(super) fn given(setting: &Option<String>) -> Option<&str> {
+pub(crate) fn given(setting: &Option<String>) -> Option<&str> {
     setting.as_deref().filter(|text| !text.trim().is_empty())
 }
 
@@ -187,6 +191,10 @@ pub(crate) async fn of_in(
     }
     let join = join.expose();
     check_cluster(config, stored.as_ref(), !join.is_empty())?;
+    if stored.is_none() && join.is_empty() {
+        let found = drives::survey(&loaded.drives.paths, drives::SURVEY_TIMEOUT);
+        drives::require_unused(&config.data_dir, &found)?;
+    }
     let may_begin = !join.is_empty() || !presence.address.is_empty();
     let is_member = stored.is_some() && file.as_ref().is_some_and(MemberFile::is_member);
     if (may_begin || is_member) && config.fsync != Fsync::Always {

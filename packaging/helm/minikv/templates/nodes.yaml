@@ -1,5 +1,7 @@
 {{- $name := include "minikv.name" . }}
 {{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
+{{- /* `helm upgrade --reuse-values` from an earlier chart has no `drives`. */}}
+{{- $drives := int (.Values.drives | default dict).count }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -59,6 +61,9 @@ spec:
             {{- include "minikv.rootEnvironment" . | nindent 12 }}
             - { name: MINIKV_CONFIG, value: /config/minikv.toml }
             - { name: MINIKV_DATA_DIR, value: /data }
+            {{- if $drives }}
+            - { name: MINIKV_DRIVES, value: {{ printf "/data{1...%d}" $drives | quote }} }
+            {{- end }}
             {{- if gt (int .Values.replicas) 1 }}
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -99,6 +104,9 @@ spec:
           securityContext: {{- include "minikv.containerRights" . | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /data }
+            {{- range until $drives }}
+            - { name: drive-{{ add1 . }}, mountPath: /data{{ add1 . }} }
+            {{- end }}
             - { name: config, mountPath: /config, readOnly: true }
             {{- if .Values.tls.existingSecret }}
             - { name: tls, mountPath: /tls, readOnly: true }
@@ -121,6 +129,18 @@ spec:
         resources:
           requests:
             storage: {{ .Values.storage.size }}
+    {{- range until $drives }}
+    - metadata:
+        name: drive-{{ add1 . }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $.Values.drives.className }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ $.Values.drives.size }}
+    {{- end }}
 {{- if gt (int .Values.replicas) 1 }}
 ---
 # The store is available while a majority of its nodes are running.

@@ -10,11 +10,12 @@
 //! * an equivalent minikv setting overrides a MinIO variable, even if that variable would otherwise
 //!   be rejected.
 //!
-//! Elsewhere: the meaning of each variable (`table`), directories (`drives`), MINIO_OPTS
-//! (`options`), variables and secrets in files (`files`), the syntax of an environment file
-//! (`assignment`).
+//! Elsewhere: the meaning of each variable (`table`), directories and parity (`drives`), URLs of
+//! drives (`distributed`), MINIO_OPTS (`options`), variables and secrets in files (`files`), the
+//! syntax of an environment file (`assignment`).
 
 mod assignment;
+mod distributed;
 pub mod drives;
 pub mod files;
 pub mod options;
@@ -66,7 +67,7 @@ pub fn read(
     if let Some((variable, drives)) = drives::named(environment, &options)
         && !ours.stronger.contains("data-dir")
     {
-        let dir = drives::only_one(variable, &drives)?;
+        let dir = drives::as_data_dir(variable, &drives)?;
         found.push("data-dir", dir, variable);
     }
     let has_tls =

@@ -37,8 +37,9 @@ const KEYRING: Option<&str> = Some("keyring");
 
 const IDENTITY: &str = "minikv does not use external identity providers. Define each user and its keys under [[users]] in the config file; this variable is then ignored";
 const KMS: &str = "minikv reads its master keys from a key ring. Create one with `minikv key add NAME --keyring FILE` and set MINIKV_KEYRING to its path; this variable is then ignored";
-const COPIES: &str = "a server keeps one copy of each object in one directory, without parity. Put that directory on \
-                      redundant disks (RAID, ZFS), and unset this variable";
+const NODES: &str = "list the nodes and their drives in MINIO_VOLUMES (http://host{1...4}:9000/mnt/d{1...4}), and unset this variable";
+const SETS: &str = "minikv has no erasure sets. Choose the width of a stripe with `minikv erasure set K+M`, and unset this variable";
+const CLASSES: &str = "all storage classes have the same parity, which MINIO_STORAGE_CLASS_STANDARD sets. Unset this variable";
 const NO_SETTING: &str = "minikv has no such setting";
 const LOGS: &str = "logs go to standard error; configure them with `log` and `log-format`";
 const PLAIN: &str = "minikv's console has no such setting";
@@ -75,16 +76,16 @@ pub const TABLE: &[MinioVariable] = &[
         "minikv does not read MinIO's YAML file. Move the settings to a minikv config file (`minikv config example`), and unset this variable",
         None,
     ),
-    asks(refused("MINIO_DISTRIBUTED_*", COPIES, None), is_on),
+    asks(refused("MINIO_DISTRIBUTED_*", NODES, None), is_on),
     asks(
-        refused("MINIO_ERASURE_SET_DRIVE_COUNT", COPIES, None),
+        refused("MINIO_ERASURE_SET_DRIVE_COUNT", SETS, None),
         has_copies,
     ),
+    read("MINIO_STORAGE_CLASS_STANDARD"),
     asks(
-        refused("MINIO_STORAGE_CLASS_STANDARD", COPIES, None),
+        refused("MINIO_STORAGE_CLASS_RRS", CLASSES, None),
         has_copies,
     ),
-    asks(refused("MINIO_STORAGE_CLASS_RRS", COPIES, None), has_copies),
     unused("MINIO_STORAGE_CLASS_*", NO_SETTING),
     asks(
         refused(
@@ -220,7 +221,7 @@ fn is_on(value: &str) -> bool {
 
 /// Whether the value requests redundancy. `EC:0` and one drive are equivalent to a single
 /// directory.
-fn has_copies(value: &str) -> bool {
+pub(super) fn has_copies(value: &str) -> bool {
     !matches!(value.trim(), "EC:0" | "0" | "1")
 }
 

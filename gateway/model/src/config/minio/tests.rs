@@ -93,6 +93,7 @@ fn minikv_settings_override_minio_variables() {
     let loaded = started(&given, &environment).unwrap();
     let config = &loaded.config;
     assert_eq!(config.data_dir, PathBuf::from("/ours"));
+    assert_eq!(loaded.drives, Default::default());
     assert_eq!(config.s3_addr.to_string(), "127.0.0.1:3");
     assert_eq!(config.http_addr.to_string(), "127.0.0.1:5");
     assert!(loaded.warnings[0].contains("MINIO_KMS_SECRET_KEY"));
@@ -102,11 +103,7 @@ fn minikv_settings_override_minio_variables() {
 #[test]
 fn unsupported_variable_fails_startup_and_is_named() {
     for (name, value, way_out) in [
-        ("MINIO_VOLUMES", "/data1 /data2", "--data-dir"),
-        ("MINIO_VOLUMES", "/data{1...4}", "--data-dir"),
         ("MINIO_VOLUMES", "http://node1/data", "--data-dir"),
-        ("MINIO_ENDPOINTS", "/a /b", "--data-dir"),
-        ("MINIO_OPTS", "--address :9000 /a /b", "--data-dir"),
         (
             "MINIO_KMS_KES_ENDPOINT",
             "https://kes:7373",
@@ -122,8 +119,8 @@ fn unsupported_variable_fails_startup_and_is_named() {
         ),
         ("MINIO_POLICY_PLUGIN_URL", "https://opa", "[[users]]"),
         ("MINIO_API_ROOT_ACCESS", "off", "[[users]]"),
-        ("MINIO_STORAGE_CLASS_STANDARD", "EC:2", "RAID"),
-        ("MINIO_ERASURE_SET_DRIVE_COUNT", "4", "RAID"),
+        ("MINIO_STORAGE_CLASS_STANDARD", "EC:2", "--drives"),
+        ("MINIO_ERASURE_SET_DRIVE_COUNT", "4", "minikv erasure set"),
         ("MINIO_WORM", "on", "object lock"),
         ("MINIO_CONFIG", "/etc/minio.yaml", "minikv config example"),
         (
@@ -280,19 +277,51 @@ fn positional_directory_is_the_data_directory() {
     assert_eq!(on(&["/data"], &[]).unwrap(), PathBuf::from("/data"));
     let same = [("MINIO_VOLUMES", "/data/"), ("MINIKV_DATA_DIR", "/x")];
     assert_eq!(on(&["/data"], &same).unwrap(), PathBuf::from("/data"));
-    for several in [&["/a", "/b"][..], &["/data{1...4}"], &["http://node1/data"]] {
-        let words = on(several, &[]).unwrap_err().to_string();
-        assert!(
-            words.contains(several[0]) && words.contains("one directory"),
-            "{words}"
-        );
-    }
+    let several = [("MINIO_VOLUMES", "/a/ /b")];
+    assert_eq!(on(&["/a", "/b"], &several).unwrap(), PathBuf::from("/a,/b"));
+    assert!(on(&["/a", "/c"], &several).is_err());
     let words = on(&["/data"], &[("MINIO_VOLUMES", "/other")]);
     let words = words.unwrap_err().to_string();
     assert!(
         words.contains("/data") && words.contains("MINIO_VOLUMES"),
         "{words}"
     );
+}
+
+#[test]
+fn several_volumes_are_drives_that_hold_the_data_directory() {
+    for variable in [
+        ("MINIO_VOLUMES", "\"/d{1...2}\""),
+        ("MINIO_ENDPOINTS", "/d1 /d2"),
+        ("MINIO_OPTS", "--quiet /d1 /d2"),
+    ] {
+        let loaded = with(&[variable]).unwrap();
+        assert_eq!(loaded.drives.paths, ["/d1", "/d2"].map(PathBuf::from));
+        assert!(loaded.drives.hold_data_dir);
+        let for_commands = sources::data_dir(None, &Environment::of(&[variable]));
+        assert_eq!(for_commands.unwrap(), loaded.config.data_dir);
+    }
+    let one = with(&[("MINIO_VOLUMES", "/d1"), ("MINIKV_DRIVES", "/d2")]).unwrap();
+    assert!(!one.drives.hold_data_dir);
+    let twice = refusal(&[("MINIO_VOLUMES", "/d1 /d2"), ("MINIKV_DRIVES", "/d3")]);
+    assert!(twice.contains("MINIKV_DRIVES also lists drives"), "{twice}");
+}
+
+#[test]
+fn standard_storage_class_sets_the_parity() {
+    let class = |value| {
+        [
+            ("MINIO_VOLUMES", "/d{1...6}"),
+            ("MINIO_STORAGE_CLASS_STANDARD", value),
+        ]
+    };
+    assert_eq!(with(&class("EC:3")).unwrap().config.parity, 3);
+    assert!(refusal(&class("EC:0")).contains("without parity"));
+    for invalid in ["3", "EC:", "EC:-1", "EC:99"] {
+        assert!(refusal(&class(invalid)).contains("it must be EC:1 to"));
+    }
+    let ours = [&class("EC:3")[..], &[("MINIKV_PARITY", "2")]].concat();
+    assert_eq!(with(&ours).unwrap().config.parity, 2);
 }
 
 /// With a certificate and key, both ports use HTTPS. Half a pair is rejected. An empty directory,

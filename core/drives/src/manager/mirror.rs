@@ -1,0 +1,166 @@
+//! Keeps the copies of a mirrored data directory on healthy drives, and reports how many there are.
+//!
+//! Always true:
+//! * a copy is placed only on a drive that is online, writable, and neither draining nor removed;
+//! * a removed drive that still works keeps its copy until the other drives have enough.
+//!
+//! Elsewhere: copying, and the quorum of labels (`storage::mirror`).
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use minikv_base::jobs::{JobError, JobProgress};
+use minikv_proto::drive::NodeDrives;
+use minikv_proto::row::DriveState;
+use minikv_storage::mirror::{MAX_COPIES, MirrorError, MirrorStatus, MirroredDisk};
+
+use super::DriveManager;
+use crate::plan::scheme;
+use crate::plan::topology::NodeReports;
+
+impl DriveManager {
+    /// One round of the job `data-mirror`.
+    pub(super) async fn maintain_mirror(self: Arc<Self>) -> Result<JobProgress, JobError> {
+        if let Some(mirror) = &self.node.options.mirror
+            && let Err(error) = self.follow_drives(mirror).await
+        {
+            // The mirror may be the first to notice that a drive is gone.
+            self.probed_report().await;
+            return Err(JobError::transient(error));
+        }
+        Ok(JobProgress::Idle)
+    }
+
+    async fn follow_drives(&self, mirror: &MirroredDisk) -> Result<(), MirrorError> {
+        let mut removed = mirror.status().drives;
+        removed.retain(|drive| {
+            self.local
+                .find(&drive.path)
+                .is_none_or(|path| path.is_removed())
+        });
+        // A dead drive counts against the quorum until it is forgotten.
+        for drive in removed.iter().filter(|drive| !drive.online) {
+            mirror.forget(&drive.path).await?;
+        }
+        mirror
+            .maintain(&self.usable_for_copies(), self.wanted_copies())
+            .await?;
+        for drive in removed.iter().filter(|drive| drive.online) {
+            // Copying takes a while, and the drive may have been added again.
+            if !self.usable_for_copies().contains(&drive.path) {
+                mirror.forget(&drive.path).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn usable_for_copies(&self) -> Vec<PathBuf> {
+        let (map, mut paths) = (self.node.drives().map(), self.local.paths());
+        paths.retain(|path| {
+            // A new drive has no row until it is registered.
+            let is_in_service = path.drive.online_id().is_some_and(|id| {
+                map.drives.get(&id).is_none_or(|row| {
+                    row.node == self.node.id.0
+                        && matches!(row.state(), DriveState::Active | DriveState::Lost)
+                })
+            });
+            is_in_service && !path.is_removed() && path.drive.health().read_only.is_none()
+        });
+        paths
+            .iter()
+            .map(|path| path.drive.path().to_owned())
+            .collect()
+    }
+
+    /// One more than the drives that a pack may lose.
+    fn wanted_copies(&self) -> usize {
+        let topology = self
+            .node
+            .topology_of(&self.node.drives().map(), &NodeReports::new());
+        scheme::target(&topology).map_or(MAX_COPIES, |scheme| {
+            (scheme.parity() + 1).clamp(2, MAX_COPIES)
+        })
+    }
+
+    /// Adds the state of a data directory that is stored on drives.
+    pub(super) fn report_data_dir(&self, report: &mut NodeDrives) {
+        match &self.node.options.mirror {
+            Some(mirror) => self.report_mirror(&mirror.status(), report),
+            None => self.report_single_copy(report),
+        }
+    }
+
+    fn report_single_copy(&self, report: &mut NodeDrives) {
+        let paths = self.local.paths();
+        let mut paths = paths.iter().map(|path| path.drive.path());
+        let Some(drive) = paths.find(|path| self.node.data_dir.starts_with(path)) else {
+            return;
+        };
+        report.data_dir_copies = 1;
+        if !self
+            .usable_for_copies()
+            .iter()
+            .any(|usable| usable == drive)
+        {
+            report.warnings.push(format!(
+                "{} is out of service as a drive, but still holds the data directory; the node stops if that disk is disconnected",
+                drive.display()
+            ));
+        }
+    }
+
+    fn report_mirror(&self, status: &MirrorStatus, report: &mut NodeDrives) {
+        let in_sync = status.in_sync();
+        let drives = in_sync.iter().filter_map(|path| self.local.find(path));
+        let health = drives.map(|path| path.drive.health());
+        let devices: BTreeSet<u64> = health
+            .filter(|health| health.offline.is_none())
+            .map(|health| health.device)
+            .collect();
+        let total = status.drives.len();
+        let online = status.drives.iter().filter(|drive| drive.online).count();
+        report.data_dir_copies = failures_to_lose(devices.len(), online, total);
+
+        let usable = self.usable_for_copies();
+        let copies = in_sync.iter().filter(|path| usable.contains(path)).count();
+        let wanted = self.wanted_copies().min(total);
+        if copies < wanted {
+            let remedy = match status.copying {
+                Some((done, all)) => format!("a new copy is {}% complete", done * 100 / all.max(1)),
+                None if usable.len() > copies => "a new copy is about to be made".to_owned(),
+                None => "add or replace a drive".to_owned(),
+            };
+            report.warnings.push(format!(
+                "the data directory has {copies} of {wanted} copies on healthy drives; {remedy}"
+            ));
+        }
+        if !status.has_quorum {
+            report.warnings.push(format!(
+                "only {online} of {total} drives are online, so a restart would need --accept-data-loss; replace or remove the others first"
+            ));
+        }
+    }
+}
+
+/// The number of drive failures that make a mirrored data directory unavailable. Besides a copy, it
+/// needs half of all drives, on which it records that a copy has failed.
+fn failures_to_lose(copies: usize, online: usize, total: usize) -> u32 {
+    let until_no_quorum = (online + 1).saturating_sub(total.div_ceil(2));
+    // 0 would mean that the data directory has a disk of its own.
+    copies.min(until_no_quorum).max(1) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mirror_needs_a_copy_and_half_of_the_drives() {
+        assert_eq!(failures_to_lose(3, 6, 6), 3);
+        assert_eq!(failures_to_lose(1, 6, 6), 1);
+        assert_eq!(failures_to_lose(3, 4, 6), 2);
+        assert_eq!(failures_to_lose(3, 3, 3), 2);
+        assert_eq!(failures_to_lose(0, 1, 6), 1);
+    }
+}

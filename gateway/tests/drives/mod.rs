@@ -1,0 +1,4 @@
+//! Real servers that store large objects on drives.
+
+mod failures;
+mod starts;
