@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
 import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
@@ -617,6 +617,33 @@ await step(page, "the audit page names the user, policy and tenant of an admin c
   await main.getByText(`user=bob key=${bob.access_key} tenant=default`).first().waitFor();
   assert.equal(await main.getByText("user=alice").count(), 0);
   await picture(page, "audit-targets");
+});
+
+await step(page, "the Drives page appears with the first drive, and shows an offline drive and its rebuild", async () => {
+  assert.equal(await link("Drives").count(), 0);
+  const drive = (name) => `${scratch}/${name}`;
+  for (const name of ["d1", "d2", "<b>d3"]) await ask(page, "POST", `/admin/v1/drives?path=${encodeURIComponent(drive(name))}`);
+  for (let flush = { mark: "" }; !flush.done; ) flush = await ask(page, "POST", `/admin/v1/drives/flush?mark=${flush.mark}`);
+  await page.reload();
+  await link("Drives").click();
+  await main.getByText("3 of 3 drives online").waitFor();
+  await main.getByText("2+1").first().waitFor();
+  await main.getByText(/^1\.5\d×$/).waitFor();
+  await main.getByRole("rowheader", { name: drive("<b>d3") }).waitFor();
+
+  renameSync(drive("d2"), drive("unmounted"));
+  await page.reload();
+  const second = main.getByRole("row").filter({ hasText: drive("d2") });
+  await second.getByText("offline").waitFor();
+  await main.getByText("are degraded").waitFor();
+  await main.getByText("minikv drive replace 2").waitFor();
+  await isAccessible(page, "Drives");
+  await picture(page, "drives");
+
+  // Two drives cannot hold three fragments, so the rebuild is still pending when the page loads.
+  await ask(page, "POST", "/admin/v1/drives/2/remove");
+  await page.reload();
+  await second.getByText(/ left$/).waitFor();
 });
 
 await step(page, "a bucket and its contents are deleted after its name is typed", async () => {

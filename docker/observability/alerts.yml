@@ -63,3 +63,61 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lost audit records"
           description: "The records were dropped because writes to the store failed for too long. Run `minikv audit verify` to see the gap."
+  # A store without drives has none of these metrics. The sums assume that this Prometheus scrapes one cluster per job.
+  - name: minikv-drives
+    rules:
+      - alert: MinikvDriveOffline
+        expr: minikv_drive_online == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Drive {{ $labels.path }} on {{ $labels.instance }} is offline"
+          description: "Run `minikv drive ls` to see why. Reconnect and mount the disk, or run `minikv drive replace {{ $labels.drive }} PATH` with a new one."
+      - alert: MinikvDriveReadOnly
+        expr: minikv_drive_writable == 0 and minikv_drive_online == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Drive {{ $labels.path }} on {{ $labels.instance }} takes no new data"
+          description: "Run `minikv drive ls` to see why, and check the disk and its mount options."
+      - alert: MinikvDriveErrors
+        expr: increase(minikv_drive_errors_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Drive {{ $labels.path }} on {{ $labels.instance }} has I/O or checksum errors"
+          description: "Check the disk with smartctl. If it is failing, run `minikv drive replace {{ $labels.drive }} PATH`."
+      - alert: MinikvDriveNearlyFull
+        expr: minikv_drive_free_bytes / minikv_drive_capacity_bytes < 0.1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Less than 10% of drive {{ $labels.path }} on {{ $labels.instance }} is free"
+          description: "Add a drive with `minikv drive add PATH`, or delete objects."
+      - alert: MinikvDataDegraded
+        expr: sum by (job) (minikv_erasure_degraded_bytes) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize1024 }}B of objects have less redundancy than their scheme provides"
+          description: "Run `minikv erasure status` to see how many more drives may fail, and `minikv drive ls` to follow the rebuild."
+      - alert: MinikvNoRedundancyLeft
+        expr: min by (job) (minikv_erasure_drive_tolerance) == 0 and sum by (job) (minikv_erasure_degraded_bytes) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "One more drive failure would make objects unreadable"
+          description: "Bring the offline drives and nodes back, or replace the drives now. `minikv erasure status` lists them."
+      - alert: MinikvDataUnreadable
+        expr: sum by (job) (minikv_erasure_unreadable_bytes) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value | humanize1024 }}B of objects are unreadable"
+          description: "Too many drives are offline. Bring them back, and do not wipe them: the objects are readable again when the drives return."
+      - alert: MinikvPackingStalled
+        expr: sum by (job) (minikv_erasure_loose_bytes) > 0 and sum by (job) (increase(minikv_erasure_processed_bytes_total{by="pack"}[15m])) == 0
+        for: 6h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize1024 }}B of objects are waiting to be packed, and nothing has been packed for 6 hours"
+          description: "The data stays in the data directories until they are full. Run `minikv doctor` to see why."

@@ -13,7 +13,7 @@ import { Uploads } from "./lib/uploads.js";
 /** @typedef {{ route: import("./lib/route.js").Route, session: Session }} PageProps */
 
 /**
- * Pages are loaded on first use. A page is hidden unless the session is allowed the action in `needs`.
+ * Pages are loaded on first use. A page is hidden unless the session is allowed the action in `needs`. Drives is also hidden in a store without drives.
  *
  * @type {{ name: string, words: string, icon: IconName, needs?: string, load: () => Promise<{ Page: any }> }[]}
  */
@@ -23,6 +23,7 @@ const PAGES = [
   { name: "policies", words: "Policies", icon: "shield", needs: "minikv:ManagePolicies", load: () => import("./pages/policies.js") },
   { name: "usage", words: "Usage", icon: "chart", needs: "minikv:ReadUsage", load: () => import("./pages/usage.js") },
   { name: "cluster", words: "Cluster", icon: "nodes", needs: "minikv:ReadStatus", load: () => import("./pages/cluster.js") },
+  { name: "drives", words: "Drives", icon: "drive", needs: "minikv:ReadStatus", load: () => import("./pages/drives.js") },
   { name: "audit", words: "Audit", icon: "list", needs: "minikv:ReadAudit", load: () => import("./pages/audit.js") },
   { name: "connect", words: "Connect", icon: "plug", load: () => import("./pages/connect.js") },
 ];
@@ -116,7 +117,7 @@ function Frame({ session }) {
   const [isOpen, setOpen] = useState(false);
   const [pages, setPages] = useState(/** @type {Record<string, any>} */ ({}));
   const [error, setError] = useState(/** @type {Error | undefined} */ (undefined));
-  const mine = PAGES.filter(({ needs }) => !needs || session.can.includes(needs));
+  const mine = PAGES.filter(({ name, needs }) => (!needs || session.can.includes(needs)) && (name !== "drives" || session.drives));
   const open = mine.find(({ name }) => name === route.page) ?? mine[0];
   const Page = pages[open.name];
   const load = () => {

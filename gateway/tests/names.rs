@@ -63,6 +63,8 @@ fn names_that_programs_read_are_stable() {
     ask_of_damage(damaged.path(), &mut answers);
     let node = tempfile::tempdir().unwrap();
     ask_of_cluster(node.path(), &mut answers);
+    let with_drives = tempfile::tempdir().unwrap();
+    ask_of_drives(with_drives.path(), &mut answers);
 
     section("JSON answers and their fields", answers.lines());
     section("settings", settings(dir));
@@ -248,6 +250,16 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("DELETE", "/admin/v1/cluster/gateway-tokens/1"),
         ("POST", "/admin/v1/cluster/upgrade"),
         ("POST", "/admin/v1/cluster/nodes/1/drain"),
+        // Without drives.
+        ("GET", "/admin/v1/drives"),
+        ("POST", "/admin/v1/drives?path=relative"),
+        ("POST", "/admin/v1/drives/1/drain"),
+        ("POST", "/admin/v1/drives/1/remove"),
+        ("POST", "/admin/v1/drives/1/replace?path=relative"),
+        ("POST", "/admin/v1/drives/flush"),
+        ("POST", "/admin/v1/drives/purge"),
+        ("GET", "/admin/v1/erasure"),
+        ("POST", "/admin/v1/erasure/scheme/auto"),
         ("GET", "/admin/v1/tenants"),
         ("DELETE", "/admin/v1/tenants/acme"),
         ("GET", "/admin/v1/users"),
@@ -503,6 +515,33 @@ fn ask_of_cluster(dir: &Path, answers: &mut Answers) {
     ] {
         answers.add(&args.join(" "), &ok(dir, &[args, &["--json"]].concat()));
     }
+    assert_eq!(server.stop().0, Some(0));
+}
+
+/// Some fields appear only when something is wrong, so one drive goes offline.
+fn ask_of_drives(dir: &Path, answers: &mut Answers) {
+    let server = Server::start(dir, &[]);
+    std::fs::write(dir.join("file"), [7; 100_000]).unwrap();
+    ok(dir, &["put", "a", "file"]);
+    let mut ask = |command: &str, args: &[&str]| {
+        let words: Vec<&str> = command.split(' ').collect();
+        let of = if command == "status" { STATUS } else { command };
+        answers.add(of, &ok(dir, &[&words[..], args, &["--json"]].concat()));
+    };
+    ask("drive add", &["d1"]);
+    ask("drive add", &["d2"]);
+    ask("erasure set", &["1+1"]);
+    ask("drive flush", &[]);
+    ask("drive purge", &[]);
+    ask("drive purge", &["--yes"]);
+    std::fs::rename(dir.join("d2"), dir.join("unmounted")).unwrap();
+    ask("drive ls", &[]);
+    ask("erasure status", &[]);
+    ask("status", &[]);
+    ask("drive replace", &["2", "d3"]);
+    ask("drive add", &["d4"]);
+    ask("drive drain", &["4"]);
+    ask("drive remove", &["4"]);
     assert_eq!(server.stop().0, Some(0));
 }
 

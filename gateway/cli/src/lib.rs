@@ -25,12 +25,15 @@ mod cluster;
 mod cluster_status;
 mod completion;
 mod config;
+mod confirm;
 mod credentials;
 mod default_bucket;
 mod delete;
 mod dev_cluster;
 mod doctor;
+mod drive;
 mod env;
+mod erasure;
 mod explain;
 mod export;
 mod get;
@@ -160,6 +163,10 @@ enum Command {
     Rebalance(rebalance::RebalanceArgs),
     /// Add, list, drain and remove cluster nodes
     Cluster(cluster::ClusterArgs),
+    /// List, add, drain, remove and replace drives
+    Drive(drive::DriveArgs),
+    /// Show and set the erasure coding scheme
+    Erasure(erasure::ErasureArgs),
     /// Run a local cluster for testing and evaluation
     DevCluster(dev_cluster::DevClusterArgs),
     /// Check whether the server is ready (for container health checks)
@@ -234,6 +241,8 @@ pub fn main() -> ExitCode {
         Some(Command::Compact(args)) => on_client_runtime(maintenance::compact(args, output)),
         Some(Command::Rebalance(args)) => on_client_runtime(rebalance::run(args, output)),
         Some(Command::Cluster(args)) => on_client_runtime(cluster::run(args, output)),
+        Some(Command::Drive(args)) => on_client_runtime(drive::run(args, output)),
+        Some(Command::Erasure(args)) => on_client_runtime(erasure::run(args, output)),
         Some(Command::DevCluster(args)) => on_client_runtime(dev_cluster::run(args, output)),
         Some(Command::Health(args)) => on_client_runtime(health::run(args, output)),
         Some(Command::Doctor(args)) => on_client_runtime(doctor::run(args, output)),

@@ -1,6 +1,5 @@
 //! `minikv rebalance`: shows the moves that would balance a cluster, and runs them once confirmed.
 
-use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use clap::Args;
@@ -11,6 +10,7 @@ use serde_json::json;
 
 use super::client::ClientCall;
 use super::cluster::{ask, status};
+use super::confirm::agrees;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::output::Output;
@@ -45,7 +45,7 @@ pub async fn run(args: RebalanceArgs, output: Output) -> Result<(), Failure> {
         };
         return output.answer(nothing, || json!(plan));
     }
-    if !(args.yes || is_asked(output) && agrees(&plan)?) {
+    if !(args.yes || agrees(output, &text(&plan))?) {
         output.answer(|| text(&plan), || json!(plan))?;
         output.hint("nothing was changed", "minikv rebalance --yes");
         return Ok(());
@@ -59,20 +59,6 @@ pub async fn run(args: RebalanceArgs, output: Output) -> Result<(), Failure> {
 
 async fn ask_for(target: &ConnectionArgs, method: Method) -> Result<Rebalance, Failure> {
     ask(target, ClientCall::new(method).path(PATH)).await
-}
-
-fn is_asked(output: Output) -> bool {
-    !output.json && std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
-}
-
-fn agrees(plan: &Rebalance) -> Result<bool, Failure> {
-    let failed = |cause| Failure::io("cannot prompt for confirmation", &cause);
-    let mut asked = std::io::stderr().lock();
-    write!(asked, "{}Continue? [y/N] ", text(plan)).map_err(failed)?;
-    asked.flush().map_err(failed)?;
-    let mut said = String::new();
-    std::io::stdin().read_line(&mut said).map_err(failed)?;
-    Ok(["y", "yes"].contains(&said.trim().to_lowercase().as_str()))
 }
 
 /// Waits until every group is on its assigned nodes.

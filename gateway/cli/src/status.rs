@@ -8,6 +8,7 @@ use minikv_model::config::Environment;
 
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
+use super::erasure::finding_text;
 use super::exit::{Exit, Failure};
 use super::output::Output;
 
@@ -74,6 +75,13 @@ fn text(status: &Status) -> String {
             size(status.log_bytes),
             size(status.log_live_bytes)
         ));
+    }
+    if let Some(drives) = &status.drives {
+        text.push_str(&format!(
+            "drives {} of {} online on this node; minikv erasure status covers all nodes\n",
+            drives.online, drives.total
+        ));
+        text.extend(drives.findings.iter().map(finding_text));
     }
     text.push_str(&lifecycle(&status.lifecycle));
     for check in status.checks.iter().filter(|check| !check.ok) {

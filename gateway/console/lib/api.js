@@ -14,6 +14,7 @@
  * @property {string} region
  * @property {string} version
  * @property {boolean} cluster
+ * @property {boolean} drives whether the store has drives
  */
 
 /**

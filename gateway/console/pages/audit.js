@@ -23,6 +23,7 @@ const TARGET = {
   siteName: "site",
   targetName: "target",
   nodeId: "node",
+  drivePath: "drive",
 };
 
 /** @param {any} record */

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use minikv::auth::canonical::encode;
 use serde_json::Value;
 
 use super::Key;
@@ -11,7 +12,7 @@ use crate::names::matches_route;
 
 const POLICY: &str = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::photos/*"}}"#;
 
-/// Method, path and body, in an order in which they can succeed.
+/// Method, path and body, in an order in which they can succeed. `HOME` stands for the test's directory.
 const ASKED: &[(&str, &str, &str)] = &[
     ("GET", "/livez", ""),
     ("GET", "/readyz", ""),
@@ -77,6 +78,23 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("POST", "/admin/v1/cluster/nodes/1/drain", ""),
     ("POST", "/admin/v1/cluster/nodes/1/undrain", ""),
     ("POST", "/admin/v1/cluster/nodes/9/remove?force=true", ""),
+    ("POST", "/admin/v1/drives/flush", ""),
+    ("POST", "/admin/v1/drives?path=HOME%2Fd1", ""),
+    ("POST", "/admin/v1/drives?path=HOME%2Fd2&node=1", ""),
+    ("POST", "/admin/v1/drives", ""),
+    ("POST", "/admin/v1/erasure/scheme/1%2B1", ""),
+    ("POST", "/admin/v1/erasure/scheme/8%2B4", ""),
+    ("POST", "/admin/v1/erasure/scheme/wide", ""),
+    ("POST", "/admin/v1/drives/flush", ""),
+    ("POST", "/admin/v1/drives/flush?mark=x", ""),
+    ("POST", "/admin/v1/drives/purge", ""),
+    ("POST", "/admin/v1/drives/2/replace?path=HOME%2Fd3", ""),
+    ("POST", "/admin/v1/drives/2/drain", ""),
+    ("POST", "/admin/v1/drives/9/drain", ""),
+    ("POST", "/admin/v1/drives/2/remove", ""),
+    ("GET", "/admin/v1/drives", ""),
+    ("GET", "/admin/v1/erasure", ""),
+    ("GET", "/admin/v1/status", ""),
     ("GET", "/admin/v1/buckets", ""),
     ("PUT", "/admin/v1/buckets/demo/compression?to=zstd", ""),
     ("PUT", "/admin/v1/buckets/demo/compression?to=zip", ""),
@@ -202,7 +220,9 @@ fn every_response_matches_the_document() {
         .find_map(|line| line.strip_prefix("x-amz-request-id: "));
     let known = format!("/admin/v1/requests/{}", id.unwrap().trim());
     let asked = ASKED.iter().copied().chain([("GET", &*known, "")]);
+    let encoded_home = encode(home.path().to_str().unwrap(), false);
     for (method, path, body) in asked {
+        let path = &*path.replace("HOME", &encoded_home);
         let (status, said) = root.ask(&server, method, path, body);
         let route = route(&document, path);
         let operation = &document["paths"][route][method.to_lowercase()];

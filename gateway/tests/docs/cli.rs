@@ -8,7 +8,7 @@ Running `minikv` without a command starts a server. `minikv COMMAND --help` desc
 errors as JSON.
 ";
 
-const TOPICS: [(&str, &[&str]); 16] = [
+const TOPICS: [(&str, &[&str]); 17] = [
     ("Server", &["server", "config example", "config show"]),
     (
         "Objects",
@@ -91,6 +91,20 @@ const TOPICS: [(&str, &[&str]); 16] = [
             "cluster recover",
             "cluster upgrade",
             "rebalance",
+        ],
+    ),
+    (
+        "Drives and erasure coding",
+        &[
+            "drive ls",
+            "drive add",
+            "drive drain",
+            "drive remove",
+            "drive replace",
+            "drive flush",
+            "drive purge",
+            "erasure status",
+            "erasure set",
         ],
     ),
     (

@@ -25,8 +25,22 @@ type Topic = (
     &'static [(&'static str, &'static str)],
 );
 
+/// Text that precedes the table of a topic.
+const NOTES: [(&str, &str); 2] = [
+    (
+        "Drives",
+        "Each node reports its own drives; a store without drives has none of these metrics. A scrape does no I/O on drives, so an idle drive\n\
+         that fails is noticed at its next use, at the daily check, or when you run `minikv drive ls`.",
+    ),
+    (
+        "Erasure coding",
+        "Only a store with drives has these metrics. Each node reports the packs of the groups that it leads, as of its last scan, so sum the\n\
+         sizes over all nodes and take the minimum of the tolerances. Unlike `minikv erasure status`, the tolerances cover only packs, not metadata.",
+    ),
+];
+
 /// Metrics belong to the first topic with a prefix of their name.
-const TOPICS: [Topic; 12] = [
+const TOPICS: [Topic; 14] = [
     (
         "S3 requests",
         &["minikv_s3_"],
@@ -106,6 +120,31 @@ const TOPICS: [Topic; 12] = [
         )],
     ),
     (
+        "Drives",
+        &["minikv_drive_"],
+        &[
+            ("A drive is offline", "minikv_drive_online == 0"),
+            (
+                "Less than 10% of a drive is free",
+                "minikv_drive_free_bytes / minikv_drive_capacity_bytes < 0.1",
+            ),
+        ],
+    ),
+    (
+        "Erasure coding",
+        &["minikv_erasure_"],
+        &[
+            (
+                "Storage overhead",
+                "sum(minikv_erasure_fragment_bytes) / sum(minikv_erasure_packed_bytes)",
+            ),
+            (
+                "How many more drives may fail before a pack is unreadable",
+                "min(minikv_erasure_drive_tolerance)",
+            ),
+        ],
+    ),
+    (
         "Raft groups",
         &["minikv_raft_", "minikv_group_"],
         &[(
@@ -159,6 +198,9 @@ pub fn page() -> String {
     let mut page = format!("# Metrics\n\n{}\n\n{HEAD}", super::NOTE);
     for (number, (title, _, queries)) in TOPICS.iter().enumerate() {
         page.push_str(&format!("\n## {title}\n\n"));
+        if let Some((_, note)) = NOTES.iter().find(|(topic, _)| topic == title) {
+            page.push_str(&format!("{note}\n\n"));
+        }
         page.push_str("| Metric | Type | Labels | Description |\n|---|---|---|---|\n");
         for metric in metrics
             .iter()
@@ -185,9 +227,17 @@ fn row(metric: &Metric) -> String {
         .iter()
         .filter(|(name, _)| *name != "le")
         .map(|(name, values)| {
-            // Operations, groups, versions and jobs have many values. The other labels have a few
-            // fixed ones.
-            if ["api", "group", "version", "code_class", "name"].contains(&name.as_str()) {
+            // The other labels have a few fixed values.
+            let open = [
+                "api",
+                "group",
+                "version",
+                "code_class",
+                "name",
+                "drive",
+                "path",
+            ];
+            if open.contains(&name.as_str()) {
                 return format!("`{name}`");
             }
             let values: Vec<&str> = values.iter().map(String::as_str).collect();

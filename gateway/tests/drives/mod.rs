@@ -1,4 +1,6 @@
 //! Real servers that store large objects on drives.
 
+mod commands;
 mod failures;
+mod maintenance;
 mod starts;

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minikv::http::metrics::Metrics;
 use minikv::ops::replication::Replicated;
 use minikv::outbound::Delivered;
+use minikv_core::drives::DriveMetrics;
 
 use crate::process::{Server, http};
 
@@ -29,9 +30,13 @@ pub fn of(server: &Server) -> Vec<Metric> {
     );
     assert_eq!(status, 200);
     let mut metrics = families(&scraped);
-    // A server exposes these only after it has rejected a request or sent events.
+    // A server exposes these only if it has drives, has rejected a request or has sent events.
     let others = Metrics::default();
     others.slow_down();
+    others.drives(DriveMetrics {
+        drives: vec![Default::default()],
+        ..DriveMetrics::default()
+    });
     others.notifications(&[Delivered::default()]);
     others.replication(&[Replicated::default()]);
     for metric in families(&others.text().unwrap()) {

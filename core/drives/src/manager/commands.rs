@@ -429,10 +429,24 @@ impl DriveManager {
         })
     }
 
+    async fn require_drives(&self) -> Result<(), DriveCommandError> {
+        // Drives that were listed at startup may not be registered yet.
+        let registered = self.local.register(false).await;
+        let map = self.node.drives().reload_map().await?;
+        let mut states = map.drives.values().map(row::Drive::state);
+        if states.any(|state| state != DriveState::Removed) {
+            return Ok(());
+        }
+        match registered {
+            Ok(()) => rejected("this store has no drives; add one with `minikv drive add PATH`"),
+            Err(error) => rejected(error.to_string()),
+        }
+    }
+
     /// Sets the scheme of new packs. Existing packs are converted in the background.
     pub fn set_scheme(&self, choice: SchemeChoice) -> CommandResult<'_, ()> {
         Box::pin(async move {
-            self.node.router.require_version(DRIVES).await?;
+            self.require_drives().await?;
             let plan = |map: Arc<DriveMap>| async move {
                 let mut topology = self.node.topology_of(&map, &BTreeMap::new());
                 topology.choice = choice;
@@ -449,21 +463,7 @@ impl DriveManager {
     /// returned mark, until it is done.
     pub fn flush(self: &Arc<Self>, mut mark: FlushMark) -> CommandResult<'_, FlushProgress> {
         Box::pin(async move {
-            // Drives that were listed at startup may not be registered yet.
-            let registered = self.local.register(false).await;
-            let map = self.node.drives().reload_map().await?;
-            if map
-                .drives
-                .values()
-                .all(|row| row.state() == DriveState::Removed)
-            {
-                return match registered {
-                    Ok(()) => {
-                        rejected("this store has no drives; add one with `minikv drive add PATH`")
-                    }
-                    Err(error) => rejected(error.to_string()),
-                };
-            }
+            self.require_drives().await?;
             let marks = mark.0.values().map(|at| at.to_row()).collect();
             let (mut flushes, mut blocked) = (BTreeMap::new(), None);
             for answer in self

@@ -65,6 +65,7 @@ pub struct DriveStatus {
     /// The ID that commands take. `None` if the path is not a drive of this cluster.
     pub number: Option<u64>,
     pub node: u64,
+    pub is_node_up: bool,
     pub path: String,
     pub condition: DriveCondition,
     /// What is wrong with it.
@@ -107,6 +108,9 @@ pub struct ErasureStatus {
     /// How many more drives, or nodes, may fail now without making any object unavailable.
     pub drive_tolerance: u32,
     pub node_tolerance: u32,
+    /// Whether too few drives take new fragments for `scheme`, so that data stays loose.
+    pub is_packing_blocked: bool,
+    /// Each states a problem and then, after a semicolon, its fix if there is one.
     pub warnings: Vec<String>,
     /// Groups that the figures do not include, because their leaders did not respond.
     pub missing_groups: Vec<u16>,
@@ -152,6 +156,11 @@ impl Surveys {
 }
 
 impl DriveManager {
+    /// Whether this node lists a drive, or the cluster has ever had one. Does no I/O.
+    pub fn has_drives(&self) -> bool {
+        self.node.drives().exist() || !self.local.paths().is_empty()
+    }
+
     /// Does no I/O and sends no request.
     pub fn metrics(&self) -> DriveMetrics {
         let (map, counters) = (self.node.drives().map(), &self.packer.counters);
@@ -198,6 +207,10 @@ impl DriveManager {
                 status.warnings.extend(scheme::why_not(&topology));
             }
             (status.choice, status.scheme) = (topology.choice, scheme::target(&topology));
+            let mut writable = topology.counted();
+            writable.retain(|drive| drive.takes_fragments());
+            let fits = |scheme| scheme::fits(scheme, &writable, topology.needed);
+            status.is_packing_blocked = !map.drives.is_empty() && !status.scheme.is_some_and(fits);
             let (drives, nodes) = match tolerance {
                 (Some(drives), Some(nodes)) => (drives, nodes),
                 _ => planned_tolerance(&topology),
@@ -357,7 +370,8 @@ fn list_drives(
     for (row, drive) in map.drives.values().zip(topology.drives.values()) {
         let used = uses.get(&drive.id).copied().unwrap_or_default();
         let report = report_of(reports, row.node, drive.id);
-        let absent = if reports.contains_key(&NodeId(row.node)) {
+        let is_node_up = reports.contains_key(&NodeId(row.node));
+        let absent = if is_node_up {
             "its node does not have it"
         } else {
             "its node is not responding"
@@ -368,6 +382,7 @@ fn list_drives(
         drives.push(DriveStatus {
             number: Some(row.number),
             node: row.node,
+            is_node_up,
             path: row.path.clone(),
             condition: condition(drive, used.fragments),
             problem: report
@@ -396,6 +411,7 @@ fn list_drives(
                 .map(|report| DriveStatus {
                     number: None,
                     node: node.0,
+                    is_node_up: true,
                     path: report.path.clone(),
                     condition: DriveCondition::Unusable,
                     problem: problem(report)
@@ -420,7 +436,7 @@ fn add_warnings(status: &mut ErasureStatus, topology: &Topology, reports: &NodeR
     }
     for ((node, _), count) in devices.into_iter().filter(|(_, count)| *count > 1) {
         status.warnings.push(format!(
-            "{count} drives of node {node} are on the same file system, and count as one failure"
+            "{count} drives of node {node} are on the same file system, and count as one failure; put each drive on its own disk, and check that all disks are mounted"
         ));
     }
     for (node, report) in reports {

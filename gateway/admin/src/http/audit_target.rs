@@ -22,7 +22,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::access::{Administrator, MAX_BODY_BYTES};
-use super::routes::{KEYS, POLICIES, TENANTS, USERS};
+use super::routes::{DRIVES, KEYS, POLICIES, TENANTS, USERS};
 use super::{HttpState, refusal};
 
 /// The longest valid name. Longer ones are truncated, so that a request cannot inflate its record.
@@ -53,6 +53,8 @@ impl AuditTarget {
             match parameter.as_str() {
                 "tenant" => affected.tenant = name(&value),
                 "user" => affected.user = name(&value),
+                "node" if route == DRIVES => affected.node = name(&value),
+                "path" if route.starts_with(DRIVES) => affected.drive_path = cut(&value).to_owned(),
                 _ => {}
             }
         }

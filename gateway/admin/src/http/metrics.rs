@@ -4,7 +4,7 @@
 //! Always true:
 //! * names follow Prometheus' rules (tested): own prefix, base units, the unit at the end, `_total` on counters only;
 //! * names, types and labels are a contract with dashboards (test `names`);
-//! * labels have few values: operations, classes of status codes, groups, tenants, targets, sites; never buckets, keys or clients.
+//! * labels have few values: operations, classes of status codes, groups, drives, tenants, targets, sites; never buckets, keys or clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +15,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
+use minikv_node::drives::DriveMetrics;
 use minikv_service::ops::replication::Replicated;
 use minikv_service::ops::usage_of_tenants;
 use minikv_service::outbound::Delivered;
@@ -31,6 +32,7 @@ use prometheus_client::registry::Registry;
 
 use super::HttpState;
 use super::classic_metrics::classic;
+use super::drives::metrics::DriveCollector;
 use super::health::is_ready;
 use super::node_metrics::{NodeCollector, Reading};
 use super::process::Process;
@@ -105,6 +107,7 @@ pub struct Metrics {
     notifications: Notifications,
     replication: Replication,
     node: NodeCollector,
+    drives: DriveCollector,
 }
 
 fn durations() -> Histogram {
@@ -121,6 +124,8 @@ impl Default for Metrics {
         all.register_collector(Box::new(Process));
         let node = NodeCollector::default();
         all.register_collector(Box::new(node.clone()));
+        let drives = DriveCollector::default();
+        all.register_collector(Box::new(drives.clone()));
         let ours = all.sub_registry_with_prefix("minikv");
         ours.register(
             "build",
@@ -264,6 +269,7 @@ impl Default for Metrics {
             notifications,
             replication,
             node,
+            drives,
         }
     }
 }
@@ -376,6 +382,10 @@ impl Metrics {
         self.node.read(reading);
     }
 
+    pub fn drives(&self, metrics: DriveMetrics) {
+        self.drives.set(metrics);
+    }
+
     pub fn text(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         encode(&mut text, &self.registry.lock())?;
@@ -397,6 +407,9 @@ pub async fn scrape(State(state): State<Arc<HttpState>>, headers: HeaderMap) -> 
         metrics: node.metrics(),
         tenants: tenants.ok().and_then(Result::ok).unwrap_or_default(),
     });
+    if node.drives().has_drives() {
+        state.metrics.drives(node.drives().metrics());
+    }
     state.metrics.in_flight((state.s3_in_flight)());
     if let Some(audit) = &state.audit {
         state.metrics.audit(audit.written(), audit.lost());
@@ -433,6 +446,7 @@ mod tests {
     use minikv_base::jobs::{JobFailure, JobStatus};
     use minikv_cluster::kv::{Limit, TenantUsage, Usage};
     use minikv_node::{GroupStatus, NodeMetrics, NodeStatus, ScrubCounts};
+    use minikv_proto::drive::{DriveReport, GroupSurvey};
     use minikv_storage::engine::run_store::BytesWritten;
     use minikv_storage::log::StreamMetrics;
 
@@ -455,6 +469,21 @@ mod tests {
             lag_ms: 2_500,
             ..Replicated::default()
         }]);
+        let drive = DriveReport {
+            path: "/mnt/\"d\\1\"\n".to_owned(),
+            free: 19,
+            ..DriveReport::default()
+        };
+        let survey = |drive_tolerance| GroupSurvey {
+            loose_bytes: 10,
+            drive_tolerance,
+            ..GroupSurvey::default()
+        };
+        metrics.drives(DriveMetrics {
+            drives: vec![(Some(1), drive)],
+            groups: [Some(2), None, Some(1)].map(survey).into(),
+            ..DriveMetrics::default()
+        });
         let stream = StreamMetrics {
             batches: 3,
             fsyncs: [1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1],
@@ -616,6 +645,9 @@ mod tests {
             "minikv_fsync_duration_seconds_bucket{le=\"+Inf\",stream=\"meta\"} 3",
             "minikv_fsync_duration_seconds_count{stream=\"meta\"} 3",
             "minikv_checkpoints_total 2",
+            r#"minikv_drive_free_bytes{drive="1",path="/mnt/\"d\\1\"\n"} 19"#,
+            "minikv_erasure_loose_bytes 30",
+            "minikv_erasure_drive_tolerance 1",
             "minikv_job_errors_total{name=\"sweep\"} 7",
             "minikv_job_failing{name=\"sweep\"} 1",
             "minikv_run_written_bytes_total{table=\"rows\",by=\"merge\"} 12",

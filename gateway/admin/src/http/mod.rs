@@ -28,6 +28,7 @@ pub mod cluster_status;
 pub mod cluster_version;
 pub mod console;
 pub mod demo;
+pub mod drives;
 pub mod explain;
 pub mod gateways;
 pub mod health;

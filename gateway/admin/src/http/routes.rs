@@ -22,7 +22,7 @@ use super::actions::Permission::{self, AnyKey, Bucket, Invite, Metrics, Policy, 
 use super::openapi::headers::{OF_READS, OF_WRITES};
 use super::openapi::{Operation, operation};
 use super::{
-    HttpState, audit, backups, buckets, cluster, explain, gateways, health, identity, kv,
+    HttpState, audit, backups, buckets, cluster, drives, explain, gateways, health, identity, kv,
     maintenance, metrics, openapi, quotas, rebalance, recover, replication, requests, sites,
     status, targets,
 };
@@ -60,6 +60,7 @@ macro_rules! routes {
     };
 }
 
+pub(super) const DRIVES: &str = "/admin/v1/drives";
 pub(super) const TENANTS: &str = "/admin/v1/tenants";
 pub(super) const USERS: &str = "/admin/v1/users";
 pub(super) const KEYS: &str = "/admin/v1/access-keys";
@@ -181,6 +182,36 @@ pub static ROUTES: &[Route] = routes! {
         operation("changeNode", "Drain, undrain or remove a node")
             .place::<u64>("node").place::<cluster::NodeChange>("what").query::<cluster::Forced>()
             .answers::<cluster::NodeChanged>().or(&[404, 409]);
+
+    GET DRIVES => drives::list, Policy(ReadStatus), All,
+        operation("drives", "List the drives of all nodes").answers::<drives::DriveList>();
+    // Adding a drive makes a node write to a directory that the caller chooses.
+    POST DRIVES => drives::add, Root, Nodes,
+        operation("addDrive", "Add a directory as a drive")
+            .query::<drives::AddDriveQuery>().answers::<drives::DriveChanged>().or(&[409]);
+    POST "/admin/v1/drives/{drive}/drain" => drives::drain, Root, Nodes,
+        operation("drainDrive", "Start moving all fragments off a drive")
+            .place::<u64>("drive").answers::<drives::DriveChanged>().or(&[404, 409]);
+    POST "/admin/v1/drives/{drive}/remove" => drives::remove, Root, Nodes,
+        operation("removeDrive", "Stop using a drive, and rebuild the fragments that it holds")
+            .place::<u64>("drive").query::<drives::RemoveDriveQuery>()
+            .answers::<drives::DriveChanged>().or(&[404, 409]);
+    POST "/admin/v1/drives/{drive}/replace" => drives::replace, Root, Nodes,
+        operation("replaceDrive", "Add a drive in place of another, and start the rebuild")
+            .place::<u64>("drive").query::<drives::ReplaceDriveQuery>()
+            .answers::<drives::DriveChanged>().or(&[404, 409]);
+    POST "/admin/v1/drives/flush" => drives::flush, Root, Nodes,
+        operation("flushDrives", "Start or continue packing all loose data")
+            .query::<drives::FlushQuery>().answers::<drives::FlushState>().or(&[409]);
+    POST "/admin/v1/drives/purge" => drives::purge, Root, Nodes,
+        operation("purgeDrives", "Delete the fragment files that were kept after a recovery")
+            .answers::<drives::Purged>().or(&[409]);
+    GET "/admin/v1/erasure" => drives::erasure, Policy(ReadStatus), All,
+        operation("erasure", "Get the erasure coding scheme, the failure tolerance and all drives")
+            .answers::<drives::ErasureReport>();
+    POST "/admin/v1/erasure/scheme/{scheme}" => drives::set_scheme, Root, Nodes,
+        operation("setScheme", "Set the scheme to `auto` or K+M, and convert existing packs")
+            .answers::<drives::SchemeChanged>().or(&[404, 409]);
 
     GET "/admin/v1/audit" => audit::search, Policy(ReadAudit), All,
         operation("auditSearch", "Search the audit trail for changes and denied requests")

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cluster_version::ClusterVersionStatus;
+use super::drives::NodeDriveSummary;
 use super::health::{Check, is_ready};
 use super::{HttpState, answer};
 
@@ -30,6 +31,9 @@ pub struct Status {
     /// Whether the disk has free space for new objects.
     pub room: bool,
     pub disk: Option<Disk>,
+    /// Absent in a store without drives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drives: Option<NodeDriveSummary>,
     pub log_bytes: u64,
     /// Bytes in log segments that are still needed.
     pub log_live_bytes: u64,
@@ -144,6 +148,7 @@ impl Status {
                 capacity_bytes: disk.capacity,
                 free_bytes: disk.free,
             }),
+            drives: None,
             log_bytes: node.log_bytes,
             log_live_bytes: node.log_live_bytes,
             replayed_entries: node.replayed,
@@ -187,7 +192,9 @@ impl Status {
 pub async fn status(State(state): State<Arc<HttpState>>) -> Response {
     let checks = state.probes.checks();
     let node = state.probes.node().status().await;
+    let drives = state.probes.node().drives();
     answer(&Status {
+        drives: drives.has_drives().then(|| drives.metrics().into()),
         cluster_version: Some(state.probes.node().version_status().into()),
         ..Status::of(node, checks, state.started.elapsed().as_secs())
     })

@@ -5,6 +5,7 @@
 //! * a check removes everything that it wrote.
 
 mod cluster;
+mod drives;
 mod machine;
 mod policies;
 mod server;
@@ -13,6 +14,7 @@ use clap::Args;
 use minikv_model::config::Environment;
 use serde::Serialize;
 
+use super::client::endpoint::Endpoint;
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
@@ -98,11 +100,12 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
     )?;
     let mut findings = Vec::new();
     // Checks of this machine say nothing about a remote server.
-    if is_here(&target) || args.target.data_dir.is_some() {
+    if is_loopback(&target.s3) || args.target.data_dir.is_some() {
         findings.extend(machine::look(&target.data_dir));
     }
     findings.extend(server::look(&target).await);
     findings.extend(cluster::look(&target).await);
+    findings.extend(drives::look(&target).await);
     findings.extend(policies::look(&target).await);
     let fail = findings
         .iter()
@@ -119,8 +122,8 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn is_here(target: &ServerConnection) -> bool {
-    let host = target.s3.host();
+pub(super) fn is_loopback(endpoint: &Endpoint) -> bool {
+    let host = endpoint.host();
     let ip = host.parse::<std::net::IpAddr>();
     host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
 }

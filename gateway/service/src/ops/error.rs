@@ -205,6 +205,9 @@ impl OpError {
     pub fn reading(error: KvError, bucket: &str, key: &str) -> OpError {
         match error {
             KvError::Refused(Refusal::NoSuchVersion) => OpError::Replaced,
+            KvError::Unavailable(why) => {
+                OpError::Unavailable(format!("cannot read {bucket}/{key}: {why}"))
+            }
             error => OpError::kv(error, bucket, key),
         }
     }

@@ -48,6 +48,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pages/changes.js",
     "pages/cluster.js",
     "pages/connect.js",
+    "pages/drives.js",
     "pages/folder.js",
     "pages/object.js",
     "pages/policies.js",

@@ -160,6 +160,8 @@ struct Session {
     version: &'static str,
     /// Whether the server is in a cluster.
     cluster: bool,
+    /// Whether the store has drives.
+    drives: bool,
 }
 
 /// The actions that console pages depend on, other than those on individual buckets.
@@ -199,6 +201,7 @@ impl Session {
             region: state.operations.region().to_owned(),
             version: env!("CARGO_PKG_VERSION"),
             cluster: state.cluster.is_some(),
+            drives: state.probes.node().drives().has_drives(),
         }
     }
 }

@@ -128,11 +128,13 @@ pub struct Affected {
     /// A notification target.
     pub target: String,
     pub node: String,
+    /// The directory of a new drive.
+    pub drive_path: String,
 }
 
 impl Affected {
     /// The corresponding fields of `requestParameters`, and their labels in `minikv audit`.
-    pub const FIELDS: [(&'static str, &'static str); 7] = [
+    pub const FIELDS: [(&'static str, &'static str); 8] = [
         ("userName", "user"),
         ("accessKeyId", "key"),
         ("policyNames", "policy"),
@@ -140,6 +142,7 @@ impl Affected {
         ("siteName", "site"),
         ("targetName", "target"),
         ("nodeId", "node"),
+        ("drivePath", "drive"),
     ];
 
     /// The names in one of these fields of a record.
@@ -162,6 +165,7 @@ impl Affected {
         field(out, ",\"siteName\":", &self.site);
         field(out, ",\"targetName\":", &self.target);
         field(out, ",\"nodeId\":", &self.node);
+        field(out, ",\"drivePath\":", &self.drive_path);
     }
 }
 

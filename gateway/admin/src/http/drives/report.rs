@@ -1,0 +1,157 @@
+//! The state of drives and packs as JSON.
+
+use minikv_node::drives::{DriveMetrics, DriveStatus, ErasureStatus};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::choice_text;
+use super::findings::{self, DriveFinding};
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DriveLine {
+    /// Null if the path is not a drive of this cluster.
+    pub id: Option<u64>,
+    pub node: u64,
+    /// Whether the node responded.
+    pub node_up: bool,
+    pub path: String,
+    /// `online`, `read-only`, `offline`, `lost`, `draining`, `drained`, `removed` or `unusable`.
+    pub state: String,
+    /// What is wrong with the drive.
+    pub problem: Option<String>,
+    /// The size of its file system, in bytes.
+    pub capacity: u64,
+    /// Free bytes. Null while it is offline.
+    pub free: Option<u64>,
+    pub fragments: u64,
+    pub fragment_bytes: u64,
+    /// The part of `fragment_bytes` that has yet to be rebuilt or moved.
+    pub rebuild_bytes: u64,
+    /// I/O and checksum errors since its node started.
+    pub errors: u64,
+    /// When its last scrub ended or it was added, in ms since 1970.
+    pub scrubbed_ms: Option<u64>,
+}
+
+impl From<DriveStatus> for DriveLine {
+    fn from(drive: DriveStatus) -> DriveLine {
+        DriveLine {
+            id: drive.number,
+            node: drive.node,
+            node_up: drive.is_node_up,
+            path: drive.path,
+            state: drive.condition.name().to_owned(),
+            problem: drive.problem,
+            capacity: drive.capacity,
+            free: drive.free,
+            fragments: drive.fragments,
+            fragment_bytes: drive.fragment_bytes,
+            rebuild_bytes: drive.rebuild_bytes,
+            errors: drive.errors,
+            scrubbed_ms: drive.scrubbed_ms,
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DriveList {
+    /// Sorted by ID. Empty in a store without drives.
+    pub drives: Vec<DriveLine>,
+    /// Groups whose fragments are not counted, because their leaders did not respond.
+    pub missing_groups: Vec<u16>,
+}
+
+impl From<ErasureStatus> for DriveList {
+    fn from(status: ErasureStatus) -> DriveList {
+        DriveList {
+            drives: status.drives.into_iter().map(DriveLine::from).collect(),
+            missing_groups: status.missing_groups,
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ErasureReport {
+    /// What the operator chose: `auto`, K+M, or `EC:N` for the widest scheme with N parity fragments.
+    pub choice: String,
+    /// The scheme of new packs, such as `4+2`. Null if the drives cannot hold one.
+    pub scheme: Option<String>,
+    /// `fragment_bytes` divided by `packed_bytes`. Null while nothing is packed.
+    pub overhead: Option<f64>,
+    /// How many more drives may fail now without making any object unavailable.
+    pub drive_tolerance: u32,
+    /// How many more nodes may fail now without making any object unavailable.
+    pub node_tolerance: u32,
+    /// Bytes of large objects that are only in the data directories.
+    pub loose_bytes: u64,
+    /// Whether too few drives take new fragments, so that data stays loose.
+    pub packing_blocked: bool,
+    pub packs: u64,
+    /// Bytes of objects in packs, including deleted ones that are not released yet.
+    pub packed_bytes: u64,
+    /// Bytes of all fragment files.
+    pub fragment_bytes: u64,
+    /// Packed bytes that lack fragments and can still be read.
+    pub degraded_bytes: u64,
+    /// Packed bytes that lack too many fragments to be read.
+    pub unreadable_bytes: u64,
+    /// Packed bytes with fragments that are being rebuilt or moved.
+    pub rebuilding_bytes: u64,
+    /// Packed bytes with a different scheme than new packs have.
+    pub converting_bytes: u64,
+    /// Bytes of files that are kept after a recovery until they are purged.
+    pub orphan_bytes: u64,
+    /// Groups that the figures do not include, because their leaders did not respond.
+    pub missing_groups: Vec<u16>,
+    /// Problems with the configuration.
+    pub warnings: Vec<String>,
+    /// All problems, including `warnings`, with their fixes. Errors come first.
+    pub findings: Vec<DriveFinding>,
+    pub drives: Vec<DriveLine>,
+}
+
+impl From<ErasureStatus> for ErasureReport {
+    fn from(status: ErasureStatus) -> ErasureReport {
+        ErasureReport {
+            findings: findings::of_cluster(&status),
+            choice: choice_text(status.choice),
+            scheme: status.scheme.map(|scheme| scheme.to_string()),
+            overhead: status.overhead(),
+            drive_tolerance: status.drive_tolerance,
+            node_tolerance: status.node_tolerance,
+            loose_bytes: status.loose_bytes,
+            packing_blocked: status.is_packing_blocked,
+            packs: status.packs,
+            packed_bytes: status.packed_bytes,
+            fragment_bytes: status.fragment_bytes,
+            degraded_bytes: status.degraded_bytes,
+            unreadable_bytes: status.unreadable_bytes,
+            rebuilding_bytes: status.rebuilding_bytes,
+            converting_bytes: status.converting_bytes,
+            orphan_bytes: status.orphan_bytes,
+            missing_groups: status.missing_groups,
+            warnings: status.warnings,
+            drives: status.drives.into_iter().map(DriveLine::from).collect(),
+        }
+    }
+}
+
+/// The drives of one node, as it last saw them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeDriveSummary {
+    pub total: usize,
+    pub online: usize,
+    /// Problems with these drives, and with the packs of the groups that the node leads.
+    pub findings: Vec<DriveFinding>,
+}
+
+impl From<DriveMetrics> for NodeDriveSummary {
+    fn from(metrics: DriveMetrics) -> NodeDriveSummary {
+        let reports = metrics.drives.iter().map(|(_, report)| report);
+        NodeDriveSummary {
+            total: metrics.drives.len(),
+            online: reports.filter(|report| report.offline.is_empty()).count(),
+            findings: findings::of_node(&metrics),
+        }
+    }
+}

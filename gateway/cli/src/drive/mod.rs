@@ -1,0 +1,213 @@
+//! `minikv drive`: lists and changes the drives of all nodes.
+
+mod flush;
+mod list;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use http::Method;
+use minikv_admin::http::drives::{DriveChanged, Purged};
+use minikv_model::config::Environment;
+use minikv_server::cluster::address::parse_node;
+use serde_json::json;
+
+use super::client::ClientCall;
+use super::cluster::ask;
+use super::confirm::agrees;
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
+use super::doctor::is_loopback;
+use super::erasure;
+use super::exit::{Exit, Failure};
+use super::output::{Output, visible};
+use super::status::size;
+
+const PATH: &str = "/admin/v1/drives";
+
+#[derive(Args, Debug)]
+pub struct DriveArgs {
+    #[command(subcommand)]
+    what: DriveCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum DriveCommand {
+    /// List the drives of all nodes, with their state, usage, errors and rebuild progress
+    #[command(
+        after_help = "Examples:\n  minikv drive ls\n  minikv drive ls --json | jq '.drives[] | select(.state != \"online\")'\n\nThe command reads the label of every drive, which wakes sleeping disks. `used` is the size of the drive's fragments, and `rebuild` is the part that has yet to be rebuilt on other drives or moved to them."
+    )]
+    Ls {
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+    /// Add an empty directory as a drive, without a restart
+    #[command(
+        after_help = "Examples:\n  minikv drive add /mnt/d7\n  minikv drive add /mnt/d4 --node 2\n\nThe node remembers the drive across restarts. Adding a drive that is being drained cancels the drain."
+    )]
+    Add {
+        /// The directory, on the node's machine
+        path: PathBuf,
+        /// The node that has the directory; by default, the node that receives the command
+        #[arg(long)]
+        node: Option<String>,
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+    /// Move all data from a drive to other drives while it continues to serve reads
+    #[command(
+        after_help = "Examples:\n  minikv drive drain 3\n  minikv drive ls        repeat until the drive is drained, then remove it"
+    )]
+    Drain {
+        /// Drive ID, as shown by `minikv drive ls`
+        id: u64,
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+    /// Permanently remove a drained or dead drive, and rebuild any data that it holds
+    #[command(
+        after_help = "Examples:\n  minikv drive remove 3\n\nDrain a working drive first, so that its data keeps its full redundancy. The command is rejected if some objects cannot be read without the drive."
+    )]
+    Remove {
+        /// Drive ID, as shown by `minikv drive ls`
+        id: u64,
+        /// Remove the drive even if some objects cannot be read without it. Those objects are lost.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+    /// Add a new drive in place of another, and start the rebuild now
+    #[command(
+        after_help = "Examples:\n  minikv drive replace 3 /mnt/d3        after mounting an empty disk where drive 3 was\n\nThe new drive gets a new ID. A dead drive is removed. A drive that still works is drained."
+    )]
+    Replace {
+        /// ID of the old drive, as shown by `minikv drive ls`
+        id: u64,
+        /// An empty directory on the old drive's node
+        path: PathBuf,
+        /// Replace a dead drive even if some objects cannot be read without it. Those objects are lost.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+    /// Pack all large objects that are still in the data directories, and wait until that is done
+    #[command(
+        after_help = "Examples:\n  minikv drive flush\n\nThe flush covers the objects that were stored before it began. It exits with code 6 if packing is blocked for a minute, for example because too few drives are online."
+    )]
+    Flush {
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+    /// Delete the fragment files that were kept after a recovery and that no object refers to
+    #[command(
+        after_help = "Examples:\n  minikv drive purge              show how much would be deleted and ask for confirmation\n  minikv drive purge --yes        skip the confirmation\n\nRun it only after all drives are online and `minikv verify` finds no damage."
+    )]
+    Purge {
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+}
+
+pub async fn run(args: DriveArgs, output: Output) -> Result<(), Failure> {
+    match args.what {
+        DriveCommand::Ls { target } => list::run(&target, output).await,
+        DriveCommand::Add { path, node, target } => add(&target, &path, node, output).await,
+        DriveCommand::Drain { id, target } => {
+            let done: DriveChanged = ask(&target, change(id, "drain", false)).await?;
+            let text = format!("draining drive {id}; minikv drive ls shows when it can be removed");
+            output.answer(|| text, || json!(done))
+        }
+        DriveCommand::Remove { id, force, target } => {
+            let done: DriveChanged = ask(&target, change(id, "remove", force)).await?;
+            let text =
+                format!("removed drive {id}; minikv drive ls lists it until its data is rebuilt");
+            output.answer(|| text, || json!(done))
+        }
+        DriveCommand::Replace {
+            id,
+            path,
+            force,
+            target,
+        } => {
+            let path = absolute(&target, &path)?;
+            let call = change(id, "replace", force).query("path", &path).once();
+            let done: DriveChanged = ask(&target, call).await?;
+            let text = format!(
+                "drive {} ({}) replaces drive {id}; minikv drive ls shows the progress",
+                done.id,
+                visible(&path)
+            );
+            output.answer(|| text, || json!(done))
+        }
+        DriveCommand::Flush { target } => flush::run(&target, output).await,
+        DriveCommand::Purge { yes, target } => purge(&target, yes, output).await,
+    }
+}
+
+fn change(id: u64, what: &str, force: bool) -> ClientCall {
+    let call = ClientCall::new(Method::POST).path(&format!("{PATH}/{id}/{what}"));
+    if force {
+        call.query("force", "true")
+    } else {
+        call
+    }
+}
+
+/// Resolves a relative path, which is meaningful only if the server runs on this machine.
+fn absolute(target: &ConnectionArgs, path: &Path) -> Result<String, Failure> {
+    let usage = |why: &str| Failure::new(Exit::Usage, format!("{}: {why}", path.display()));
+    let server = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
+    if path.is_relative() && !is_loopback(server.http()?) {
+        return Err(usage("the server is on another machine").fix("specify an absolute path"));
+    }
+    let path = std::path::absolute(path).map_err(|cause| usage(&cause.to_string()))?;
+    let text = path.into_os_string().into_string();
+    text.map_err(|_| usage("the path of a drive must be UTF-8"))
+}
+
+async fn add(
+    target: &ConnectionArgs,
+    path: &Path,
+    node: Option<String>,
+    output: Output,
+) -> Result<(), Failure> {
+    let usage = |why: String| Failure::new(Exit::Usage, why);
+    let mut call = ClientCall::new(Method::POST).path(PATH).once();
+    if let Some(node) = node {
+        let node = parse_node(&node).map_err(|error| usage(error.to_string()))?;
+        if path.is_relative() {
+            return Err(usage("with --node, the path must be absolute".to_owned()));
+        }
+        call = call.query("node", &node.to_string());
+    }
+    let path = absolute(target, path)?;
+    let done: DriveChanged = ask(target, call.query("path", &path)).await?;
+    let text = format!("added {} as drive {}", visible(&path), done.id);
+    output.answer(|| text, || json!(done))
+}
+
+async fn purge(target: &ConnectionArgs, yes: bool, output: Output) -> Result<(), Failure> {
+    if !yes {
+        let bytes = erasure::report(target).await?.orphan_bytes;
+        let plan = format!(
+            "The drives keep {} of files from before a recovery. Purging deletes them permanently.\n",
+            size(bytes)
+        );
+        if !agrees(output, &plan)? {
+            output.answer(
+                || plan,
+                || json!({ "purged": false, "orphan_bytes": bytes }),
+            )?;
+            output.hint("nothing was changed", "minikv drive purge --yes");
+            return Ok(());
+        }
+    }
+    let call = ClientCall::new(Method::POST).path(&format!("{PATH}/purge"));
+    let done: Purged = ask(target, call).await?;
+    let text = "the files that were kept after a recovery are being deleted";
+    output.answer(|| text.to_owned(), || json!(done))
+}

@@ -1,0 +1,152 @@
+//! `minikv erasure`: shows and sets the erasure coding scheme.
+
+use clap::{Args, Subcommand};
+use http::Method;
+use minikv_admin::http::drives::{
+    DriveFinding, ErasureReport, SchemeChanged, Severity, choice_text, parse_choice,
+};
+use minikv_node::drives::SchemeChoice;
+use serde_json::json;
+
+use super::client::ClientCall;
+use super::cluster::ask;
+use super::connection::ConnectionArgs;
+use super::exit::{Exit, Failure};
+use super::output::{Output, visible};
+use super::status::size;
+
+pub(super) const PATH: &str = "/admin/v1/erasure";
+pub(super) const NO_DRIVES: &str = "this store has no drives; add one with: minikv drive add PATH";
+
+#[derive(Args, Debug)]
+pub struct ErasureArgs {
+    #[command(subcommand)]
+    what: ErasureCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ErasureCommand {
+    /// Show the scheme, its overhead, how many drives and nodes may fail now, and any problems
+    #[command(
+        after_help = "Examples:\n  minikv erasure status\n  minikv erasure status --json | jq .drive_tolerance"
+    )]
+    Status {
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+    /// Set the scheme of new packs, and convert existing packs in the background
+    #[command(
+        after_help = "Examples:\n  minikv erasure set 4+2         four data and two parity fragments, on six drives\n  minikv erasure set auto        choose the scheme again whenever drives are added or removed\n\nA scheme that the drives cannot hold is rejected, and the error names the largest one that fits."
+    )]
+    Set {
+        /// `auto`, or K+M for K data fragments and M parity fragments
+        scheme: String,
+        #[command(flatten)]
+        target: ConnectionArgs,
+    },
+}
+
+pub(super) async fn report(target: &ConnectionArgs) -> Result<ErasureReport, Failure> {
+    ask(target, ClientCall::new(Method::GET).path(PATH)).await
+}
+
+pub async fn run(args: ErasureArgs, output: Output) -> Result<(), Failure> {
+    match args.what {
+        ErasureCommand::Status { target } => {
+            let report = report(&target).await?;
+            output.answer(|| text(&report), || json!(report))
+        }
+        ErasureCommand::Set { scheme, target } => set(&target, &scheme, output).await,
+    }
+}
+
+async fn set(target: &ConnectionArgs, scheme: &str, output: Output) -> Result<(), Failure> {
+    let choice = parse_choice(scheme).map_err(|error| {
+        Failure::new(Exit::Usage, error.to_string()).fix("specify K+M, or auto")
+    })?;
+    let call = ClientCall::new(Method::POST).path(&format!("{PATH}/scheme"));
+    let done: SchemeChanged = ask(target, call.part(&choice_text(choice))).await?;
+    let text = format!(
+        "the scheme is now {}; existing packs are converted in the background",
+        done.choice
+    );
+    output.answer(|| text, || json!(done))?;
+    if matches!(choice, SchemeChoice::Fixed(scheme) if scheme.parity() == 0) {
+        let what = "without parity, the loss of any drive loses data";
+        output.hint(what, "minikv erasure set auto");
+    }
+    Ok(())
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// How many drives and nodes may fail, such as "2 drives or 1 node".
+pub(super) fn tolerance(report: &ErasureReport) -> String {
+    let drives = counted(report.drive_tolerance.into(), "drive");
+    match report.node_tolerance {
+        0 => drives,
+        nodes => format!("{drives} or {}", counted(nodes.into(), "node")),
+    }
+}
+
+fn text(report: &ErasureReport) -> String {
+    if report.drives.is_empty() {
+        return NO_DRIVES.to_owned();
+    }
+    let scheme = report.scheme.as_deref().unwrap_or("none");
+    let overhead = report.overhead.map(|overhead| {
+        format!(
+            "{overhead:.2} ({} in fragments)",
+            size(report.fragment_bytes)
+        )
+    });
+    let usable = report.drives.iter().filter(|drive| drive.free.is_some());
+    let packs = counted(report.packs, "pack");
+    let mut lines = vec![
+        ("scheme", format!("{scheme} (setting: {})", report.choice)),
+        (
+            "overhead",
+            overhead.unwrap_or_else(|| "nothing is packed yet".to_owned()),
+        ),
+        ("may fail", tolerance(report)),
+        (
+            "drives",
+            format!("{} of {} online", usable.count(), report.drives.len()),
+        ),
+        (
+            "packed",
+            format!("{} in {packs}", size(report.packed_bytes)),
+        ),
+        ("loose", size(report.loose_bytes)),
+        ("degraded", size(report.degraded_bytes)),
+        ("rebuilding", size(report.rebuilding_bytes)),
+    ];
+    let rare = [
+        ("converting", report.converting_bytes),
+        ("unreadable", report.unreadable_bytes),
+        ("orphaned", report.orphan_bytes),
+    ];
+    let rare = rare.into_iter().filter(|(_, bytes)| *bytes > 0);
+    lines.extend(rare.map(|(name, bytes)| (name, size(bytes))));
+    let lines = lines
+        .iter()
+        .map(|(name, value)| format!("{name:11} {value}\n"));
+    lines
+        .chain(report.findings.iter().map(finding_text))
+        .collect()
+}
+
+/// A finding in the format of `minikv status`.
+pub(super) fn finding_text(finding: &DriveFinding) -> String {
+    let verdict = match finding.severity {
+        Severity::Error => "FAILS",
+        Severity::Warning => "WARNS",
+    };
+    let mut text = format!("{verdict}  {}\n", visible(&finding.what));
+    if let Some(fix) = &finding.fix {
+        text.push_str(&format!("       fix: {}\n", visible(fix)));
+    }
+    text
+}
