@@ -32,6 +32,7 @@ mod delete;
 mod dev_cluster;
 mod doctor;
 mod drive;
+mod drive_list;
 mod env;
 mod erasure;
 mod explain;

@@ -185,6 +185,12 @@ impl DataDir {
         }
     }
 
+    /// The drives that the directory is mirrored over, if any.
+    pub fn drives(&self) -> Vec<std::path::PathBuf> {
+        let drives = self.mirror.iter().flat_map(|mirror| mirror.status().drives);
+        drives.map(|drive| drive.path).collect()
+    }
+
     /// The environment of a node that uses this directory and has no peers.
     pub fn env(&self) -> Env {
         Env::alone(self.root.disk.clone())

@@ -80,7 +80,7 @@ pub struct OfflineServer {
     _lock: Option<Box<dyn DirLock>>,
 }
 
-/// Starts an offline server. Only the data directory and key ring settings are used.
+/// Starts an offline server. Only the data directory, drive and key ring settings are used.
 pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, OfflineServerError>> {
     Box::pin(async move {
         let opened = DataDir::of_stopped_node(&loaded.config.data_dir, Access::Read).await;
@@ -91,6 +91,9 @@ pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, Offli
             },
             error => ServeError::from(error).into(),
         })?;
+        let mut drives = opened.drives();
+        drives.retain(|drive| !loaded.drives.paths.contains(drive));
+        drives.extend_from_slice(&loaded.drives.paths);
         let data_dir = opened.root;
         let dir = &data_dir.path;
         let stored = stored_node(&*data_dir.disk, dir).map_err(ServeError::Start)?;
@@ -107,6 +110,8 @@ pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, Offli
         let mut options = NodeOptions::new(dir);
         options.limits.compact_every = NEVER;
         options.limits.sweep_every = NEVER;
+        // The node adds the paths at which it last had its drives.
+        options.drives.paths = drives;
         options.drives.read_only = Some(Arc::new(RealDisk));
         if let Some(member) =
             membership::stored_in(loaded, &stored, &data_dir).map_err(ServeError::Member)?

@@ -1,6 +1,6 @@
 //! `minikv restore`: creates a data directory from a backup. It needs no server.
 //!
-//! Always true: after a failure, the directory is empty again. After a crash, no server will start
+//! Always true: after a failure, the directory and the drives are empty again. After a crash, no server will start
 //! on it, and rerunning the command starts over.
 
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use minikv_model::config::Environment;
 use minikv_model::config::sources;
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::etag::unhex;
-use minikv_node::backup::{Restore, RestoreError};
+use minikv_node::backup::{Restore, RestoreError, RestoreOntoDrives};
 use minikv_node::{ClusterVersion, NodeOptions, StartError};
 use minikv_proto::backup::GroupAt;
 use minikv_server::data_dir::{Access, DataDir};
@@ -23,10 +23,12 @@ use super::bucket::BackupBucketArgs;
 use super::destination::BackupDestination;
 use super::manifest::Manifest;
 use super::page;
+use crate::drive_list;
 use crate::exit::{Exit, Failure, chain};
 use crate::interrupt::until_stopped;
 use crate::output::Output;
 
+const START_OVER: &str = "run the same command again to start over";
 const OR_ACCEPT: &str =
     "choose another backup with --name NAME, or restore all other objects with --accept-loss";
 
@@ -34,9 +36,13 @@ const OR_ACCEPT: &str =
 #[command(after_help = "\
 The data directory must be new or empty. The result is a single node with the original store's keys, even if the backup was taken from a cluster. Other nodes can then join it.
 
+With drives, large objects are packed onto them during the restore, so the data directory may be smaller than the backup. The drives must be empty. Any backup can be restored with or without drives.
+
 Examples:
   minikv restore /mnt/backup --data-dir /srv/minikv
   minikv restore /mnt/backup --name 20261224 --data-dir ./yesterday      restore the last backup of that day
+  minikv restore /mnt/backup --data-dir /ssd/minikv --drives '/mnt/d{1...6}'
+  minikv restore /mnt/backup --data-dir '/mnt/d{1...6}'                  only drives: the data directory is mirrored over them
   minikv restore s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault")]
 pub struct RestoreArgs {
     /// Location of the backups: a directory, or s3://BUCKET/PREFIX
@@ -47,6 +53,9 @@ pub struct RestoreArgs {
     /// Data directory to create [env: MINIKV_DATA_DIR]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Empty drives for large objects: a comma-separated list of directories or patterns [env: MINIKV_DRIVES]
+    #[arg(long, value_name = "DIRS")]
+    drives: Option<String>,
     /// Continue if object data is corrupt or missing; reads of the affected objects will fail
     #[arg(long)]
     accept_loss: bool,
@@ -61,6 +70,9 @@ impl From<RestoreError> for Failure {
                 Failure::new(Exit::Precondition, chain(&error))
                     .fix("specify a new directory: --data-dir DIR")
             }
+            RestoreError::DriveNotEmpty { .. } => Failure::new(Exit::Precondition, chain(&error)),
+            RestoreError::NoRoom { .. } => Failure::new(Exit::Failure, chain(&error))
+                .fix("choose a larger disk. With --drives, it needs space only for metadata, small objects and the largest object or part"),
             _ => Failure::new(Exit::Failure, chain(&error)),
         }
     }
@@ -76,25 +88,35 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
         let what = format!("backup {name} is missing objects that were damaged when it was taken");
         return Err(Failure::new(Exit::Failure, what).fix(OR_ACCEPT));
     }
+    let listed = args.drives.as_deref().or(environment.get("MINIKV_DRIVES"));
+    let listed = listed
+        .map(drive_list::expand)
+        .transpose()?
+        .unwrap_or_default();
     let data_dir = DataDir::of_stopped_node(&dir, Access::Create).await?;
-    let mut restore = begin(&backup, &data_dir).await?;
-    let filled = async {
-        restore.check_room(backup.bytes())?;
-        write_keyring(&backup, &data_dir)?;
-        fill(&mut restore, &place, &backup, args.accept_loss, output).await
+    let source = RestoreSource {
+        place: &place,
+        backup: &backup,
+        accept_loss: args.accept_loss,
+        output,
     };
-    let is_whole = match until_stopped(filled, "run the same command again to start over").await {
-        Ok(is_whole) => is_whole && backup.lost() == 0,
-        Err(failure) => {
-            restore.abandon().await;
-            return Err(failure);
-        }
-    };
-    restore.finish().await?;
-    data_dir.close().await?;
+    let restored = restore(&source, &data_dir, &listed).await;
+    let closed = data_dir.close().await;
+    let is_whole = restored? && backup.lost() == 0;
+    closed?;
     let (size, dir) = (BinaryBytes(backup.bytes()), dir.display());
-    let mut text = format!("restored backup {name}: {size} of objects\n");
-    text.push_str(&format!("start it: minikv server --data-dir {dir}"));
+    let mut text = format!(
+        "restored backup {name}: {size} of objects
+"
+    );
+    if data_dir.mirror.is_some() {
+        text.push_str(&format!("start it: minikv server '{dir}'"));
+    } else {
+        text.push_str(&format!("start it: minikv server --data-dir {dir}"));
+    }
+    if let Some(drives) = &args.drives {
+        text.push_str(&format!(" --drives '{drives}'"));
+    }
     if backup.store.keyring.is_none() {
         text.push_str(
             " --keyring FILE\nFILE is the store's key ring, which is not included in backups",
@@ -110,7 +132,63 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
     output.answer(|| text, || json)
 }
 
-async fn begin(backup: &Manifest, dir: &DataDir) -> Result<Restore, RestoreError> {
+struct RestoreSource<'a> {
+    place: &'a BackupDestination,
+    backup: &'a Manifest,
+    accept_loss: bool,
+    output: Output,
+}
+
+/// Returns whether all packs were intact.
+async fn restore(
+    source: &RestoreSource<'_>,
+    dir: &DataDir,
+    listed: &[PathBuf],
+) -> Result<bool, Failure> {
+    let mut options = NodeOptions::new(&dir.root.path);
+    options.drives.paths = dir.drives();
+    if options.drives.paths.is_empty() {
+        options.drives.paths = listed.to_vec();
+    } else if !listed.is_empty() {
+        let what = "the data directory is a list of drives, so no other drives can be given";
+        return Err(Failure::new(Exit::Usage, what)
+            .fix("omit --drives and MINIKV_DRIVES, or pass one directory as --data-dir"));
+    }
+    let has_drives = !options.drives.paths.is_empty();
+    let mut restore = begin(source.backup, dir, options).await?;
+    let filled = async {
+        write_keyring(source.backup, dir)?;
+        if has_drives {
+            return add_rows(&mut restore, source).await.map(|()| true);
+        }
+        restore.check_room(source.backup.bytes())?;
+        fill(Target::DataDir(&mut restore), source).await
+    };
+    let is_whole = match until_stopped(filled, START_OVER).await {
+        Ok(is_whole) => is_whole,
+        Err(failure) => {
+            restore.abandon().await;
+            return Err(failure);
+        }
+    };
+    if !has_drives {
+        restore.finish().await?;
+        return Ok(is_whole);
+    }
+    let mut restore = restore.onto_drives().await?;
+    let filled = until_stopped(fill(Target::Drives(&mut restore), source), START_OVER).await;
+    match filled {
+        Ok(_) => restore.finish().await?,
+        Err(_) => restore.abandon().await,
+    }
+    filled
+}
+
+async fn begin(
+    backup: &Manifest,
+    dir: &DataDir,
+    options: NodeOptions,
+) -> Result<Restore, RestoreError> {
     let groups = backup.store.groups.iter().map(|at| {
         let digest = unhex::<16>(&at.digest).ok_or(RestoreError::OtherRows(at.group))?;
         Ok(GroupAt {
@@ -123,7 +201,7 @@ async fn begin(backup: &Manifest, dir: &DataDir) -> Result<Restore, RestoreError
     });
     let groups = groups.collect::<Result<_, RestoreError>>()?;
     let version = ClusterVersion(backup.store.cluster_version);
-    Restore::begin(dir.env(), NodeOptions::new(&dir.root.path), version, groups).await
+    Restore::begin(dir.env(), options, version, groups).await
 }
 
 fn write_keyring(backup: &Manifest, dir: &DataDir) -> Result<(), Failure> {
@@ -134,21 +212,38 @@ fn write_keyring(backup: &Manifest, dir: &DataDir) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A restore onto drives reads the pages twice, because it needs all rows before any data.
+async fn add_rows(restore: &mut Restore, source: &RestoreSource<'_>) -> Result<(), Failure> {
+    let mut pages = pin!(page::read_all(source.place, &source.backup.pages));
+    while let Some((named, page)) = pages.next().await {
+        restore.add_rows(named.group, page?.rows).await?;
+    }
+    Ok(())
+}
+
+enum Target<'a> {
+    DataDir(&'a mut Restore),
+    Drives(&'a mut RestoreOntoDrives),
+}
+
 /// Returns whether all packs were intact.
-async fn fill(
-    restore: &mut Restore,
-    place: &BackupDestination,
-    backup: &Manifest,
-    accept_loss: bool,
-    output: Output,
-) -> Result<bool, Failure> {
+async fn fill(mut target: Target<'_>, source: &RestoreSource<'_>) -> Result<bool, Failure> {
+    let RestoreSource {
+        place,
+        backup,
+        accept_loss,
+        output,
+    } = *source;
     let bar = output.progress_bar(backup.bytes());
     let mut is_whole = true;
     let mut pages = pin!(page::read_all(place, &backup.pages));
     while let Some((named, page)) = pages.next().await {
         let mut page = page?;
         let rows = std::mem::take(&mut page.rows);
-        restore.add_rows(named.group, rows).await?;
+        match &mut target {
+            Target::DataDir(restore) => restore.add_rows(named.group, rows).await?,
+            Target::Drives(restore) => restore.expect(&rows)?,
+        }
         let mut packs = pin!(page::items(place, &page));
         while let Some(unpacked) = packs.try_next().await? {
             bar.inc(unpacked.bytes());
@@ -159,7 +254,10 @@ async fn fill(
                 bar.suspend(|| output.warn(&damage));
                 is_whole = false;
             }
-            restore.add_items(unpacked.items).await?;
+            match &mut target {
+                Target::DataDir(restore) => restore.add_items(unpacked.items).await?,
+                Target::Drives(restore) => restore.add_items(unpacked.items).await?,
+            }
         }
     }
     bar.finish_and_clear();

@@ -49,6 +49,9 @@ pub struct ExportArgs {
     /// Read directly from the data directory of a stopped server, without modifying it
     #[arg(long)]
     stopped: bool,
+    /// Further drives to read: those that have moved, or those of other nodes of the cluster
+    #[arg(long, value_name = "DIRS", requires = "stopped")]
+    drives: Option<String>,
     #[command(flatten)]
     target: ConnectionArgs,
 }
@@ -71,7 +74,8 @@ pub async fn run(args: ExportArgs, output: Output) -> Result<(), Failure> {
     let environment = Environment::of_process();
     let (target, stopped) = match args.stopped {
         true => {
-            let (target, stopped) = stopped::open(&args.target, &environment, output).await?;
+            let (target, stopped) =
+                stopped::open(&args.target, args.drives.as_deref(), &environment, output).await?;
             (target, Some(stopped))
         }
         false => {

@@ -8,18 +8,23 @@ use minikv_model::config::{Environment, Secret, load};
 use minikv_server::offline::{self, OfflineServer, OfflineServerError};
 
 use crate::connection::{ClientCredentials, ConnectionArgs, ServerConnection};
+use crate::drive_list;
 use crate::exit::{Exit, Failure, chain};
 use crate::output::Output;
 
 /// The address and keys come from the data directory, regardless of the environment.
 pub async fn open(
     args: &ConnectionArgs,
+    drives: Option<&str>,
     environment: &Environment,
     output: Output,
 ) -> Result<(ServerConnection, OfflineServer), Failure> {
     let mut loaded = load(&ConfigArguments::default(), environment)?;
     if let Some(dir) = &args.data_dir {
         loaded.config.data_dir.clone_from(dir);
+    }
+    if let Some(drives) = drives {
+        loaded.drives.paths = drive_list::expand(drives)?;
     }
     let stopped = offline::serve(&loaded).await.map_err(failure)?;
     if stopped.has_peers {
