@@ -9,6 +9,7 @@ mod crash_enumeration;
 mod damage;
 mod dashboards;
 mod doc_links;
+mod drives;
 mod faults;
 mod full_and_stalled_disks;
 mod imports;

@@ -243,3 +243,21 @@ fn replica_stopped_by_a_corrupt_row_restarts_after_the_file_is_gone() {
     );
     assert!(said.contains(" 0 failed"), "{said}");
 }
+
+/// Drives fail, hang, fill up and lose data, in addition to all other faults. Afterwards the files on
+/// the drives match the rows.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+fn packs_survive_all_faults() {
+    let said = simulate(&[
+        "--seeds",
+        "4",
+        "--drives",
+        "2",
+        "--twice-every",
+        "4",
+        "--jobs",
+        "2",
+    ]);
+    assert!(said.contains(" 0 failed"), "{said}");
+}

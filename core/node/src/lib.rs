@@ -46,6 +46,7 @@ mod lost_majority_tests;
 #[cfg(test)]
 mod mirror_tests;
 mod options;
+mod pack_rows;
 mod peer_requests;
 mod proposal_dedup;
 #[cfg(test)]
@@ -91,6 +92,8 @@ pub use minikv_proto::row::{MemberRole, NodeState};
 pub use minikv_state::cluster_version::ClusterVersion;
 pub use minikv_storage::log::FsyncPolicy;
 pub use options::{Cluster, EngineKind, Founders, Joining, Limits, NodeOptions, Presence};
+#[doc(hidden)]
+pub use pack_rows::PackRows;
 pub use recover::{LostEntry, RecoverError, Recovery, recover, recover_all};
 pub use running::Node;
 pub use start::lock;

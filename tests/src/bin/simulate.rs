@@ -24,6 +24,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const EXAMPLES: &str = "Examples:
   simulate --seeds 100 --jobs 2 --twice-every 50
   simulate --from 1001 --minutes 90 --jobs 2
+  simulate --drives 3 --seeds 20 --jobs 2
   simulate --from 252 --seeds 1 --trace --log minikv=debug
   simulate --mix fixed --faults membership,kill,power --clients objects --nodes 5";
 
@@ -54,6 +55,9 @@ struct Arguments {
     /// Number of nodes [default: 3, 5 or 7 by the seed; 3 with --mix fixed]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=7))]
     nodes: Option<u64>,
+    /// Drives per node. Unless --faults is none, they fail, hang, fill up and lose data during the storm
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=12))]
+    drives: u8,
     /// Faults: all, disks, none, or a comma-separated list (an unknown name prints the valid ones)
     #[arg(long, value_name = "NAMES", default_value = "all", value_parser = known::<Faults>)]
     faults: String,
@@ -100,6 +104,7 @@ impl Arguments {
             faults: self.faults.parse().unwrap_or(Faults::none()),
             clients: self.clients.parse().unwrap_or(ClientKinds::all()),
             storm: Duration::from_secs(self.storm),
+            drives: self.drives.into(),
             steps: self.twice,
             ..SimulationPlan::default()
         };
@@ -122,8 +127,9 @@ impl Arguments {
         let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}"));
         let plant = self.plant.as_ref().map(|bug| format!(" --plant {bug}"));
         format!(
-            "--mix {mix}{} --faults {} --clients {} --storm {}{}",
+            "--mix {mix}{} --drives {} --faults {} --clients {} --storm {}{}",
             nodes.unwrap_or_default(),
+            self.drives,
             self.faults,
             self.clients,
             self.storm,

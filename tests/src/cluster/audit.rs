@@ -19,6 +19,14 @@ impl Simulation {
     pub(super) async fn read_everything(&mut self) -> Result<(), String> {
         self.trace.say("audit");
         self.damage_is_repaired().await?;
+        if self.plan.drives > 0 {
+            // A node looks for returned drives every five seconds.
+            clock::sleep(Duration::from_secs(10)).await;
+        }
+        self.read_keys().await
+    }
+
+    pub(super) async fn read_keys(&mut self) -> Result<(), String> {
         for node in self.nodes.intact() {
             let mut found = BTreeMap::new();
             for key in self.clients.all_keys() {
@@ -164,7 +172,7 @@ impl Simulation {
     }
 
     /// Aborts the uploads that clients left open.
-    async fn abort_uploads(&self) -> Result<(), String> {
+    pub(super) async fn abort_uploads(&self) -> Result<(), String> {
         let whole = self.nodes.intact().into_iter().next();
         let Some((kv, scope)) = whole.and_then(|node| self.nodes.access(node)) else {
             return Err("audit: no node is running".to_owned());
@@ -187,7 +195,7 @@ impl Simulation {
     }
 
     /// Waits until stages have ended, freed chunks are released, and members have the copies that they lacked.
-    async fn storage_settles(&self) -> Result<(), String> {
+    pub(super) async fn storage_settles(&self) -> Result<(), String> {
         let deadline = now() + chunks::BOUND.as_nanos() as u64;
         loop {
             let count = self.nodes.count();

@@ -14,6 +14,7 @@
 //!   downloads                                         slow readers after the faults
 //!   audit                                             what is read and compared at the end
 //!   faults, storm, disks                              the faults, and when they come
+//!   drives, drive_faults, drive_audit                 the drives, their faults, and their part of the audit
 //!   triggered_faults, request_steps, raft_events      faults that wait for a message on the wire
 //!   swarm, maintenance, rare_states                   what each seed draws, forced checkpoints and compactions, what was reached
 //!   three_nodes                                       a small cluster for tests in which one thing happens
@@ -27,6 +28,9 @@ pub mod client_kinds;
 pub mod clients;
 pub mod disks;
 pub mod downloads;
+pub mod drive_audit;
+mod drive_faults;
+pub mod drives;
 pub mod faults;
 pub mod history;
 pub mod limits;
@@ -66,6 +70,7 @@ use self::buckets::Buckets;
 use self::client_kinds::{ClientKind, ClientKinds};
 use self::clients::{BUCKET, Clients};
 use self::downloads::Downloads;
+use self::drive_faults::DriveFaults;
 use self::faults::{Fault, Faults};
 use self::limits::Limits;
 use self::locks::Locks;
@@ -95,6 +100,8 @@ pub struct SimulationPlan {
     /// With an odd seed, all nodes are founders and vote in every group. With an even seed, the
     /// first three are founders and the others join, so each group is stored on three nodes.
     pub nodes: u64,
+    /// Drives per node.
+    pub drives: usize,
     pub faults: Faults,
     /// How long faults are injected.
     pub storm: Duration,
@@ -119,6 +126,7 @@ impl Default for SimulationPlan {
     fn default() -> SimulationPlan {
         SimulationPlan {
             nodes: 3,
+            drives: 0,
             faults: Faults::all(),
             storm: Duration::from_secs(20),
             clients: ClientKinds::all(),
@@ -211,6 +219,7 @@ async fn simulation(seed: u64, plan: SimulationPlan) -> SimulationOutcome {
         net.clone(),
         trace.clone(),
         plan.limits.clone(),
+        plan.drives,
     );
     let copies = Arc::new(Mutex::new(Copies::default()));
     let (count, keys) = CLIENTS_AND_KEYS[(seed % 3) as usize];
@@ -460,7 +469,17 @@ impl Simulation {
             };
             task::spawn(maintenance.run(every))
         });
+        let drive_faults = (self.plan.drives > 0 && !self.plan.faults.is_empty()).then(|| {
+            let faults = DriveFaults::new(self.seed, &self.nodes, &self.trace);
+            storm.damaged = faults.damaged;
+            task::spawn(faults.run())
+        });
         storm.run(self.plan.storm).await;
+        if let Some(faults) = drive_faults {
+            faults.abort();
+            (1..=self.nodes.count())
+                .for_each(|node| self.nodes.drives(node, |drives| drives.heal()));
+        }
         if let Some(forcing) = forcing {
             forcing.abort();
         }
@@ -511,6 +530,9 @@ impl Simulation {
         }
         if let Some(downloads) = downloads {
             self.outcome.broken.extend(downloads.end().await);
+        }
+        if self.plan.drives > 0 {
+            self.audit_drives().await?;
         }
         self.audit().await?;
         for node in self.running() {

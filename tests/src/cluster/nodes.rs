@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use minikv_core::drives::DriveOptions;
 use minikv_core::env::clock;
 use minikv_core::env::sim::{Fault, Latency, OpKind, PowerCut, Scope, SimDisk, SimNet};
 use minikv_core::env::{Env, task};
@@ -19,6 +20,7 @@ use minikv_core::node::{
 };
 use parking_lot::Mutex;
 
+use super::drives::{NodeDrives, small_packs};
 use super::rare_states::RareState;
 use super::trace::Trace;
 use crate::rng::Rng;
@@ -31,6 +33,7 @@ pub const DATA_GROUPS: u16 = 2;
 
 struct Member {
     disk: SimDisk,
+    drives: NodeDrives,
     scope: Scope,
     node: Option<Arc<Node>>,
     /// The number of starts.
@@ -56,6 +59,7 @@ struct Shared {
     /// The first nodes, which founded the cluster. The others joined it.
     founders: u64,
     limits: Limits,
+    drives_per_node: usize,
     members: Mutex<Vec<Member>>,
     net: SimNet,
     trace: Trace,
@@ -82,8 +86,9 @@ pub fn usual_latency() -> Latency {
 
 const RESTART_DELAY: Duration = Duration::from_millis(300);
 
-fn new_member(seed: u64, node: u64) -> Member {
+fn new_member(seed: u64, node: u64, drives: usize) -> Member {
     Member {
+        drives: NodeDrives::new(seed.wrapping_mul(1000) + node, drives),
         disk: empty_disk(seed.wrapping_mul(1000) + node),
         scope: Scope::new(format!("node {node}")),
         node: None,
@@ -146,6 +151,7 @@ pub fn fixed_limits() -> Limits {
         session_idle: Duration::from_secs(15),
         // So that damage is found before the audit.
         scrub_every: Duration::from_secs(10),
+        packs: small_packs(),
         ..small_options().limits
     }
 }
@@ -153,16 +159,24 @@ pub fn fixed_limits() -> Limits {
 impl Nodes {
     /// Nodes with empty disks. None is started.
     pub fn new(seed: u64, count: u64, net: SimNet, trace: Trace) -> Nodes {
-        Nodes::with_limits(seed, count, net, trace, fixed_limits())
+        Nodes::with_limits(seed, count, net, trace, fixed_limits(), 0)
     }
 
-    pub fn with_limits(seed: u64, count: u64, net: SimNet, trace: Trace, limits: Limits) -> Nodes {
-        let member = |node| new_member(seed, node);
+    pub fn with_limits(
+        seed: u64,
+        count: u64,
+        net: SimNet,
+        trace: Trace,
+        limits: Limits,
+        drives_per_node: usize,
+    ) -> Nodes {
+        let member = |node| new_member(seed, node, drives_per_node);
         Nodes {
             shared: Arc::new(Shared {
                 seed,
                 founders: count,
                 limits,
+                drives_per_node,
                 members: Mutex::new((1..=count).map(member).collect()),
                 net,
                 trace,
@@ -178,7 +192,11 @@ impl Nodes {
         let node = {
             let mut members = self.shared.members.lock();
             let node = members.len() as u64 + 1;
-            members.push(new_member(self.shared.seed, node));
+            members.push(new_member(
+                self.shared.seed,
+                node,
+                self.shared.drives_per_node,
+            ));
             node
         };
         self.shared.trace.say(format!("node {node} joins"));
@@ -241,12 +259,19 @@ impl Nodes {
             member.earlier = Some(member.disk.after_kill());
             member.scope = Scope::new(format!("node {node}, run {}", member.run));
             member.scope.set_drift(member.drift);
+            let machine = member.drives.boot(&member.disk);
             let env = Env {
-                disk: member.disk.env().disk,
+                disk: machine
+                    .map_or_else(|| member.disk.env(), |machine| machine.env())
+                    .disk,
                 net: self.shared.net.of(node),
             };
             let options = NodeOptions {
                 newest_version: member.newest_version,
+                drives: DriveOptions {
+                    paths: member.drives.paths(),
+                    ..DriveOptions::default()
+                },
                 ..options(node, founders, self.shared.limits.clone())
             };
             Some((member.scope.clone(), env, member.run, options))
@@ -298,6 +323,7 @@ impl Nodes {
                 Some(choice) => member.disk.after_power_cut(choice),
             };
             member.disk.set_latency(usual_latency());
+            member.drives.crash(keeps);
             member.node.take()
         });
         drop(dead);
@@ -498,6 +524,27 @@ impl Nodes {
 
     pub fn disk(&self, node: u64) -> SimDisk {
         self.with(node, |member| member.disk.clone())
+    }
+
+    pub fn drives_per_node(&self) -> usize {
+        self.shared.drives_per_node
+    }
+
+    pub fn drives<T>(&self, node: u64, access: impl FnOnce(&mut NodeDrives) -> T) -> T {
+        self.with(node, |member| access(&mut member.drives))
+    }
+
+    /// Runs an operator's command on a node. `None` if the node is not running or crashes.
+    pub async fn command<F>(
+        &self,
+        node: u64,
+        command: impl FnOnce(Arc<Node>) -> F,
+    ) -> Option<F::Output>
+    where
+        F: Future,
+    {
+        let ((_, scope), running) = self.access(node).zip(self.running(node))?;
+        scope.enter(command(running)).await.ok()
     }
 
     pub fn set_latency(&self, node: u64, latency: Latency) {

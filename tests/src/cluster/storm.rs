@@ -464,7 +464,9 @@ impl Storm {
         let whole = self.nodes.intact();
         let all_run = whole.iter().all(|node| self.nodes.running(*node).is_some());
         // A damaged disk may have lost the same entries.
-        let one_is_out = self.nodes.lost_disks().iter().any(present) || self.damaged.is_some();
+        // The fragments of a node that was removed may not be rebuilt yet.
+        let is_out = |node: &u64| present(node) || self.nodes.drives_per_node() > 0;
+        let one_is_out = self.nodes.lost_disks().iter().any(is_out) || self.damaged.is_some();
         if whole.len() < 3 || !all_run || one_is_out || self.rng.percent(60) {
             return;
         }

@@ -9,10 +9,10 @@ use minikv_core::env::clock;
 use minikv_core::env::sim::{Latency, SimNet};
 use minikv_core::ids::VShard;
 use minikv_core::kv::{Bucket, CreateBucket, Kv, KvError, VersionSelector, Versioning};
-use minikv_core::node::Node;
+use minikv_core::node::{Limits, Node};
 
 use crate::client::TENANT;
-use crate::cluster::nodes::{DATA_GROUPS, Nodes, usual_latency};
+use crate::cluster::nodes::{DATA_GROUPS, Nodes, fixed_limits, usual_latency};
 use crate::cluster::objects::{content, put_bytes};
 use crate::cluster::trace::Trace;
 
@@ -30,8 +30,13 @@ pub struct ThreeNodes {
 impl ThreeNodes {
     /// Returns when all nodes are ready.
     pub async fn start(seed: u64) -> ThreeNodes {
+        ThreeNodes::with_drives(seed, fixed_limits(), 0).await
+    }
+
+    /// Like `start`, with this many drives on each node.
+    pub async fn with_drives(seed: u64, limits: Limits, drives: usize) -> ThreeNodes {
         let net = SimNet::new(seed);
-        let nodes = Nodes::new(seed, 3, net.clone(), Trace::default());
+        let nodes = Nodes::with_limits(seed, 3, net.clone(), Trace::default(), limits, drives);
         (1..=3).for_each(|node| nodes.start(node));
         let ready = |node| nodes.running(node).is_some_and(|node| node.ready().is_ok());
         for _ in 0..600 {

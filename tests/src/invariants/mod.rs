@@ -3,7 +3,7 @@
 //! ```text
 //!   during the simulation      agreement, boots, copies;  memberships (who votes)
 //!   responses to clients       linearizable, pairs, versioned, bucket_incarnations, limits, locks, feed;  order (the search that they share)
-//!   after the faults           leftovers, pairs, chunks, usage, progress
+//!   after the faults           leftovers, pairs, chunks, packs, usage, progress
 //!   without faults             elections
 //! ```
 
@@ -20,6 +20,7 @@ pub mod linearizable;
 pub mod locks;
 pub mod memberships;
 pub mod order;
+pub mod packs;
 pub mod pairs;
 pub mod progress;
 pub mod usage;

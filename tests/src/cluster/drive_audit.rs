@@ -1,0 +1,173 @@
+//! The audit of drives: an operator replaces the wiped ones and packs everything, the disks are
+//! compared with the rows, and everything is read without the drives of one node.
+
+use std::path::Path;
+use std::time::Duration;
+
+use minikv_core::drives::{DriveCommandError, DriveCondition, FlushMark, SchemeChoice};
+use minikv_core::env::clock;
+use minikv_core::node::{Node, PackRows};
+use minikv_sim::MountHealth;
+
+use super::Simulation;
+use super::nodes::{DATA_GROUPS, Nodes};
+use crate::invariants::packs::{self, PackDemands};
+
+/// Time for rebuilds and conversions, and for abandoned files to be deleted.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Compares the drives of the intact nodes with the leaders' rows. Returns the violations.
+pub fn compare(nodes: &Nodes, demands: PackDemands) -> Vec<String> {
+    let (mut rows, mut disks) = (PackRows::default(), Vec::new());
+    for node in nodes.intact() {
+        let of_node = nodes.drives(node, |drives| drives.disks());
+        disks.extend(of_node.into_iter().map(|disk| (node, disk)));
+        if let Some(Err(error)) = nodes
+            .running(node)
+            .map(|node| node.collect_pack_rows(&mut rows))
+        {
+            return vec![format!("node {node}: {error}")];
+        }
+    }
+    if rows.groups != usize::from(DATA_GROUPS) {
+        return vec![format!("{} data groups have a leader", rows.groups)];
+    }
+    packs::check(&rows, &disks, demands)
+}
+
+/// Waits until `compare` finds nothing.
+pub async fn settle(nodes: &Nodes, demands: PackDemands) -> Result<(), String> {
+    let deadline = clock::now() + SETTLE_TIMEOUT;
+    loop {
+        let mut left = compare(nodes, demands);
+        if left.is_empty() {
+            return Ok(());
+        }
+        if clock::now() > deadline {
+            left.truncate(20);
+            left.extend(describe(nodes).await);
+            return Err(format!(
+                "packs did not settle:\n    {}",
+                left.join("\n    ")
+            ));
+        }
+        clock::sleep(Duration::from_secs(2)).await;
+    }
+}
+
+/// Packs everything that is loose.
+pub async fn flush(nodes: &Nodes, through: u64) -> Result<(), String> {
+    let (deadline, mut mark) = (clock::now() + SETTLE_TIMEOUT, FlushMark::default());
+    loop {
+        let sent = mark.clone();
+        let flushed = nodes.command(
+            through,
+            |node| async move { node.drives().flush(sent).await },
+        );
+        match flushed.await {
+            Some(Ok(progress)) if progress.is_done => return Ok(()),
+            last if clock::now() > deadline => {
+                let state = describe(nodes).await.join("\n    ");
+                return Err(format!("the flush did not finish: {last:?}\n    {state}"));
+            }
+            Some(Ok(progress)) => mark = progress.mark,
+            _ => {}
+        }
+        clock::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+async fn describe(nodes: &Nodes) -> Vec<String> {
+    let mut lines = Vec::new();
+    for node in nodes.intact() {
+        let described = nodes.command(node, |running| async move {
+            let (jobs, status) = (running.status().await.jobs, running.drives().status().await);
+            format!("node {node}: {jobs:?}\n    {status:?}")
+        });
+        lines.extend(described.await);
+    }
+    lines
+}
+
+/// Puts this node's wiped and drained drives back into service. Returns whether all are online.
+async fn restore_drives(running: &Node, node: u64) -> Result<bool, DriveCommandError> {
+    let (drives, mut is_done) = (running.drives(), true);
+    drives.set_scheme(SchemeChoice::Auto).await?;
+    for drive in drives
+        .status()
+        .await?
+        .drives
+        .iter()
+        .filter(|drive| drive.node == node)
+    {
+        let path = Path::new(&drive.path);
+        match (drive.condition, drive.number) {
+            (DriveCondition::Online | DriveCondition::Removed, _) => continue,
+            (DriveCondition::Draining | DriveCondition::Drained, _) if drive.free.is_some() => {
+                drives.add(None, path).await?
+            }
+            (_, Some(number)) => drives.replace(number, path, false).await?,
+            (_, None) => drives.add(None, path).await?,
+        };
+        is_done = false;
+    }
+    Ok(is_done)
+}
+
+impl Simulation {
+    pub(super) async fn audit_drives(&mut self) -> Result<(), String> {
+        self.trace.say("audit of drives");
+        self.abort_uploads().await?;
+        let (nodes, intact) = (self.nodes.clone(), self.nodes.intact());
+        if !nodes
+            .lost_disks()
+            .iter()
+            .all(|node| nodes.is_removed(*node))
+        {
+            // The remaining nodes may be too few to hold the missing fragments.
+            return settle(&nodes, PackDemands::Readable).await;
+        }
+        let deadline = clock::now() + SETTLE_TIMEOUT;
+        for node in intact.iter().copied() {
+            loop {
+                let restore = |running: std::sync::Arc<Node>| async move {
+                    restore_drives(&running, node).await
+                };
+                match nodes.command(node, restore).await {
+                    Some(Ok(true)) => break,
+                    last if clock::now() > deadline => {
+                        return Err(format!(
+                            "cannot restore the drives of node {node}: {last:?}"
+                        ));
+                    }
+                    _ => clock::sleep(Duration::from_secs(2)).await,
+                }
+            }
+        }
+        flush(&nodes, intact[0]).await?;
+        self.storage_settles().await?;
+        let node_failures = (nodes.copies_of_a_group().min(intact.len()) - 1) / 2;
+        settle(&nodes, PackDemands::Complete { node_failures }).await?;
+
+        let failing = intact
+            .iter()
+            .cycle()
+            .skip(self.seed as usize % intact.len());
+        let failing: Vec<u64> = failing.copied().take(node_failures).collect();
+        self.trace
+            .say(format!("all drives of nodes {failing:?} fail"));
+        for (node, drive) in failing
+            .iter()
+            .flat_map(|node| (0..self.plan.drives).map(move |drive| (*node, drive)))
+        {
+            nodes.drives(node, |drives| {
+                drives.set_health(drive, MountHealth::Failing)
+            });
+        }
+        self.read_keys().await?;
+        failing
+            .iter()
+            .for_each(|node| nodes.drives(*node, |drives| drives.heal()));
+        Ok(())
+    }
+}

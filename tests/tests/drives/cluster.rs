@@ -1,0 +1,127 @@
+//! Packs on three nodes.
+
+use std::time::Duration;
+
+use minikv_core::drives::DriveCondition;
+use minikv_core::env::clock;
+use minikv_sim::run;
+use minikv_tests::cluster::drive_audit::{compare, flush, settle};
+use minikv_tests::cluster::nodes::fixed_limits;
+use minikv_tests::cluster::objects::content;
+use minikv_tests::cluster::three_nodes::{LARGE, ThreeNodes};
+use minikv_tests::invariants::packs::{PackDemands, fragment_files};
+
+const COMPLETE: PackDemands = PackDemands::Complete { node_failures: 1 };
+
+/// Three nodes with one drive each, and a packed object `a`.
+async fn packed(seed: u64) -> ThreeNodes {
+    let (mut limits, hour) = (fixed_limits(), Duration::from_secs(3600));
+    (
+        limits.scrub_every,
+        limits.packs.check_every,
+        limits.packs.rebuild_after,
+    ) = (hour, hour, hour);
+    let cluster = ThreeNodes::with_drives(seed, limits, 1).await;
+    cluster.put(1, "a", LARGE).await;
+    flush(&cluster.nodes, 1).await.unwrap();
+    settle(&cluster.nodes, COMPLETE).await.unwrap();
+    cluster
+}
+
+/// Starts node 4 with a copy of this node's drive.
+async fn join_with_the_drive_of(cluster: &ThreeNodes, node: u64) {
+    let nodes = &cluster.nodes;
+    let drive = nodes.drives(node, |drives| drives.disks()[0].after_kill());
+    assert_eq!(nodes.join(), 4);
+    nodes.crash(4, None);
+    nodes.drives(4, |drives| drives.swap(0, drive));
+    nodes.start(4);
+    let is_ready = || nodes.running(4).is_some_and(|node| node.ready().is_ok());
+    cluster
+        .until("node 4 is ready", Duration::from_secs(60), is_ready)
+        .await;
+}
+
+#[test]
+fn replacement_node_takes_over_the_drives_without_a_rebuild() {
+    run(1, async {
+        let cluster = packed(1).await;
+        let nodes = &cluster.nodes;
+        let files = |node| nodes.drives(node, |drives| fragment_files(&drives.disks()[0]));
+        nodes.crash(3, None);
+        clock::sleep(Duration::from_secs(10)).await;
+        let removed = nodes.command(1, |node| async move { node.remove(3, true).await });
+        removed.await.unwrap().unwrap();
+        nodes.mark_removed(3);
+        join_with_the_drive_of(&cluster, 3).await;
+        clock::sleep(Duration::from_secs(30)).await;
+
+        let status = nodes.command(1, |node| async move { node.drives().status().await });
+        let status = status.await.unwrap().unwrap();
+        let drives = status
+            .drives
+            .iter()
+            .filter(|drive| drive.condition == DriveCondition::Online);
+        assert_eq!(
+            drives.map(|drive| drive.node).sum::<u64>(),
+            1 + 2 + 4,
+            "{status:#?}"
+        );
+        assert_eq!((status.degraded_bytes, files(4)), (0, files(3)));
+        assert_eq!(cluster.get(4, "a").await, content(LARGE));
+    });
+}
+
+#[test]
+fn clone_on_another_node_is_not_used() {
+    run(2, async {
+        let cluster = packed(2).await;
+        let nodes = &cluster.nodes;
+        join_with_the_drive_of(&cluster, 3).await;
+        clock::sleep(Duration::from_secs(10)).await;
+        let clone = nodes.drives(4, |drives| drives.disks().remove(0));
+        let files = fragment_files(&clone);
+        // The owner's drive gains a pack that the clone lacks, and loses the one that it has.
+        cluster.put(1, "a", LARGE + 5).await;
+        flush(nodes, 1).await.unwrap();
+        clock::sleep(Duration::from_secs(40)).await;
+        let scrubbed = nodes.command(4, |node| async move { node.drives().scrub_now().await });
+        assert_eq!(scrubbed.await.unwrap().unwrap(), (0, Vec::new()));
+        assert_eq!(fragment_files(&clone), files);
+        assert_eq!(cluster.get(4, "a").await, content(LARGE + 5));
+    });
+}
+
+#[test]
+fn lagging_node_deletes_no_fragment() {
+    run(3, async {
+        let cluster = packed(3).await;
+        let (nodes, key) = (&cluster.nodes, cluster.key_in(1, "b"));
+        let (leader, [lagging, _]) = cluster.roles(1);
+        cluster.slow_fsyncs(lagging, Duration::from_secs(1));
+        cluster.put(leader, &key, LARGE).await;
+        let files = || nodes.drives(lagging, |drives| fragment_files(&drives.disks()[0]));
+        let is_written = || {
+            files()
+                .iter()
+                .filter(|(path, _)| path.starts_with("/fragments"))
+                .count()
+                == 2
+        };
+        cluster
+            .until(
+                "the fragment is written",
+                Duration::from_secs(30),
+                is_written,
+            )
+            .await;
+        // The node has not applied the entry that placed the file.
+        let scrubbed = nodes.command(
+            lagging,
+            |node| async move { node.drives().scrub_now().await },
+        );
+        scrubbed.await.unwrap().unwrap();
+        assert!(is_written());
+        assert_eq!(compare(nodes, PackDemands::Readable), [""; 0]);
+    });
+}

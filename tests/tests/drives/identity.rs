@@ -1,0 +1,81 @@
+//! A drive is identified by its label, never by its path.
+
+use minikv_core::env::sim::SimDisk;
+use minikv_sim::run;
+use minikv_tests::cluster::drives::path;
+
+use super::machine::{Machine, empty_disks, options};
+
+#[test]
+fn unmounted_drive_is_not_formatted_and_returns_with_its_data() {
+    run(1, async {
+        let disks = Machine::packed(options(3), 0..4).await.kill();
+        let drive = disks.unmount(path(1)).unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        let problem = machine.problem(1).await;
+        assert!(problem.contains("minikv drive replace"), "{problem}");
+        let files = machine.disks.root().files();
+        assert!(
+            !files.iter().any(|(file, _)| file.starts_with("/mnt")),
+            "{files:?}"
+        );
+        machine.read_all(0..4).await;
+
+        machine.disks.mount(path(1), drive).unwrap();
+        assert_eq!(machine.problem(1).await, "");
+        assert_eq!(machine.status().await.drive_tolerance, 1);
+    });
+}
+
+#[test]
+fn clone_of_a_drive_is_rejected() {
+    run(2, async {
+        let disks = Machine::packed(options(3), 0..4).await.kill();
+        let clone = disks.disk(path(0)).unwrap().after_kill();
+        disks.mount(path(3), clone).unwrap();
+        let machine = Machine::start(disks, options(4)).await.unwrap();
+        let problem = machine.problem(3).await;
+        assert!(problem.contains("same label as /mnt/d0"), "{problem}");
+        machine.read_all(0..4).await;
+    });
+}
+
+#[test]
+fn drives_may_change_places() {
+    run(3, async {
+        let disks = Machine::packed(options(3), 0..4).await.kill();
+        let (first, second) = (
+            disks.unmount(path(0)).unwrap(),
+            disks.unmount(path(1)).unwrap(),
+        );
+        disks.mount(path(0), second).unwrap();
+        disks.mount(path(1), first).unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        machine.read_all(0..4).await;
+        assert_eq!(machine.problem(0).await, "");
+        let status = machine.status().await;
+        assert_eq!((status.drives.len(), status.drive_tolerance), (3, 1));
+    });
+}
+
+#[test]
+fn drives_of_minio_and_of_another_store_are_not_touched() {
+    run(4, async {
+        let foreign = Machine::packed(options(2), 0..1)
+            .await
+            .kill()
+            .disk(path(0))
+            .unwrap();
+        let minio = SimDisk::new(7);
+        minio.plant("/.minio.sys/format.json", b"{}").unwrap();
+        let (before, disks) = ((foreign.digest(), minio.digest()), empty_disks(2));
+        disks.mount(path(2), foreign.clone()).unwrap();
+        disks.mount(path(3), minio.clone()).unwrap();
+        let machine = Machine::start(disks, options(4)).await.unwrap();
+        machine.put_all(0..4).await;
+        machine.flush().await;
+        assert!(machine.problem(2).await.contains("another minikv cluster"));
+        assert!(machine.problem(3).await.contains("MinIO"));
+        assert_eq!((foreign.digest(), minio.digest()), before);
+    });
+}

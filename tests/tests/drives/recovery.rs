@@ -1,0 +1,58 @@
+//! An old copy of a single node's data directory is put back, beside drives that are newer.
+
+use std::time::Duration;
+
+use minikv_core::drives::SchemeChoice;
+use minikv_core::env::clock;
+use minikv_core::node::recover_all;
+use minikv_sim::{SimMounts, run};
+
+use super::machine::{Machine, options};
+
+/// Objects 0 to 3 are in the old copy. They were repacked afterwards, and further objects were packed.
+async fn old_data_directory() -> SimMounts {
+    let machine = Machine::packed(options(3), 0..4).await;
+    let old = SimMounts::new(machine.disks.root().after_kill());
+    machine.put_all(4..8).await;
+    machine.flush().await;
+    let scheme = SchemeChoice::Fixed("1+1".parse().unwrap());
+    machine.node.drives().set_scheme(scheme).await.unwrap();
+    machine.delete(7).await;
+    clock::sleep(Duration::from_secs(20)).await;
+    machine.settle().await;
+    for (path, drive) in machine.kill().mounts() {
+        old.mount(path, drive).unwrap();
+    }
+    old
+}
+
+#[test]
+fn old_data_directory_does_not_start() {
+    run(1, async {
+        let disks = old_data_directory().await;
+        for _ in 0..2 {
+            let error = Machine::start(disks.clone(), options(3))
+                .await
+                .err()
+                .unwrap();
+            assert!(error.to_string().contains("minikv recover"), "{error}");
+        }
+    });
+}
+
+#[test]
+fn recovery_reattaches_repacked_data_and_keeps_other_files_until_the_purge() {
+    run(2, async {
+        let disks = old_data_directory().await;
+        assert!(Machine::start(disks.clone(), options(3)).await.is_err());
+        recover_all(disks.env(), options(3), true).await.unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        clock::sleep(Duration::from_secs(30)).await;
+        machine.read_all(0..4).await;
+        assert!(machine.status().await.orphan_bytes > 0);
+
+        machine.node.drives().purge().await.unwrap();
+        machine.settle().await;
+        machine.read_all(0..4).await;
+    });
+}
