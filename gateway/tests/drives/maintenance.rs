@@ -25,7 +25,10 @@ fn with<'a>(args: &[&'a str], data_dir: &'a str) -> Vec<&'a str> {
 fn fill(dir: &Path, data_dir: &str) {
     for size in SIZES {
         std::fs::write(dir.join("file"), content(size)).unwrap();
-        ok(dir, &with(&["put", &format!("demo/{size}"), "file"], data_dir));
+        ok(
+            dir,
+            &with(&["put", &format!("demo/{size}"), "file"], data_dir),
+        );
     }
 }
 
@@ -60,12 +63,16 @@ fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
 }
 
 fn changes_of_drives(dir: &Path) -> Vec<BTreeMap<PathBuf, SystemTime>> {
-    (1..=6).map(|n| changes(&dir.join(format!("d{n}")))).collect()
+    (1..=6)
+        .map(|n| changes(&dir.join(format!("d{n}"))))
+        .collect()
 }
 
 fn largest_fragment(drive: &Path) -> PathBuf {
     let files = changes(&drive.join("fragments")).into_keys();
-    files.max_by_key(|file| file.metadata().unwrap().len()).unwrap()
+    files
+        .max_by_key(|file| file.metadata().unwrap().len())
+        .unwrap()
 }
 
 #[test]
@@ -80,15 +87,24 @@ fn repair_rebuilds_a_fragment_and_verify_names_unreadable_objects() {
     bytes[1000] ^= 1;
     std::fs::write(&fragment, bytes).unwrap();
     let said = ok(dir, &with(&["repair"], "data"));
-    assert!(said.contains("HEALED") && said.contains("d2/fragments"), "{said}");
+    assert!(
+        said.contains("HEALED") && said.contains("d2/fragments"),
+        "{said}"
+    );
     assert!(ok(dir, &with(&["verify", "--deep"], "data")).contains("no damage"));
 
     (1..=3).for_each(|n| wipe(&dir.join(format!("d{n}"))));
     let output = run(dir, &with(&["verify"], "data"));
     let said = text(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("demo/1300000: 3 of the 6 fragments"), "{said}");
-    assert!(said.contains("is offline") && !said.contains("demo/100:"), "{said}");
+    assert!(
+        said.contains("demo/1300000: 3 of the 6 fragments"),
+        "{said}"
+    );
+    assert!(
+        said.contains("is offline") && !said.contains("demo/100:"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -98,8 +114,13 @@ fn backup_stays_incremental_and_is_restored_with_and_without_drives() {
     let server = start(dir, &["--data-dir", "data", "--drives", SIX]);
     fill(dir, "data");
     let written = |args: &[&str]| {
-        let said = ok(dir, &with(&[&["backup", "vault", "--json"], args].concat(), "data"));
-        serde_json::from_str::<Value>(&said).unwrap()["written_bytes"].as_u64().unwrap()
+        let said = ok(
+            dir,
+            &with(&[&["backup", "vault", "--json"], args].concat(), "data"),
+        );
+        serde_json::from_str::<Value>(&said).unwrap()["written_bytes"]
+            .as_u64()
+            .unwrap()
     };
     assert!(written(&[]) > 1_300_000);
     flush(dir, "data");
@@ -115,7 +136,10 @@ fn backup_stays_incremental_and_is_restored_with_and_without_drives() {
     ok(dir, &with(&["restore", "vault"], "plain"));
     export_all(dir, &with(&["--stopped"], "plain"));
 
-    ok(dir, &with(&["restore", "vault", "--drives", "e{1...3}"], "new"));
+    ok(
+        dir,
+        &with(&["restore", "vault", "--drives", "e{1...3}"], "new"),
+    );
     assert!(largest_fragment(&dir.join("e1")).metadata().unwrap().len() > 650_000);
     wipe(&dir.join("e1"));
     export_all(dir, &with(&["--stopped"], "new"));
@@ -149,19 +173,28 @@ fn stopped_node_with_only_drives_is_exported_without_a_write() {
     std::fs::remove_dir_all(dir.join("d6/fragments")).unwrap();
     let (code, says) = fails(dir, &stopped);
     assert!(code == 1 && says.contains("demo/1300000: "), "{says}");
-    assert_eq!(std::fs::read_to_string(dir.join("out/100")).unwrap(), content(100));
+    assert_eq!(
+        std::fs::read_to_string(dir.join("out/100")).unwrap(),
+        content(100)
+    );
 }
 
 #[test]
 fn old_copy_of_the_data_directory_starts_after_recover() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
-    let (current, old) = (["--data-dir", "data", "--drives", SIX], ["--data-dir", "old", "--drives", SIX]);
+    let (current, old) = (
+        ["--data-dir", "data", "--drives", SIX],
+        ["--data-dir", "old", "--drives", SIX],
+    );
     let server = start(dir, &current);
     fill(dir, "data");
     flush(dir, "data");
     stop(server);
-    let copied = Command::new("cp").args(["-a", "data", "old"]).current_dir(dir).status();
+    let copied = Command::new("cp")
+        .args(["-a", "data", "old"])
+        .current_dir(dir)
+        .status();
     assert!(copied.unwrap().success());
     let server = start(dir, &current);
     ok(dir, &with(&["put", "demo/newer", "file"], "data"));
@@ -171,7 +204,10 @@ fn old_copy_of_the_data_directory_starts_after_recover() {
     let says = refusal(dir, &old, &[]);
     assert!(says.contains("minikv recover"), "{says}");
     let said = ok(dir, &with(&["recover"], "old"));
-    assert!(said.contains("the drives are newer") && said.contains("--accept-loss"), "{said}");
+    assert!(
+        said.contains("the drives are newer") && said.contains("--accept-loss"),
+        "{said}"
+    );
     let said = ok(dir, &with(&["recover", "--accept-loss"], "old"));
     assert!(said.contains("minikv drive purge"), "{said}");
     let server = start(dir, &old);
@@ -183,7 +219,10 @@ fn old_copy_of_the_data_directory_starts_after_recover() {
     for n in 1..=4 {
         std::fs::rename(dir.join(format!("d{n}")), dir.join(format!("moved{n}"))).unwrap();
     }
-    export_all(dir, &with(&["--stopped", "--drives", "moved{1...4}"], "old"));
+    export_all(
+        dir,
+        &with(&["--stopped", "--drives", "moved{1...4}"], "old"),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -196,9 +235,17 @@ async fn cluster_recover_reports_unreadable_objects_before_it_acts() {
     })
     .await;
     let home = tempfile::tempdir().unwrap();
-    let (dir, data_dir) = (home.path(), cluster.setups[0].data_dir.display().to_string());
+    let (dir, data_dir) = (
+        home.path(),
+        cluster.setups[0].data_dir.display().to_string(),
+    );
     let deadline = Instant::now() + Duration::from_secs(60);
-    while cluster.any().command(&["erasure", "status"]).unwrap_or_default()["scheme"] != "2+1" {
+    while cluster
+        .any()
+        .command(&["erasure", "status"])
+        .unwrap_or_default()["scheme"]
+        != "2+1"
+    {
         assert!(Instant::now() < deadline, "the drives were not registered");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -215,5 +262,8 @@ async fn cluster_recover_reports_unreadable_objects_before_it_acts() {
     assert!(said.contains("1 object cannot be read"), "{said}");
     let output = run(dir, &recover("--yes"));
     let warned = text(&output.stderr);
-    assert!(output.status.success() && warned.contains("1 object cannot be read"), "{warned}");
+    assert!(
+        output.status.success() && warned.contains("1 object cannot be read"),
+        "{warned}"
+    );
 }
