@@ -1,0 +1,344 @@
+"""Measures one node with six drives under the scheme 4+2, and MinIO with the same drives and parity in the same run.
+
+  bench/drives.sh [--minio BINARY] [--gib N] [SECTION...]
+
+Run `cargo build --release -p minikv -p s3load` first. The drives are directories in MINIKV_BENCH_DIR or a temporary directory,
+which needs five times N GiB. The section `ingest` mounts a loop device, and therefore needs root.
+"""
+
+import argparse
+import json
+import os
+import random
+import shutil
+import statistics
+import subprocess
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from compare import RELEASE, free_port
+from kv import ACCESS, BASIC, SECRET, TICKS
+from soak import until
+from soak_load import MIB, Connection, SoakError
+
+DRIVES = 6
+BUCKET = "bench"
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+Report = dict[str, Any]
+
+
+@dataclass
+class Options:
+    home: Path
+    mib: int
+    minio: str | None
+
+
+@dataclass
+class Server:
+    process: "subprocess.Popen[bytes]"
+    port: int
+    http_port: int
+
+    def proc(self, name: str) -> str:
+        return Path(f"/proc/{self.process.pid}/{name}").read_text()
+
+    def cpu_seconds(self) -> float:
+        fields = self.proc("stat").rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / TICKS
+
+    def rss_mib(self) -> float:
+        return int(self.proc("statm").split()[1]) * os.sysconf("SC_PAGESIZE") / MIB
+
+    def responds(self, path: str) -> bool:
+        if self.process.poll() is not None:
+            raise SoakError("a server has exited")
+        try:
+            with OPENER.open(f"http://127.0.0.1:{self.http_port}{path}", timeout=5):
+                return True
+        except OSError:
+            return False
+
+    def metric(self, name: str) -> float:
+        """The sum of all series whose text starts with `name`."""
+        with OPENER.open(urllib.request.Request(f"http://127.0.0.1:{self.http_port}/metrics", headers=BASIC), timeout=30) as response:
+            return sum(float(line.split()[-1]) for line in response.read().decode().splitlines() if line.startswith(name))
+
+    def command(self, *arguments: str) -> Report:
+        line = [str(RELEASE / "minikv"), *arguments, "--json", f"--http-endpoint=http://127.0.0.1:{self.http_port}"]
+        done = subprocess.run(line, env=environment(), capture_output=True, text=True, check=False)
+        if not done.stdout:
+            raise SoakError(f"minikv {' '.join(arguments)}: {done.stderr}")
+        report: Report = json.loads(done.stdout)
+        return report
+
+    def status(self) -> Report:
+        return self.command("erasure", "status")
+
+    def load(self, arguments: str) -> Report:
+        line = [str(RELEASE / "s3load"), "--endpoint", f"http://127.0.0.1:{self.port}", "--pids", str(self.process.pid), "--access", ACCESS]
+        line += ["--secret", SECRET, "--bucket", BUCKET, "--create-bucket", "--seed", "1", *arguments.split()]
+        done = subprocess.run(line, capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            raise SoakError(f"s3load {arguments}: {done.stdout}{done.stderr}")
+        report: Report = json.loads(done.stdout.splitlines()[-1])
+        return report
+
+    def fill(self, size_mib: int, total_mib: int) -> int:
+        """Returns the number of objects."""
+        count = max(1, total_mib // size_mib)
+        self.load(f"--op put --size {size_mib}MiB --concurrency 8 --count {count} --prefix {size_mib}/")
+        return count
+
+    def wait_until_idle(self) -> None:
+        def is_idle() -> bool:
+            before = self.cpu_seconds()
+            time.sleep(2)
+            return self.cpu_seconds() - before < 0.1
+
+        until("the server is idle", is_idle)
+
+
+def environment() -> dict[str, str]:
+    minikv = {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET, "MINIKV_STORE_RELEASE_AFTER_SECONDS": "5"}
+    return os.environ | minikv
+
+
+@contextmanager
+def started(line: list[str], env: dict[str, str], home: Path, ports: tuple[int, int], probe: str) -> Iterator[Server]:
+    os.sync()
+    with (home / "log").open("ab") as log, subprocess.Popen(line, env=env, stdout=log, stderr=log) as process:
+        try:
+            server = Server(process, *ports)
+            until("the server is ready", lambda: server.responds(probe))
+            yield server
+        except SoakError:
+            print(*(home / "log").read_text().splitlines()[-10:], sep="\n")
+            raise
+        finally:
+            process.kill()
+
+
+@contextmanager
+def minikv(home: Path, drives: int = DRIVES, data_dir: Path | None = None) -> Iterator[Server]:
+    ports = free_port(), free_port()
+    line = [str(RELEASE / "minikv"), "server", "--quiet", f"--data-dir={data_dir or home / 'data'}"]
+    line += [f"--s3-addr=127.0.0.1:{ports[0]}", f"--http-addr=127.0.0.1:{ports[1]}"]
+    line += [f"--drives={home}/d{{1...{drives}}}"] if drives else []
+    with started(line, environment(), home, ports, "/readyz") as server:
+        yield server
+
+
+@contextmanager
+def minio(binary: str, home: Path) -> Iterator[Server]:
+    port = free_port()
+    # MINIO_CI_CD allows drives on the root file system.
+    env = {"MINIO_ROOT_USER": ACCESS, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_STORAGE_CLASS_STANDARD": "EC:2", "MINIO_CI_CD": "1"}
+    env |= {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "HOME": str(home)}
+    line = [binary, "server", "--quiet", f"--address=127.0.0.1:{port}", f"{home}/d{{1...{DRIVES}}}"]
+    with started(line, os.environ | env, home, (port, port), "/minio/health/cluster") as server:
+        yield server
+
+
+@contextmanager
+def directory(options: Options) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(dir=options.home) as name:
+        yield Path(name)
+
+
+def bytes_in(home: Path, pattern: str) -> int:
+    total = 0
+    for path in home.glob(pattern):
+        try:
+            total += path.stat().st_blocks * 512 if path.is_file() else 0
+        except FileNotFoundError:
+            continue
+    return total
+
+
+def settled_bytes(home: Path, pattern: str, seconds: int) -> int:
+    """The size of these files once it has not changed for `seconds`."""
+    size, since = -1, time.monotonic()
+    while time.monotonic() - since < seconds:
+        if (now := bytes_in(home, pattern)) != size:
+            size, since = now, time.monotonic()
+        time.sleep(1)
+    return size
+
+
+def space(options: Options) -> None:
+    """Bytes on disk per byte stored, for objects of 1 to 64 MiB."""
+    with directory(options) as home, minikv(home) as server:
+        sizes = {f"{size}/{index:010}": size * MIB for size in (1, 4, 16, 64) for index in range(server.fill(size, options.mib // 4))}
+        server.command("drive", "flush")
+        stored = sum(sizes.values())
+        print(f"packed: {settled_bytes(home, 'd[0-9]/**/*', 20) / stored:.3f} on the drives per byte stored")
+        print(f"  {bytes_in(home, 'data/log/blob-*') / MIB:.0f} MiB of loose copies remain, of {stored / MIB:.0f} MiB")
+        connection = Connection(server.port)
+        for key in random.Random(1).sample(sorted(sizes), len(sizes) // 2):
+            connection.call("DELETE", f"/{BUCKET}/{key}", expected=(204,))
+            stored -= sizes[key]
+        print(f"after deleting a random half: {settled_bytes(home, 'd[0-9]/**/*', 45) / stored:.3f}")
+
+
+def read_cost(server: Server, size: int, count: int) -> float:
+    load = f"--op get --size {size}MiB --concurrency 8 --objects {count} --no-preload --prefix {size}/ --verify --warmup 2 --duration 3"
+    return float(statistics.median(server.load(load)["server_cpu_s_per_gb"] for _ in range(3)))
+
+
+def cpu(options: Options) -> None:
+    """Server CPU seconds per GB."""
+
+    def row(name: str, server: Server, home: Path, size: int) -> None:
+        before = server.cpu_seconds()
+        count = server.fill(size, options.mib)
+        if name == "minikv":
+            server.command("drive", "flush")
+        server.wait_until_idle()
+        write = (server.cpu_seconds() - before) / (count * size * MIB / 1e9)
+        cells = [f"{write:.2f}", f"{read_cost(server, size, count):.2f}", ""]
+        if name == "minikv":
+            before = server.metric("minikv_drive_read_bytes_total")
+            server.load(f"--op get --size {size}MiB --range 4096 --objects {count} --no-preload --prefix {size}/ --count 2000")
+            cells.append(f"{(server.metric('minikv_drive_read_bytes_total') - before) / 2000 / 1024:.0f}")
+        if (home / "d1").exists():
+            for drive in ("d1", "d2"):
+                (home / drive).rename(home / f"gone-{drive}")
+                shutil.rmtree(home / f"gone-{drive}")
+                # A file in its place stops MinIO from formatting and healing the drive.
+                (home / drive).touch()
+            cells[2] = f"{read_cost(server, size, count):.2f}"
+        print(f"| {size} MiB | {name} | {' | '.join(cells)} |", flush=True)
+
+    print("| Objects | Server | PUT, with packing | GET | GET, two drives gone | KiB read for a 4 KiB range |\n|---|---|---|---|---|---|")
+    for size in (1, 16):
+        with directory(options) as home, minikv(home, drives=0) as server:
+            row("minikv without drives", server, home, size)
+        with directory(options) as home, minikv(home) as server:
+            row("minikv", server, home, size)
+        if options.minio:
+            with directory(options) as home, minio(options.minio, home) as server:
+                row("MinIO", server, home, size)
+
+
+def upload_with_retries(server: Server, mib: int) -> str:
+    """Uploads objects of 8 MiB from four clients. A request that fails ten times in a row ends the run."""
+    body = random.Random(1).randbytes(8 * MIB)
+    Connection(server.port).call("PUT", f"/{BUCKET}")
+
+    def upload(index: int) -> int:
+        connection = Connection(server.port)
+        for attempt in range(10):
+            status, text, _ = connection.once("PUT", f"/{BUCKET}/{index}", body=body)
+            if status == 200:
+                return attempt
+            if status not in (0, 503):
+                break
+            time.sleep(min(20, 0.1 * 2**attempt))
+        raise SoakError(f"PUT {index}: status {status}: {text[:300]!r}")
+
+    began = time.monotonic()
+    with ThreadPoolExecutor(4) as clients:
+        retries = list(clients.map(upload, range(mib // 8)))
+    return f"{mib * MIB / 1e6 / (time.monotonic() - began):.0f} MB/s, {sum(retries)} retries in {len(retries)} uploads, at most {max(retries)} for one"
+
+
+def ingest(options: Options) -> None:
+    """Uploads three times the capacity of the data directory."""
+    with directory(options) as home:
+        image, mounted = home / "image", home / "small"
+        mounted.mkdir()
+        subprocess.run(["mkfs.ext4", "-q", "-m0", str(image), f"{options.mib}M"], stdout=subprocess.DEVNULL, check=True)
+        subprocess.run(["mount", "-o", "loop", str(image), str(mounted)], check=True)
+        try:
+            with minikv(home, data_dir=mounted / "data") as server:
+                print(f"minikv: {upload_with_retries(server, 3 * options.mib)}", flush=True)
+        finally:
+            subprocess.run(["umount", str(mounted)], check=True)
+    if options.minio:
+        with directory(options) as home, minio(options.minio, home) as server:
+            print(f"MinIO: {upload_with_retries(server, 3 * options.mib)}")
+
+
+def rebuild(options: Options) -> None:
+    """Replaces a wiped drive while clients send 200 small requests per second."""
+    small = "--op mixed --size 4KiB --concurrency 8 --rate 200 --objects 100 --prefix small/ --duration 2"
+    with directory(options) as home, minikv(home) as server, ThreadPoolExecutor(1) as background:
+        server.fill(16, 2 * options.mib)
+        server.command("drive", "flush")
+        server.wait_until_idle()
+        os.sync()
+        quiet = [server.load(small)["p99_ms"] for _ in range(5)]
+        drive = next(drive for drive in server.status()["drives"] if drive["path"].endswith("d1"))
+        for path in (home / "d1").iterdir():
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+        for path in home.glob("d[0-9]/*/**/*"):
+            descriptor = os.open(path, os.O_RDONLY)
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            os.close(descriptor)
+
+        def replace() -> float:
+            began = time.monotonic()
+            server.command("drive", "replace", str(drive["id"]), drive["path"])
+            until("the drive is rebuilt", lambda: server.status()["degraded_bytes"] == 0, 0.5)
+            return time.monotonic() - began
+
+        rebuilding, busy = background.submit(replace), []
+        while not rebuilding.done():
+            busy.append(server.load(small)["p99_ms"])
+        rate = drive["fragment_bytes"] / 1e6 / rebuilding.result()
+        print(f"rebuilt {drive['fragment_bytes'] / MIB:.0f} MiB at {rate:.0f} MB/s, reading {4 * rate:.0f} MB/s from the other drives")
+        print(f"client p99 (median of 2 s intervals): {statistics.median(quiet):.1f} ms before, {statistics.median(busy):.1f} ms during the rebuild")
+
+
+def idle(options: Options) -> None:
+    """Memory per drive, and what a start and an idle minute read and write."""
+    with directory(options) as home, minikv(home, drives=0) as server:
+        time.sleep(10)
+        without = server.rss_mib()
+    with directory(options) as home, minikv(home, drives=48) as server:
+        time.sleep(10)
+        print(f"memory per drive: {(server.rss_mib() - without) / 48:.2f} MiB")
+    with directory(options) as home:
+        with minikv(home) as server:
+            server.fill(4, options.mib)
+            server.command("drive", "flush")
+            settled_bytes(home, "d[0-9]/**/*", 10)
+        began = time.monotonic()
+        with minikv(home) as server:
+            print(f"start after kill -9: {time.monotonic() - began:.2f} s")
+            time.sleep(15)
+            print(f"bytes of fragments read by the start: {server.metric('minikv_drive_read_bytes_total'):.0f}")
+            trace = home / "trace"
+            subprocess.run(["timeout", "60", "strace", "-fqy", "-e", "trace=%file,%desc", "-o", str(trace), "-p", str(server.process.pid)], check=False)
+            calls = trace.read_text().splitlines()
+            on_drives = [call for call in calls if any(f"{home}/d{number}" in call for number in range(1, DRIVES + 1))]
+            print(f"system calls on drives in an idle minute: {len(on_drives)} of {len(calls)}", *on_drives[:3], sep="\n")
+
+
+SECTIONS: dict[str, Callable[[Options], None]] = {section.__name__: section for section in (space, cpu, ingest, rebuild, idle)}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("bench/drives.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("sections", nargs="*", metavar="SECTION", help=f"{', '.join(SECTIONS)} (default: all)")
+    parser.add_argument("--minio", metavar="BINARY", help="MinIO's server, to compare with")
+    parser.add_argument("--gib", type=int, default=2, metavar="N", help="data per measurement (default: 2)")
+    args = parser.parse_args()
+    if unknown := [name for name in args.sections if name not in SECTIONS]:
+        parser.error(f"unknown section {unknown[0]}")
+    with tempfile.TemporaryDirectory(prefix="minikv-drives.", dir=os.environ.get("MINIKV_BENCH_DIR")) as home:
+        for name in args.sections or SECTIONS:
+            print(f"\n== {name}: {SECTIONS[name].__doc__}", flush=True)
+            SECTIONS[name](Options(Path(home), args.gib * 1024, args.minio))
+
+
+if __name__ == "__main__":
+    main()
