@@ -149,6 +149,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("fragment-name-reused", "all placements of a fragment have the same file name", Unit("storage", "drive::tests::packs::every_placement_of_a_fragment_has_its_own_name")),
     bug("fragment-not-fsynced", "a fragment is acknowledged without an fsync of its bytes", Unit("storage", "drive::tests::writes::acknowledged_fragment_survives_a_power_cut")),
     bug("parity-not-checked", "wrong parity is stored without being decoded first", Unit("storage", "drive::tests::packs::any_k_fragments_rebuild_the_others_exactly")),
+    bug("wrong-parity", "the codec computes wrong parity", Unit("storage", "drive::tests::packs::any_k_fragments_rebuild_the_others_exactly")),
     bug("attach-to-open-pack", "runs are attached to a pack that is not sealed", Unit("state", "tests::packed_runs::runs_are_attached_only_to_a_sealed_pack")),
     bug("attach-without-compare", "a run is attached although it was deleted or has moved", Unit("state", "tests::packed_runs::run_that_was_deleted_while_it_was_packed_does_not_come_back")),
     bug("frames-needed-only-if-loose", "members do not keep the frames of a run that has no loose row yet", Unit("state", "tests::packed_runs::run_without_a_loose_row_still_needs_its_frames")),

@@ -220,7 +220,10 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
         | What::StoreFrame(_)
         | What::FetchFrame(_)
         | What::FetchPayload(_) => true,
-        What::Drive(asked) => matches!(asked.what, Some(DriveAsk::Read(_) | DriveAsk::Report(_))),
+        What::Drive(asked) => matches!(
+            asked.what,
+            Some(DriveAsk::Read(_) | DriveAsk::Report(_) | DriveAsk::Survey(_))
+        ),
         What::Rows(rows) => group != GroupId::DIRECTORY || !secrets::are_asked_for(rows),
         What::Propose(propose) => {
             let decoded = entry::decode(&propose.entry);

@@ -303,14 +303,15 @@ fn only_root_changes_drives_and_changes_are_audited() {
 
     assert_eq!(store.json(&["drive", "purge"])["purged"], false);
     assert_eq!(store.json(&["drive", "purge", "--yes"])["purged"], true);
-    let trail = || store.ok(&["audit", "search", "--user", "root"]);
+    let root = Key::of_root(store.dir()).access_key;
+    let trail = || store.ok(&["audit", "search", "--user", &root]);
     wait_until("the purge is audited", || trail().contains("/drives/purge"));
     let added = store.dir().canonicalize().unwrap().join("d2");
     assert_has(
         &trail(),
         &[&format!("POST /admin/v1/drives  drive={}", added.display())],
     );
-    assert_eq!(trail().matches("/drives/purge").count(), 1);
+    assert_eq!(trail().matches("POST /admin/v1/drives/purge").count(), 1);
 }
 
 #[test]

@@ -152,16 +152,7 @@ impl Limits {
 
     /// A limit needs the newest cluster version.
     pub async fn prepare(&self) -> Result<(), String> {
-        let Some((_, scope)) = self.clients.nodes.access(1) else {
-            return Err("node 1 is not running".to_owned());
-        };
-        let Some(running) = self.clients.nodes.running(1) else {
-            return Err("node 1 is not running".to_owned());
-        };
-        let upgraded = scope.enter(async move { running.upgrade_cluster().await });
-        let upgraded = upgraded.await.map_err(|_| "node 1 crashed unexpectedly")?;
-        let upgraded = upgraded.map_err(|error| format!("upgrade failed: {error}"));
-        upgraded.map(drop)
+        self.clients.nodes.upgrade().await
     }
 
     /// Runs until `stop`.

@@ -99,15 +99,7 @@ impl Locks {
 
     /// TTLs need the newest cluster version.
     pub async fn prepare(&self) -> Result<(), String> {
-        let nodes = &self.clients.nodes;
-        let Some(((_, scope), running)) = nodes.access(1).zip(nodes.running(1)) else {
-            return Err("node 1 is not running".to_owned());
-        };
-        let upgraded = scope.enter(async move { running.upgrade_cluster().await });
-        let upgraded = upgraded.await.map_err(|_| "node 1 crashed unexpectedly")?;
-        upgraded
-            .map(drop)
-            .map_err(|error| format!("upgrade failed: {error}"))
+        self.clients.nodes.upgrade().await
     }
 
     /// Acquires locks until `stop`, holds each for a while, and lets some expire.

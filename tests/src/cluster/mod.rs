@@ -420,6 +420,9 @@ impl Simulation {
             })
             .await?;
         }
+        if self.plan.drives > 0 {
+            self.nodes.upgrade().await?;
+        }
         if self.plan.clients.has(ClientKind::Limits) {
             self.limits.prepare().await?;
         }

@@ -534,6 +534,15 @@ impl Nodes {
         self.with(node, |member| access(&mut member.drives))
     }
 
+    /// Raises the cluster version to the newest, through node 1.
+    pub async fn upgrade(&self) -> Result<(), String> {
+        let upgraded = self.command(1, |node| async move { node.upgrade_cluster().await });
+        match upgraded.await.ok_or("node 1 is not running")? {
+            Ok(_) => Ok(()),
+            Err(error) => Err(format!("upgrade failed: {error}")),
+        }
+    }
+
     /// Runs an operator's command on a node. `None` if the node is not running or crashes.
     pub async fn command<F>(
         &self,

@@ -45,6 +45,9 @@ impl ThreeNodes {
                 break;
             }
         }
+        if drives > 0 {
+            assert_eq!(nodes.upgrade().await, Ok(()));
+        }
         let create = CreateBucket {
             name: "bucket".to_owned(),
             tenant: TENANT,

@@ -87,7 +87,11 @@ enum Step {
 type Steps = Box<dyn Iterator<Item = Step> + Send>;
 
 /// Finds out where an extent is stored, and splits it into reads.
-async fn steps(drives: Arc<Drives>, group: Arc<Group>, extent: Extent) -> Result<Steps, KvError> {
+async fn steps(
+    drives: Arc<Drives>,
+    group: Arc<Group>,
+    extent: Extent,
+) -> Result<Steps, ReadItemError> {
     let Extent::Chunks { run, wanted } = extent else {
         return Ok(Box::new(std::iter::once(Step::Inline(extent))));
     };
@@ -99,11 +103,9 @@ async fn steps(drives: Arc<Drives>, group: Arc<Group>, extent: Extent) -> Result
             .layout
             .locate(offset + wanted.start..offset + wanted.end);
         if offset + wanted.end > at.pack.layout.len {
-            return Err(KvError::Damaged(format!(
-                "an extent exceeds {}",
-                at.pack.id
-            )));
+            return Err(KvError::Damaged(format!("an extent exceeds {}", at.pack.id)).into());
         }
+        reader.check_available(&group, &at, &wanted).await?;
         return Ok(Box::new(parts.map(move |part| {
             let start = next;
             next += part.wanted.len() as u64;
@@ -288,7 +290,7 @@ pub fn content(
     let of_group = group.clone();
     let steps = stream::iter(extents)
         .then(move |extent| steps(drives.clone(), of_group.clone(), extent))
-        .map_ok(|steps| stream::iter(steps.map(Ok::<Step, KvError>)))
+        .map_ok(|steps| stream::iter(steps.map(Ok::<Step, ReadItemError>)))
         .try_flatten();
     let reads = steps.map(move |step| {
         let group = group.clone();

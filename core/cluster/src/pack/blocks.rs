@@ -72,6 +72,14 @@ fn combine(first: DriveError, second: DriveError) -> DriveError {
 }
 
 impl Drives {
+    /// Whether this node has reason to expect that a read of the slot's file fails. Does no I/O.
+    pub(super) fn is_likely_unreadable(&self, pack: &StoredPack, slot: usize) -> bool {
+        pack.file(slot).is_none_or(|(drive, _)| {
+            let is_ours = self.map().node_of(drive) == self.link.get().map(|link| link.node);
+            (is_ours && self.local(drive).is_none()) || self.hedging.is_avoided(pack, slot)
+        })
+    }
+
     /// Reads at most `BLOCKS_PER_READ` blocks of a slot as they are stored, including their checksums.
     pub async fn read_blocks(
         &self,

@@ -93,6 +93,31 @@ impl RunReader {
         }
     }
 
+    /// Fails if part of `wanted` is on a drive that is known to be out, and cannot be decoded. Once a
+    /// response has begun, its client can no longer be told why it ends.
+    pub(crate) async fn check_available(
+        &self,
+        group: &Group,
+        at: &Arc<PackedRun>,
+        wanted: &Range<u64>,
+    ) -> Result<(), ReadItemError> {
+        let (pack, offset) = (&at.pack, at.extent.offset);
+        let is_out = |slot: &usize| self.drives.is_likely_unreadable(pack, *slot);
+        if (0..pack.layout.scheme.width()).filter(is_out).count() <= pack.layout.scheme.parity() {
+            return Ok(());
+        }
+        let mut next = wanted.start;
+        for part in pack.layout.locate(offset + next..offset + wanted.end) {
+            if is_out(&part.slot) {
+                return Box::pin(self.read(group, at.clone(), next..next + 1))
+                    .await
+                    .map(drop);
+            }
+            next += part.wanted.len() as u64;
+        }
+        Ok(())
+    }
+
     async fn read_at(&self, at: &PackedRun, wanted: &Range<u64>) -> Result<Bytes, DriveError> {
         let (pack, offset) = (&at.pack, at.extent.offset);
         let mut joined = Vec::new();

@@ -135,6 +135,16 @@ impl DriveManager {
                 "the data directory has {copies} of {wanted} copies on healthy drives; {remedy}"
             ));
         }
+        let is_member = |path: &&PathBuf| {
+            let mut drives = status.drives.iter();
+            drives.any(|drive| drive.online && drive.path == **path)
+        };
+        if let Some(path) = usable.iter().find(|path| !is_member(path)) {
+            report.warnings.push(format!(
+                "{} does not count toward the quorum of the data directory yet",
+                path.display()
+            ));
+        }
         if !status.has_quorum {
             report.warnings.push(format!(
                 "only {online} of {total} drives are online, so a restart would need --accept-data-loss; replace or remove the others first"
