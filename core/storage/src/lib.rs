@@ -3,6 +3,7 @@
 //!
 //! This crate does not know what records and rows mean, and does not know about other nodes.
 
+pub mod buffers;
 pub mod drive;
 pub mod engine;
 pub mod erasure;

@@ -128,7 +128,7 @@ fn payload(pack: &StoredPack, slot: usize, mut file: Vec<u8>) -> Option<Vec<u8>>
         block_bytes: pack.layout.block_bytes(),
     };
     blocks.verify(0, &file).ok()?;
-    blocks.strip(&mut file);
+    let file = blocks.strip(&mut file).to_vec();
     (trailer.pack == pack.id && crc64 == pack.row.slots[slot].crc64).then_some(file)
 }
 

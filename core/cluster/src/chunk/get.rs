@@ -24,8 +24,8 @@ use minikv_storage::log::LogItem;
 use super::fetch::{self, NotFetched};
 use crate::group::Group;
 use crate::pack::{Drives, RunReader};
-use crate::store::ReadItemError;
 use crate::store::frames::{ChunkLayout, FramePart};
+use crate::store::{ReadItemError, ReadSource};
 
 /// Number of frames read ahead of the one being sent.
 const READ_AHEAD: usize = 2;
@@ -127,7 +127,7 @@ async fn steps(
     ))
 }
 
-async fn read(group: &Group, step: Step) -> Result<Bytes, ReadItemError> {
+async fn read(group: &Group, step: Step, source: ReadSource) -> Result<Bytes, ReadItemError> {
     match step {
         Step::Inline(Extent::Inline {
             payload,
@@ -140,7 +140,7 @@ async fn read(group: &Group, step: Step) -> Result<Bytes, ReadItemError> {
             Ok(content.slice(wanted.start as usize..wanted.end as usize))
         }
         Step::Inline(Extent::Chunks { .. }) => Ok(Bytes::new()),
-        Step::Frame(reader, piece) => frame_or_packed(group, &reader, &piece).await,
+        Step::Frame(reader, piece) => frame_or_packed(group, &reader, &piece, source).await,
         Step::Packed(reader, at, wanted) => Box::pin(reader.read(group, at, wanted)).await,
     }
 }
@@ -150,10 +150,11 @@ async fn frame_or_packed(
     group: &Group,
     reader: &RunReader,
     piece: &FramePart,
+    source: ReadSource,
 ) -> Result<Bytes, ReadItemError> {
     let at = match reader.packed() {
         Some(at) => at,
-        None => match frame(group, &reader.run, piece).await {
+        None => match frame(group, &reader.run, piece, source).await {
             Ok(frame) => {
                 return Ok(frame.slice(piece.wanted.start as usize..piece.wanted.end as usize));
             }
@@ -170,9 +171,16 @@ async fn frame_or_packed(
 }
 
 /// Reads a frame from the local disk or from another replica.
-async fn frame(group: &Group, run: &ChunkRun, piece: &FramePart) -> Result<Bytes, ReadItemError> {
+async fn frame(
+    group: &Group,
+    run: &ChunkRun,
+    piece: &FramePart,
+    source: ReadSource,
+) -> Result<Bytes, ReadItemError> {
     let store = &group.replica.store;
-    let read = store.read_frame(run, piece.at, piece.frame_len).await;
+    let read = store
+        .read_frame_from(run, piece.at, piece.frame_len, source)
+        .await;
     minikv_base::planted!("reads-ask-nobody" => return read);
     let fault = match read {
         Err(fault) if group.peers.is_some() => fault,
@@ -280,11 +288,12 @@ pub(crate) async fn payload_on_peer(group: &Group, payload: PayloadId) -> ReadIt
     }
 }
 
-/// Streams the bytes of these extents sequentially.
+/// Streams the bytes of these extents sequentially. `source` applies to loose frames on this node.
 pub fn content(
     drives: Arc<Drives>,
     group: Arc<Group>,
     extents: Vec<Extent>,
+    source: ReadSource,
 ) -> impl Stream<Item = Result<Bytes, ReadItemError>> + Send {
     let pins = Pins::on(group.clone(), &extents);
     let of_group = group.clone();
@@ -295,7 +304,14 @@ pub fn content(
     let reads = steps.map(move |step| {
         let group = group.clone();
         let _held = &pins;
-        async move { steps::waits(Waits::ReadContent, Some(group.id), read(&group, step?)).await }
+        async move {
+            steps::waits(
+                Waits::ReadContent,
+                Some(group.id),
+                read(&group, step?, source),
+            )
+            .await
+        }
     });
     // Nothing is read after an error.
     reads

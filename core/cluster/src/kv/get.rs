@@ -19,6 +19,7 @@ use super::Kv;
 use crate::chunk::get::{self, Extent};
 use crate::group::Group;
 use crate::store::ReadItemError;
+use crate::store::ReadSource;
 
 impl Kv {
     /// Streams the verified bytes in `range` of a version, in bounded memory. The range must be
@@ -36,7 +37,12 @@ impl Kv {
                 }
                 Err(error) => return Err(error),
             };
-            let pieces = get::content(kv.router().drives.clone(), group, extents);
+            let pieces = get::content(
+                kv.router().drives.clone(),
+                group,
+                extents,
+                ReadSource::Cache,
+            );
             let with_reason = pieces.or_else(move |fault| {
                 let (kv, version) = (kv.clone(), version.clone());
                 async move { Err(kv.read_error(&version, fault).await) }

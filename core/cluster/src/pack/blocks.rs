@@ -17,7 +17,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::DriveId;
 use minikv_state::read::StoredPack;
-use minikv_storage::drive::{DriveError, SlotBlocks};
+use minikv_storage::buffers::Buffer;
+use minikv_storage::drive::{DriveError, READ_BUFFERS, SlotBlocks};
 use minikv_storage::erasure::Codec;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -86,7 +87,7 @@ impl Drives {
         pack: &StoredPack,
         slot: usize,
         blocks: Range<u64>,
-    ) -> Result<Vec<u8>, DriveError> {
+    ) -> Result<Buffer, DriveError> {
         let read = self.read_or_decode(pack, slot, &blocks).await;
         if read.is_ok()
             || blocks.end - blocks.start == 1
@@ -97,9 +98,11 @@ impl Drives {
         // More than m fragments may each be corrupt in a different block.
         let mut all = Vec::new();
         for block in blocks {
-            all.extend(Box::pin(self.read_or_decode(pack, slot, &(block..block + 1))).await?);
+            all.extend_from_slice(
+                &Box::pin(self.read_or_decode(pack, slot, &(block..block + 1))).await?,
+            );
         }
-        Ok(all)
+        Ok(all.into())
     }
 
     async fn read_or_decode(
@@ -107,7 +110,7 @@ impl Drives {
         pack: &StoredPack,
         slot: usize,
         blocks: &Range<u64>,
-    ) -> Result<Vec<u8>, DriveError> {
+    ) -> Result<Buffer, DriveError> {
         let mut direct = pin!(self.read_slot(pack, slot, blocks));
         minikv_base::planted!("no-degraded-reads" => return direct.await);
         if pack.layout.scheme.parity() == 0 {
@@ -143,7 +146,7 @@ impl Drives {
         pack: &StoredPack,
         slot: usize,
         blocks: &Range<u64>,
-    ) -> Result<Vec<u8>, DriveError> {
+    ) -> Result<Buffer, DriveError> {
         let missing = || DriveError::Damaged(format!("fragment {slot} was lost"));
         let file = pack.file(slot).ok_or_else(missing)?;
         let read = self.read_file(file, &pack.layout, blocks).await;
@@ -158,14 +161,14 @@ impl Drives {
         pack: &'a StoredPack,
         slot: usize,
         blocks: Range<u64>,
-    ) -> BoxFuture<'a, Result<Vec<u8>, DriveError>> {
+    ) -> BoxFuture<'a, Result<Buffer, DriveError>> {
         Box::pin(async move {
             let (present, inputs) = self.read_others(pack, slot, &blocks).await?;
             let decoder = Codec::new(pack.layout.scheme).decoder(&present, &[slot]);
             let decoder = decoder.ok_or_else(|| DriveError::Damaged("invalid slot".to_owned()))?;
             let range = pack.layout.file_range(&blocks);
-            let mut decoded = vec![0; (range.end - range.start) as usize];
-            let inputs: Vec<&[u8]> = inputs.iter().map(Vec::as_slice).collect();
+            let mut decoded = READ_BUFFERS.take((range.end - range.start) as usize);
+            let inputs: Vec<&[u8]> = inputs.iter().map(Buffer::as_ref).collect();
             // The checksums are decoded along with the payload, and then replaced.
             decoder.decode(&inputs, &mut [&mut decoded]);
             let checksums = SlotBlocks {
@@ -185,7 +188,7 @@ impl Drives {
         pack: &StoredPack,
         except: usize,
         blocks: &Range<u64>,
-    ) -> Result<(Vec<usize>, Vec<Vec<u8>>), DriveError> {
+    ) -> Result<(Vec<usize>, Vec<Buffer>), DriveError> {
         let scheme = pack.layout.scheme;
         let mut slots: Vec<usize> = (0..scheme.width()).filter(|slot| *slot != except).collect();
         slots.sort_by_cached_key(|slot| {

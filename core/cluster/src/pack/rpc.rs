@@ -17,6 +17,7 @@ use minikv_base::types::content::vshard_of;
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_proto::peer::{ask, reply};
 use minikv_state::entry::crc64;
+use minikv_storage::buffers::Buffer;
 use minikv_storage::drive::{Drive, DriveError, FragmentName, PackLayout, PackTrailer, SlotBlocks};
 
 use super::Drives;
@@ -137,7 +138,7 @@ impl Drives {
         (drive, name): (DriveId, FragmentName),
         layout: &PackLayout,
         blocks: &Range<u64>,
-    ) -> Result<Vec<u8>, DriveError> {
+    ) -> Result<Buffer, DriveError> {
         let (range, block_bytes) = (layout.file_range(blocks), layout.block_bytes());
         let read = async {
             let node = match self.route(drive).await? {
@@ -162,7 +163,7 @@ impl Drives {
             if bytes.len() as u64 != len || checksums.verify(range.start, &bytes).is_err() {
                 return Err(unavailable("blocks were corrupted in transit"));
             }
-            Ok(bytes.into())
+            Ok(Vec::from(bytes).into())
         };
         read.await.map_err(|error| self.of_drive(drive, error))
     }

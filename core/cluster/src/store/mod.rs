@@ -96,10 +96,13 @@ pub enum WriteFrameError {
     Failed(#[from] KvError),
 }
 
-#[derive(Clone, Copy)]
-enum ReadSource {
+#[derive(Clone, Copy, Debug)]
+pub enum ReadSource {
     Cache,
+    /// Bypasses the page cache, and checks every copy of a mirrored file.
     Device,
+    /// Bypasses the page cache, for data that is not read again.
+    Once,
 }
 
 /// Whether an item is stored intact on this node.
@@ -344,6 +347,7 @@ impl LocalStore {
             let read = match source {
                 ReadSource::Cache => self.log.read(place, &item).await,
                 ReadSource::Device => self.log.read_uncached(place, &item).boxed().await,
+                ReadSource::Once => self.log.read_once(place, &item).boxed().await,
             };
             match read {
                 Ok(bytes) => return Ok(bytes),
@@ -408,8 +412,18 @@ impl LocalStore {
         at: FrameIndex,
         len: u32,
     ) -> Result<Bytes, ReadItemError> {
+        self.read_frame_from(run, at, len, ReadSource::Cache).await
+    }
+
+    pub(crate) async fn read_frame_from(
+        &self,
+        run: &ChunkRun,
+        at: FrameIndex,
+        len: u32,
+        source: ReadSource,
+    ) -> Result<Bytes, ReadItemError> {
         let item = item_of(run, at);
-        let bytes = self.read_item(item).await?;
+        let bytes = self.read_item_from(item, source).await?;
         if bytes.len() != len as usize {
             let found = bytes.len();
             let what = format!("{item} has {found} bytes instead of {len}");

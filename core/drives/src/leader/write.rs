@@ -20,7 +20,7 @@ use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
 use minikv_cluster::chunk::get::{self, Extent};
 use minikv_cluster::group::Group;
-use minikv_cluster::store::ReadItemError;
+use minikv_cluster::store::{ReadItemError, ReadSource};
 use minikv_proto::entry::{self as wire, change_packs::Change};
 use minikv_proto::row::DriveState;
 use minikv_state::apply_result::Done;
@@ -230,7 +230,8 @@ impl Packer {
         let content = pin!(get::content(
             drives.clone(),
             group.clone(),
-            extents.collect()
+            extents.collect(),
+            ReadSource::Once
         ));
         let mut reader = StripeReader {
             content,

@@ -220,7 +220,11 @@ impl DriveManager {
         let added = self.attach_and_register(&mut known, &add).await;
         // Forgets the path if it did not become a drive.
         self.local.follow(&known);
+        drop(known);
         self.start_pack_jobs();
+        if added.is_ok() {
+            self.wait_for_mirror_label(Path::new(&add.path)).await;
+        }
         added
     }
 

@@ -7,9 +7,11 @@
 //! Elsewhere: copying, and the quorum of labels (`storage::mirror`).
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use minikv_base::env::clock;
 use minikv_base::jobs::{JobError, JobProgress};
 use minikv_proto::drive::NodeDrives;
 use minikv_proto::row::DriveState;
@@ -18,6 +20,8 @@ use minikv_storage::mirror::{MAX_COPIES, MirrorError, MirrorStatus, MirroredDisk
 use super::DriveManager;
 use crate::plan::scheme;
 use crate::plan::topology::NodeReports;
+
+const LABEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl DriveManager {
     /// One round of the job `data-mirror`.
@@ -30,6 +34,19 @@ impl DriveManager {
             return Err(JobError::transient(error));
         }
         Ok(JobProgress::Idle)
+    }
+
+    /// Waits until a new drive counts toward the mirror's quorum. If a copy in progress delays that,
+    /// the status has a warning.
+    pub(super) async fn wait_for_mirror_label(&self, path: &Path) {
+        let Some(mirror) = &self.node.options.mirror else {
+            return;
+        };
+        let deadline = clock::now() + LABEL_TIMEOUT;
+        self.wake_mirror.notify_one();
+        while !is_member(&mirror.status(), path) && clock::now() < deadline {
+            clock::sleep(Duration::from_millis(50)).await;
+        }
     }
 
     async fn follow_drives(&self, mirror: &MirroredDisk) -> Result<(), MirrorError> {
@@ -135,11 +152,7 @@ impl DriveManager {
                 "the data directory has {copies} of {wanted} copies on healthy drives; {remedy}"
             ));
         }
-        let is_member = |path: &&PathBuf| {
-            let mut drives = status.drives.iter();
-            drives.any(|drive| drive.online && drive.path == **path)
-        };
-        if let Some(path) = usable.iter().find(|path| !is_member(path)) {
+        if let Some(path) = usable.iter().find(|path| !is_member(status, path)) {
             report.warnings.push(format!(
                 "{} does not count toward the quorum of the data directory yet",
                 path.display()
@@ -151,6 +164,11 @@ impl DriveManager {
             ));
         }
     }
+}
+
+fn is_member(status: &MirrorStatus, path: &Path) -> bool {
+    let mut drives = status.drives.iter();
+    drives.any(|drive| drive.online && drive.path == path)
 }
 
 /// The number of drive failures that make a mirrored data directory unavailable. Besides a copy, it

@@ -47,6 +47,7 @@ pub struct DriveManager {
     local: Arc<LocalDrives>,
     packer: Packer,
     wake_monitor: Arc<Notify>,
+    wake_mirror: Arc<Notify>,
     /// Whether the drives have been registered once since the start.
     is_registered: AtomicBool,
     /// Whether the jobs for packs run. A store without drives does not need them.
@@ -78,7 +79,9 @@ impl FoundDrives {
                     Box::pin(manager.monitor())
                 });
                 if manager.node.options.mirror.is_some() {
-                    manager.spawn("data-mirror", Schedule::every(MIRROR_INTERVAL), |manager| {
+                    let schedule =
+                        Schedule::every(MIRROR_INTERVAL).woken_by(manager.wake_mirror.clone());
+                    manager.spawn("data-mirror", schedule, |manager| {
                         Box::pin(manager.maintain_mirror())
                     });
                 }
@@ -117,6 +120,7 @@ impl DriveManager {
                 node,
                 local,
                 wake_monitor: Arc::default(),
+                wake_mirror: Arc::default(),
                 is_registered: AtomicBool::new(false),
                 has_pack_jobs: AtomicBool::new(false),
             });

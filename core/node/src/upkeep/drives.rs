@@ -19,6 +19,7 @@ use minikv_base::types::KvError;
 use minikv_cluster::chunk::get::{self, Extent};
 use minikv_cluster::group::Group;
 use minikv_cluster::store::ReadItemError;
+use minikv_cluster::store::ReadSource;
 use minikv_drives::plan::readable::{Readability, intact_fragments, readability};
 use minikv_drives::plan::topology::Topology;
 use minikv_drives::{DriveCondition, DriveStatus};
@@ -157,7 +158,8 @@ impl Node {
         let mut content = pin!(get::content(
             self.router.drives.clone(),
             group.clone(),
-            extents
+            extents,
+            ReadSource::Cache
         ));
         loop {
             match content.try_next().await {

@@ -9,8 +9,12 @@ use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
 use minikv_base::ids::PackId;
 
-use super::layout::{PackLayout, SlotBlocks};
+use super::layout::{BLOCK_BYTES, CELL_BLOCKS, PackLayout, SlotBlocks};
+use crate::buffers::{Buffer, BufferPool};
 use crate::erasure::{Codec, Decoder};
+
+/// Each holds a full cell. Shrink it when no pack is being written.
+pub static CELL_BUFFERS: BufferPool = BufferPool::new((CELL_BLOCKS * BLOCK_BYTES) as usize, 32);
 
 /// Parity did not decode to the data that it was computed from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -80,19 +84,21 @@ impl PackEncoder {
             sources.push(split_off_front(source, left.min(cell)));
             left = left.saturating_sub(cell);
         }
-        let mut cells: Vec<Vec<u8>> = (0..layout.scheme.width())
-            .map(|_| Vec::with_capacity(stored_len))
+        let mut cells: Vec<Buffer> = (0..layout.scheme.width())
+            .map(|_| CELL_BUFFERS.take(stored_len))
             .collect();
         // One block of every slot at a time, so that all steps work on cached memory.
         for start in (0..stored_len).step_by(block_bytes) {
             let end = stored_len.min(start + block_bytes);
             let payload_end = end - (block_bytes - payload);
             for (cell, source) in cells.iter_mut().zip(&mut sources) {
+                let mut at = start;
                 for piece in split_off_front(source, payload_end - start) {
-                    cell.extend_from_slice(&piece);
+                    cell[at..at + piece.len()].copy_from_slice(&piece);
+                    at += piece.len();
                 }
+                cell[at..payload_end].fill(0);
             }
-            cells.iter_mut().for_each(|cell| cell.resize(end, 0));
             self.add_parity(&mut cells, start, payload_end)?;
             for (slot, cell) in cells.iter_mut().enumerate() {
                 let blocks = SlotBlocks {
@@ -102,9 +108,9 @@ impl PackEncoder {
                 };
                 blocks.stamp(
                     layout.cell_offset(stripe) + start as u64,
-                    &mut cell[start..],
+                    &mut cell[start..end],
                 );
-                self.crc64[slot].update(&cell[start..]);
+                self.crc64[slot].update(&cell[start..end]);
             }
         }
         Ok(cells.into_iter().map(Bytes::from).collect())
@@ -112,7 +118,7 @@ impl PackEncoder {
 
     fn add_parity(
         &mut self,
-        cells: &mut [Vec<u8>],
+        cells: &mut [Buffer],
         from: usize,
         to: usize,
     ) -> Result<(), WrongParity> {

@@ -219,8 +219,8 @@ impl SlotBlocks {
         Ok(())
     }
 
-    /// Removes the checksums, so that only the payload is left.
-    pub fn strip(&self, blocks: &mut Vec<u8>) {
+    /// Moves the payloads together, over the checksums, and returns them.
+    pub fn strip<'a>(&self, blocks: &'a mut [u8]) -> &'a [u8] {
         let (block, mut kept) = (self.block_bytes as usize, 0);
         for start in (0..blocks.len()).step_by(block) {
             let end = (start + block).min(blocks.len());
@@ -231,6 +231,6 @@ impl SlotBlocks {
             }
             kept += len;
         }
-        blocks.truncate(kept);
+        &blocks[..kept]
     }
 }

@@ -28,7 +28,7 @@ mod trailer;
 mod write;
 
 pub use device::{Drive, DriveHealth};
-pub use encoder::{PackEncoder, WrongParity};
+pub use encoder::{CELL_BUFFERS, PackEncoder, WrongParity};
 pub use erase::erase;
 pub use error::DriveError;
 pub use label::{DATA_DIR_ON_DRIVE, DriveContents};
@@ -36,4 +36,5 @@ pub use layout::{
     BLOCK_BYTES, BLOCKS_PER_READ, CELL_BLOCKS, FragmentRange, PackLayout, SlotBlocks,
 };
 pub use name::FragmentName;
+pub use read::READ_BUFFERS;
 pub use trailer::PackTrailer;

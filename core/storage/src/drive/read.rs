@@ -19,6 +19,11 @@ use super::layout::{BLOCK_BYTES, BLOCKS_PER_READ, SlotBlocks};
 use super::name::{self, FRAGMENTS};
 use super::trailer::FOOTER;
 use super::{Drive, DriveError, FragmentName, PackTrailer};
+use crate::buffers::{Buffer, BufferPool};
+
+/// Each holds the blocks of one read.
+pub static READ_BUFFERS: BufferPool =
+    BufferPool::new(BLOCKS_PER_READ as usize * BLOCK_BYTES as usize, 24);
 
 const MAX_OPEN_FILES: usize = 64;
 
@@ -99,7 +104,7 @@ impl Drive {
         name: FragmentName,
         block_bytes: u32,
         range: Range<u64>,
-    ) -> Result<Vec<u8>, DriveError> {
+    ) -> Result<Buffer, DriveError> {
         self.require_online()?;
         let len = range.end.saturating_sub(range.start);
         if !(1..=BLOCK_BYTES).contains(&block_bytes)
@@ -110,7 +115,7 @@ impl Drive {
             ));
         }
         let (mut buffer, read) = (
-            vec![0; len as usize],
+            READ_BUFFERS.take(len as usize),
             BlockRead::new(&name, block_bytes, range.start),
         );
         let open = self.state.files.get(&name);
@@ -175,7 +180,7 @@ impl Drive {
             let range = layout.file_range(&blocks);
             let read = BlockRead::new(&name, layout.block_bytes(), range.start);
             self.on_read_thread(Box::pin(async move {
-                let mut buffer = vec![0; (range.end - range.start) as usize];
+                let mut buffer = READ_BUFFERS.take((range.end - range.start) as usize);
                 file.readable().await;
                 let result = file.read_uncached_at(&mut buffer, read.offset);
                 state.health.lock().read_bytes += buffer.len() as u64;

@@ -31,8 +31,6 @@ use super::{Drive, DriveError, FragmentName};
 pub(super) const TMP: &str = "tmp";
 /// Files of at least this length bypass the page cache.
 const DIRECT_FROM: u64 = 256 << 10;
-/// The most files that bypass the page cache at once, because each has a buffer of 2 MiB.
-const MAX_DIRECT: usize = 3;
 /// Bytes between two fsyncs, so that the last one is quick.
 const SYNC_EVERY: u64 = 32 << 20;
 /// An upload that has received nothing for this long is deleted.
@@ -272,7 +270,7 @@ impl DriveState {
         // Whole pages, because a direct write ends with one.
         file.allocate(piece.file_len.next_multiple_of(4096))
             .map_err(failed)?;
-        if piece.file_len >= DIRECT_FROM && self.uploads.open.lock().len() <= MAX_DIRECT {
+        if piece.file_len >= DIRECT_FROM {
             file.expect_appends();
         }
         Ok(Upload::Writing { file, written: 0 })

@@ -32,7 +32,6 @@
 
 mod admission;
 mod batch;
-mod buffers;
 mod catalog;
 mod checksum;
 mod compaction;

@@ -263,6 +263,11 @@ impl Log {
         reader::read_uncached(&self.shared, place, item).await
     }
 
+    /// As `read`, for data that is not read again. It stays out of the page cache.
+    pub async fn read_once(&self, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
+        reader::read_once(&self.shared, place, item).await
+    }
+
     /// As `read`, but it may block.
     pub fn read_blocking(&self, place: LogLocation, item: &LogItem) -> Result<Bytes, ReadError> {
         reader::read_blocking(&self.shared, place, item)

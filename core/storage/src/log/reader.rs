@@ -24,6 +24,10 @@ use super::loss::SegmentFault;
 use super::record::{HEADER, RecordHeader, RecordSubject};
 use super::segment::{Segment, is_out_of_resources};
 use super::shared::Shared;
+use crate::buffers::BufferPool;
+
+/// Each holds a whole frame with its header.
+static FRAME_BUFFERS: BufferPool = BufferPool::new((1 << 20) + HEADER, 8);
 
 /// Nearby entries are read with one call, up to this length.
 const SPAN: u32 = 256 << 10;
@@ -51,24 +55,19 @@ fn io_failed(error: io::Error) -> ReadError {
 }
 
 /// As `bytes_at`, but from the device.
-async fn uncached_bytes_at(
-    shared: &Shared,
-    segment: &Segment,
-    at: u32,
-    len: usize,
-) -> io::Result<Bytes> {
-    let (mut buf, file) = (shared.buffers.take(len), Arc::clone(&segment.file));
+async fn uncached_bytes_at(segment: &Segment, at: u32, len: usize) -> io::Result<Bytes> {
+    let (mut buf, file) = (FRAME_BUFFERS.take(len), Arc::clone(&segment.file));
     task::blocking(move || {
-        let read = file.read_uncached_at(buf.room(), u64::from(at))?;
+        let read = file.read_uncached_at(&mut buf, u64::from(at))?;
         Ok(buf.filled(read))
     })
     .await
 }
 
 /// Reads `len` bytes at offset `at` without blocking the thread.
-async fn bytes_at(shared: &Shared, segment: &Segment, at: u32, len: usize) -> io::Result<Bytes> {
-    let mut buf = shared.buffers.take(len);
-    match segment.file.try_read_at(buf.room(), u64::from(at)) {
+async fn bytes_at(segment: &Segment, at: u32, len: usize) -> io::Result<Bytes> {
+    let mut buf = FRAME_BUFFERS.take(len);
+    match segment.file.try_read_at(&mut buf, u64::from(at)) {
         Some(Ok(read)) if read == len => return Ok(buf.filled(read)),
         Some(Err(error)) => return Err(error),
         // Not all of it is cached.
@@ -76,7 +75,7 @@ async fn bytes_at(shared: &Shared, segment: &Segment, at: u32, len: usize) -> io
     }
     let file = Arc::clone(&segment.file);
     task::blocking(move || {
-        let read = file.read_at(buf.room(), u64::from(at))?;
+        let read = file.read_at(&mut buf, u64::from(at))?;
         Ok(buf.filled(read))
     })
     .await
@@ -126,7 +125,7 @@ pub(super) async fn read_unverified(
     place: LogLocation,
 ) -> Result<Bytes, ReadError> {
     let (segment, len) = find(shared, place).await?;
-    let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
+    let bytes = bytes_at(&segment, place.position.offset(), len).await;
     let bytes = bytes.map_err(io_failed)?;
     Ok(bytes.slice(HEADER..))
 }
@@ -139,7 +138,7 @@ pub(super) async fn matches_checksum(
     bytes: &Bytes,
 ) -> Option<bool> {
     let (segment, _) = find(shared, place).await.ok()?;
-    let head = bytes_at(shared, &segment, place.position.offset(), HEADER)
+    let head = bytes_at(&segment, place.position.offset(), HEADER)
         .await
         .ok()?;
     let header = RecordHeader::decode(&head, place.position).ok()?;
@@ -220,7 +219,7 @@ pub(super) async fn read(
     item: &LogItem,
 ) -> Result<Bytes, ReadError> {
     let (segment, len) = find(shared, place).await?;
-    let bytes = bytes_at(shared, &segment, place.position.offset(), len).await;
+    let bytes = bytes_at(&segment, place.position.offset(), len).await;
     let verified = verify(bytes.map_err(io_failed)?, place, item);
     if verified.is_err()
         && let Some(intact) = intact_item(&segment, place, item).boxed().await
@@ -239,9 +238,26 @@ pub(super) async fn read_uncached(
     if let Some(intact) = intact_item(&segment, place, item).await {
         return Ok(intact);
     }
-    let bytes = uncached_bytes_at(shared, &segment, place.position.offset(), len).await;
+    let bytes = uncached_bytes_at(&segment, place.position.offset(), len).await;
     verify(bytes.map_err(io_failed)?, place, item)
         .inspect_err(|_| note_truncation(shared, &segment))
+}
+
+pub(super) async fn read_once(
+    shared: &Arc<Shared>,
+    place: LogLocation,
+    item: &LogItem,
+) -> Result<Bytes, ReadError> {
+    let (segment, len) = find(shared, place).await?;
+    let bytes = uncached_bytes_at(&segment, place.position.offset(), len).await;
+    match bytes
+        .map_err(io_failed)
+        .and_then(|bytes| verify(bytes, place, item))
+    {
+        Ok(bytes) => Ok(bytes),
+        // The page cache or a mirror may have an intact copy.
+        Err(_) => read(shared, place, item).await,
+    }
 }
 
 pub(super) fn read_blocking(
@@ -333,7 +349,7 @@ async fn read_entries(
             last.slot.position.offset() + len(last)
         });
         let length = (end - start.offset()) as usize;
-        let bytes = bytes_at(shared, &segment, start.offset(), length).await;
+        let bytes = bytes_at(&segment, start.offset(), length).await;
         let bytes = bytes
             .map_err(|error| LogError::io(format!("reading {}", segment.path.display()), error))?;
         for one in now {
@@ -392,7 +408,7 @@ pub(super) async fn is_whole(
     if intact_entry(&segment, group, *one).await.is_some() {
         return Ok(true);
     }
-    let record = uncached_bytes_at(shared, &segment, start.offset(), len(one) as usize).await;
+    let record = uncached_bytes_at(&segment, start.offset(), len(one) as usize).await;
     let record = record
         .map_err(|error| LogError::io(format!("reading {}", segment.path.display()), error))?;
     Ok(verify_entry(&record, group, one, EntryPart::Whole).is_ok())

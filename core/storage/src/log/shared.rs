@@ -20,7 +20,6 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use super::admission::{LogAdmission, LogSpace};
-use super::buffers::Buffers;
 use super::catalog::Catalog;
 use super::damage::Damage;
 use super::error::LogError;
@@ -257,7 +256,6 @@ pub(super) struct Shared {
     pub checking: tokio::sync::Mutex<()>,
     /// Damage to files that `file_check` has not reported yet.
     pub unreported: Mutex<Vec<Damage>>,
-    pub buffers: Buffers,
     streams: [StreamState; 2],
     pub groups: RwLock<BTreeMap<GroupId, Arc<Cell>>>,
     /// Bytes of entries in memory, over all groups.
@@ -299,7 +297,6 @@ impl Shared {
             unindexed: Mutex::default(),
             checking: tokio::sync::Mutex::default(),
             unreported: Mutex::default(),
-            buffers: Buffers::default(),
             streams,
             groups: RwLock::default(),
             cached: Arc::default(),

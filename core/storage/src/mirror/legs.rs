@@ -435,7 +435,10 @@ impl Mirror {
         };
         let drives = state.layout.members.iter().map(|member| MirrorDriveStatus {
             path: member.path.clone(),
-            online: state.drives.contains_key(&member.id),
+            online: state
+                .drives
+                .get(&member.id)
+                .is_some_and(|drive| !drive.is_wiped()),
             leg: leg(member.id),
         });
         MirrorStatus {

@@ -157,8 +157,8 @@ pub trait File: Send + Sync + 'static {
     /// page cache. It also permits a write to zero the bytes from its end to the end of that 4 KiB
     /// block.
     fn expect_appends(&self) {}
-    /// Signals that no more appends follow, and releases the buffer and the descriptor that
-    /// `expect_appends` acquired.
+    /// Signals that no more appends follow, and releases the descriptor that `expect_appends`
+    /// acquired.
     fn end_appends(&self) {}
     /// Whether the file is known to be unlinked, so that its contents are lost when it is closed.
     fn is_deleted(&self) -> bool {

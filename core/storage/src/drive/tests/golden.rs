@@ -77,7 +77,7 @@ fn golden_drive_is_read() {
                     slot,
                     block_bytes: 16,
                 };
-                blocks.strip(&mut read);
+                let read = blocks.strip(&mut read);
                 text.extend_from_slice(&read[part.wanted]);
             }
             texts.push(String::from_utf8(text).unwrap());

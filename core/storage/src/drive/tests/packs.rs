@@ -119,7 +119,7 @@ fn any_range_of_any_pack_is_read_back() {
                 let mut stored =
                     files[part.slot][range.start as usize..range.end as usize].to_vec();
                 assert_eq!(blocks.verify(range.start, &stored), Ok(()), "{layout:?}");
-                blocks.strip(&mut stored);
+                let stored = blocks.strip(&mut stored);
                 read.extend_from_slice(&stored[part.wanted]);
             }
             assert!(read == data[start..end], "{layout:?}: {start}..{end}");

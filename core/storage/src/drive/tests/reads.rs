@@ -24,6 +24,7 @@ async fn read_block(drive: &Drive, name: FragmentName, block: u64) -> Result<Vec
     drive
         .read_blocks(name, 512, block * 512..(block + 1) * 512)
         .await
+        .map(|blocks| blocks.to_vec())
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! I/O that bypasses the page cache (`O_DIRECT`): appends for the blob stream, and reads for the scrubber. Measurements, and why a
+//! I/O that bypasses the page cache (`O_DIRECT`): appends, and reads of data that is needed only once. Measurements, and why a
 //! torn write is harmless: [log-writes.md](../../../../../../docs/decisions/log-writes.md).
 //!
 //! ```text
@@ -18,10 +18,12 @@
 
 use std::fs;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
@@ -29,6 +31,24 @@ use rustix::io::Errno;
 const BLOCK: usize = 4096;
 /// The maximum size of one direct write.
 const BUFFER: usize = 2 << 20;
+
+const MAX_SPARE: usize = 8;
+
+/// Buffers belong to an operation, not to a file, so that memory does not grow with the open files.
+static SPARE: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+
+/// Calls `transfer` with an aligned buffer of `BUFFER` bytes, whose contents are arbitrary.
+fn with_buffer<T>(transfer: impl FnOnce(&mut [u8]) -> T) -> T {
+    let spare = SPARE.lock().pop();
+    let mut memory = spare.unwrap_or_else(|| vec![0; BUFFER + BLOCK]);
+    let skip = memory.as_ptr().addr().wrapping_neg() % BLOCK;
+    let result = transfer(&mut memory[skip..skip + BUFFER]);
+    let mut spare = SPARE.lock();
+    if spare.len() < MAX_SPARE {
+        spare.push(memory);
+    }
+    result
+}
 
 pub(super) enum Appended {
     Done,
@@ -41,12 +61,8 @@ pub(super) struct DirectWriter {
     file: fs::File,
     /// Length of the file. An append must not make it longer.
     len: u64,
-    /// The allocation behind the write buffer. It is one block longer than `BUFFER`, so that it
-    /// contains an aligned range of `BUFFER` bytes. Empty until the first write.
-    memory: Vec<u8>,
-    /// The position at which the last append ended. The buffer starts with that position's partial
-    /// block.
-    tail: Option<u64>,
+    /// The position at which the last append ended, and the bytes of that position's partial block.
+    tail: Option<(u64, Vec<u8>)>,
 }
 
 impl DirectWriter {
@@ -57,7 +73,6 @@ impl DirectWriter {
         Some(DirectWriter {
             file: again,
             len,
-            memory: Vec::new(),
             tail: None,
         })
     }
@@ -75,19 +90,22 @@ impl DirectWriter {
         if end.next_multiple_of(BLOCK as u64) > self.len {
             return Ok(Appended::Unsupported);
         }
-        if self.memory.is_empty() {
-            self.memory = vec![0; BUFFER + BLOCK];
-        }
-        let skip = self.memory.as_ptr().align_offset(BLOCK);
-        let Some(buffer) = self.memory.get_mut(skip..skip + BUFFER) else {
-            return Ok(Appended::Unsupported);
-        };
+        with_buffer(|buffer| self.append_through(buffer, cached, parts, at..end))
+    }
+
+    fn append_through(
+        &mut self,
+        buffer: &mut [u8],
+        cached: &fs::File,
+        parts: &[Bytes],
+        Range { start: at, end }: Range<u64>,
+    ) -> io::Result<Appended> {
         let mut filled = (at % BLOCK as u64) as usize;
         let mut to = at - filled as u64;
-        // After a failed write the start of the buffer is unknown, so `tail` is set again only on
-        // success.
-        if self.tail.take() != Some(at) {
-            cached.read_exact_at(&mut buffer[..filled], to)?;
+        // After a failed write the last block is unknown, so `tail` is set again only on success.
+        match self.tail.take() {
+            Some((ended, tail)) if ended == at => buffer[..filled].copy_from_slice(&tail),
+            _ => cached.read_exact_at(&mut buffer[..filled], to)?,
         }
         for part in parts {
             let mut rest = &part[..];
@@ -112,8 +130,7 @@ impl DirectWriter {
         {
             return Ok(Appended::Unsupported);
         }
-        buffer.copy_within(filled - filled % BLOCK..filled, 0);
-        self.tail = Some(end);
+        self.tail = Some((end, buffer[filled - filled % BLOCK..filled].to_vec()));
         Ok(Appended::Done)
     }
 }
@@ -134,17 +151,34 @@ pub(super) fn read(file: &fs::File, buf: &mut [u8], at: u64) -> io::Result<Optio
     let Some(direct) = reopen(file, fs::OpenOptions::new().read(true)) else {
         return Ok(None);
     };
+    with_buffer(|buffer| {
+        let mut done = 0;
+        for part in buf.chunks_mut(BUFFER - BLOCK) {
+            let Some(read) = read_through(buffer, &direct, part, at + done as u64)? else {
+                return Ok(None);
+            };
+            done += read;
+            if read < part.len() {
+                break;
+            }
+        }
+        Ok(Some(done))
+    })
+}
+
+fn read_through(
+    buffer: &mut [u8],
+    direct: &fs::File,
+    buf: &mut [u8],
+    at: u64,
+) -> io::Result<Option<usize>> {
     let lead = (at % BLOCK as u64) as usize;
     let length = (lead + buf.len()).next_multiple_of(BLOCK);
-    let mut memory = vec![0; length + BLOCK];
-    let skip = memory.as_ptr().align_offset(BLOCK);
-    let Some(blocks) = memory.get_mut(skip..skip + length) else {
-        return Ok(None);
-    };
+    let blocks = &mut buffer[..length];
     let mut done = 0;
     // A read ends within a block only at the end of the file.
     while done < length && done.is_multiple_of(BLOCK) {
-        match rustix::io::pread(&direct, &mut blocks[done..], at - lead as u64 + done as u64) {
+        match rustix::io::pread(direct, &mut blocks[done..], at - lead as u64 + done as u64) {
             Ok(0) => break,
             Ok(read) => done += read,
             Err(Errno::INTR) => {}

@@ -1,0 +1,137 @@
+//! Large buffers that are reused, because allocating and zeroing a MiB costs more than verifying it.
+//!
+//! A buffer starts with the bytes of an earlier use. Its user must overwrite or truncate all of them.
+
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+pub struct BufferPool {
+    /// The length of a reusable buffer.
+    len: usize,
+    max_spare: usize,
+    spare: Mutex<Vec<Vec<u8>>>,
+}
+
+pub struct Buffer {
+    memory: Vec<u8>,
+    len: usize,
+    /// The pool that this buffer returns to when its last reader drops it.
+    home: Option<&'static BufferPool>,
+}
+
+impl BufferPool {
+    pub const fn new(len: usize, max_spare: usize) -> BufferPool {
+        BufferPool {
+            len,
+            max_spare,
+            spare: Mutex::new(Vec::new()),
+        }
+    }
+
+    /// A buffer that is much shorter than those of the pool is allocated separately.
+    pub fn take(&'static self, len: usize) -> Buffer {
+        if !(self.len / 2..=self.len).contains(&len) {
+            return Buffer::from(vec![0; len]);
+        }
+        let spare = self.spare.lock().pop();
+        Buffer {
+            memory: spare.unwrap_or_else(|| vec![0; self.len]),
+            len,
+            home: Some(self),
+        }
+    }
+
+    /// Frees the buffers that are not in use.
+    pub fn shrink(&self) {
+        let spare = std::mem::take(&mut *self.spare.lock());
+        drop(spare);
+    }
+}
+
+impl Buffer {
+    pub fn truncate(&mut self, len: usize) {
+        self.len = self.len.min(len);
+    }
+
+    /// The first `len` bytes.
+    pub fn filled(mut self, len: usize) -> Bytes {
+        self.truncate(len);
+        self.into()
+    }
+}
+
+impl fmt::Debug for Buffer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Buffer({} bytes)", self.len)
+    }
+}
+
+impl From<Vec<u8>> for Buffer {
+    fn from(memory: Vec<u8>) -> Buffer {
+        Buffer {
+            len: memory.len(),
+            memory,
+            home: None,
+        }
+    }
+}
+
+impl From<Buffer> for Bytes {
+    fn from(buffer: Buffer) -> Bytes {
+        Bytes::from_owner(buffer)
+    }
+}
+
+impl Deref for Buffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.memory[..self.len]
+    }
+}
+
+impl DerefMut for Buffer {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        &mut self.memory[..self.len]
+    }
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        let Some(home) = self.home else { return };
+        let mut spare = home.spare.lock();
+        if spare.len() < home.max_spare {
+            spare.push(std::mem::take(&mut self.memory));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reused_buffer_does_not_expose_an_earlier_read() {
+        const LEN: usize = 1000;
+        static POOL: BufferPool = BufferPool::new(LEN, 2);
+        let read = |fill, len| {
+            let mut buffer = POOL.take(LEN);
+            buffer[..len].fill(fill);
+            buffer.filled(len)
+        };
+        let kept = read(1, LEN).slice(..2);
+        let freed = read(2, LEN).as_ptr();
+        let short = read(3, 2);
+        assert_eq!(short.as_ptr(), freed);
+        assert_eq!([&kept[..], &short[..]], [[1, 1], [3, 3]]);
+    }
+}
