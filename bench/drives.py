@@ -180,7 +180,8 @@ def space(options: Options) -> None:
         server.command("drive", "flush")
         stored = sum(sizes.values())
         print(f"packed: {settled_bytes(home, 'd[0-9]/**/*', 20) / stored:.3f} on the drives per byte stored")
-        print(f"  {bytes_in(home, 'data/log/blob-*') / MIB:.0f} MiB of loose copies remain, of {stored / MIB:.0f} MiB")
+        segments = len(list(home.glob("data/log/blob-*")))
+        print(f"  {segments} segments for large objects remain in the data directory, including the current one and its spare")
         connection = Connection(server.port)
         for key in random.Random(1).sample(sorted(sizes), len(sizes) // 2):
             connection.call("DELETE", f"/{BUCKET}/{key}", expected=(204,))
@@ -214,7 +215,12 @@ def cpu(options: Options) -> None:
                 shutil.rmtree(home / f"gone-{drive}")
                 # A file in its place stops MinIO from formatting and healing the drive.
                 (home / drive).touch()
+            if name == "minikv":
+                # This makes the server check its drives, and close the deleted files.
+                server.status()
             cells[2] = f"{read_cost(server, size, count):.2f}"
+            if name == "minikv" and not server.metric("minikv_erasure_degraded_reads_total"):
+                raise SoakError("no read was degraded")
         print(f"| {size} MiB | {name} | {' | '.join(cells)} |", flush=True)
 
     print("| Objects | Server | PUT, with packing | GET | GET, two drives gone | KiB read for a 4 KiB range |\n|---|---|---|---|---|---|")

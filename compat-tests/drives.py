@@ -35,6 +35,8 @@ OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "MINIO_", "MINIKV_"))} | {
     "MINIKV_ROOT_ACCESS_KEY": ACCESS,
     "MINIKV_ROOT_SECRET_KEY": SECRET,
+    # Segments are preallocated, so large ones would dominate the disk usage of a small store.
+    "MINIKV_STORE_SEGMENT_MIB": "4",
     "AWS_ACCESS_KEY_ID": ACCESS,
     "AWS_SECRET_ACCESS_KEY": SECRET,
     "AWS_DEFAULT_REGION": "us-east-1",
@@ -252,7 +254,7 @@ def work(nodes, name, done):
 
 def earlier_cluster_is_upgraded_and_shrinks_while_clients_work(stack, home, options):
     nodes = start_cluster(stack, home, options.earlier, with_drives=False)
-    sizes = SIZES + [32 * MIB] * 48
+    sizes = SIZES + [32 * MIB] * 24
     nodes[0].upload("earlier", sizes)
     nodes[0].aws("mb", "s3://load")
 
