@@ -95,7 +95,7 @@ pub struct NodeContext {
     pub cluster: u128,
     pub id: NodeId,
     pub boot: NodeBoot,
-    /// Whether the node has never had a peer. If it has, peers detect an old data directory.
+    /// Whether the node has no peers, which would detect an old data directory.
     pub is_alone: bool,
     pub router: Arc<Router>,
     pub log: Arc<Log>,

@@ -26,6 +26,10 @@ struct Member {
 
 impl Member {
     async fn start(net: &SimNet, this: u64, machine: SimMounts) -> Member {
+        Member::try_start(net, this, machine).await.unwrap()
+    }
+
+    async fn try_start(net: &SimNet, this: u64, machine: SimMounts) -> Result<Member, StartError> {
         let mut options = sim_tests::options();
         with_drives(&mut options, 1);
         // All entries stay after the last checkpoint.
@@ -41,16 +45,12 @@ impl Member {
             net: net.of(this),
         };
         let scope = Scope::new(format!("node {this}"));
-        let node = scope
-            .spawn(Node::start(env, options))
-            .await
-            .unwrap()
-            .unwrap();
-        Member {
+        let node = scope.spawn(Node::start(env, options)).await.unwrap()?;
+        Ok(Member {
             machine,
             scope,
             node,
-        }
+        })
     }
 
     fn kill(self) -> SimMounts {
@@ -123,6 +123,27 @@ fn last_node_has_all_objects_if_packs_are_plain_copies() {
             .await
             .unwrap();
         read_all(&last.node, &bucket).await;
+    });
+}
+
+/// No peer is left that could reject the directory.
+#[test]
+fn last_node_of_a_cluster_rejects_an_old_data_directory() {
+    run(4, async {
+        let net = SimNet::new(4);
+        let (last, _, _) = last_of_three(&net, "1+2").await;
+        let plan = last.node.plan_recovery(&[2, 3]).await.unwrap();
+        let given_up = last.node.give_up_nodes(&[2, 3], plan.incarnation);
+        given_up.await.unwrap();
+        clock::sleep(Duration::from_secs(10)).await;
+        last.node.shutdown(Duration::from_secs(5)).await;
+        let machine = last.kill();
+        let old = SimMounts::new(machine.root().after_kill());
+
+        let current = Member::start(&net, 1, machine).await.kill();
+        old.mount(DRIVE, current.disk(DRIVE).unwrap()).unwrap();
+        let started = Member::try_start(&net, 1, old).await;
+        assert!(matches!(started, Err(StartError::Drives(_))));
     });
 }
 

@@ -25,10 +25,10 @@ use std::sync::atomic::AtomicBool;
 use futures::future::join_all;
 use minikv_base::env::disk::{DirLock, Disk};
 use minikv_base::env::{Env, task};
-use minikv_base::ids::NodeId;
+use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::jobs::Jobs;
 use minikv_cluster::group::checkpoint::{Backpressure, Checkpoints};
-use minikv_cluster::group::cluster_cache::ClusterCache;
+use minikv_cluster::group::cluster_cache::{ClusterCache, ClusterState};
 use minikv_cluster::group::registry::Registry;
 use minikv_cluster::group::{Group, MemberStatus, damaged_log};
 use minikv_cluster::kv::{Inner, Kv};
@@ -300,9 +300,10 @@ async fn open_directory(
                 history.excludes(number::Boot { number, nonce })
             }),
         },
-        is_alone: identity.disk.is_empty()
+        is_alone: (identity.disk.is_empty()
             && options.first_peers().len() <= 1
-            && !exchange::has_peers(disk, dir)?,
+            && !exchange::has_peers(disk, dir)?)
+            || is_last_node(disk, dir, &registry, identity.node)?,
         router: router.clone(),
         log: storage.log.clone(),
         has_relaxed_fsync: options.fsync != FsyncPolicy::default(),
@@ -504,4 +505,22 @@ pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result
         single_voter: raft.status().voters == 1,
     });
     Ok(())
+}
+
+/// Whether all other nodes of this node's cluster have been removed. Its rows may be out of date, but
+/// any node that has joined since is in its boot table.
+fn is_last_node(
+    disk: &dyn Disk,
+    dir: &Path,
+    registry: &Registry,
+    this: NodeId,
+) -> Result<bool, StartError> {
+    let directory = registry.find(GroupId::DIRECTORY);
+    // A group with damaged rows reports that itself.
+    let Some(Ok(known)) = directory.map(|group| ClusterState::read(&*group.replica.view())) else {
+        return Ok(false);
+    };
+    Ok(known.nodes.len() > 1
+        && known.present().eq([this])
+        && exchange::knows_only(disk, dir, |node| known.is_gone(node))?)
 }

@@ -436,7 +436,12 @@ fn any_node_changes_the_drives_of_another_and_a_gateway_lists_them() {
     ok(&first, &["put", "demo/a", "upload"]);
     ok(&first, &[&["drive", "flush"][..], &via_second].concat());
 
-    let status = json_of(&first, &[&["erasure", "status"][..], &via_gateway].concat());
+    let status = || json_of(&first, &[&["erasure", "status"][..], &via_gateway].concat());
+    wait_until("the gateway reaches both nodes", || {
+        let status = status();
+        (0..2).all(|at| status["drives"][at]["node_up"] == true)
+    });
+    let status = status();
     assert_eq!(status["packed_bytes"], Store::LARGE, "{status}");
     for (at, path) in paths.iter().enumerate() {
         let drive = &status["drives"][at];

@@ -82,7 +82,8 @@ async fn describe(nodes: &Nodes) -> Vec<String> {
     for node in nodes.intact() {
         let described = nodes.command(node, |running| async move {
             let (jobs, status) = (running.status().await.jobs, running.drives().status().await);
-            format!("node {node}: {jobs:?}\n    {status:?}")
+            let failing: Vec<_> = jobs.iter().filter(|job| !job.failing.is_empty()).collect();
+            format!("node {node}: {failing:?}\n    {status:?}")
         });
         lines.extend(described.await);
     }

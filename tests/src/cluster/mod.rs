@@ -117,6 +117,8 @@ impl SimulationPlan {
     fn founders(&self, seed: u64) -> u64 {
         match seed.is_multiple_of(2) {
             true => self.nodes.min(3),
+            // No automatic scheme survives as many failures as seven replicas.
+            false if self.drives > 0 => self.nodes.min(5),
             false => self.nodes,
         }
     }

@@ -9,6 +9,7 @@ use futures::TryStreamExt;
 use minikv_core::drives::{ErasureStatus, FlushMark};
 use minikv_core::env::clock;
 use minikv_core::env::sim::{Scope, SimDisk};
+use minikv_core::ids::VShard;
 use minikv_core::kv::{Bucket, Conditions, CreateBucket, KvError, VersionSelector, Versioning};
 use minikv_core::node::{Node, NodeOptions, PackRows, StartError};
 use minikv_sim::SimMounts;
@@ -94,6 +95,10 @@ impl Machine {
     pub fn kill(self) -> SimMounts {
         self.scope.kill();
         self.disks.after_kill()
+    }
+
+    pub fn shard(&self, n: u64) -> VShard {
+        VShard::of(self.bucket.id, n.to_string().as_bytes())
     }
 
     pub async fn put(&self, n: u64, bytes: Bytes) -> Result<(), KvError> {

@@ -1,8 +1,9 @@
-//! Drives and packs under one fault at a time. `simulate --drives N` combines faults.
+//! Drives and packs under faults. `lifetimes` combines faults on one node, and `simulate --drives N` in a cluster.
 #![allow(clippy::unwrap_used)]
 
 mod cluster;
 mod identity;
+mod lifetimes;
 mod machine;
 mod packs;
 mod recovery;

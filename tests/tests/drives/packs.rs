@@ -77,6 +77,9 @@ fn hanging_drive_delays_neither_reads_nor_writes() {
             "{:?}",
             began.elapsed()
         );
+        // No reader has waited for the drive's deadline.
+        clock::sleep(Duration::from_secs(25)).await;
+        assert_ne!(machine.node.drives().metrics().drives[2].1.errors, 0);
     });
 }
 
@@ -144,6 +147,35 @@ fn client_that_retries_stores_three_times_the_capacity_of_the_data_directory() {
         for n in 0..96 {
             assert!(machine.get(n).await.unwrap() == content(n, 256 << 10));
         }
+    });
+}
+
+#[test]
+fn deletes_free_space_although_the_smallest_drive_is_full() {
+    run(9, async {
+        let machine = Machine::packed(options(6), 0..0).await;
+        // Objects of one shard share a pack, and only a rewrite frees part of it.
+        let other = (1..)
+            .find(|n| machine.shard(*n) == machine.shard(0))
+            .unwrap();
+        machine.put_all(0..1).await;
+        machine.put_all(other..other + 1).await;
+        machine.flush().await;
+        assert_eq!(machine.status().await.packs, 1);
+        machine.disks.disk(path(0)).unwrap().set_capacity(0);
+        machine.status().await;
+        machine.delete(other).await;
+        clock::sleep(Duration::from_secs(60)).await;
+        assert_ne!(machine.node.drives().metrics().repacked_bytes, 0);
+        machine
+            .disks
+            .set_health(path(1), MountHealth::Failing)
+            .unwrap();
+        machine
+            .disks
+            .set_health(path(2), MountHealth::Failing)
+            .unwrap();
+        machine.read_all(0..1).await;
     });
 }
 

@@ -1,5 +1,6 @@
 //! An old copy of a single node's data directory is put back, beside drives that are newer.
 
+use std::path::Path;
 use std::time::Duration;
 
 use minikv_core::drives::SchemeChoice;
@@ -53,6 +54,42 @@ fn recovery_reattaches_repacked_data_and_keeps_other_files_until_the_purge() {
 
         machine.node.drives().purge().await.unwrap();
         machine.settle().await;
+        machine.read_all(0..4).await;
+    });
+}
+
+#[test]
+fn recovery_reattaches_data_whose_earlier_drives_were_replaced() {
+    run(3, async {
+        let machine = Machine::packed(options(3), 0..4).await;
+        let old = SimMounts::new(machine.disks.root().after_kill());
+        let drives = machine.node.drives();
+        for number in 1..=2 {
+            let status = machine.status().await.drives;
+            let drive = status.iter().find(|drive| drive.number == Some(number));
+            let path = Path::new(&drive.unwrap().path);
+            machine.disks.wipe(path).unwrap();
+            drives.replace(number, path, false).await.unwrap();
+            machine.settle().await;
+        }
+        let scheme = SchemeChoice::Fixed("1+2".parse().unwrap());
+        drives.set_scheme(scheme).await.unwrap();
+        clock::sleep(Duration::from_secs(20)).await;
+        machine.settle().await;
+        for (path, drive) in machine.kill().mounts() {
+            old.mount(path, drive).unwrap();
+        }
+
+        assert!(Machine::start(old.clone(), options(3)).await.is_err());
+        recover_all(old.env(), options(3), true).await.unwrap();
+        let machine = Machine::start(old, options(3)).await.unwrap();
+        clock::sleep(Duration::from_secs(10)).await;
+        let drives = machine.node.drives();
+        for number in 1..=2 {
+            drives.remove(number, true).await.unwrap();
+        }
+        drives.purge().await.unwrap();
+        clock::sleep(Duration::from_secs(30)).await;
         machine.read_all(0..4).await;
     });
 }

@@ -23,9 +23,11 @@ use minikv_storage::drive::PackTrailer;
 use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
 
+use super::reattach::ReattachBasis;
 use super::write::{PackSource, PackUrgency};
 use super::{FRESH, Packer, RECENT, members_and_tolerance};
 use crate::node::change_packs;
+use crate::plan::placement::{self, Purpose};
 use crate::plan::tasks::{self, PackTasks, TaskInputs};
 use crate::plan::topology::Topology;
 use crate::plan::{health, scheme};
@@ -46,8 +48,7 @@ pub(super) struct MaintenanceHistory {
     next_scan: Option<Instant>,
     /// The target scheme, and since when.
     target: Option<(Option<Scheme>, Instant)>,
-    /// The number of orphaned files, and of online drives, at the last complete reattachment.
-    pub reattached: BTreeMap<GroupId, (u64, usize)>,
+    pub reattached: BTreeMap<GroupId, ReattachBasis>,
 }
 
 #[derive(PartialEq)]
@@ -302,8 +303,18 @@ impl Packer {
             .collect();
         let target = scheme::target(topology)
             .filter(|scheme| scheme::fits(*scheme, &usable, topology.needed));
-        let (Some(_), Some(first)) = (target, packs.first()) else {
+        let (Some(target), Some(first)) = (target, packs.first()) else {
             return Ok(false);
+        };
+        let purpose = tasks::repack_purpose(topology, packs);
+        let bytes = packs.iter().map(StoredPack::attached_bytes).sum::<u64>();
+        let with_space = placement::candidates(topology, bytes / target.data() as u64, purpose);
+        let urgency = match purpose {
+            Purpose::Maintenance => PackUrgency::Repack,
+            Purpose::NewData if scheme::fits(target, &with_space, topology.needed) => {
+                PackUrgency::Normal
+            }
+            Purpose::NewData => return Ok(false),
         };
         let mut sources = Vec::new();
         for pack in packs {
@@ -327,13 +338,12 @@ impl Packer {
             }
         }
         let bytes: u64 = sources.iter().map(|source| source.run.len).sum();
-        let is_same =
-            |pack: &StoredPack| Some(pack.layout.scheme) == target && pack.layout.len == bytes;
+        let is_same = |pack: &StoredPack| pack.layout.scheme == target && pack.layout.len == bytes;
         let is_one = |pack: &&StoredPack| sources.iter().all(|source| source.from == Some(pack.id));
         if sources.is_empty() || packs.iter().find(is_one).is_some_and(is_same) {
             return Ok(false);
         }
-        self.write_pack(group, first.vshard, sources, PackUrgency::Repack)
+        self.write_pack(group, first.vshard, sources, urgency)
             .await?;
         self.counters.repacked.fetch_add(bytes, Ordering::Relaxed);
         Ok(true)

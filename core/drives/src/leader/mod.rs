@@ -64,6 +64,8 @@ pub(crate) struct Packer {
     unreadable: Mutex<BTreeMap<StageId, (Instant, String)>>,
     /// For each group that an operator is flushing: the last stage to pack, and when it was last asked for.
     flushes: Mutex<BTreeMap<GroupId, (StageId, Instant)>>,
+    /// When all shards were last packed because one had old runs.
+    packed_all_at: Mutex<Option<Instant>>,
     /// Why the last attempt to pack loose runs failed.
     blocked: Mutex<Option<String>>,
     space: Mutex<release::SpaceHistory>,
@@ -111,6 +113,7 @@ impl Packer {
             memory: Semaphore::new(write::MEMORY_MIB as usize),
             unreadable: Mutex::default(),
             flushes: Mutex::default(),
+            packed_all_at: Mutex::default(),
             blocked: Mutex::default(),
             space: Mutex::default(),
             maintenance: tokio::sync::Mutex::default(),

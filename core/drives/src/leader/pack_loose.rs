@@ -73,7 +73,8 @@ impl Packer {
             Duration::from_millis(now_ms.abs_diff(packing.loose_since_ms)) >= node.limits.pack_after
         };
         let is_filling = !shards.is_empty() && node.is_any_filling(FILLING_NOTICED_WITHIN).await;
-        let packs_all = is_filling || shards.iter().any(|(_, _, packing)| is_old(packing));
+        let has_old = shards.iter().any(|(_, _, packing)| is_old(packing));
+        let packs_all = is_filling || (has_old && self.take_turn_to_pack_all());
         let mut due = Vec::new();
         for (group, vshard, packing) in shards {
             let is_flushed = match self.flush_mark(group.id) {
@@ -82,7 +83,11 @@ impl Packer {
                 }
                 None => false,
             };
-            if packs_all || is_flushed || packing.loose_bytes >= node.limits.pack_bytes / 4 {
+            if packs_all
+                || is_old(&packing)
+                || is_flushed
+                || packing.loose_bytes >= node.limits.pack_bytes / 4
+            {
                 due.push((packing.loose_since_ms, vshard, group));
             }
         }
@@ -112,6 +117,16 @@ impl Packer {
             _ if is_busy => Ok(JobProgress::Busy),
             _ => Ok(JobProgress::Idle),
         }
+    }
+
+    /// A run that cannot be packed stays old forever. It must not make all shards due all the time.
+    fn take_turn_to_pack_all(&self) -> bool {
+        let mut last = self.packed_all_at.lock();
+        let is_due = last.is_none_or(|at| at.elapsed() >= self.node.limits.pack_after / 2);
+        if is_due {
+            *last = Some(clock::now());
+        }
+        is_due
     }
 
     /// Returns whether it wrote a pack.

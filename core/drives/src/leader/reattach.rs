@@ -32,15 +32,16 @@ use crate::plan::topology::Topology;
 
 /// The files of one shard on the drives that are online.
 struct ShardListing {
-    drives: BTreeSet<DriveId>,
+    /// The drives whose files may return.
+    offline: BTreeSet<DriveId>,
     files: BTreeSet<(DriveId, FragmentName)>,
 }
 
 impl ShardListing {
-    /// Whether a slot's file is known not to exist.
+    /// Whether a slot's file is known not to exist, or its drive was given up.
     fn lacks(&self, pack: &StoredPack, slot: usize) -> bool {
         pack.file(slot)
-            .is_none_or(|file| self.drives.contains(&file.0) && !self.files.contains(&file))
+            .is_none_or(|file| !self.offline.contains(&file.0) && !self.files.contains(&file))
     }
 
     /// How many of a pack's files were found.
@@ -50,27 +51,53 @@ impl ShardListing {
     }
 }
 
+/// The drives that are offline, but neither lost nor removed.
+fn may_return(topology: &Topology) -> BTreeSet<DriveId> {
+    let drives = topology.drives.values().filter(|drive| {
+        !drive.is_online && matches!(drive.state, DriveState::Active | DriveState::Draining)
+    });
+    drives.map(|drive| drive.id).collect()
+}
+
+/// What a complete reattachment has seen. With the same basis, another one would find nothing: files
+/// that have become orphans since then are those that the rows gave up.
+#[derive(PartialEq)]
+pub(super) struct ReattachBasis {
+    incarnation: Option<u32>,
+    online: BTreeSet<DriveId>,
+    offline: BTreeSet<DriveId>,
+}
+
+impl ReattachBasis {
+    fn new(group: &Group, topology: &Topology) -> Result<ReattachBasis, KvError> {
+        let online = topology.drives.values().filter(|drive| drive.is_online);
+        Ok(ReattachBasis {
+            incarnation: read::incarnation(&*group.replica.view()).map_err(unreadable)?,
+            online: online.map(|drive| drive.id).collect(),
+            offline: may_return(topology),
+        })
+    }
+}
+
 impl Packer {
-    /// Reattaches if the drives report orphans, and these or the online drives have changed.
+    /// Reattaches if the drives report orphans, and the drives have changed.
     pub(super) async fn reattach_if_needed(
         &self,
         groups: &[Arc<Group>],
         history: &mut MaintenanceHistory,
     ) -> Result<(), KvError> {
         let reports = self.node.reports(RECENT).await;
-        let drives = reports
-            .values()
-            .flat_map(|report| &report.drives)
-            .filter(|drive| drive.offline.is_empty());
-        let state = drives.fold((0, 0), |(orphans, online), drive| {
-            (orphans + drive.orphan_files, online + 1)
-        });
+        let mut drives = reports.values().flat_map(|report| &report.drives);
+        if !drives.any(|drive| drive.offline.is_empty() && drive.orphan_files > 0) {
+            return Ok(());
+        }
         minikv_base::planted!("orphans-not-reattached" => return Ok(()));
+        let topology = self.node.topology(FRESH).await?;
         for group in groups {
-            if state.0 > 0 && history.reattached.get(&group.id) != Some(&state) {
-                self.reattach(group, &self.node.topology(FRESH).await?)
-                    .await?;
-                history.reattached.insert(group.id, state);
+            let basis = ReattachBasis::new(group, &topology)?;
+            if history.reattached.get(&group.id) != Some(&basis) {
+                self.reattach(group, &topology).await?;
+                history.reattached.insert(group.id, basis);
             }
         }
         Ok(())
@@ -145,7 +172,7 @@ impl Packer {
                 .flat_map(|(drive, names)| names.into_iter().map(|name| (*drive, name)));
             let listing = ShardListing {
                 files: files.collect(),
-                drives,
+                offline: may_return(topology),
             };
 
             let view = group.read().await?;
@@ -161,6 +188,7 @@ impl Packer {
             for pack in read::packs(&*view, vshard) {
                 let pack = pack.map_err(unreadable)?;
                 if pack.row.sealed
+                    && pack.attached_bytes() < pack.layout.len
                     && Some(pack.id.0.incarnation)
                         < read::incarnation(&*view).map_err(unreadable)?
                 {

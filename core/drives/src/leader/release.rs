@@ -157,7 +157,7 @@ impl Packer {
         let candidates = placement::candidates(&topology, 1, Purpose::NewData);
         let target = scheme::target(&topology)
             .filter(|scheme| scheme::fits(*scheme, &candidates, topology.needed));
-        let can_pack = target.is_some() || scheme::fallback(&candidates, topology.needed).is_some();
+        let can_pack = target.is_some() || scheme::fallback(&topology, &candidates).is_some();
         node.drives()
             .space
             .set_freeing(can_pack && reports.values().all(|report| report.freeing));

@@ -48,6 +48,7 @@ pub(super) enum PackUrgency {
     Normal,
     /// A data directory is filling up, so a narrower scheme is better than none.
     Filling,
+    /// Like `Filling`, and it may use the reserved space.
     Repack,
 }
 
@@ -140,10 +141,11 @@ impl Packer {
             ))
         };
         let target = scheme::target(&topology);
-        let narrower = || scheme::fallback(&placement::candidates(&topology, len, purpose), needed);
+        let narrower =
+            || scheme::fallback(&topology, &placement::candidates(&topology, len, purpose));
         let placed = target.and_then(place).or_else(|| {
             narrower()
-                .filter(|_| urgency == PackUrgency::Filling)
+                .filter(|_| urgency != PackUrgency::Normal)
                 .and_then(place)
         });
         let Some((layout, drives)) = placed else {

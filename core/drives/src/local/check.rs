@@ -336,7 +336,16 @@ impl DriveChecker<'_> {
                 (saved.unwrap_or(0), clock::now())
             }
         };
-        if let Ok(vshard) = u8::try_from(next).map(VShard) {
+        // Missing files are left to the regular comparison.
+        if let Ok(vshard) = u8::try_from(next).map(VShard)
+            && !self
+                .path
+                .drive
+                .list(vshard)
+                .await
+                .map_err(drive_failed)?
+                .is_empty()
+        {
             for name in self.compare(vshard).await?.current {
                 minikv_base::planted!("fragments-not-scrubbed" => continue);
                 // The damage has been logged and reported.

@@ -273,7 +273,7 @@ impl DriveManager {
         match map.drives.get(&id) {
             Some(row) if row.id == add.replaces => {
                 return rejected(format!(
-                    "drive {} is online at {text} and needs no replacement; to retire it, name an empty directory",
+                    "drive {} is online at {text} and needs no replacement; to replace it anyway, specify an empty directory",
                     row.number
                 ));
             }
@@ -370,7 +370,7 @@ impl DriveManager {
             let number = drive.number;
             return rejected(format!(
                 "{bytes} bytes of objects cannot be read without drive {number}; reconnect the offline drives, \
-                 or run `minikv drive drain {number}` and wait. Use --force only if that data is lost for good"
+                 or run `minikv drive drain {number}` and wait. Use --force only if that data is permanently lost"
             ));
         }
         Ok(())

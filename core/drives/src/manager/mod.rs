@@ -154,6 +154,9 @@ impl DriveManager {
 
     /// Brings returned drives online, and keeps this node's view of all drives current.
     async fn monitor(self: Arc<Self>) -> Result<JobProgress, JobError> {
+        for path in self.local.paths() {
+            path.drive.enforce_deadline();
+        }
         let registered = self
             .local
             .register(!self.is_registered.load(Ordering::Relaxed))

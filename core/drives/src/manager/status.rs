@@ -372,7 +372,7 @@ fn list_drives(
         let report = report_of(reports, row.node, drive.id);
         let is_node_up = reports.contains_key(&NodeId(row.node));
         let absent = if is_node_up {
-            "its node does not have it"
+            "it was not found on its node"
         } else {
             "its node is not responding"
         };

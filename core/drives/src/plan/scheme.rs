@@ -98,10 +98,16 @@ pub fn target(topology: &Topology) -> Option<Scheme> {
     }
 }
 
-/// The scheme for loose data when too few drives can take the target scheme and a data directory
-/// is filling up. Such packs are converted later.
-pub fn fallback(available: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
-    automatic(available, needed).filter(|scheme| scheme.parity() > 0)
+/// The scheme for data that cannot wait, when too few drives can take the target scheme. It keeps as
+/// much of the target's parity as the working drives can hold, so a lack of space never lowers it.
+/// Such packs are converted later.
+pub fn fallback(topology: &Topology, with_space: &[&DriveInfo]) -> Option<Scheme> {
+    let (mut working, needed) = (topology.counted(), topology.needed);
+    let wanted = target(topology).or_else(|| automatic(&working, needed))?;
+    working.retain(|drive| drive.takes_fragments());
+    let mut parities = (1..=wanted.parity()).rev();
+    let parity = parities.find(|parity| widest(*parity, &working, needed).is_some())?;
+    widest(parity, with_space, needed)
 }
 
 /// Explains why the drives cannot hold the chosen scheme, or returns `None` if they can.

@@ -18,6 +18,8 @@ use super::placement::{self, Purpose, Spread, hash, rank};
 use super::topology::{DriveInfo, Topology};
 
 const MAX_TASKS: usize = 256;
+/// Less garbage is never worth a rewrite.
+const MIN_GARBAGE_PERCENT: u64 = 5;
 /// This many packs of similar size are merged into one.
 const MERGED_AT_ONCE: usize = 16;
 
@@ -90,7 +92,7 @@ fn garbage_threshold(topology: &Topology) -> u64 {
             all + u128::from(drive.capacity),
         )
     });
-    ((free * 100 / capacity) as u64).clamp(5, 25)
+    ((free * 100 / capacity) as u64).clamp(MIN_GARBAGE_PERCENT, 25)
 }
 
 pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineError> {
@@ -130,7 +132,7 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
             if is_hurt || !(is_spread || is_converted) {
                 repairs.insert((urgency, tie), || pack.clone());
             }
-            let live_share = pack.attached_bytes().min(pack.layout.len) * 100 / pack.layout.len;
+            let live_share = live_percent(&pack);
             if urgency == u64::MAX {
                 continue;
             } else if is_converted || 100 - live_share >= threshold {
@@ -159,6 +161,24 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
     tasks.repacks = repacks.0.into_values().collect();
     tasks.rebalance = rebalance(inputs, healthy.0.into_values(), used);
     Ok(tasks)
+}
+
+/// Only a rewrite that frees space or leaves a bad drive may use the reserved space. A conversion or a
+/// merge could use it up permanently.
+pub fn repack_purpose(topology: &Topology, packs: &[StoredPack]) -> Purpose {
+    let is_needed = |pack: &StoredPack| {
+        100 - live_percent(pack) >= MIN_GARBAGE_PERCENT
+            || (0..pack.row.slots.len()).any(|slot| must_move(topology, pack, slot))
+    };
+    if packs.iter().any(is_needed) {
+        Purpose::Maintenance
+    } else {
+        Purpose::NewData
+    }
+}
+
+fn live_percent(pack: &StoredPack) -> u64 {
+    pack.attached_bytes().min(pack.layout.len) * 100 / pack.layout.len
 }
 
 /// Groups packs whose runs fit into one pack, each group under the key of its first.

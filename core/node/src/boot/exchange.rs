@@ -167,13 +167,23 @@ fn file_in(dir: &Path) -> MirroredFile {
 
 /// Whether this node has ever known another node.
 pub(crate) fn has_peers(disk: &dyn Disk, dir: &Path) -> Result<bool, StartError> {
+    Ok(!knows_only(disk, dir, |_| false)?)
+}
+
+/// Whether every node that this node has ever known satisfies `is_removed`.
+pub(crate) fn knows_only(
+    disk: &dyn Disk,
+    dir: &Path,
+    is_removed: impl Fn(NodeId) -> bool,
+) -> Result<bool, StartError> {
     let found = file_in(dir).read(disk);
     match found.map_err(StartError::io("read boots", dir))? {
-        MirroredRead::Absent => Ok(false),
-        MirroredRead::Damaged(_) => Ok(true),
+        MirroredRead::Absent => Ok(true),
+        MirroredRead::Damaged(_) => Ok(false),
         MirroredRead::Intact { bodies, .. } => {
             let row = |body: &Body| BootsRow::decode(body.bytes.clone()).unwrap_or_default();
-            Ok(bodies.iter().any(|body| !row(body).nodes.is_empty()))
+            let mut known = bodies.iter().flat_map(|body| row(body).nodes);
+            Ok(known.all(|known| is_removed(NodeId(known.node))))
         }
     }
 }

@@ -32,6 +32,7 @@ const WRITE_THREADS: usize = 2;
 /// Long enough for a sleeping hard disk to spin up.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const NOT_RESPONDING: &str = "it is not responding";
 /// With more suspect files than this, all files are checked instead.
 const MAX_SUSPECTS: usize = 4096;
 
@@ -68,6 +69,8 @@ pub(super) struct DriveState {
     pub health: Mutex<DriveHealth>,
     pub files: OpenFiles,
     pub uploads: Uploads,
+    /// The last file whose verification timed out, and how many times in a row.
+    pub stalled: Mutex<Option<(FragmentName, u32)>>,
     lock: Mutex<Option<Box<dyn DirLock>>>,
     suspects: Mutex<Suspects>,
     changed: Notify,
@@ -93,6 +96,7 @@ impl Drive {
                 health: Mutex::new(health),
                 files: OpenFiles::default(),
                 uploads: Uploads::default(),
+                stalled: Mutex::default(),
                 lock: Mutex::default(),
                 suspects: Mutex::default(),
                 changed: Notify::new(),
@@ -257,9 +261,22 @@ impl Drive {
     ) -> Result<T, DriveError> {
         let finished = self.reads.run(READ_TIMEOUT, work).await;
         finished.unwrap_or_else(|| {
-            self.state.health.lock().errors += 1;
-            Err(self.state.take_offline("it is not responding".to_owned()))
+            self.reads.take_overdue(READ_TIMEOUT);
+            Err(self.read_timed_out())
         })
+    }
+
+    /// Takes the drive offline if a read hangs whose caller no longer waits for it, usually because it
+    /// has read other fragments instead. Does no I/O.
+    pub fn enforce_deadline(&self) {
+        if self.reads.take_overdue(READ_TIMEOUT) {
+            self.read_timed_out();
+        }
+    }
+
+    fn read_timed_out(&self) -> DriveError {
+        self.state.health.lock().errors += 1;
+        self.state.take_offline(NOT_RESPONDING.to_owned())
     }
 
     pub(super) async fn on_write_thread<T: Send + 'static>(

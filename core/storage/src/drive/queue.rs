@@ -9,31 +9,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use minikv_base::env::{clock, task};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::task;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 const MAX_QUEUED: usize = 128;
 
 type Work = BoxFuture<'static, ()>;
 
-pub(super) struct IoQueue(mpsc::Sender<Work>);
+pub(super) struct IoQueue {
+    sender: mpsc::Sender<Work>,
+    /// When each thread began its current work.
+    busy_since: Arc<parking_lot::Mutex<Vec<Option<Instant>>>>,
+}
 
 impl IoQueue {
     pub(super) fn new(name: &str, threads: usize) -> IoQueue {
         let (sender, receiver) = mpsc::channel::<Work>(MAX_QUEUED);
         let receiver = Arc::new(Mutex::new(receiver));
-        for _ in 0..threads {
-            let receiver = receiver.clone();
+        let busy_since = Arc::new(parking_lot::Mutex::new(vec![None; threads]));
+        for thread in 0..threads {
+            let (receiver, busy_since) = (receiver.clone(), busy_since.clone());
             task::spawn_thread(name, async move {
                 loop {
                     let Some(work) = receiver.lock().await.recv().await else {
                         return;
                     };
+                    busy_since.lock()[thread] = Some(clock::now());
                     work.await;
+                    busy_since.lock()[thread] = None;
                 }
             });
         }
-        IoQueue(sender)
+        IoQueue { sender, busy_since }
+    }
+
+    /// Whether some work has been running for longer than `timeout`. Each is reported once.
+    pub(super) fn take_overdue(&self, timeout: Duration) -> bool {
+        let mut busy_since = self.busy_since.lock();
+        let threads = busy_since.iter_mut();
+        let overdue = threads.filter_map(|since| since.take_if(|since| since.elapsed() >= timeout));
+        overdue.count() > 0
     }
 
     /// Returns `None` if the work did not finish in time. It may still finish later.
@@ -50,7 +66,7 @@ impl IoQueue {
             }
         });
         let finished = async {
-            self.0.send(work).await.ok()?;
+            self.sender.send(work).await.ok()?;
             result.await.ok()
         };
         minikv_base::planted!("drive-io-without-deadline" => return finished.await);

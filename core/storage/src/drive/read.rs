@@ -14,7 +14,7 @@ use minikv_base::env::{clock, task};
 use minikv_base::ids::VShard;
 use parking_lot::Mutex;
 
-use super::device::DriveState;
+use super::device::{DriveState, NOT_RESPONDING};
 use super::layout::{BLOCK_BYTES, BLOCKS_PER_READ, SlotBlocks};
 use super::name::{self, FRAGMENTS};
 use super::trailer::FOOTER;
@@ -26,6 +26,7 @@ pub static READ_BUFFERS: BufferPool =
     BufferPool::new(BLOCKS_PER_READ as usize * BLOCK_BYTES as usize, 24);
 
 const MAX_OPEN_FILES: usize = 64;
+const MAX_STALLS: u32 = 2;
 
 /// Recently read files. A read of cached pages through one of them needs no thread.
 #[derive(Default)]
@@ -167,8 +168,32 @@ impl Drive {
 
     /// Reads a whole file from the device, bypassing the page cache, and returns its length. It
     /// pauses for as long as it reads, so that clients have the drive half of the time.
+    ///
+    /// A file that stalls the drive repeatedly is damaged. A disk can retry a bad sector for longer
+    /// than the deadline, and every scrub would otherwise end there.
     pub async fn verify(&self, name: FragmentName) -> Result<u64, DriveError> {
         self.require_online()?;
+        let stalled = *self.state.stalled.lock();
+        let stalls = stalled
+            .filter(|(file, _)| *file == name)
+            .map_or(0, |(_, stalls)| stalls);
+        if stalls >= MAX_STALLS {
+            let path = name.path(self.path());
+            return Err(DriveError::Damaged(format!(
+                "{}: reading it times out",
+                path.display()
+            )));
+        }
+        let verified = self.verify_blocks(name).await;
+        if matches!(&verified, Err(DriveError::Unavailable(why)) if why == NOT_RESPONDING) {
+            *self.state.stalled.lock() = Some((name, stalls + 1));
+        } else if stalls > 0 {
+            *self.state.stalled.lock() = None;
+        }
+        verified
+    }
+
+    async fn verify_blocks(&self, name: FragmentName) -> Result<u64, DriveError> {
         let state = self.state.clone();
         let opened = self.on_read_thread(Box::pin(async move {
             let read = state.open_with_trailer(&name).await;

@@ -57,7 +57,7 @@ documented! {
     #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case", deny_unknown_fields)]
     pub struct Config {
-        /// Directory for all data. It is created on first start.
+        /// Directory for all data that is not on drives. It is created on first start.
         ///
         /// Under systemd, the default is $STATE_DIRECTORY.
         pub data_dir: PathBuf,
@@ -68,7 +68,7 @@ documented! {
         pub drives: Vec<String>,
         /// Number of parity fragments, which is the number of drives that may fail; 0 chooses it from the number of drives and nodes.
         ///
-        /// It applies to the whole cluster, and stays in effect until `minikv erasure set` replaces it.
+        /// It applies to the whole cluster, and stays in effect if you remove the setting. `minikv erasure set K+M` overrides it.
         pub parity: u32,
         /// Role of this server: node (stores data) or gateway (serves clients for a cluster and stores nothing on disk).
         ///

@@ -136,14 +136,23 @@ fn operator_chooses_the_scheme_or_its_parity() {
 
 #[test]
 fn narrower_scheme_still_has_parity_and_survives_a_node() {
-    let narrower = |counts: &[u64]| {
-        let topology = cluster(counts);
-        fallback(&topology.counted(), topology.needed)
+    let narrower = |counts: &[u64], offline: &[u64], full: &[u64]| {
+        let mut topology = cluster(counts);
+        for id in offline {
+            drive(&mut topology, *id).is_online = false;
+        }
+        let mut with_space = topology.counted();
+        with_space.retain(|drive| drive.is_online && !full.contains(&drive.id.0));
+        fallback(&topology, &with_space).map(|scheme| scheme.to_string())
     };
-    assert_eq!(narrower(&[3, 3, 0]), Some(scheme("2+2")));
-    assert_eq!(narrower(&[3, 0, 0]), None);
-    assert_eq!(narrower(&[2]), Some(scheme("1+1")));
-    assert_eq!(narrower(&[1]), None);
+    assert_eq!(narrower(&[3, 3, 3], &[7, 8, 9], &[]).unwrap(), "3+3");
+    assert_eq!(narrower(&[3, 3, 3], &[4, 5, 6, 7, 8, 9], &[]), None);
+    assert_eq!(narrower(&[6], &[1, 2, 3, 4], &[]).unwrap(), "1+1");
+    assert_eq!(narrower(&[2], &[1], &[]), None);
+    // Full drives never lower the parity.
+    assert_eq!(narrower(&[6], &[], &[1]).unwrap(), "3+2");
+    assert_eq!(narrower(&[6], &[], &[1, 2, 3]).unwrap(), "1+2");
+    assert_eq!(narrower(&[6], &[1], &[2, 3, 4]), None);
 }
 
 #[test]

@@ -219,6 +219,22 @@ fn hanging_drive_fails_at_its_deadline_and_delays_no_other() {
 }
 
 #[test]
+fn file_that_stalls_the_drive_repeatedly_is_damaged() {
+    minikv_sim::run(1, async {
+        let (machine, _, drive) = drive_with_a_fragment().await;
+        for _ in 0..2 {
+            let slow = MountHealth::Slow(20 * SECOND);
+            machine.set_health(MOUNT, slow).unwrap();
+            assert_unavailable(drive.verify(name(0)).await, "not responding");
+            machine.set_health(MOUNT, MountHealth::Healthy).unwrap();
+            drive.attach(label()).await.unwrap();
+        }
+        let verified = drive.verify(name(0)).await;
+        assert!(matches!(verified, Err(DriveError::Damaged(_))));
+    });
+}
+
+#[test]
 fn drive_that_is_spinning_up_stays_online() {
     minikv_sim::run(1, async {
         let (machine, _, drive) = drive_with_a_fragment().await;

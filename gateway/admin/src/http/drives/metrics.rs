@@ -140,11 +140,9 @@ struct OfDrive {
 
 impl OfDrive {
     fn new(id: Option<u64>, report: &DriveReport) -> OfDrive {
-        // The encoder writes label values as they are.
-        let path = report.path.replace('\\', "\\\\");
         OfDrive {
             drive: id.map(|id| id.to_string()).unwrap_or_default(),
-            path: path.replace('"', "\\\"").replace('\n', "\\n"),
+            path: report.path.clone(),
         }
     }
 }
