@@ -3,6 +3,7 @@
 import re
 import sys
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -62,7 +63,7 @@ def ingress_passes_large_uploads(ingress: Resource, resources: list[Resource]) -
     assert annotations.get("nginx.ingress.kubernetes.io/backend-protocol", "HTTP") == scheme, f"the ingress does not use {scheme} to reach the nodes"
 
 
-CHECKS = {
+CHECKS: dict[str, list[Callable[[Resource, list[Resource]], None]]] = {
     "StatefulSet": [startup_probe_outlasts_any_recovery, every_drive_has_a_volume],
     "ServiceMonitor": [job_label_matches_the_alerts],
     "Ingress": [ingress_passes_large_uploads],
