@@ -5,7 +5,7 @@
 //! their trailers say which runs they hold.
 //!
 //! Always true:
-//! * a run or a slot is changed only if its recorded location has lost its bytes;
+//! * a run or a slot is changed only if its files are missing, or their drives are lost or removed;
 //! * orphans are deleted only after an operator has asked for it, and this has run with every drive
 //!   online.
 
