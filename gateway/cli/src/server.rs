@@ -17,8 +17,8 @@ Examples:
   minikv                                            serve ./minikv-data on localhost only
   minikv server --data-dir /srv/minikv --s3-addr :9000
   minikv server /srv/minikv --address :9000 --console-address :9001       MinIO-style arguments
-  minikv server --data-dir /ssd/minikv --drives '/mnt/d{1...6}'     # erasure coding
-  minikv server '/mnt/d{1...6}'                     # the drives also hold the data directory
+  minikv server --data-dir /ssd/minikv --drives '/mnt/d{1...6}'           erasure coding
+  minikv server '/mnt/d{1...6}'                     the drives also hold the data directory
   minikv server --config minikv.toml
   minikv server --tls auto
   MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root MINIKV_ROOT_ACCESS_KEY=root minikv server

@@ -33,7 +33,9 @@ pub fn fragment_files(disk: &SimDisk) -> Vec<(PathBuf, u64)> {
 
 fn drive_id(disk: &SimDisk) -> Option<u64> {
     let file = MirroredFile::new(Path::new("/"), "label", *b"minikvDL");
-    let body = file.decode(&disk.contents("/label").ok()?).ok()?;
+    let body = ["/label", "/label.twin"]
+        .into_iter()
+        .find_map(|copy| file.decode(&disk.contents(copy).ok()?).ok())?;
     Some(Label::decode(body.bytes).ok()?.drive)
 }
 

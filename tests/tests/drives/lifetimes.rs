@@ -222,22 +222,34 @@ impl Lifetime {
     }
 }
 
+fn run_lifetime(seed: u64) {
+    run(seed, async move {
+        let mut lifetime = Lifetime::start(seed).await;
+        // The scheme must be set before anything is packed.
+        lifetime.machine.flush().await;
+        for _ in 0..ROUNDS {
+            for _ in 0..STEPS {
+                lifetime = lifetime.step().await;
+            }
+            lifetime.audit().await;
+        }
+        lifetime.machine.kill();
+    });
+}
+
 #[test]
 fn packs_survive_random_faults_commands_and_crashes() {
     let seeds = std::env::var("MINIKV_DRIVE_SEEDS").unwrap_or_else(|_| "1..3".to_owned());
     let (from, to) = seeds.split_once("..").unwrap();
-    for seed in from.parse().unwrap()..to.parse().unwrap() {
-        run(seed, async move {
-            let mut lifetime = Lifetime::start(seed).await;
-            // The scheme must be set before anything is packed.
-            lifetime.machine.flush().await;
-            for _ in 0..ROUNDS {
-                for _ in 0..STEPS {
-                    lifetime = lifetime.step().await;
-                }
-                lifetime.audit().await;
-            }
-            lifetime.machine.kill();
-        });
-    }
+    (from.parse().unwrap()..to.parse().unwrap()).for_each(run_lifetime);
+}
+
+#[test]
+fn drive_wiped_while_it_is_attached_can_be_replaced() {
+    run_lifetime(1476);
+}
+
+#[test]
+fn drive_wiped_between_the_copies_of_its_label_is_rebuilt() {
+    run_lifetime(1378);
 }

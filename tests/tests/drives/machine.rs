@@ -190,8 +190,9 @@ impl Machine {
             let jobs = self.node.status().await.jobs;
             assert!(
                 clock::now() < deadline,
-                "{:#?}\n{jobs:?}",
-                self.violations(COMPLETE)
+                "{:#?}\n{jobs:?}\n{:#?}",
+                self.violations(COMPLETE),
+                self.status().await
             );
             clock::sleep(Duration::from_secs(1)).await;
         }

@@ -90,6 +90,7 @@ impl Uploads {
         let mut directories = self.directories.lock().await;
         directories.clear();
         let (disk, tmp) = (&*drive.disk, drive.path.join(TMP));
+        drive.probe().map_err(io::Error::other)?;
         disk.create_dir_all(&tmp)?;
         create_again_if_empty(disk, &drive.path.join(FRAGMENTS))?;
         for name in disk.names(&tmp)? {

@@ -42,7 +42,7 @@ Examples:
   minikv restore /mnt/backup --data-dir /srv/minikv
   minikv restore /mnt/backup --name 20261224 --data-dir ./yesterday      restore the last backup of that day
   minikv restore /mnt/backup --data-dir /ssd/minikv --drives '/mnt/d{1...6}'
-  minikv restore /mnt/backup --data-dir '/mnt/d{1...6}'     # with drives only
+  minikv restore /mnt/backup --data-dir '/mnt/d{1...6}'                  with drives only
   minikv restore s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault")]
 pub struct RestoreArgs {
     /// Location of the backups: a directory, or s3://BUCKET/PREFIX
