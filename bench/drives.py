@@ -179,13 +179,15 @@ def space(options: Options) -> None:
         sizes = {f"{size}/{index:010}": size * MIB for size in (1, 4, 16, 64) for index in range(server.fill(size, options.mib // 4))}
         server.command("drive", "flush")
         stored = sum(sizes.values())
-        print(f"packed: {settled_bytes(home, 'd[0-9]/**/*', 20) / stored:.3f} on the drives per byte stored")
+        packed = settled_bytes(home, "d[0-9]/**/*", 20)
+        print(f"packed: {packed / stored:.3f} on the drives per byte stored")
         segments = len(list(home.glob("data/log/blob-*")))
         print(f"  {segments} segments for large objects remain in the data directory, including the current one and its spare")
         connection = Connection(server.port)
         for key in random.Random(1).sample(sorted(sizes), len(sizes) // 2):
             connection.call("DELETE", f"/{BUCKET}/{key}", expected=(204,))
             stored -= sizes[key]
+        until("deleted objects are released", lambda: bytes_in(home, "d[0-9]/**/*") < packed, 1)
         print(f"after deleting a random half: {settled_bytes(home, 'd[0-9]/**/*', 45) / stored:.3f}")
 
 

@@ -1,4 +1,4 @@
 #!/usr/bin/env bash
-# Runs the same load against each of several local S3 servers and drivess the cost. See bench/drives.sh --help.
+# Measures erasure coding on six drives, beside MinIO. See bench/drives.sh --help.
 set -euo pipefail
 exec python3 "$(dirname "$0")/drives.py" "$@"

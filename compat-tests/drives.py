@@ -37,6 +37,8 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
     "MINIKV_ROOT_SECRET_KEY": SECRET,
     # Segments are preallocated, so large ones would dominate the disk usage of a small store.
     "MINIKV_STORE_SEGMENT_MIB": "4",
+    # So would the objects that the clients have overwritten.
+    "MINIKV_STORE_RELEASE_AFTER_SECONDS": "5",
     "AWS_ACCESS_KEY_ID": ACCESS,
     "AWS_SECRET_ACCESS_KEY": SECRET,
     "AWS_DEFAULT_REGION": "us-east-1",
@@ -247,7 +249,7 @@ def work(nodes, name, done):
         key = f"{name}-{chance.randrange(20)}"
         if key in values:
             assert call(lambda s3, key: s3.get_object(Bucket="load", Key=key)["Body"].read(), key) == values[key], key
-        values[key] = chance.randbytes(chance.choice([100, 5000, 100_000]))
+        values[key] = chance.randbytes(chance.choices([100, 5000, 100_000], [5, 4, 1])[0])
         call(lambda s3, key: s3.put_object(Bucket="load", Key=key, Body=values[key]), key)
     return counts
 

@@ -227,3 +227,30 @@ fn power_cut_at_any_step_of_packing_loses_nothing_and_leaves_no_file() {
         }
     });
 }
+
+#[test]
+fn unreadable_loose_run_does_not_make_new_data_due() {
+    run(20, async {
+        let mut options = options(3);
+        options.limits.packs.pack_after = Duration::from_secs(60);
+        let machine = Machine::packed(options, 0..0).await;
+        let bytes = content(1, 50_000);
+        machine.put(1, bytes.clone()).await.unwrap();
+        let root = machine.disks.root();
+        let mut copies = root.files().into_iter().filter_map(|(file, _)| {
+            let contents = root.contents(&file).unwrap();
+            let at = contents.windows(32).position(|it| it == &bytes[1000..1032]);
+            Some((file, at? as u64))
+        });
+        let (file, at) = copies.next().unwrap();
+        root.flip_bit(file, at, 0).unwrap();
+        clock::sleep(Duration::from_secs(66)).await;
+
+        assert_ne!(machine.shard(1), machine.shard(2));
+        machine.put(2, content(2, 50_000)).await.unwrap();
+        clock::sleep(Duration::from_secs(15)).await;
+        assert_eq!(machine.status().await.loose_bytes, 100_000);
+        clock::sleep(Duration::from_secs(60)).await;
+        assert_eq!(machine.status().await.loose_bytes, 50_000);
+    });
+}

@@ -7,6 +7,7 @@ use minikv_core::drives::SchemeChoice;
 use minikv_core::env::clock;
 use minikv_core::node::recover_all;
 use minikv_sim::{SimMounts, run};
+use minikv_tests::cluster::drives::path;
 
 use super::machine::{Machine, options};
 
@@ -91,5 +92,30 @@ fn recovery_reattaches_data_whose_earlier_drives_were_replaced() {
         drives.purge().await.unwrap();
         clock::sleep(Duration::from_secs(30)).await;
         machine.read_all(0..4).await;
+    });
+}
+
+#[test]
+fn dropping_a_pack_does_not_repeat_the_reattachment() {
+    run(4, async {
+        let disks = old_data_directory().await;
+        assert!(Machine::start(disks.clone(), options(3)).await.is_err());
+        recover_all(disks.env(), options(3), true).await.unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        // The reattached packs are not converted, so their files become orphans when they are dropped.
+        let scheme = SchemeChoice::Fixed("1+1".parse().unwrap());
+        machine.node.drives().set_scheme(scheme).await.unwrap();
+        clock::sleep(Duration::from_secs(60)).await;
+        let orphans = machine.status().await.orphan_bytes;
+        let drive = machine.disks.disk(path(0)).unwrap();
+        drive.count_reads(true);
+        let before = drive.op_count();
+
+        machine.delete(0).await;
+        clock::sleep(Duration::from_secs(60)).await;
+        // A reattachment lists each of the 256 shards.
+        let operations = drive.op_count() - before;
+        assert!(operations < 256, "{operations}");
+        assert!(machine.status().await.orphan_bytes > orphans);
     });
 }
