@@ -534,6 +534,8 @@ fn ask_of_drives(dir: &Path, answers: &mut Answers) {
     ask("drive flush", &[]);
     ask("drive purge", &[]);
     ask("drive purge", &["--yes"]);
+    // It warns that the drives share a file system, which is certain only while both are online.
+    ask("erasure status", &[]);
     std::fs::rename(dir.join("d2"), dir.join("unmounted")).unwrap();
     ask("drive ls", &[]);
     ask("erasure status", &[]);

@@ -333,7 +333,8 @@ async fn transaction_across_groups_is_atomic() {
     assert_eq!(keys(&kv, &bucket).await.len(), 19);
     // The response is sent once the transaction is decided. The groups apply it slightly later.
     for _ in 0..6000 {
-        if kv.usage(&bucket).await.unwrap().reserved == 0 {
+        let usage = kv.usage(&bucket).await.unwrap();
+        if (usage.objects, usage.versions, usage.reserved) == (19, 19, 0) {
             break;
         }
         minikv_base::env::clock::sleep(Duration::from_millis(5)).await;
