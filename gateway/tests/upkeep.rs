@@ -195,7 +195,7 @@ async fn repair_fetches_damaged_objects_from_other_nodes() {
     assert_eq!(got.ok().unwrap().body, words);
 }
 
-/// A node that returns leads no groups, and the others do its work, until an operator rebalances.
+/// A node that returns leads no groups for about a minute, unless an operator rebalances.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rebalance_returns_leadership_to_a_node_that_was_offline() {
     let mut cluster = Cluster::start().await;

@@ -19,7 +19,7 @@ use super::{Cluster, Founders, Joining, Node, NodeOptions, sim_tests};
 /// Founders of a cluster, numbered from 1.
 pub(super) struct Nodes {
     running: Vec<Arc<Node>>,
-    disks: Vec<SimDisk>,
+    pub disks: Vec<SimDisk>,
     pub net: SimNet,
 }
 

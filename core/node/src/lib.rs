@@ -19,6 +19,8 @@ mod background;
 pub mod backup;
 #[cfg(test)]
 mod backup_drives_tests;
+#[cfg(test)]
+mod balance_tests;
 mod boot;
 #[cfg(test)]
 mod changes_tests;
@@ -35,6 +37,8 @@ mod exclusion;
 #[cfg(test)]
 mod full_disk_tests;
 mod gateways;
+#[cfg(test)]
+mod head_many_tests;
 #[cfg(test)]
 mod identity_tests;
 #[cfg(test)]

@@ -154,6 +154,9 @@ pub struct Limits {
     pub empty_batch_delay: Duration,
     /// The disk counts as stalled once an fsync takes longer than this.
     pub stall_timeout: Duration,
+    /// Interval between two checks of how evenly leaders are spread. `None`: they are moved only on an
+    /// operator's request.
+    pub balance_leaders_every: Option<Duration>,
     pub packs: PackLimits,
 }
 
@@ -179,6 +182,7 @@ impl Default for Limits {
             scrub_every: Duration::from_secs(14 * 24 * 3600),
             empty_batch_delay: Duration::from_millis(100),
             stall_timeout: Duration::from_secs(2),
+            balance_leaders_every: Some(Duration::from_secs(15)),
             packs: PackLimits::default(),
         }
     }

@@ -197,9 +197,9 @@ impl Inner {
             }
             (ask::What::Leading(_), _) => {
                 let groups = self.groups.read().clone();
-                return reply::What::Leading(
-                    groups.map_or_else(Default::default, |groups| balance::led(&groups)),
-                );
+                return reply::What::Leading(groups.map_or_else(Default::default, |groups| {
+                    balance::led(&groups, &self.cluster_cache)
+                }));
             }
             (of_member, _) => of_member,
         };

@@ -163,6 +163,12 @@ impl Node {
         let majority = self.majority.clone().watch(self.router.clone());
         self.keep(task::spawn(majority));
         let limits = &self.options.limits;
+        if let Some(interval) = limits.balance_leaders_every {
+            let job = self.router.jobs.register("leader-balance");
+            let balancing =
+                super::cluster::leader_balance::run(Arc::downgrade(self), interval, job);
+            self.keep(task::spawn(balancing));
+        }
         let interval = keepalive::interval(limits.abandon_after, limits.release_after);
         self.keep(task::spawn(keepalive::run(
             self.router.groups.clone(),
@@ -307,6 +313,7 @@ impl Node {
             if self.stopping.swap(true, Ordering::AcqRel) {
                 return;
             }
+            self.router.groups.begin_shutdown();
             self.transfer_leaderships(deadline.min(LEADERSHIP_TRANSFER_TIMEOUT))
                 .await;
             for task in self.tasks.lock().drain(..) {

@@ -30,6 +30,8 @@ pub(super) fn options() -> NodeOptions {
         abandon_after: Duration::ZERO,
         sweep_every: Duration::from_millis(700),
         compact_every: Duration::from_millis(900),
+        // Scenarios choose their own leaders.
+        balance_leaders_every: None,
         ..Limits::default()
     };
     options

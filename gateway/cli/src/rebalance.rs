@@ -24,7 +24,7 @@ Examples:
   minikv rebalance                show the planned moves and ask for confirmation
   minikv rebalance --yes          skip the confirmation
 
-Run this command after nodes have been offline, because other nodes will have taken over as leaders of their groups. Clients wait a few \
+Leaders are rebalanced automatically; run this command to do it without waiting. Clients wait a few \
 milliseconds during each handover. If you interrupt the command, moves in progress continue; `minikv cluster status` shows them.")]
 pub struct RebalanceArgs {
     /// Do not ask for confirmation

@@ -867,6 +867,12 @@ pub struct Leading {}
 pub struct LeadingAre {
     #[prost(message, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<Led>,
+    /// Whether the node is eligible to lead more groups.
+    #[prost(bool, tag = "2")]
+    pub may_lead: bool,
+    /// When the node's process started. Only a change of this value is meaningful.
+    #[prost(uint64, tag = "3")]
+    pub started_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Led {
@@ -875,6 +881,9 @@ pub struct Led {
     /// Empty during a membership change, when leadership is not moved.
     #[prost(uint64, repeated, tag = "2")]
     pub voters: ::prost::alloc::vec::Vec<u64>,
+    /// The other nodes that could take over without first catching up.
+    #[prost(uint64, repeated, tag = "3")]
+    pub caught_up: ::prost::alloc::vec::Vec<u64>,
 }
 /// Requests a leadership transfer to another voter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -152,6 +152,8 @@ pub fn fixed_limits() -> Limits {
         // So that damage is found before the audit.
         scrub_every: Duration::from_secs(10),
         packs: small_packs(),
+        // Scenarios choose their own leaders, and a run without faults must have no election.
+        balance_leaders_every: None,
         ..small_options().limits
     }
 }

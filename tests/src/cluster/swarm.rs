@@ -35,7 +35,12 @@ pub fn draw(seed: u64, full: &SimulationPlan) -> SimulationPlan {
     SimulationPlan {
         faults: draw_faults(seed, &full.faults),
         clients: draw_clients(seed, &full.clients),
-        limits: draw_limits(seed, &full.limits),
+        limits: Limits {
+            balance_leaders_every: pick(seed, "balance_leaders", &[None, None, Some(1_000)])
+                .filter(|_| !full.faults.is_empty())
+                .map(Duration::from_millis),
+            ..draw_limits(seed, &full.limits)
+        },
         maintenance_every: pick(
             seed,
             "maintenance",

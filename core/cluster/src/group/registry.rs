@@ -4,8 +4,10 @@
 //! ready, and removed before it stops.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
 use parking_lot::RwLock;
@@ -20,6 +22,8 @@ pub struct Registry {
     remote: RwLock<BTreeMap<GroupId, Arc<Group>>>,
     /// Not set on a single node.
     make_remote: OnceLock<MakeRemoteGroup>,
+    pub(crate) started_ms: u64,
+    is_stopping: AtomicBool,
 }
 
 impl Registry {
@@ -29,7 +33,18 @@ impl Registry {
             groups: RwLock::new(groups.collect()),
             remote: RwLock::default(),
             make_remote: OnceLock::new(),
+            started_ms: clock::wall_ms(),
+            is_stopping: AtomicBool::new(false),
         }
+    }
+
+    /// Marks the node as shutting down, so that it is given no more groups to lead.
+    pub fn begin_shutdown(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
     }
 
     /// Enables requests to groups without a local replica.

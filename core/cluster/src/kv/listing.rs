@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use minikv_base::ids::VShard;
 use minikv_base::types::{
     Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
@@ -65,6 +65,7 @@ impl Kv {
                 match merge.step() {
                     MergeStep::Page(page) => return Ok(Some(page)),
                     MergeStep::Ask(asks) => {
+                        let mut pages = Vec::with_capacity(asks.len());
                         for (at, from) in asks {
                             let is_remote = groups[at].is_remote();
                             let most = match is_remote && !request.delimiter.is_empty() {
@@ -78,11 +79,14 @@ impl Kv {
                                 max: share.min(most) as u32,
                                 ..request.clone()
                             };
-                            merge.feed(
-                                at,
-                                self.list_group(&groups[at], &owned[at], bucket, &ask)
-                                    .await?,
-                            );
+                            let (group, owned) = (&groups[at], &owned[at]);
+                            pages.push(async move {
+                                let page = self.list_group(group, owned, bucket, &ask).await;
+                                page.map(|page| (at, page))
+                            });
+                        }
+                        for (at, page) in try_join_all(pages).await? {
+                            merge.feed(at, page);
                         }
                         share = share_of(max - merge.item_count(), groups.len());
                     }
@@ -92,16 +96,18 @@ impl Kv {
     }
 
     async fn owned_vshards(&self, groups: &[Arc<Group>]) -> Result<Vec<Vec<VShard>>, KvError> {
-        let mut owned = Vec::with_capacity(groups.len());
+        let mut reads = Vec::with_capacity(groups.len());
         for group in groups {
-            let vshards = minikv_base::planted!(
-                "list-without-round",
-                group.query_stale(read::vshards).await?,
-                group.query(read::vshards).await?
-            );
-            owned.push(vshards.iter().map(|owned| owned.vshard).collect());
+            reads.push(async move {
+                let vshards = minikv_base::planted!(
+                    "list-without-round",
+                    group.query_stale(read::vshards).await?,
+                    group.query(read::vshards).await?
+                );
+                Ok(vshards.iter().map(|owned| owned.vshard).collect())
+            });
         }
-        Ok(owned)
+        try_join_all(reads).await
     }
 
     async fn list_group(

@@ -15,6 +15,7 @@
 mod change_notifier;
 pub mod changes;
 mod get;
+mod head_many;
 mod listing;
 mod objects;
 mod plan;

@@ -1,7 +1,7 @@
 //! Balances group leaders evenly across the nodes.
 //!
-//! A node that has been offline leads no groups when it returns, because a working leader is never
-//! replaced automatically. This module moves leaders on an operator's request.
+//! Raft never replaces a working leader, so a node that has joined or returned leads no groups until
+//! some are handed over to it.
 //!
 //! Always true:
 //! * a group is led only by one of its voters;
@@ -14,11 +14,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::peer;
 
-use crate::group::Group;
+use crate::group::cluster_cache::ClusterCache;
 use crate::group::registry::Registry;
+use crate::group::{Group, MemberStatus};
 
 /// Time allowed for another voter to win an election.
 pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,9 +55,8 @@ pub fn plan(mut groups: BTreeMap<GroupId, Leadership>, nodes: &BTreeSet<u64>) ->
             let others = group.voters.iter().filter(|voter| nodes.contains(voter));
             others.map(move |to| (now[&group.leader].saturating_sub(now[to]), *id, *to))
         });
-        // Pick the largest difference, and the first group on a tie, so that all nodes compute the
-        // same plan.
-        let best = changes.max_by_key(|(less, id, to)| (*less, std::cmp::Reverse((*id, *to))));
+        // Pick the largest difference, and the last group on a tie: every request waits for group 0.
+        let best = changes.max_by_key(|(less, id, to)| (*less, *id, std::cmp::Reverse(*to)));
         let Some((2.., id, to)) = best else { break };
         if let Some(group) = groups.get_mut(&id) {
             *load.entry(group.leader).or_default() -= 1;
@@ -75,11 +76,23 @@ pub fn plan(mut groups: BTreeMap<GroupId, Leadership>, nodes: &BTreeSet<u64>) ->
         .collect()
 }
 
-/// The groups that this node leads.
-pub fn led(groups: &Registry) -> peer::LeadingAre {
+fn may_lead(group: &Group) -> bool {
+    matches!(group.status(), MemberStatus::Serving { .. })
+        && group.may_vote()
+        && group.log.room().above_soft_mark()
+        && !group.log.is_stalled()
+        && !group.has_unreadable_rows()
+        && group.raft().is_some_and(|raft| {
+            !raft.is_slowed_down() && !raft.has_lost_entries() && raft.stop_reason().is_none()
+        })
+}
+
+/// The groups that this node leads, and whether it may lead more.
+pub fn led(groups: &Registry, cluster_cache: &ClusterCache) -> peer::LeadingAre {
     let led = groups.all().filter(|group| group.leads());
     let led = led.filter_map(|group| {
-        let members = group.raft()?.recent_members();
+        let raft = group.raft()?;
+        let members = raft.recent_members();
         let voters = match &members.voters[..] {
             [voters] if members.is_committed => voters.iter().copied().collect(),
             _ => Vec::new(),
@@ -87,10 +100,16 @@ pub fn led(groups: &Registry) -> peer::LeadingAre {
         Some(peer::Led {
             group: u32::from(group.id.0),
             voters,
+            caught_up: raft.caught_up(),
         })
     });
+    let clock_is_correct = cluster_cache.clock_error(clock::wall_ms()).is_none();
     peer::LeadingAre {
         groups: led.collect(),
+        may_lead: clock_is_correct
+            && !groups.is_stopping()
+            && groups.all().all(|group| may_lead(&group)),
+        started_ms: groups.started_ms,
     }
 }
 
@@ -137,7 +156,7 @@ mod tests {
     #[test]
     fn only_running_voters_become_leaders() {
         let groups = vec![group(1, &[1, 2, 3]); 4];
-        assert_eq!(planned(&groups, &[1, 3]), [(0, 1, 3), (1, 1, 3)]);
+        assert_eq!(planned(&groups, &[1, 3]), [(2, 1, 3), (3, 1, 3)]);
         let fixed = vec![group(1, &[]); 4];
         assert!(planned(&fixed, &[1, 2, 3]).is_empty());
     }

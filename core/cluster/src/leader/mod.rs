@@ -6,7 +6,7 @@
 //! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
 //! | `timers` | removes keys whose TTL has expired |
 //! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
-//! | `balance` | balances leaders across the nodes on an operator's request |
+//! | `balance` | balances leaders across the nodes |
 //! | `leadership_transfer` | transfers leadership while this node's disk is stalled or full, or its clock is wrong |
 //!
 //! Always true: every entry proposed here is idempotent, so a new leader can safely repeat the

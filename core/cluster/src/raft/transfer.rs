@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::NodeId;
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 
@@ -22,6 +23,8 @@ use super::handle::RaftHandle;
 
 /// How long the target has to take over before the next request, on fast disks.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A member that lacks more entries than this would keep writers waiting during a transfer.
+const MAX_LAG: u64 = 1_000;
 
 /// The term and time of this member's last transfer request.
 #[derive(Default)]
@@ -47,6 +50,27 @@ impl RaftHandle {
         let others = nodes.filter(|node| *node != metrics.id);
         let ranked: BTreeSet<_> = others.filter_map(rank).collect();
         ranked.into_iter().map(|(.., node)| NodeId(node)).collect()
+    }
+
+    /// On the leader: the other members that have responded recently and are at most `MAX_LAG` entries
+    /// behind.
+    pub(crate) fn caught_up(&self) -> Vec<u64> {
+        let watched = self.raft().metrics();
+        let metrics = watched.borrow_watched();
+        let needed = metrics.last_log_index.unwrap_or(0).saturating_sub(MAX_LAG);
+        let members = metrics.replication.iter().flatten();
+        let members = members.filter(|(node, matched)| {
+            let answered = metrics.heartbeat.as_ref().and_then(|all| *all.get(node)?);
+            **node != metrics.id
+                && answered.is_some_and(|at| at.elapsed() < ATTEMPT_TIMEOUT)
+                && matched.as_ref().is_some_and(|at| at.index >= needed)
+        });
+        members.map(|(node, _)| *node).collect()
+    }
+
+    /// Whether timeouts are currently stretched because of slow fsyncs.
+    pub(crate) fn is_slowed_down(&self) -> bool {
+        self.attempt_timeout() > ATTEMPT_TIMEOUT
     }
 
     /// If this node leads, asks another voter to take over. Does not wait for the result.

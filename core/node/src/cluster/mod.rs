@@ -11,7 +11,7 @@
 //!   overview            the actual state of all nodes and groups;  report: what each node contributes to it
 //!   lost_majority       plans how the survivors continue without the lost nodes;  recover: executes the plan
 //!   unreadable          counts the packed objects that the survivors cannot read
-//!   rebalance           spreads leaders and groups evenly across the nodes
+//!   rebalance           spreads leaders and groups evenly across the nodes;  leader_balance: the job that spreads leaders
 //!   upgrade             raises the cluster version, after which older builds are rejected
 //! ```
 //! Elsewhere: group placement (`shard::planner`), membership changes (`leader::membership_driver`).
@@ -25,6 +25,7 @@ mod host_error;
 pub(crate) mod hosted_file;
 pub(crate) mod hosting;
 pub(crate) mod joining;
+pub(crate) mod leader_balance;
 mod lost_majority;
 pub(crate) mod majority;
 mod overview;

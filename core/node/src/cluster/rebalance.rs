@@ -7,7 +7,7 @@
 //!   once.
 //!
 //! Elsewhere: group placement (`shard::planner`, which also runs automatically), leader selection
-//! (`leader::balance`).
+//! (`leader::balance`), the job that balances leaders (`leader_balance`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -112,9 +112,12 @@ impl Node {
         (groups, silent)
     }
 
-    async fn led_by(&self, node: NodeId) -> Option<peer::LeadingAre> {
+    pub(super) async fn led_by(&self, node: NodeId) -> Option<peer::LeadingAre> {
         if node == self.identity.node {
-            return Some(balance::led(&self.router.groups));
+            return Some(balance::led(
+                &self.router.groups,
+                &self.router.cluster_cache,
+            ));
         }
         let question = ask::What::Leading(peer::Leading {});
         let peers = self.host.peers.as_ref()?;
@@ -127,7 +130,7 @@ impl Node {
         }
     }
 
-    async fn hand_over(&self, handover: &Handover) -> bool {
+    pub(super) async fn hand_over(&self, handover: &Handover) -> bool {
         let (group, to) = (GroupId(handover.group), NodeId(handover.to));
         if handover.from == self.identity.node.0 {
             return match self.router.groups.find(group) {

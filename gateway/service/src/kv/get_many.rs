@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{StreamExt, stream};
-use minikv_model::auth::caller::Caller;
+use minikv_model::auth::caller::{CallParams, Caller};
 
-use super::{Get, KeyName, KvCallError, KvErrorKind, KvItem, get};
-use crate::ops::{MAX_VALUE_BYTES, OpContext};
+use super::{Get, KeyName, KvCallError, KvErrorKind, KvItem, KvValue};
+use crate::ops::{Batch, MAX_VALUE_BYTES, OpContext, PreparedGet};
 
 /// Maximum keys per call.
 pub const MAX_KEYS: usize = 1_000;
@@ -40,15 +40,28 @@ pub async fn several(
             refused,
         });
     }
-    let taken = AtomicU64::new(0);
-    let taken = &taken;
-    let reads = names.into_iter().map(|name| async move {
-        let read = one(ctx, caller, name.clone(), most, taken).await;
-        read.map_err(|refused| GetManyError {
-            name: Some(name),
-            refused,
-        })
-    });
+    let caller = &caller.saying(CallParams::default());
+    let buckets = names.iter().map(|name| name.bucket.as_str()).collect();
+    let batch = Batch::new(ctx, caller, buckets).await;
+    let batch = batch.map_err(|unavailable| GetManyError {
+        name: names.first().cloned(),
+        refused: KvCallError::of(unavailable.error(), &"these keys"),
+    })?;
+    let requests = names.iter().map(|name| Get::whole(name.clone()).call());
+    let requests: Vec<_> = requests.collect();
+    let gets = batch.prepare_gets(&requests).await;
+    let taken = &AtomicU64::new(0);
+    let mut reads = Vec::with_capacity(names.len());
+    for (name, get) in names.into_iter().zip(gets) {
+        reads.push(async move {
+            // Boxed, so that only the reads in progress take up the space of their futures.
+            let read = Box::pin(one(get, name.clone(), most, taken)).await;
+            read.map_err(|refused| GetManyError {
+                name: Some(name),
+                refused,
+            })
+        });
+    }
     let mut reads = stream::iter(reads).buffered(AT_ONCE);
     let mut items = Vec::new();
     while let Some(read) = reads.next().await {
@@ -59,14 +72,14 @@ pub async fn several(
 
 /// Reads one key. `taken` is the total size of the values read so far.
 async fn one(
-    ctx: &OpContext,
-    caller: &Caller,
+    get: PreparedGet<'_>,
     name: KeyName,
     most: u64,
     taken: &AtomicU64,
 ) -> Result<Option<KvItem>, KvCallError> {
-    let found = match get(ctx, caller, Get::whole(name.clone())).await {
-        Ok(found) => found,
+    let found = get.get().await;
+    let found = match found.map_err(|error| KvCallError::of(error, &name)) {
+        Ok(reply) => KvValue::of(reply),
         Err(refused) if refused.why == KvErrorKind::NoSuchKey => return Ok(None),
         Err(refused) => return Err(refused),
     };

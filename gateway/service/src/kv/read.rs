@@ -7,7 +7,7 @@ use minikv_model::object::get_plan::{GetPlan, RequestedRange};
 use minikv_model::object::record::ContentHeaders;
 
 use super::{CurrentKeyState, KeyName, KvCallError, KvErrorKind};
-use crate::ops::{self, GetObject, ObjectHead, OpContext, OpError, Validator};
+use crate::ops::{self, GetObject, GetReply, ObjectHead, OpContext, OpError, Validator};
 use crate::store::{ContentBytes, Revision};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,7 +30,7 @@ impl Get {
         }
     }
 
-    fn call(self) -> GetObject {
+    pub(super) fn call(self) -> GetObject {
         GetObject {
             bucket: self.name.bucket(),
             key: self.name.key,
@@ -76,6 +76,13 @@ pub struct KvValue {
 }
 
 impl KvValue {
+    pub(super) fn of(reply: GetReply) -> KvValue {
+        KvValue {
+            head: KvMetadata::of(reply.head),
+            content: reply.content,
+        }
+    }
+
     /// Reads the bytes into memory.
     pub async fn collect(self, name: &KeyName) -> Result<Bytes, KvCallError> {
         let read = self.content.collect().await;
@@ -89,10 +96,7 @@ pub async fn get(ctx: &OpContext, caller: &Caller, get: Get) -> Result<KvValue, 
     let caller = &caller.saying(CallParams::default());
     let name = get.name.clone();
     match ops::get_object(ctx, caller, get.call()).await {
-        Ok(reply) => Ok(KvValue {
-            head: KvMetadata::of(reply.head),
-            content: reply.content,
-        }),
+        Ok(reply) => Ok(KvValue::of(reply)),
         Err(error) => Err(refused(ctx, caller, &name, error).await),
     }
 }

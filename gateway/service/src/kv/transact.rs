@@ -17,14 +17,14 @@ use super::default_bucket::create_kv;
 use super::read::failed_condition;
 use super::{Delete, KeyName, KvCallError, KvErrorKind, Put, WritePrecondition, delete, put};
 use crate::ops::{
-    self, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, Transact, TransactItem,
+    self, Batch, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, Transact, TransactItem,
 };
 use crate::store::Revision;
 
 /// Maximum writes per batch.
 pub const MAX_BATCH: usize = 1_000;
 /// Concurrent keys per batch: enough to share fsyncs, but few enough not to starve other calls.
-const AT_ONCE: usize = 64;
+const AT_ONCE: usize = 256;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Check {
@@ -168,10 +168,19 @@ pub async fn batch(
     for (number, write) in writes.iter().enumerate() {
         of_key.entry(&write.name).or_default().push(number);
     }
+    let caller = &caller.saying(CallParams::default());
+    let buckets = writes.iter().map(|write| write.name.bucket.as_str());
+    let batch = &match Batch::new(ctx, caller, buckets.collect()).await {
+        Ok(batch) => batch,
+        Err(unavailable) => {
+            let failed = |write: &Write| Err(KvCallError::of(unavailable.error(), &write.name));
+            return Ok(writes.iter().map(failed).collect());
+        }
+    };
     let keys = of_key.into_values().map(|numbers| async move {
         let mut outcomes = Vec::with_capacity(numbers.len());
         for number in numbers {
-            outcomes.push((number, one(ctx, caller, &writes[number]).await));
+            outcomes.push((number, one(ctx, caller, batch, &writes[number]).await));
         }
         outcomes
     });
@@ -182,7 +191,26 @@ pub async fn batch(
     Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
 }
 
-async fn one(ctx: &OpContext, caller: &Caller, write: &Write) -> KvWriteResult {
+async fn one(ctx: &OpContext, caller: &Caller, batch: &Batch<'_>, write: &Write) -> KvWriteResult {
+    let name = &write.name;
+    let written = match write.put() {
+        Some(new) => batch
+            .put(new.call())
+            .await
+            .map(|reply| Some(reply.revision)),
+        None => {
+            let deleted = batch.delete(&name.bucket(), name.key.clone()).await;
+            deleted.map(|reply| reply.revision)
+        }
+    };
+    match written {
+        Err(OpError::NoSuchBucket { .. }) => Box::pin(without_bucket(ctx, caller, write)).await,
+        written => written.map_err(|error| KvCallError::of(error, name)),
+    }
+}
+
+/// The default bucket is created by a put, and counts as empty until then.
+async fn without_bucket(ctx: &OpContext, caller: &Caller, write: &Write) -> KvWriteResult {
     match write.put() {
         Some(new) => put(ctx, caller, new).await.map(Some),
         None => {

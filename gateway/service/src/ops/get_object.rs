@@ -66,19 +66,20 @@ pub async fn get_object(
     request: GetObject,
 ) -> Result<GetReply, OpError> {
     let access = permit(ctx, caller, &request).await?;
-    while_replaced(|| read(ctx, &access, &request)).await
+    while_replaced(|| read(ctx, &access, &request, None)).await
 }
 
-async fn read(
+pub(super) async fn read(
     ctx: &OpContext,
     access: &VersionAccess<'_>,
     request: &GetObject,
+    known: Option<Box<Version>>,
 ) -> Result<GetReply, OpError> {
     let FoundObject {
         version,
         head,
         parts,
-    } = find(ctx, access, request).await?;
+    } = find(ctx, access, request, known).await?;
     let readable = Readable {
         bucket: &access.bucket,
         version: &version,

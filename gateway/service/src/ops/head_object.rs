@@ -8,6 +8,7 @@ use minikv_model::object::get_plan::{GetPlan, ReadSelection};
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::replica::is_replica;
 
+use crate::ops::authorize::{self, Actions, ResolvedBucket};
 use crate::ops::encryption;
 use crate::ops::error::while_replaced;
 use crate::ops::lifecycle;
@@ -52,7 +53,7 @@ pub async fn head_object(
     request: GetObject,
 ) -> Result<ObjectHead, OpError> {
     let access = permit(ctx, caller, &request).await?;
-    let found = while_replaced(|| find(ctx, &access, &request)).await?;
+    let found = while_replaced(|| find(ctx, &access, &request, None)).await?;
     Ok(found.head)
 }
 
@@ -62,13 +63,24 @@ pub(super) async fn permit<'a>(
     caller: &'a Caller,
     request: &'a GetObject,
 ) -> Result<VersionAccess<'a>, OpError> {
+    permit_in(
+        authorize::find(ctx, caller, &request.bucket).await?,
+        request,
+    )
+}
+
+/// Like `permit`, for a bucket that was already looked up.
+pub(super) fn permit_in<'a>(
+    bucket: ResolvedBucket<'a>,
+    request: &'a GetObject,
+) -> Result<VersionAccess<'a>, OpError> {
     let actions = [Action::GetObject, Action::GetObjectVersion];
     let named = BorrowedVersionRef {
         bucket: &request.bucket,
         key: &request.key,
         version: request.version.as_deref(),
     };
-    VersionAccess::find(ctx, caller, actions, named).await
+    VersionAccess::within(bucket, actions.map(Actions::from), named)
 }
 
 /// An object that is about to be read.
@@ -79,14 +91,19 @@ pub(super) struct FoundObject {
     pub parts: Vec<Part>,
 }
 
-/// Looks the version up, checks the client's key and the conditions, and plans which bytes to send.
+/// Looks the version up unless it is `known`, checks the client's key and the conditions, and plans
+/// which bytes to send.
 pub(super) async fn find(
     ctx: &OpContext,
     access: &VersionAccess<'_>,
     request: &GetObject,
+    known: Option<Box<Version>>,
 ) -> Result<FoundObject, OpError> {
     let bucket = &access.bucket;
-    let version = access.look_up().await?;
+    let version = match known {
+        Some(version) => *version,
+        None => access.look_up().await?,
+    };
     let record = record_of(bucket, &version)?;
     encryption::check(ctx, &version, &record, request.customer_key.as_ref())?;
     let tag = request.validator.of(&version);

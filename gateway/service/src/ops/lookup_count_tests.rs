@@ -404,3 +404,53 @@ async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
     assert!(matches!(parts, Err(OpError::Replaced)), "{parts:?}");
     world.node.shutdown(Duration::from_secs(5)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_look_up_each_bucket_once() {
+    use crate::kv::{self, KeyName, KvMutation, Write};
+
+    let world = World::start().await;
+    let (ctx, who) = (&world.ctx, &world.who);
+    let name =
+        |at: usize| KeyName::parse(&format!("{}/{at}", ["locked", "other"][at % 2])).unwrap();
+    let write = |at: usize| Write {
+        name: name(at % 40),
+        change: match at < 40 {
+            true => KvMutation::Put {
+                value: at.to_string().into(),
+                headers: ContentHeaders::default(),
+                ttl: None,
+            },
+            false => KvMutation::Delete,
+        },
+    };
+    let writes: Vec<_> = (0..50).map(write).collect();
+    ctx.take_lookups();
+    let written = kv::batch(ctx, who, &writes).await.unwrap();
+    assert!(written.iter().all(Result::is_ok), "{written:?}");
+    world.looked("_batch", Ok(()), [2, 0, 0, 0]);
+
+    let read = kv::several(ctx, who, (0..50).map(name).collect(), u64::MAX).await;
+    let read = world.looked("_get", Ok(read.unwrap()), [2, 1, 0, 0]);
+    for (at, item) in read.into_iter().enumerate() {
+        let expected = (10..40).contains(&at).then(|| at.to_string().into());
+        assert_eq!(item.and_then(|item| item.value), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_that_is_overwritten_after_a_shared_lookup_is_still_read() {
+    let world = World::start().await;
+    let (ctx, who) = (&world.ctx, &world.who);
+    put_object(ctx, who, put("other", KEY, 10)).await.unwrap();
+    let requests = [GetObject {
+        bucket: BucketRef::named("other"),
+        ..get(KEY, None)
+    }];
+    let batch = Batch::new(ctx, who, ["other"].into()).await.unwrap();
+    let prepared = batch.prepare_gets(&requests).await.remove(0);
+    put_object(ctx, who, put("other", KEY, 20)).await.unwrap();
+    let reply = prepared.get().await.unwrap();
+    let content = reply.content.collect().await.unwrap();
+    assert_eq!(content.len() as u64, reply.head.size);
+}

@@ -6,6 +6,7 @@
 mod abort_multipart_upload;
 pub mod access_logs;
 mod authorize;
+mod batch;
 mod bucket_acl;
 mod bucket_logging;
 mod bucket_policy;
@@ -60,6 +61,7 @@ use std::sync::Arc;
 
 pub use abort_multipart_upload::{AbortMultipartUpload, abort_multipart_upload};
 use authorize::GuardedStore;
+pub(crate) use batch::{Batch, PreparedGet};
 pub use bucket_acl::{
     get_bucket_acl, get_ownership_controls, put_bucket_acl, put_ownership_controls,
 };

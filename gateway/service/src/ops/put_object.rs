@@ -12,6 +12,7 @@ use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::{ContentHeaders, ObjectRecord};
 use minikv_model::object::tags::Tags;
 
+use crate::ops::authorize::ResolvedBucket;
 use crate::ops::encryption::{self, WriteEncryption};
 use crate::ops::lifecycle;
 use crate::ops::new_object::{self, NewObject, NewObjectSpec};
@@ -80,12 +81,25 @@ pub(super) struct StoredObject {
     conditions: Conditions,
 }
 
-pub async fn put_object(
-    ctx: &OpContext,
-    caller: &Caller,
+pub fn put_object<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    request: PutObject,
+) -> impl Future<Output = Result<PutReply, OpError>> {
+    put_in(ctx, caller, None, request)
+}
+
+/// Like `put_object`. Looks the bucket up unless it is `known`.
+pub(super) async fn put_in<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    known: Option<&ResolvedBucket<'a>>,
     request: PutObject,
 ) -> Result<PutReply, OpError> {
-    let object = new_object::open(ctx, caller, request.wanted()).await?;
+    let object = match known {
+        Some(bucket) => new_object::open_in(bucket.clone(), caller, request.wanted())?,
+        None => new_object::open(ctx, caller, request.wanted()).await?,
+    };
     check_lock(&object.bucket, &request.lock)?;
     needs_checksum(&object.bucket, &request.lock, &request.payload.claims)?;
     let StoredObject {

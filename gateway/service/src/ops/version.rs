@@ -13,7 +13,7 @@ use minikv_model::object::tags::Tags;
 
 use crate::ops::authorize::{self, Actions, AuthorizedBucket, ResolvedBucket};
 use crate::ops::{Marker, OpContext, OpError, VersionName};
-use crate::store::{Bucket, Part, Version, VersionSelector};
+use crate::store::{Bucket, KvError, Part, Version, VersionSelector};
 use crate::tenancy::bucket::BucketRef;
 
 /// A version as identified in a request.
@@ -104,7 +104,12 @@ impl<'a> VersionAccess<'a> {
     pub async fn look_up(&self) -> Result<Version, OpError> {
         let (bucket, key) = (&self.bucket, self.key.as_str());
         let found = bucket.store().version(bucket, key.as_bytes(), &self.which);
-        let found = found.await;
+        self.accept(found.await)
+    }
+
+    /// Like `look_up`, with the result of a lookup that has already been made.
+    pub fn accept(&self, found: Result<Option<Version>, KvError>) -> Result<Version, OpError> {
+        let (bucket, key) = (&self.bucket, self.key.as_str());
         let found = found.map_err(|error| OpError::kv(error, &bucket.name, key))?;
         bucket.settle(key, found.as_ref())?;
         let is_newest = self.which == VersionSelector::Current;

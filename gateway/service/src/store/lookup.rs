@@ -38,6 +38,18 @@ impl GatewayStore {
         self.kv().head(bucket, key, which).await
     }
 
+    /// The current version of each key, with one read of each group.
+    pub(crate) async fn current_versions(
+        &self,
+        keys: &[(&Bucket, bytes::Bytes)],
+    ) -> Vec<Result<Option<Version>, KvError>> {
+        #[cfg(test)]
+        {
+            self.lookups.lock().versions += 1;
+        }
+        self.kv().head_many(keys).await
+    }
+
     /// The parts that a version was uploaded in.
     pub async fn version_parts(&self, version: &Version) -> Result<Vec<Part>, KvError> {
         #[cfg(test)]

@@ -180,7 +180,7 @@ impl ReplicationLink {
     ) -> Result<bool, ReplicateError> {
         let (asked, reader) = (self.get(source), self.reader());
         let access = permit(&self.ctx, &reader, &asked).await?;
-        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked).await?;
+        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked, None).await?;
         // The null version has since been replaced.
         let is_other = head.revision != source.revision;
         if is_other || head.is_replica {

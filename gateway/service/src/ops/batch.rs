@@ -1,0 +1,150 @@
+//! Independent operations on many keys, which share their lookups.
+//!
+//! Always true:
+//! * each key is authorized separately, and has the result of the operation on that key alone;
+//! * a shared lookup is made after the call began, so it sees every earlier change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use minikv_model::auth::caller::Caller;
+
+use crate::ops::authorize::{self, ResolvedBucket};
+use crate::ops::delete_object::delete_one;
+use crate::ops::error::while_replaced;
+use crate::ops::get_object::read;
+use crate::ops::head_object::permit_in;
+use crate::ops::put_object::put_in;
+use crate::ops::version::VersionAccess;
+use crate::ops::{
+    DeleteReply, DeleteTarget, GetObject, GetReply, OpContext, OpError, PutObject, PutReply,
+    get_object,
+};
+use crate::store::{KvError, Version};
+use crate::tenancy::bucket::BucketRef;
+
+const CONCURRENT_LOOKUPS: usize = 16;
+
+pub(crate) struct Batch<'a> {
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    /// A missing or inaccessible bucket is left out. Its keys look it up again and report the error.
+    buckets: BTreeMap<String, ResolvedBucket<'a>>,
+}
+
+/// Every key of the call fails for this reason.
+#[derive(Debug)]
+pub(crate) struct DirectoryUnavailable(String);
+
+impl DirectoryUnavailable {
+    pub fn error(&self) -> OpError {
+        OpError::Unavailable(self.0.clone())
+    }
+}
+
+/// A read whose content has not been opened yet.
+pub(crate) struct PreparedGet<'a> {
+    batch: &'a Batch<'a>,
+    request: &'a GetObject,
+    /// `None` if the read needs its own lookups, or is not authorized.
+    found: Option<(VersionAccess<'a>, Result<Option<Version>, KvError>)>,
+}
+
+impl<'a> Batch<'a> {
+    /// Looks each bucket up once. Fails at the first lookup that finds the directory unavailable.
+    pub async fn new(
+        ctx: &'a OpContext,
+        caller: &'a Caller,
+        buckets: BTreeSet<&str>,
+    ) -> Result<Batch<'a>, DirectoryUnavailable> {
+        let mut lookups = Vec::with_capacity(buckets.len());
+        for name in buckets {
+            let bucket = BucketRef::named(name);
+            lookups.push(async move {
+                match authorize::find(ctx, caller, &bucket).await {
+                    Err(OpError::Unavailable(why)) => Err(DirectoryUnavailable(why)),
+                    found => Ok(found.ok().map(|found| (bucket.name, found))),
+                }
+            });
+        }
+        let lookups = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS);
+        let found: Vec<_> = lookups.try_collect().await?;
+        Ok(Batch {
+            ctx,
+            caller,
+            buckets: found.into_iter().flatten().collect(),
+        })
+    }
+
+    fn bucket(&self, asked: &BucketRef) -> Option<&ResolvedBucket<'a>> {
+        let bucket = self.buckets.get(&asked.name)?;
+        asked
+            .expects(&bucket.owner, bucket.tenant)
+            .then_some(bucket)
+    }
+
+    pub async fn put(&self, request: PutObject) -> Result<PutReply, OpError> {
+        let bucket = self.bucket(&request.bucket);
+        put_in(self.ctx, self.caller, bucket, request).await
+    }
+
+    /// Deletes the current version of a key.
+    pub async fn delete(&self, bucket: &BucketRef, key: String) -> Result<DeleteReply, OpError> {
+        let target = DeleteTarget {
+            key,
+            ..DeleteTarget::default()
+        };
+        match self.bucket(bucket) {
+            Some(bucket) => delete_one(bucket, target, false).await,
+            None => {
+                let bucket = authorize::find(self.ctx, self.caller, bucket).await?;
+                delete_one(&bucket, target, false).await
+            }
+        }
+    }
+
+    /// Authorizes the reads, and looks up their versions with one read of each group.
+    pub async fn prepare_gets(&'a self, requests: &'a [GetObject]) -> Vec<PreparedGet<'a>> {
+        let permit = |request: &'a GetObject| {
+            let bucket = self.bucket(&request.bucket);
+            permit_in(
+                bucket.filter(|_| request.version.is_none())?.clone(),
+                request,
+            )
+            .ok()
+        };
+        let accesses: Vec<_> = requests.iter().map(permit).collect();
+        let mut keys = Vec::with_capacity(accesses.len());
+        for access in accesses.iter().flatten() {
+            keys.push((&**access.bucket, access.key.to_bytes()));
+        }
+        let store = accesses
+            .iter()
+            .find_map(|access| Some(access.as_ref()?.bucket.store()));
+        let versions = match store {
+            Some(store) => store.current_versions(&keys).await,
+            None => Vec::new(),
+        };
+        let mut versions = versions.into_iter();
+        let prepared = requests
+            .iter()
+            .zip(accesses)
+            .map(|(request, access)| PreparedGet {
+                batch: self,
+                request,
+                found: access.and_then(|access| Some((access, versions.next()?))),
+            });
+        prepared.collect()
+    }
+}
+
+impl PreparedGet<'_> {
+    pub async fn get(self) -> Result<GetReply, OpError> {
+        let (Batch { ctx, caller, .. }, request) = (self.batch, self.request);
+        let Some((access, found)) = self.found else {
+            return Box::pin(get_object(ctx, caller, request.clone())).await;
+        };
+        let mut known = Some(Box::new(access.accept(found)?));
+        while_replaced(|| read(ctx, &access, request, known.take())).await
+    }
+}
