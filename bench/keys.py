@@ -1,0 +1,178 @@
+"""Compares key-value throughput on three nodes with etcd's, over gRPC and in the same run.
+
+  bench/keys.py NAME=BINARY...      for example: bench/keys.py minikv=target/release/minikv etcd=/usr/bin/etcd
+
+A binary whose file name is `etcd` is started as etcd, and any other as minikv. Both fsync every write and serve linearizable reads.
+etcd's batches are transactions. The clients use all three nodes. Values have 100 bytes. Requires the grpcio package.
+"""
+
+import argparse
+import importlib
+import itertools
+import os
+import re
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from compare import free_port
+from kv import ACCESS, BASIC, SECRET, TICKS, VALUE
+from soak import until
+
+GRPC = importlib.import_module("grpc")
+BASE_PORT = 19410
+BATCH = 1000
+KEYS = [f"kv/key-{number:06}".encode() for number in range(20 * BATCH)]
+# Outcomes that have only a revision.
+ALL_WRITTEN = re.compile(rb"(?:\n\x12\n\x10[0-9a-f]{16})+")
+BATCHES = [KEYS[start : start + BATCH] for start in range(0, len(KEYS), BATCH)]
+
+
+def field(number: int, content: bytes) -> bytes:
+    """A length-delimited Protobuf field of less than 128 bytes."""
+    return bytes([number << 3 | 2, len(content)]) + content
+
+
+def pair(key: bytes) -> bytes:
+    return field(1, key) + field(2, VALUE)
+
+
+@dataclass
+class Protocol:
+    """For each operation, the method and the request."""
+
+    put: tuple[str, Callable[[bytes], bytes]]
+    batch: tuple[str, Callable[[bytes], bytes]]
+    get: tuple[str, Callable[[bytes], bytes]]
+    metadata: list[tuple[str, str]]
+
+
+MINIKV = Protocol(
+    ("/minikv.kv.v1.KeyValue/Put", pair),
+    ("/minikv.kv.v1.KeyValue/Batch", lambda key: field(1, field(1, pair(key)))),
+    ("/minikv.kv.v1.KeyValue/GetMany", lambda key: field(1, key)),
+    [("authorization", BASIC["Authorization"])],
+)
+ETCD = Protocol(
+    ("/etcdserverpb.KV/Put", pair),
+    ("/etcdserverpb.KV/Txn", lambda key: field(2, field(2, pair(key)))),
+    ("/etcdserverpb.KV/Txn", lambda key: field(2, field(1, field(1, key)))),
+    [],
+)
+
+
+@dataclass
+class Cluster:
+    protocol: Protocol
+    ports: list[int]
+    pids: list[int]
+
+    def cpu_seconds(self) -> float:
+        stats = [Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split() for pid in self.pids]
+        return sum(int(stat[11]) + int(stat[12]) for stat in stats) / TICKS
+
+    def senders(self, method: str) -> list[Callable[[bytes], bytes]]:
+        """One for each node."""
+
+        def sender(port: int) -> Callable[[bytes], bytes]:
+            call = GRPC.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]).unary_unary(method)
+            return lambda request: bytes(call(request, metadata=self.protocol.metadata, timeout=60, wait_for_ready=True))
+
+        return [sender(port) for port in self.ports]
+
+
+@contextmanager
+def process(line: list[str], log: Path) -> Iterator[int]:
+    env = os.environ | {"MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET}
+    with (
+        log.open("wb") as output,
+        log.with_suffix(".err").open("wb") as errors,
+        subprocess.Popen(line, env=env, stdout=output, stderr=errors) as started,
+    ):
+        try:
+            yield started.pid
+        finally:
+            started.terminate()
+
+
+def start_minikv(stack: ExitStack, binary: str, home: Path) -> Cluster:
+    stack.enter_context(process([binary, "dev-cluster", "3", f"--dir={home}/cluster", f"--base-port={BASE_PORT}"], home / "ready"))
+    until("the cluster is ready", lambda: (home / "ready").stat().st_size > 0, 0.2)
+    pids = [int((home / f"cluster/node-{node}/pid").read_text()) for node in range(3)]
+    return Cluster(MINIKV, [BASE_PORT + 10 * node + 1 for node in range(3)], pids)
+
+
+def start_etcd(stack: ExitStack, binary: str, home: Path) -> Cluster:
+    ports, peers = [free_port() for _ in range(3)], [f"http://127.0.0.1:{free_port()}" for _ in range(3)]
+    members, pids = ",".join(f"{node}={peer}" for node, peer in enumerate(peers)), []
+    for node, (port, peer) in enumerate(zip(ports, peers, strict=True)):
+        line = [binary, f"--name={node}", f"--data-dir={home}/{node}", f"--initial-cluster={members}", f"--max-txn-ops={BATCH}"]
+        line += [f"--{flag}=http://127.0.0.1:{port}" for flag in ("listen-client-urls", "advertise-client-urls")]
+        line += [f"--{flag}={peer}" for flag in ("listen-peer-urls", "initial-advertise-peer-urls")]
+        pids.append(stack.enter_context(process(line, home / f"log-{node}")))
+    return Cluster(ETCD, ports, pids)
+
+
+def measure(cluster: Cluster, method: str, requests: list[bytes], clients: int, seconds: float) -> str:
+    """The requests together cover each key once."""
+    senders = cluster.senders(method)
+    for send in senders:
+        send(requests[0])
+
+    def client(first: int) -> int:
+        for sent in itertools.count():
+            if time.monotonic() >= began + seconds:
+                break
+            response = senders[first % 3](requests[(first + sent * clients) % len(requests)])
+            if method == MINIKV.batch[0] and not ALL_WRITTEN.fullmatch(response):
+                raise SystemExit("a write in a batch failed")
+        return sent
+
+    began, cpu = time.monotonic(), cluster.cpu_seconds()
+    with ThreadPoolExecutor(clients) as pool:
+        keys = sum(pool.map(client, range(clients))) * len(KEYS) / len(requests)
+    return f"{keys / (time.monotonic() - began):,.0f} ({(cluster.cpu_seconds() - cpu) * 1e6 / keys:.0f})"
+
+
+def row(cluster: Cluster, seconds: float, settle: float) -> list[str]:
+    protocol = cluster.protocol
+    writes, reads = ([b"".join(map(item, keys)) for keys in BATCHES] for _, item in (protocol.batch, protocol.get))
+    write, read = cluster.senders(protocol.batch[0])[0], cluster.senders(protocol.get[0])[1]
+    for written, wanted in zip(writes, reads, strict=True):
+        write(written)
+        if read(wanted).count(VALUE) != BATCH:
+            raise SystemExit("a batch was not stored completely")
+    time.sleep(settle)
+    cpu = cluster.cpu_seconds()
+    time.sleep(seconds)
+    idle = f"{(cluster.cpu_seconds() - cpu) * 1000 / seconds:.0f}"
+    return [
+        measure(cluster, protocol.put[0], [protocol.put[1](key) for key in KEYS], 64, seconds),
+        measure(cluster, protocol.batch[0], writes, 4, seconds),
+        measure(cluster, protocol.get[0], reads, 4, seconds),
+        idle,
+    ]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("servers", nargs="+", metavar="NAME=BINARY")
+    parser.add_argument("--seconds", type=float, default=5, help="per measurement (default: 5)")
+    parser.add_argument("--settle", type=float, default=60, metavar="SECONDS", help="time for leaders to spread (default: 60)")
+    args = parser.parse_args()
+    print("Keys per second, and in parentheses the CPU time of all nodes in µs per key\n")
+    print("| Server | PUT, 64 clients | Batch of 1,000, 4 clients | Read of 1,000, 4 clients | Idle CPU (ms/s) |\n|---|---|---|---|---|")
+    for server in args.servers:
+        name, _, binary = server.partition("=")
+        with tempfile.TemporaryDirectory(prefix="minikv-keys.", dir=os.environ.get("MINIKV_BENCH_DIR")) as home, ExitStack() as stack:
+            start = start_etcd if Path(binary).name == "etcd" else start_minikv
+            print(f"| {name} | {' | '.join(row(start(stack, binary, Path(home)), args.seconds, args.settle))} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()
