@@ -37,7 +37,7 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
     "MINIKV_ROOT_SECRET_KEY": SECRET,
     # Segments are preallocated, so large ones would dominate the disk usage of a small store.
     "MINIKV_STORE_SEGMENT_MIB": "4",
-    # So would the objects that the clients have overwritten.
+    # Overwritten objects would also inflate the disk usage until they are released.
     "MINIKV_STORE_RELEASE_AFTER_SECONDS": "5",
     "AWS_ACCESS_KEY_ID": ACCESS,
     "AWS_SECRET_ACCESS_KEY": SECRET,

@@ -1,5 +1,5 @@
 //! The job that spreads leaders over the nodes of a simulated cluster.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Lookups of many keys in a simulated cluster in which no node hosts every group.
-#![allow(clippy::unwrap_used)]
+//! Lookups of many keys in simulated clusters.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
 use minikv_base::env::clock;

@@ -55,7 +55,7 @@ struct Arguments {
     /// Number of nodes [default: 3, 5 or 7 by the seed; 3 with --mix fixed]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=7))]
     nodes: Option<u64>,
-    /// Drives per node. Unless --faults is none, they fail, hang, fill up and lose data
+    /// Drives per node. Drive faults are injected unless --faults is none
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=12))]
     drives: u8,
     /// Faults: all, disks, none, or a comma-separated list (an unknown name prints the valid ones)

@@ -398,10 +398,18 @@ async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
     let found = access.look_up().await.unwrap();
     let parts = version::parts_of(&access.bucket, &found).await;
     assert_eq!(parts.unwrap().len(), 1);
-    put_object(ctx, who, put("other", KEY, 10)).await.unwrap();
+    let requests = [GetObject {
+        bucket: other.clone(),
+        ..get(KEY, None)
+    }];
+    let batch = Batch::new(ctx, who, ["other"].into()).await.unwrap();
+    let prepared = batch.prepare_gets(&requests).await.remove(0);
+    put_object(ctx, who, put("other", KEY, 20)).await.unwrap();
     world.node.sweep_now().await.unwrap();
     let parts = version::parts_of(&access.bucket, &found).await;
     assert!(matches!(parts, Err(OpError::Replaced)), "{parts:?}");
+    // The batch looked up the old version, so it must look the key up again.
+    assert_eq!(prepared.get().await.unwrap().head.size, 20);
     world.node.shutdown(Duration::from_secs(5)).await;
 }
 
@@ -436,21 +444,4 @@ async fn batches_look_up_each_bucket_once() {
         let expected = (10..40).contains(&at).then(|| at.to_string().into());
         assert_eq!(item.and_then(|item| item.value), expected);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn key_that_is_overwritten_after_a_shared_lookup_is_still_read() {
-    let world = World::start().await;
-    let (ctx, who) = (&world.ctx, &world.who);
-    put_object(ctx, who, put("other", KEY, 10)).await.unwrap();
-    let requests = [GetObject {
-        bucket: BucketRef::named("other"),
-        ..get(KEY, None)
-    }];
-    let batch = Batch::new(ctx, who, ["other"].into()).await.unwrap();
-    let prepared = batch.prepare_gets(&requests).await.remove(0);
-    put_object(ctx, who, put("other", KEY, 20)).await.unwrap();
-    let reply = prepared.get().await.unwrap();
-    let content = reply.content.collect().await.unwrap();
-    assert_eq!(content.len() as u64, reply.head.size);
 }
