@@ -217,6 +217,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("GET", "/admin/v1/audit?key=no-such-key"),
         ("GET", "/admin/v1/audit/verify"),
         ("GET", "/admin/v1/buckets"),
+        ("DELETE", "/admin/v1/buckets/none"),
         ("GET", "/admin/v1/buckets/demo/compression"),
         ("PUT", "/admin/v1/buckets/demo/compression?to=zstd"),
         ("GET", "/admin/v1/targets"),

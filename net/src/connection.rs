@@ -8,7 +8,9 @@
 //! * a long message is not copied when it is sent: its bytes are handed on as they are;
 //! * a clean shutdown loses nothing: each side finishes what it has started, sends end-of-stream,
 //!   and reads until the peer's end-of-stream;
-//! * if a peer is silent for three ticks on the urgent connection, all its connections are closed.
+//! * if a peer is silent on the urgent connection for three ticks after something was sent to it, all
+//!   its connections are closed. An unused connection is pinged only when clocks are compared, so
+//!   that idle traffic stays low in a large cluster.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -289,18 +291,23 @@ async fn receive_and_watch(
             Either::Right(_) => None,
         };
         let Some(next) = next else {
-            (silent, ticks) = (silent + 1, ticks + 1);
+            ticks += 1;
+            let is_clock_due = ticks % CLOCK_TICKS == 0;
+            if silent != 1 || is_clock_due || peer.has_sent() {
+                silent += 1;
+            }
             if silent > SILENT_TICKS {
                 return End::Silent;
             }
             // The first tick after a message does not count as silence.
-            if silent > 1 || ticks % CLOCK_TICKS == 0 {
+            if silent > 1 || is_clock_due {
                 ask();
             }
             tick.set(clock::sleep(TICK));
             continue;
         };
         silent = 0;
+        peer.note_heard();
         match next {
             Ok(Some(frame)) => take(shared, peer, TrafficClass::Urgent, connection, frame).await,
             Ok(None) => return End::Ended,

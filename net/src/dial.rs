@@ -34,7 +34,11 @@ use crate::{MAX_MESSAGE, Shared, grpc, socket, tls};
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout per resolved address, so that an unresponsive one leaves time to try the next.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// Short, because a dying process may still accept the first attempt, and an election waits for the
+/// refusal of the second.
+const FIRST_PAUSE: Duration = Duration::from_millis(25);
+/// Delay before redialing a peer that closes each connection immediately.
+const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_millis(1_500);
 
 /// Why a peer is not connected. The message is appended to "node 3 at HOST:PORT".
@@ -60,7 +64,7 @@ pub(crate) enum DialError {
 pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
     let mut pause = FIRST_PAUSE;
     if peer.begin_to_dial() {
-        clock::sleep(pause).await;
+        clock::sleep(REDIAL_PAUSE).await;
     }
     loop {
         let missing = peer.missing();
@@ -76,6 +80,10 @@ pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
             let text = format!("node {} at {address} {error}", peer.node);
             if peer.failed(&text) {
                 tracing::warn!(node = peer.node, "{text}");
+                let is_refused = matches!(&error, DialError::Unreachable(cause) if cause.kind() == io::ErrorKind::ConnectionRefused);
+                if is_refused && !peer.queue(TrafficClass::Urgent).is_connected() {
+                    shared.inbox.put_refusal(peer.node);
+                }
             }
         } else if peer.has_dialed() {
             return;

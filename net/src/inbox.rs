@@ -1,11 +1,11 @@
-//! Received messages from all peers that have not been consumed yet.
+//! Received messages and refused connections that have not been consumed yet.
 //!
 //! Always true:
 //! * urgent messages are delivered first and bulk messages last;
 //! * each traffic class has a byte limit. A full class is not read from the network, which applies
 //!   backpressure to the senders.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use minikv_base::env::net::TrafficClass;
@@ -20,6 +20,8 @@ pub(crate) struct Inbox {
     lanes: Mutex<[ReceiveQueue; 3]>,
     arrived: Notify,
     room: [Notify; 3],
+    refusals: Mutex<BTreeSet<u64>>,
+    refused: Notify,
 }
 
 #[derive(Default)]
@@ -54,6 +56,22 @@ impl Inbox {
                 return next;
             }
             arrived.await;
+        }
+    }
+
+    pub(crate) fn put_refusal(&self, node: u64) {
+        self.refusals.lock().insert(node);
+        self.refused.notify_one();
+    }
+
+    pub(crate) async fn take_refusal(&self) -> u64 {
+        loop {
+            let refused = self.refused.notified();
+            let next = self.refusals.lock().pop_first();
+            match next {
+                Some(node) => return node,
+                None => refused.await,
+            }
         }
     }
 

@@ -292,6 +292,10 @@ impl Net for ClusterNetwork {
         Box::pin(self.shared.inbox.take())
     }
 
+    fn refusal(&self) -> BoxFuture<'_, u64> {
+        Box::pin(self.shared.inbox.take_refusal())
+    }
+
     fn know(&self, peers: Vec<KnownPeer>) {
         self.shared.know(peers);
     }

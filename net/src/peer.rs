@@ -1,6 +1,7 @@
 //! One peer: its address, its three queues, and the state of the link to it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -91,6 +92,19 @@ impl Peer {
         if state.address != address {
             state.address = address;
             self.has_moved.notify_one();
+        }
+    }
+
+    /// Whether a message was sent to the peer since `note_heard`.
+    pub(crate) fn has_sent(&self) -> bool {
+        self.queues
+            .iter()
+            .any(|queue| queue.has_sent.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn note_heard(&self) {
+        for queue in &self.queues {
+            queue.has_sent.store(false, Ordering::Relaxed);
         }
     }
 

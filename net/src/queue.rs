@@ -18,6 +18,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -52,6 +53,8 @@ pub(crate) struct Queue {
     state: Mutex<State>,
     /// Wakes one waiting sender when capacity is available or the connection is gone.
     room: Arc<Notify>,
+    /// Whether a message was queued since the peer was last heard from.
+    pub has_sent: AtomicBool,
 }
 
 #[derive(Default)]
@@ -85,6 +88,7 @@ impl Queue {
             limit,
             state: Mutex::default(),
             room: Arc::default(),
+            has_sent: AtomicBool::new(false),
         }
     }
 
@@ -100,6 +104,7 @@ impl Queue {
         }
         state.bytes += letter.message.len();
         state.waiting.push_back(letter);
+        self.has_sent.store(true, Ordering::Relaxed);
         let current = state.connections.last().cloned();
         drop(state);
         if let Some(current) = current {

@@ -508,6 +508,9 @@ async fn cut_cable_is_detected_within_seconds_on_both_sides() {
     assert!(link(&one, 2).connected && link(&two, 1).connected);
     let start = clock::now();
     is_cut.store(true, Ordering::Relaxed);
+    for (from, to) in [(&one, 2), (&two, 1)] {
+        send(from, to, TrafficClass::Urgent, Bytes::from_static(b"lost")).await;
+    }
     let lost_all = |from: &Node, to| from.network.shared.peer_or_new(to).missing().len() == 3;
     until("silence", || lost_all(&one, 2) && lost_all(&two, 1)).await;
     let noticed = start.elapsed();

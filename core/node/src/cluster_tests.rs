@@ -108,7 +108,7 @@ impl Nodes {
         &self.running[node as usize - 1]
     }
 
-    fn raft(&self, node: u64, group: GroupId) -> RaftHandle {
+    pub(super) fn raft(&self, node: u64, group: GroupId) -> RaftHandle {
         let group = self.node(node).router.groups.get(group).unwrap();
         group.raft().unwrap()
     }
@@ -129,7 +129,7 @@ impl Nodes {
     }
 
     /// Keys of a bucket that belong to this group.
-    fn keys(&self, bucket: &Bucket, group: GroupId) -> impl Iterator<Item = String> {
+    pub(super) fn keys(&self, bucket: &Bucket, group: GroupId) -> impl Iterator<Item = String> {
         let map = self.node(1).router.map();
         let bucket = bucket.id;
         let keys = (0..).map(|number| format!("key-{number}"));

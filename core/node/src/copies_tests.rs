@@ -331,9 +331,17 @@ fn snapshot_receiver_keeps_only_the_payloads_of_its_own_log_in_memory() {
         let offered = group(&ahead).replica.outgoing_snapshot();
         let manifest = offered.export().manifest();
         // The first attempt is abandoned, as after a leader change.
+        let mut first_locations = None;
         for attempt in 0..2 {
             let received = snapshot_receiver::receive(&member.replica, &*offered, &manifest);
             let received = received.await.unwrap();
+            let locate = |item: &LogItem| node.store.places.get(item).unwrap();
+            let locations: Vec<_> = items(&ahead).iter().map(locate).collect();
+            assert_eq!(
+                *first_locations.get_or_insert(locations.clone()),
+                locations,
+                "payloads were fetched again"
+            );
             assert_eq!((received.payloads.len(), received._holds.len()), (0, 0));
             if attempt == 0 {
                 snapshot_receiver::remove_received(&member.replica).unwrap();
@@ -349,6 +357,6 @@ fn snapshot_receiver_keeps_only_the_payloads_of_its_own_log_in_memory() {
         }
         let segments = node.store.places.segments();
         let live: u64 = segments.iter().map(|(_, _, live)| live.items).sum();
-        assert_eq!(live, 600, "the first attempt's copies are garbage");
+        assert_eq!(live, 600);
     });
 }

@@ -216,6 +216,7 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
     match what {
         What::Directory(_)
         | What::Report(_)
+        | What::ReadTerms(_)
         | What::Touch(_)
         | What::StoreFrame(_)
         | What::FetchFrame(_)
@@ -373,7 +374,7 @@ mod tests {
     fn gateway_is_online_while_it_sends_greetings() {
         run(1, async {
             let (gateways, id) = (with_tokens(&[2], 3), NodeId::of_gateway(2, &[7; 32]));
-            let directory = ask::What::Directory(peer::Directory {});
+            let directory = ask::What::Directory(peer::Directory::default());
             let asks = |needed| gateways.may_ask(id, GroupId(0), &directory, needed);
             assert_eq!(asks(V1), Err(NotServed::NotKnownYet));
             gateways.greeted(id, greet(V1), V1).unwrap();

@@ -62,9 +62,12 @@ mod recover;
 mod recover_drives_tests;
 #[cfg(test)]
 mod rejected_start_tests;
+mod round_trips;
 mod running;
 #[cfg(test)]
 mod sim_tests;
+#[cfg(test)]
+mod sleep_tests;
 mod start;
 mod start_cleanup;
 mod start_error;
@@ -82,6 +85,8 @@ mod unlink_tests;
 mod upkeep;
 #[cfg(test)]
 mod upkeep_drives_tests;
+#[cfg(test)]
+mod write_batch_tests;
 
 pub use background::ScrubCounts;
 pub use boot::identity::{StoredNode, stored_node};

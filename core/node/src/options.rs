@@ -53,7 +53,7 @@ pub struct Presence {
     pub address: String,
     /// Nodes that fail together share a zone; the members of a group are spread over zones.
     pub zone: String,
-    /// Share of the groups that this node takes, relative to the others; 0 counts as 1.
+    /// Share of the groups that this node takes, relative to the others. 0 means the size of its disk in GiB.
     pub weight: u32,
     /// Identifies the disk among all disks that a node has ever had. If empty, a new disk generates
     /// a random ID when it joins.
@@ -157,6 +157,8 @@ pub struct Limits {
     /// Interval between two checks of how evenly leaders are spread. `None`: they are moved only on an
     /// operator's request.
     pub balance_leaders_every: Option<Duration>,
+    /// The replicas of a node that has been down for this long are rebuilt on other nodes.
+    pub rebuild_nodes_after: Duration,
     pub packs: PackLimits,
 }
 
@@ -183,6 +185,7 @@ impl Default for Limits {
             empty_batch_delay: Duration::from_millis(100),
             stall_timeout: Duration::from_secs(2),
             balance_leaders_every: Some(Duration::from_secs(15)),
+            rebuild_nodes_after: PackLimits::default().rebuild_after,
             packs: PackLimits::default(),
         }
     }

@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::chunk::{fetch, receive};
 use minikv_cluster::group::{Group, keepalive};
@@ -93,13 +93,13 @@ fn concerns_votes(what: &ask::What) -> bool {
 const NOT_CONFIRMED: &str = "this boot is not confirmed yet";
 
 impl Inner {
-    fn member(&self, group: GroupId) -> Option<Arc<Group>> {
+    pub(super) fn member(&self, group: GroupId) -> Option<Arc<Group>> {
         let groups = self.groups.read();
         groups.as_ref()?.find(group)
     }
 
     /// Whether the replica may vote, campaign and acknowledge.
-    fn may_take_part(&self, member: &Group) -> bool {
+    pub(super) fn may_take_part(&self, member: &Group) -> bool {
         let voters = || -> Vec<BTreeSet<NodeId>> {
             let voters = match member.raft() {
                 Some(raft) => raft.voters(),
@@ -150,8 +150,12 @@ impl Inner {
         };
         let service = self.service.read().clone();
         let what = match (what, service) {
-            (ask::What::Directory(_), _) => {
-                return reply::What::Directory(self.cluster_cache.to_wire());
+            (ask::What::Directory(asked), _) => {
+                return reply::What::Directory(self.cluster_cache.to_wire(asked.known_digest));
+            }
+            (ask::What::ReadTerms(asked), _) => return reply::What::Terms(self.terms(asked).await),
+            (ask::What::Heartbeat(heartbeat), _) => {
+                return reply::What::Sleeping(self.sleep(&heartbeat));
             }
             (ask::What::Join(peer::Join { node: Some(node) }), Some(service)) => {
                 let joined = service.admit(node).await;
@@ -212,6 +216,36 @@ impl Inner {
                 "{group} has no running replica on node {}",
                 self.node.0
             )),
+        }
+    }
+
+    fn member_of_wire(&self, group: u32) -> Option<Arc<Group>> {
+        self.member(GroupId(group.try_into().ok()?))
+    }
+
+    async fn terms(&self, asked: peer::ReadTerms) -> peer::GroupTerms {
+        let members: Vec<_> = asked
+            .groups
+            .into_iter()
+            .filter_map(|group| self.member_of_wire(group))
+            .collect();
+        let terms = join_all(members.iter().map(|member| member.local_term())).await;
+        peer::GroupTerms {
+            groups: terms.into_iter().flatten().collect(),
+        }
+    }
+
+    fn sleep(&self, heartbeat: &peer::Heartbeat) -> peer::Sleeping {
+        let sleeping = heartbeat.groups.iter().filter(|idle| {
+            let member = self
+                .member_of_wire(idle.group)
+                .filter(|member| self.may_take_part(member));
+            member
+                .and_then(|member| member.raft())
+                .is_some_and(|raft| raft.sleep_as_follower(idle))
+        });
+        peer::Sleeping {
+            groups: sleeping.map(|idle| idle.group).collect(),
         }
     }
 

@@ -95,6 +95,8 @@ fn preview_counts_the_objects_with_too_few_surviving_fragments() {
         let bytes = (0..OBJECTS).map(|n| content(n).len() as u64).sum();
         assert_eq!((counted.pack_bytes, counted.is_partial), (bytes, false));
         node.give_up_nodes(&[2, 3], plan.incarnation).await.unwrap();
+        // The restart brought back released frames, which are readable until they are dropped again.
+        clock::sleep(Duration::from_secs(5)).await;
         let failing = unreadable(&node, &bucket).await;
         assert_eq!(counted.objects, failing.len() as u64);
         assert_eq!(named(&finish(&node, Upkeep::Verify).await), failing);

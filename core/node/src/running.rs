@@ -17,9 +17,9 @@ use minikv_cluster::group::checkpoint::{self, Checkpoints};
 use minikv_cluster::group::registry::Registry;
 use minikv_cluster::group::{MemberStatus, keepalive};
 use minikv_cluster::kv::Kv;
-use minikv_cluster::leader::leadership_transfer;
 use minikv_cluster::leader::lifecycle::Walker;
 use minikv_cluster::leader::sweep::{self, SweepLimits};
+use minikv_cluster::leader::{heartbeat, leadership_transfer};
 use minikv_cluster::shard::router::Router;
 use minikv_cluster::store::LocalStore;
 use minikv_drives::DriveManager;
@@ -32,7 +32,7 @@ use super::boot::identity::Identity;
 use super::boot::number::Boot;
 use super::cluster::hosting::GroupHost;
 use super::cluster::majority::Majority;
-use super::cluster::{follow_directory, founding, joining, replicas};
+use super::cluster::{follow_directory, founding, joining, placement, replicas};
 use super::exclusion::Exclusion;
 use super::transport::Transport;
 use super::upkeep::UpkeepRuns;
@@ -160,6 +160,12 @@ impl Node {
             self.identity.node,
             self.router.jobs.clone(),
         )));
+        self.keep(task::spawn(heartbeat::run(
+            self.router.groups.clone(),
+            transport.peers(),
+        )));
+        let job = self.router.jobs.register("placement");
+        self.keep(task::spawn(placement::run(self.host.clone(), job)));
         let majority = self.majority.clone().watch(self.router.clone());
         self.keep(task::spawn(majority));
         let limits = &self.options.limits;

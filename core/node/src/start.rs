@@ -329,6 +329,7 @@ async fn open_directory(
         closed: AtomicBool::new(false),
         recovering: tokio::sync::Mutex::default(),
         holds: Arc::default(),
+        term_requests: Arc::default(),
         drives: std::sync::OnceLock::new(),
     });
     if let Some(transport) = &transport {
@@ -357,6 +358,8 @@ async fn open_directory(
         chunk_bytes: options.limits.chunk_bytes,
         inline_bytes: options.limits.inline_bytes,
         look_out: Default::default(),
+        buckets: Default::default(),
+        is_clustered: transport.is_some(),
     });
     let checkpoints = Arc::new(Checkpoints {
         registry,

@@ -13,6 +13,8 @@
 //!   boot, and the response carries the boot;
 //! * a message is dropped if it cannot be decoded, comes from another cluster, or comes from an
 //!   older boot of its sender than the newest known one;
+//! * when a peer's port refuses connections, requests to it fail at once, and the groups that it led
+//!   hold an election;
 //! * a request that this build does not know gets a response that says so;
 //! * a proposal that is delivered twice is handled once (`proposal_dedup`), and only by the boot that it was
 //!   sent to;
@@ -48,6 +50,7 @@ use super::boot::exchange::BootExchange;
 use super::gateways::{self, Gateways, NotServed};
 use super::peer_requests::{self, NodeService};
 use super::proposal_dedup::ProposalDedup;
+use super::round_trips::{self, RoundTrips};
 
 /// The timeout for requests that do not specify one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +72,9 @@ pub(super) struct Inner {
     pub(super) node: NodeId,
     pub(super) boots: Arc<BootExchange>,
     next_number: AtomicU64,
-    waiting: Mutex<BTreeMap<u64, oneshot::Sender<reply::What>>>,
+    /// Pending requests by number, each with its receiver.
+    waiting: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<reply::What>)>>,
+    round_trips: RoundTrips,
     heard: Mutex<ProposalDedup>,
     /// The replicas that serve requests on this node; `None` until the groups are open.
     pub(super) groups: RwLock<Option<Arc<Registry>>>,
@@ -96,13 +101,17 @@ impl Transport {
             boots: Arc::new(boots),
             next_number: AtomicU64::new(1),
             waiting: Mutex::default(),
+            round_trips: RoundTrips::default(),
             heard: Mutex::default(),
             groups: RwLock::new(None),
             service: RwLock::new(None),
             cluster_cache,
             gateways,
         });
-        let tasks = vec![task::spawn(inner.clone().listen())];
+        let tasks = vec![
+            task::spawn(inner.clone().listen()),
+            task::spawn(inner.clone().watch_refusals()),
+        ];
         let transport = Transport {
             inner,
             tasks: Mutex::new(tasks),
@@ -216,6 +225,28 @@ impl Inner {
         }
     }
 
+    async fn watch_refusals(self: Arc<Self>) {
+        loop {
+            let node = NodeId(self.net.refusal().await);
+            let pending: Vec<_> = self
+                .waiting
+                .lock()
+                .extract_if(.., |_, (to, _)| *to == node)
+                .collect();
+            for (_, (_, waiting)) in pending {
+                // The request may have just timed out.
+                let _ = waiting.send(peer_requests::failed("connection refused"));
+            }
+            let groups = self.groups.read().clone();
+            for group in groups.iter().flat_map(|groups| groups.all()) {
+                if let Some(raft) = group.raft() {
+                    let id = group.id;
+                    task::spawn(async move { raft.replace_leader(id, node).await });
+                }
+            }
+        }
+    }
+
     fn receive(self: &Arc<Self>, from: NodeId, message: Bytes) {
         let Ok(message) = peer::Message::decode(message) else {
             tracing::warn!(from = from.0, "dropped a message that could not be decoded");
@@ -270,7 +301,7 @@ impl Inner {
                     true,
                     message.asked_in_boot == own
                 );
-                if is_ours && let Some(waiting) = self.waiting.lock().remove(&message.number) {
+                if is_ours && let Some((_, waiting)) = self.waiting.lock().remove(&message.number) {
                     // The request may have just timed out.
                     let _ = waiting.send(what);
                 }
@@ -395,6 +426,7 @@ fn lane_of(what: &ask::What) -> TrafficClass {
     match what {
         What::Vote(_) | What::PreVote(_) | What::Transfer(_) => TrafficClass::Urgent,
         What::Boot(_) | What::Greet(_) | What::Report(_) => TrafficClass::Urgent,
+        What::Heartbeat(_) | What::ReadTerms(_) => TrafficClass::Urgent,
         What::Append(append) if append.entries.is_empty() => TrafficClass::Urgent,
         What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => TrafficClass::Bulk,
         What::Piece(_) | What::Payloads(_) => TrafficClass::Bulk,
@@ -426,6 +458,7 @@ fn only_looks_up(what: &ask::What) -> bool {
     matches!(
         what,
         What::ReadIndex(_)
+            | What::ReadTerms(_)
             | What::FetchFrame(_)
             | What::FetchPayload(_)
             | What::Piece(_)
@@ -474,6 +507,16 @@ impl Peers for TransportPeers {
         self.0.cluster_cache.may_write(version)
     }
 
+    fn is_boot_confirmed(&self, group: GroupId) -> bool {
+        self.0
+            .member(group)
+            .is_some_and(|member| self.0.may_take_part(&member))
+    }
+
+    fn round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.0.round_trips.get(node)
+    }
+
     fn ask(
         &self,
         to: NodeId,
@@ -493,19 +536,20 @@ impl Peers for TransportPeers {
             }
             let number = inner.next_number.fetch_add(1, Ordering::Relaxed);
             let (sender, answer) = oneshot::channel();
-            inner.waiting.lock().insert(number, sender);
+            inner.waiting.lock().insert(number, (to, sender));
             let waiting = PendingRequestGuard {
                 inner: inner.clone(),
                 number,
             };
-            let lane = lane_of(&what);
+            let (lane, is_sample) = (lane_of(&what), round_trips::is_sample(&what));
             let mut message = inner.message(number, 0);
             message.content = Some(Content::Ask(peer::Ask {
                 group: u32::from(group.0),
                 what: Some(what),
                 within_ms: 0,
             }));
-            let deadline = clock::now() + timeout;
+            let sent_at = clock::now();
+            let deadline = sent_at + timeout;
             let answered = clock::timeout(timeout, async {
                 inner.send(to, lane, &mut message, deadline).await?;
                 drop(message);
@@ -515,7 +559,12 @@ impl Peers for TransportPeers {
             drop(waiting);
             match answer {
                 Ok(Ok(Ok(reply::What::Failed(peer::Failed { why })))) => Err(failed(why)),
-                Ok(Ok(Ok(what))) => Ok(what),
+                Ok(Ok(Ok(what))) => {
+                    if is_sample {
+                        inner.round_trips.record(to, sent_at.elapsed());
+                    }
+                    Ok(what)
+                }
                 Ok(Ok(Err(_))) => Err(failed("this node is shutting down".to_owned())),
                 Ok(Err(not_sent)) => Err(failed(not_sent.to_string())),
                 Err(_) => Err(failed("no response in time".to_owned())),

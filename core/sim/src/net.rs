@@ -11,8 +11,7 @@
 //! * a message outlives its sender and reaches whichever process is listening when it arrives, even
 //!   after a restart.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,6 +98,9 @@ struct Inbox {
     /// message number.
     arriving: Mutex<BTreeMap<(u64, u64), (u64, Bytes)>>,
     added: Notify,
+    /// Peers whose processes have ended.
+    refusals: Mutex<VecDeque<u64>>,
+    refused: Notify,
 }
 
 fn now() -> u64 {
@@ -129,6 +131,7 @@ impl SimNet {
     pub fn of(&self, node: u64) -> Arc<dyn Net> {
         let mut state = self.shared.state.lock();
         let inbox = state.listeners.entry(node).or_default().clone();
+        inbox.refusals.lock().clear();
         Arc::new(Port {
             node,
             shared: self.shared.clone(),
@@ -148,6 +151,17 @@ impl SimNet {
 
     pub fn clear_cuts(&self) {
         self.shared.state.lock().cuts.clear();
+    }
+
+    /// Tells every node that can reach `node` that its port refuses connections.
+    pub fn refuse(&self, node: u64) {
+        let state = self.shared.state.lock();
+        for (other, inbox) in &state.listeners {
+            if *other != node && !state.cuts.contains(&(node, *other)) {
+                inbox.refusals.lock().push_back(node);
+                inbox.refused.notify_one();
+            }
+        }
     }
 
     /// Forwards a message that was held.
@@ -225,6 +239,19 @@ impl Net for Port {
             state.deliver(self.node, to, message);
         }
         Ok(())
+    }
+
+    fn refusal(&self) -> BoxFuture<'_, u64> {
+        Box::pin(async move {
+            loop {
+                let refused = self.inbox.refused.notified();
+                let next = self.inbox.refusals.lock().pop_front();
+                match next {
+                    Some(node) => return node,
+                    None => refused.await,
+                }
+            }
+        })
     }
 
     fn receive(&self) -> BoxFuture<'_, (u64, Bytes)> {

@@ -36,6 +36,7 @@ mod members;
 mod missing_copies;
 mod nodes;
 pub mod packs;
+pub mod placement_policy;
 mod prepare;
 mod put;
 mod quorum_recovery;

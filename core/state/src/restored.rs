@@ -38,6 +38,7 @@ impl NewCluster {
         let is_of_old_nodes = is_in(keys::nodes())
             || is_in(keys::all_missing_copies())
             || is_in(keys::missing_counts())
+            || *key == keys::opaque(super::cluster_version::TABLE, super::placement_policy::KEY)
             || (is_in(keys::opaques(SharedSecret::TABLE)) && *key != keyring);
         if is_of_old_nodes {
             Ok(None)

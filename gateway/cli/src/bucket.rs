@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use clap::{Args, Subcommand};
 use http::Method;
-use minikv_admin::http::buckets::{AllBuckets, Compression, Listed};
+use indicatif::ProgressBar;
+use minikv_admin::http::buckets::{AllBuckets, BucketDeletion, Compression, Listed};
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
 use minikv_model::config::Environment;
 use minikv_model::object::compression::Codec;
@@ -50,11 +51,16 @@ enum BucketCommand {
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
-    /// Delete an empty bucket
-    #[command(after_help = "Examples:\n  minikv bucket delete photos")]
+    /// Delete an empty bucket, or any bucket with --force
+    #[command(
+        after_help = "Examples:\n  minikv bucket delete photos\n  minikv bucket delete photos --force"
+    )]
     Delete {
         /// Bucket name
         name: String,
+        /// Permanently delete all objects and versions in the bucket first. Requires the root key.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
@@ -67,7 +73,12 @@ pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
             return compression(&name, set, &target, output).await;
         }
         BucketCommand::Create { name, target } => (Method::PUT, name, target, "created"),
-        BucketCommand::Delete { name, target } => (Method::DELETE, name, target, "deleted"),
+        BucketCommand::Delete {
+            name,
+            force: true,
+            target,
+        } => return force_delete(&name, &target, output).await,
+        BucketCommand::Delete { name, target, .. } => (Method::DELETE, name, target, "deleted"),
     };
     let client = CliClient::new(ServerConnection::find(
         &target,
@@ -79,6 +90,37 @@ pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
         || format!("{done} {name}"),
         || serde_json::json!({ "bucket": name, "done": done }),
     )
+}
+
+/// The server deletes the objects. Each request does a few seconds of that work.
+async fn force_delete(name: &str, target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
+    let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
+    let client = CliClient::admin(target)?;
+    let progress = if output.json {
+        ProgressBar::hidden()
+    } else {
+        ProgressBar::new_spinner()
+    };
+    let (mut deleted, mut after) = (0, None::<String>);
+    loop {
+        let mut call = ClientCall::new(Method::DELETE)
+            .path("/admin/v1/buckets")
+            .part(name)
+            .service("minikv");
+        if let Some(key) = &after {
+            call = call.query("after", key);
+        }
+        let step: BucketDeletion = client.send_json(call).await?;
+        (deleted, after) = (deleted + step.deleted, step.after);
+        if step.done {
+            progress.finish_and_clear();
+            return output.answer(
+                || format!("deleted {name} (object versions: {deleted})"),
+                || serde_json::json!({ "bucket": name, "done": "deleted", "versions": deleted }),
+            );
+        }
+        progress.set_message(format!("object versions deleted: {deleted}"));
+    }
 }
 
 /// Root sees the buckets of all owners, others their own.

@@ -45,6 +45,17 @@ enum ClusterCommand {
     /// Cancel a drain
     #[command(after_help = "Examples:\n  minikv cluster undrain 3")]
     Undrain(NodeArgs),
+    /// Keep a node's data from being rebuilt on other nodes while it is down
+    #[command(
+        after_help = "Examples:\n  minikv cluster maintenance 3\n  minikv cluster maintenance 3 --end\n\nOtherwise the replicas and drives of a node that has been down for 30 minutes (store.rebuild-after-seconds) are rebuilt elsewhere. A rebuild that has already begun continues."
+    )]
+    Maintenance {
+        #[command(flatten)]
+        node: NodeArgs,
+        /// End the maintenance
+        #[arg(long)]
+        end: bool,
+    },
     /// Permanently remove a drained node, or a lost node with --force
     #[command(
         after_help = "Examples:\n  minikv cluster remove 3\n  minikv cluster remove 3 --force        remove a node whose disk is permanently lost\n\nTo replace a lost node with a new machine: minikv server --join TOKEN@HOST:9002 --replace 3"
@@ -144,6 +155,14 @@ pub async fn run(args: ClusterArgs, output: Output) -> Result<(), Failure> {
         }
         ClusterCommand::Drain(node) => change(node, "drain", false, output).await,
         ClusterCommand::Undrain(node) => change(node, "undrain", false, output).await,
+        ClusterCommand::Maintenance { node, end } => {
+            let what = if end {
+                "end-maintenance"
+            } else {
+                "begin-maintenance"
+            };
+            change(node, what, false, output).await
+        }
         ClusterCommand::Remove { node, force } => change(node, "remove", force, output).await,
         ClusterCommand::Recover(args) => recover::run(args, output).await,
     }
@@ -162,6 +181,10 @@ async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Resu
             format!("draining node {node}; minikv cluster status shows when it can be removed")
         }
         "undrain" => format!("canceled the drain of node {node}"),
+        "begin-maintenance" => format!(
+            "node {node} is in maintenance until you run: minikv cluster maintenance {node} --end"
+        ),
+        "end-maintenance" => format!("ended the maintenance of node {node}"),
         _ => format!("removed node {node} from the cluster"),
     };
     output.answer(|| text, || json)

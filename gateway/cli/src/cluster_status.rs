@@ -39,7 +39,7 @@ fn nodes(status: &ClusterStatus) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header([
-        "node", "status", "state", "address", "zone", "groups", "used", "free", "",
+        "node", "status", "state", "address", "zone", "groups", "used", "free", "latency", "",
     ]);
     for node in status.present_nodes() {
         let bytes = |bytes: Option<u64>| bytes.map_or_else(|| UNKNOWN.to_owned(), size);
@@ -52,6 +52,8 @@ fn nodes(status: &ClusterStatus) -> String {
             node.groups.len().to_string(),
             bytes(node.disk.map(|disk| disk.used_bytes)),
             bytes(node.disk.map(|disk| disk.free_bytes)),
+            node.round_trip_ms
+                .map_or_else(|| UNKNOWN.to_owned(), |ms| format!("{ms:.1} ms")),
             visible(&node_notes(node, status).join("; ")).to_string(),
         ]);
     }
@@ -63,6 +65,7 @@ fn nodes(status: &ClusterStatus) -> String {
             "up",
             "active",
             &gateway.address,
+            "",
             "",
             "",
             "",
@@ -82,6 +85,16 @@ fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String> {
     note(
         node.is_up() && !node.connected,
         &format!("no direct connection: {trouble}"),
+    );
+    note(node.maintenance, "in maintenance");
+    note(
+        node.evacuated && node.groups.is_empty(),
+        "its replicas were rebuilt on other nodes",
+    );
+    let waiting = node.planned_groups.len();
+    note(
+        waiting > 0 && (node.evacuated || node.state == "draining"),
+        &format!("{waiting} waiting for a node that is up, has space and is in a suitable zone"),
     );
     note(node.disk_full, "disk full");
     note(node.disk_stalled, "disk stalled");
@@ -224,16 +237,16 @@ mod tests {
             "this": 9, "copies": 3, "replicas": 3, "waiting": [],
             "cluster_version": { "current": 5, "supported": 6, "upgrade_pending": true },
             "nodes": [
-                node(1, json!({ "up": true, "planned_groups": [0], "disk": disk, "disk_full": true, "supported_version": 6 })),
-                node(2, json!({ "up": false, "planned_groups": [0], "trouble": "no answer in time" })),
+                node(1, json!({ "up": true, "planned_groups": [0], "disk": disk, "disk_full": true, "supported_version": 6, "round_trip_ms": 0.42, "maintenance": true })),
+                node(2, json!({ "up": false, "planned_groups": [0], "trouble": "no answer in time", "evacuated": true })),
                 node(3, json!({ "up": true, "state": "draining" })),
             ],
             "groups": [{ "id": 0, "leader": 1, "placed": [1, 2, 4], "members": { "1": "voter", "2": "voter", "3": "voter" }, "settled": false }],
         }));
         for line in [
-            "1 up active a:1 z 1 2.0 KiB 1.0 KiB disk full",
-            "2 down active a:1 z 1 - - no answer in time",
-            "3 up draining a:1 z 1 - - runs an older minikv, or is starting; 1 moving out",
+            "1 up active a:1 z 1 2.0 KiB 1.0 KiB 0.4 ms in maintenance; disk full",
+            "2 down active a:1 z 1 - - - no answer in time; 1 waiting for a node",
+            "3 up draining a:1 z 1 - - - runs an older minikv, or is starting; 1 moving out",
             "0 1 1 2 3 moving to 1 2 4; node 2 is down",
             "2 of 3 nodes up, cluster version 5",
             "upgrade pending: cluster version 5 to 6.",
@@ -252,6 +265,6 @@ mod tests {
             "this": 9, "copies": 3, "replicas": 3, "waiting": [], "groups": [],
             "nodes": [node(1, json!({ "state": "draining", "groups": [] }))],
         }));
-        assert_eq!(shown[1], "1 up draining a:1 z 0 - -");
+        assert_eq!(shown[1], "1 up draining a:1 z 0 - - -");
     }
 }

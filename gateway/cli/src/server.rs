@@ -188,7 +188,7 @@ fn value_name(path: &str) -> &'static str {
     match path {
         "data-dir" => "DIR",
         "drives" => "DIR,...",
-        "parity" => "N",
+        "parity" | "groups" | "weight" => "N",
         "keyring" => "FILE",
         "advertise-addr" => "HOST:PORT",
         path if path.ends_with("-addr") => "ADDR",

@@ -667,9 +667,14 @@ async fn start_node(
         }
         None => data_dir.env(),
     };
-    Node::start(env, options)
-        .await
-        .map_err(|error| ServeError::of_start(error, &loaded.config.data_dir))
+    let node = Node::start(env, options).await;
+    let node = node.map_err(|error| ServeError::of_start(error, &loaded.config.data_dir))?;
+    let (wanted, actual) = (loaded.config.groups, node.data_groups());
+    let is_given = loaded.origin("groups") != minikv_model::config::SettingOrigin::Default;
+    if is_given && wanted != u32::from(actual) && !node.is_gateway() {
+        tracing::warn!("groups = {wanted} is ignored: this store was created with {actual} groups");
+    }
+    Ok(node)
 }
 
 /// Creates the bucket `demo` at the first start, and writes the credentials file at every start.

@@ -32,12 +32,14 @@ pub fn node_options(loaded: &LoadedConfig) -> NodeOptions {
     // If unset, use the cluster's replica count.
     let is_given = loaded.origin("replicas") != SettingOrigin::Default;
     options.replicas = is_given.then_some(config.replicas as usize);
+    options.data_groups = config.groups as u16;
     options.drives.paths.clone_from(&loaded.drives.paths);
     let has_parity = config.parity > 0 && !loaded.drives.paths.is_empty();
     options.drives.parity = has_parity.then_some(config.parity as usize);
     let store = &config.store;
     options.limits.packs.pack_after = Duration::from_secs(store.pack_after_seconds);
     options.limits.packs.rebuild_after = Duration::from_secs(store.rebuild_after_seconds);
+    options.limits.rebuild_nodes_after = options.limits.packs.rebuild_after;
     if store.segment_mib > 0 {
         options.limits.segment_bytes = Some(store.segment_mib << 20);
     }

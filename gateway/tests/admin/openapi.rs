@@ -96,6 +96,7 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("GET", "/admin/v1/erasure", ""),
     ("GET", "/admin/v1/status", ""),
     ("GET", "/admin/v1/buckets", ""),
+    ("DELETE", "/admin/v1/buckets/none", ""),
     ("PUT", "/admin/v1/buckets/demo/compression?to=zstd", ""),
     ("PUT", "/admin/v1/buckets/demo/compression?to=zip", ""),
     ("GET", "/admin/v1/buckets/demo/compression", ""),
@@ -188,6 +189,7 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("DELETE", "/admin/v1/users/alice?tenant=acme", ""),
     ("DELETE", "/admin/v1/policies/photos", ""),
     ("DELETE", "/admin/v1/tenants/acme", ""),
+    ("DELETE", "/admin/v1/buckets/demo", ""),
 ];
 
 /// The document path that matches a request path. Paths with fewer parameters take precedence.

@@ -47,6 +47,17 @@ fn gateways(server: &Server) -> usize {
     status["gateways"].as_array().unwrap().len()
 }
 
+async fn wait_for_gateways(server: &Server, count: usize) {
+    let began = Instant::now();
+    while gateways(server) != count {
+        assert!(
+            began.elapsed() < Duration::from_secs(30),
+            "{count} gateways were expected"
+        );
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
 /// A gateway runs next to the application. Nodes fail, and the gateway may restart at any time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateway_serves_and_restarts_while_any_node_is_offline() {
@@ -71,19 +82,14 @@ async fn gateway_serves_and_restarts_while_any_node_is_offline() {
     }
     assert_eq!(own_files(&serving, &setup), [""; 0].map(PathBuf::from));
     assert!(!setup.data_dir.exists());
-    assert_eq!((gateways(cluster.any()), gateways(&serving)), (1, 1));
+    // The process that was killed above is listed until it has been silent for long enough.
+    wait_for_gateways(cluster.any(), 1).await;
+    wait_for_gateways(&serving, 1).await;
     let nodes = cluster.status()["nodes"].as_array().unwrap().len();
     assert_eq!(nodes, 3, "a gateway is not a node");
 
     serving.kill();
-    let killed = Instant::now();
-    while gateways(cluster.any()) > 0 {
-        assert!(
-            killed.elapsed() < Duration::from_secs(30),
-            "it is still shown"
-        );
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    wait_for_gateways(cluster.any(), 0).await;
 }
 
 /// The token is stored in the settings of many machines. Anyone who finds it can start only a

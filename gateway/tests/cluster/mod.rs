@@ -12,6 +12,7 @@ mod export;
 mod faults;
 mod full_disks;
 mod gateway_role;
+mod healing;
 mod load;
 mod membership;
 mod network;

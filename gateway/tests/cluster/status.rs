@@ -9,7 +9,11 @@ use serde_json::{Value, json};
 use super::gateway_role::{gateway, gateway_invitation};
 use super::world::Cluster;
 
-async fn status_when(server: &Server, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+pub(super) async fn status_when(
+    server: &Server,
+    what: &str,
+    holds: impl Fn(&Value) -> bool,
+) -> Value {
     let deadline = Instant::now() + Duration::from_secs(90);
     loop {
         let status = server.command(&["cluster", "status"]);
@@ -21,7 +25,7 @@ async fn status_when(server: &Server, what: &str, holds: impl Fn(&Value) -> bool
     }
 }
 
-fn all(list: &Value, holds: impl Fn(&Value) -> bool) -> bool {
+pub(super) fn all(list: &Value, holds: impl Fn(&Value) -> bool) -> bool {
     list.as_array().unwrap().iter().all(holds)
 }
 

@@ -84,6 +84,7 @@ const TOPICS: [(&str, &[&str]); 17] = [
             "dev-cluster",
             "cluster token",
             "cluster status",
+            "cluster maintenance",
             "cluster drain",
             "cluster undrain",
             "cluster remove",

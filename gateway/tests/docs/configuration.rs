@@ -75,6 +75,8 @@ const TOPICS: [Topic; 15] = [
             "initial-nodes",
             "cluster",
             "zone",
+            "weight",
+            "groups",
             "replicas",
             "replace",
             "peers",

@@ -36,7 +36,7 @@ pub struct Ask {
     pub within_ms: u64,
     #[prost(
         oneof = "ask::What",
-        tags = "2, 3, 4, 5, 6, 7, 20, 21, 22, 23, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 54, 55"
+        tags = "2, 3, 4, 5, 6, 7, 20, 21, 22, 23, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 54, 55, 56, 57"
     )]
     pub what: ::core::option::Option<ask::What>,
 }
@@ -114,13 +114,19 @@ pub mod ask {
         /// To the node, not to a group.
         #[prost(message, tag = "55")]
         Drive(super::super::drive::Ask),
+        /// To the node, not to a group.
+        #[prost(message, tag = "56")]
+        ReadTerms(super::ReadTerms),
+        /// To the node, not to a group.
+        #[prost(message, tag = "57")]
+        Heartbeat(super::Heartbeat),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {
     #[prost(
         oneof = "reply::What",
-        tags = "2, 3, 5, 6, 7, 20, 21, 23, 15, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55"
+        tags = "2, 3, 5, 6, 7, 20, 21, 23, 15, 30, 31, 32, 33, 34, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 56, 57"
     )]
     pub what: ::core::option::Option<reply::What>,
 }
@@ -190,6 +196,10 @@ pub mod reply {
         Report(super::NodeReport),
         #[prost(message, tag = "55")]
         Drive(super::super::drive::Answer),
+        #[prost(message, tag = "56")]
+        Terms(super::GroupTerms),
+        #[prost(message, tag = "57")]
+        Sleeping(super::Sleeping),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -240,6 +250,9 @@ pub struct Append {
     /// The receiver has acknowledged `previous` to this leader. If it lacks that entry, its log is damaged.
     #[prost(bool, tag = "6")]
     pub previous_acknowledged: bool,
+    /// The leader's longest round trip to a voter. Election timeouts adapt to it.
+    #[prost(uint32, tag = "7")]
+    pub round_trip_ms: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Appended {
@@ -338,6 +351,53 @@ pub struct Transfer {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Transferred {}
+/// From a leader: replaces the heartbeats of its idle groups.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Heartbeat {
+    #[prost(message, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<IdleGroup>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdleGroup {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<RaftVote>,
+    /// The last entry, which is committed.
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<LogId>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sleeping {
+    /// The groups in which the receiver has this vote, has applied this entry, and now sleeps.
+    #[prost(uint32, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<u32>,
+}
+/// Requests the receiver's current vote in each group, to confirm reads.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadTerms {
+    #[prost(uint32, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupTerms {
+    /// Omits the groups in which the sender neither leads nor follows a leader.
+    #[prost(message, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<GroupTerm>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupTerm {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    #[prost(message, optional, tag = "2")]
+    pub vote: ::core::option::Option<RaftVote>,
+    /// From the leader, once it has committed an entry in its term: its commit index. Otherwise 0.
+    #[prost(uint64, tag = "3")]
+    pub committed: u64,
+    /// With `committed`. Two sets during a joint membership change.
+    #[prost(message, repeated, tag = "4")]
+    pub voters: ::prost::alloc::vec::Vec<Voters>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Propose {
     /// Encoded as in the log. The leader sets the timestamp.
@@ -541,6 +601,10 @@ pub struct Boot {
     pub addresses: ::prost::alloc::vec::Vec<KnownAddress>,
     #[prost(message, optional, tag = "6")]
     pub recovered: ::core::option::Option<Recovered>,
+    /// The last `Booted.digest` from the receiver. The sender omits `table` and `addresses` if the
+    /// receiver has already recorded them.
+    #[prost(fixed64, tag = "7")]
+    pub known_digest: u64,
 }
 /// The cluster lost its majority, and an operator let some nodes continue without the others.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -596,6 +660,9 @@ pub struct Booted {
     /// in anything.
     #[prost(message, optional, tag = "6")]
     pub recovered: ::core::option::Option<Recovered>,
+    /// Digest of `table` and `addresses`, which are omitted if this equals `Boot.known_digest`.
+    #[prost(fixed64, tag = "7")]
+    pub digest: u64,
 }
 /// A periodic heartbeat from a gateway. Its other requests are not served until it has sent one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -820,7 +887,11 @@ pub struct Found {
 }
 /// Requests the directory's nodes and placements, as far as the receiver knows them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Directory {}
+pub struct Directory {
+    /// Digest of the nodes and placements that the sender knows. If the receiver knows the same, it omits them.
+    #[prost(fixed64, tag = "1")]
+    pub known_digest: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DirectoryIs {
     #[prost(message, repeated, tag = "1")]
@@ -925,6 +996,18 @@ pub struct NodeReport {
     pub disk_stalled: bool,
     #[prost(message, repeated, tag = "6")]
     pub groups: ::prost::alloc::vec::Vec<MemberReport>,
+    /// Its relative share of the replicas. 0 from a build that does not place replicas by capacity.
+    #[prost(uint32, tag = "7")]
+    pub weight: u32,
+    /// The size of its log and rows.
+    #[prost(uint64, tag = "8")]
+    pub stored_bytes: u64,
+    /// How much more it can store before it rejects new data.
+    #[prost(uint64, tag = "9")]
+    pub usable_bytes: u64,
+    /// Its longest round trip to another node. 0 if unknown.
+    #[prost(uint64, tag = "10")]
+    pub round_trip_us: u64,
 }
 /// A group, as one of its members sees it.
 #[derive(Clone, PartialEq, ::prost::Message)]

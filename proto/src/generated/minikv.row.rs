@@ -913,6 +913,27 @@ pub struct Replicas {
     #[prost(uint32, tag = "1")]
     pub wanted: u32,
 }
+/// Row `opaque` of table 2 under the key `placement`: inputs for placing replicas. Builds that do not
+/// know the row ignore it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlacementPolicy {
+    /// Empty until all nodes report their weights.
+    #[prost(message, repeated, tag = "1")]
+    pub weights: ::prost::alloc::vec::Vec<NodeWeight>,
+    /// Nodes that have been down for so long that their replicas are rebuilt elsewhere.
+    #[prost(uint64, repeated, tag = "2")]
+    pub evacuated: ::prost::alloc::vec::Vec<u64>,
+    /// Nodes whose replicas and drives are not rebuilt, however long they are down.
+    #[prost(uint64, repeated, tag = "3")]
+    pub maintenance: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeWeight {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(uint32, tag = "2")]
+    pub weight: u32,
+}
 /// Row `credential`, under its access key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Credential {

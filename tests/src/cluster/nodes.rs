@@ -329,6 +329,9 @@ impl Nodes {
             member.node.take()
         });
         drop(dead);
+        if keeps.is_none() {
+            self.shared.net.refuse(node);
+        }
         if (1..=self.count()).all(|node| !self.is_alive(node)) {
             self.shared.trace.reach(RareState::AllNodesDown);
         }

@@ -39,6 +39,11 @@ pub fn draw(seed: u64, full: &SimulationPlan) -> SimulationPlan {
             balance_leaders_every: pick(seed, "balance_leaders", &[None, None, Some(1_000)])
                 .filter(|_| !full.faults.is_empty())
                 .map(Duration::from_millis),
+            rebuild_nodes_after: Duration::from_secs(pick(
+                seed,
+                "rebuild_nodes_after",
+                &[4, 1_800],
+            )),
             ..draw_limits(seed, &full.limits)
         },
         maintenance_every: pick(

@@ -97,8 +97,13 @@ fn pending_change_names_the_node_that_blocks_it() {
         world.fill(1).await;
         world.nodes.join();
         world.until_active(4).await;
-        world.nodes.crash(4, None);
         world.drain(1, 3).await.unwrap();
+        // Nothing is assigned to a node that is already down.
+        let nodes = |running: Arc<Node>| async move { running.cluster().await.unwrap() };
+        while !world.change(1, nodes).await[2].groups.is_empty() {
+            clock::sleep(Duration::from_millis(5)).await;
+        }
+        world.nodes.crash(4, None);
         let waiting = || -> Vec<String> {
             let running = (1..=3).map(|node| world.node(node).waiting_changes());
             running.flatten().collect()

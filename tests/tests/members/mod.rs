@@ -15,6 +15,7 @@ mod reads;
 mod rejoining;
 mod remote_groups;
 mod retries;
+mod scale;
 mod status;
 mod transactions;
 mod upgrades;

@@ -159,6 +159,13 @@ pub fn sleep(duration: Duration) -> Sleep {
     Sleep { kind }
 }
 
+/// The time until the next multiple of `interval` on the monotonic clock. Periodic checks that wait this
+/// long share one wakeup, which costs more than the checks themselves.
+pub fn until_tick(interval: Duration) -> Duration {
+    let past = u128::from(now().nanos()) % interval.as_nanos().max(1);
+    interval - Duration::from_nanos(past as u64)
+}
+
 pub fn sleep_until(deadline: Instant) -> Sleep {
     sleep(deadline - now())
 }

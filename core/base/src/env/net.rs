@@ -56,6 +56,12 @@ pub trait Net: Send + Sync + 'static {
     /// The next message, with its sender.
     fn receive(&self) -> BoxFuture<'_, (u64, Bytes)>;
 
+    /// The next peer whose connection was lost and whose port then refused a new one. Its process
+    /// has probably ended.
+    fn refusal(&self) -> BoxFuture<'_, u64> {
+        Box::pin(futures::future::pending())
+    }
+
     /// Replaces the list of known peers. A previously known peer that is missing from the list
     /// counts as removed from the cluster until it is listed again.
     fn know(&self, _peers: Vec<KnownPeer>) {}

@@ -22,6 +22,7 @@ use minikv_state::replicas::Replicas;
 use minikv_storage::engine::{EngineError, View};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::clock_skew::Clocks;
 
@@ -104,6 +105,25 @@ impl ClusterState {
                 },
             },
         }
+    }
+
+    /// Equal for equal states, because every change to a row raises its revision or epoch. Never 0.
+    pub fn digest(&self) -> u64 {
+        let nodes = self.nodes.values().map(|node| (node.id, node.revision));
+        let placements = self
+            .placements
+            .iter()
+            .map(|(group, placed)| (u64::from(group.0), placed.epoch));
+        let rest = [
+            (self.nodes.len() as u64, 0),
+            (u64::from(self.data_groups), self.replicas.revision),
+        ];
+        let mut hasher = Xxh3Default::new();
+        for (id, revision) in nodes.chain(placements).chain(rest) {
+            hasher.update(&id.to_le_bytes());
+            hasher.update(&revision.to_le_bytes());
+        }
+        hasher.digest().max(1)
     }
 
     /// Nodes that were not removed.
@@ -226,13 +246,14 @@ impl ClusterCache {
         self.wanted_more.notified().await;
     }
 
-    /// The directory state that this node reports to peers.
-    pub fn to_wire(&self) -> peer::DirectoryIs {
+    /// The directory state for a peer, without the rows if the peer's digest shows that it has them.
+    pub fn to_wire(&self, known_digest: u64) -> peer::DirectoryIs {
+        let rows = self.with(|known| (known.digest() != known_digest).then(|| known.to_wire()));
         peer::DirectoryIs {
             version: self.version().0,
             now_ms: clock::wall_ms(),
             drives_revision: self.drives_revision(),
-            ..self.known().to_wire()
+            ..rows.unwrap_or_default()
         }
     }
 

@@ -12,7 +12,7 @@
 //! | files | |
 //! |---|---|
 //! | `command`, `session`, `propose`, `forward` | a command is committed once, whichever node is leader |
-//! | `read` | linearizable reads on any replica |
+//! | `read`, `confirm`, `term_requests` | linearizable reads on any replica |
 //! | `remote`, `remote_rows`, `read_views` | reads through another node, and the replica that serves them |
 //! | `other_nodes` | which node to use when this one cannot serve a request |
 //! | `checkpoint`, `install`, `damaged_log` | checkpoints and purges, snapshots from a leader, starting with a damaged log |
@@ -30,6 +30,7 @@ pub mod checkpoint;
 mod clock_skew;
 pub mod cluster_cache;
 pub mod command;
+pub(crate) mod confirm;
 pub mod damaged_log;
 pub(crate) mod forward;
 pub mod install;
@@ -47,6 +48,7 @@ pub mod registry;
 pub mod remote;
 mod remote_rows;
 pub(crate) mod session;
+pub mod term_requests;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -26,6 +26,8 @@ use parking_lot::Mutex;
 
 use super::Group;
 use super::cluster_cache::ClusterCache;
+use super::confirm::ConfirmHints;
+use super::term_requests::TermRequests;
 use crate::raft::handle::RaftHandle;
 use crate::replica::peers::{PeerError, Peers};
 
@@ -56,10 +58,16 @@ pub struct OtherNodes {
     behind: Mutex<Option<(u64, Instant)>>,
     /// The newest entry that a response from another node may reflect.
     seen: AtomicU64,
+    pub(super) confirm_hints: ConfirmHints,
 }
 
 impl OtherNodes {
-    pub fn new(cluster_cache: Arc<ClusterCache>, first: Vec<NodeId>, this: NodeId) -> OtherNodes {
+    pub fn new(
+        cluster_cache: Arc<ClusterCache>,
+        term_requests: Arc<TermRequests>,
+        first: Vec<NodeId>,
+        this: NodeId,
+    ) -> OtherNodes {
         OtherNodes {
             cluster_cache,
             first,
@@ -69,6 +77,7 @@ impl OtherNodes {
             only: AtomicBool::new(false),
             behind: Mutex::default(),
             seen: AtomicU64::new(0),
+            confirm_hints: ConfirmHints::new(term_requests),
         }
     }
 
@@ -84,6 +93,22 @@ impl OtherNodes {
         }
         nodes.retain(|node| *node != self.this);
         nodes
+    }
+
+    /// The other nodes on which the group should be placed.
+    pub(super) fn placed(&self, group: GroupId) -> Vec<NodeId> {
+        self.cluster_cache.with(|known| {
+            let nodes = known
+                .placements
+                .get(&group)
+                .into_iter()
+                .flat_map(|placed| &placed.nodes);
+            nodes
+                .copied()
+                .map(NodeId)
+                .filter(|node| *node != self.this)
+                .collect()
+        })
     }
 
     pub(super) fn is_placed_on(&self, group: GroupId, node: NodeId) -> bool {

@@ -83,7 +83,17 @@ impl Group {
             let session = self.session().await?;
             let sequence = session.take().await;
             let sent = self.send(&mut proposal, Some(&sequence), kind).await?;
+            let only_once = sent.only_once;
             match self.settled(sent, &session)? {
+                // This result is not stored in the session, so a delayed earlier attempt can still be
+                // applied. A retry under a new sequence would then apply the command twice.
+                Some(ApplyResult::TryAgain(why)) if !only_once => {
+                    return Err(KvError::Unknown(format!(
+                        "{}: an earlier attempt may still be applied, and the retry returned: {}",
+                        self.id,
+                        ApplyResult::TryAgain(why)
+                    )));
+                }
                 Some(answer) => return Ok(answer),
                 // The command was sent only once, after the session had ended, so it was not
                 // applied and never will be. Retrying with a new session is safe.

@@ -7,9 +7,9 @@
 //! Always true:
 //! * nothing is read until this replica has applied an entry from a term that began after this
 //!   process started. The replica's rows then hold everything that was committed before that entry;
-//! * with several voters, a read waits for a confirmation round (ReadIndex) that starts after the
-//!   read arrived. The leader takes its index first, then a majority confirms it. One round runs at
-//!   a time, and all reads that arrive in the meantime share the next;
+//! * with several voters, a read first compares the voters' terms (`confirm`). If that fails, it waits
+//!   for one of openraft's rounds (ReadIndex) that starts after the read arrived. One round runs at a
+//!   time, and all reads that arrive in the meantime share the next;
 //! * a follower gets the index from the leader and serves the read from its own replica once it has
 //!   applied that entry;
 //! * a single voter needs no round, because it acknowledges a command only after applying it;
@@ -18,11 +18,12 @@
 //! * a replica whose rows lack acknowledged entries serves nothing, because it cannot know which
 //!   keys they changed.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, Shared};
+use futures::future::{BoxFuture, Shared, select};
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::sync::Mutex;
 use minikv_base::ids::{GroupId, NodeId};
@@ -43,6 +44,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const BEHIND_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long the leader may take to run a round and respond.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long a follower waits to apply an entry before it asks the leader for a heartbeat.
+const COMMIT_GRACE: Duration = Duration::from_millis(1);
 /// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -156,26 +159,9 @@ impl Group {
     ) -> BoxFuture<'_, Result<(), KvError>> {
         Box::pin(async move {
             let deadline = clock::now() + READ_TIMEOUT;
-            let index = loop {
-                let asker = ReadIndexClient {
-                    group: self.id,
-                    node: self.replica.node,
-                    raft: raft.clone(),
-                    peers: peers.clone(),
-                };
-                let round = self.rounds.join(move || Box::pin(asker.index(deadline)));
-                match round.await {
-                    Ok(index) => break index,
-                    Err(error) => {
-                        minikv_base::planted!("read-gives-up-with-another" => return Err(self.unavailable(&error)));
-                        if clock::now() >= deadline {
-                            return Err(self.unavailable(&error));
-                        }
-                        // Retry, because another read may have started this round, and a round for a
-                        // peer ends at the first failure.
-                        clock::sleep(RETRY_DELAY).await;
-                    }
-                }
+            let index = match self.read_position().await {
+                Some(position) => position.index,
+                None => Box::pin(self.index_of_next_round(&raft, &peers, deadline)).await?,
             };
             minikv_base::planted!("read-before-applied" => return Ok(()));
             if self.replica.applied() >= index {
@@ -183,14 +169,62 @@ impl Group {
             }
             // A removed replica no longer receives the log. Other nodes are used until it learns of its
             // removal.
-            let soon = raft.wait_until_applied(index, BEHIND_TIMEOUT).await;
-            if soon.is_ok() {
+            let soon = pin!(raft.wait_until_applied(index, BEHIND_TIMEOUT));
+            let prompt = Box::pin(self.prompt_commit(&raft, &peers, deadline));
+            if select(soon, prompt).await.factor_first().0.is_ok() {
                 return Ok(());
             }
             self.note_behind(index);
             let applied = raft.wait_until_applied(index, deadline - clock::now());
             applied.await.map_err(|error| self.unavailable(&error))
         })
+    }
+
+    /// A follower learns the commit index from the leader's next append, which may be waiting for a
+    /// disk. A round of heartbeats carries it at once. Never returns.
+    async fn prompt_commit(
+        &self,
+        raft: &RaftHandle,
+        peers: &Arc<dyn Peers>,
+        deadline: Instant,
+    ) -> Result<(), RaftError> {
+        clock::sleep(COMMIT_GRACE).await;
+        if raft.leader() != Some(self.replica.node)
+            && let Err(error) = self.index_of_next_round(raft, peers, deadline).await
+        {
+            tracing::debug!(%error, "the leader sent no heartbeats for a read");
+        }
+        std::future::pending().await
+    }
+
+    /// The read index of an openraft round that starts after this call.
+    pub async fn index_of_next_round(
+        &self,
+        raft: &RaftHandle,
+        peers: &Arc<dyn Peers>,
+        deadline: Instant,
+    ) -> Result<u64, KvError> {
+        loop {
+            let asker = ReadIndexClient {
+                group: self.id,
+                node: self.replica.node,
+                raft: raft.clone(),
+                peers: peers.clone(),
+            };
+            let round = self.rounds.join(move || Box::pin(asker.index(deadline)));
+            match round.await {
+                Ok(index) => return Ok(index),
+                Err(error) => {
+                    minikv_base::planted!("read-gives-up-with-another" => return Err(self.unavailable(&error)));
+                    if clock::now() >= deadline {
+                        return Err(self.unavailable(&error));
+                    }
+                    // Retry, because another read may have started this round, and a round for a
+                    // peer ends at the first failure.
+                    clock::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
     }
 
     /// Waits until this replica has applied a committed entry.

@@ -12,6 +12,7 @@
 //! changed, the state machine detects the stale epoch when it applies the entry. The request is
 //! then replanned here (`plan`), transparently to the gateway.
 
+mod bucket_cache;
 mod change_notifier;
 pub mod changes;
 mod get;
@@ -24,9 +25,11 @@ mod renew;
 mod stage;
 mod transact;
 mod uploads;
+mod write_batch;
 
 use std::sync::Arc;
 
+pub use bucket_cache::{BucketCache, CachedBucket};
 use bytes::Bytes;
 pub use change_notifier::ChangeNotifier;
 use minikv_base::ids::{BucketId, TenantId};
@@ -39,6 +42,7 @@ use minikv_state::read;
 pub use minikv_storage::engine::EngineError;
 pub use stage::StageWriter;
 pub use transact::MAX_INLINE_TOGETHER;
+pub use write_batch::WriteBatch;
 
 use self::change_notifier::FeedWatcher;
 pub use crate::directory::identity::IdentityView;
@@ -63,6 +67,9 @@ pub struct Inner {
     pub chunk_bytes: u32,
     pub inline_bytes: usize,
     pub look_out: FeedWatcher,
+    pub buckets: BucketCache,
+    /// Whether this node has peers. A single node caches no buckets.
+    pub is_clustered: bool,
 }
 
 impl Kv {
@@ -99,6 +106,10 @@ impl Kv {
         } else {
             Bytes::new()
         }
+    }
+
+    pub fn is_clustered(&self) -> bool {
+        self.inner.is_clustered
     }
 
     /// The cluster version as this node knows it. Sends no request.
@@ -141,12 +152,19 @@ impl Kv {
 
     /// The bucket's state. `None` is returned only after a linearizable read of group 0.
     pub async fn bucket(&self, name: &str) -> Result<Option<Bucket>, KvError> {
+        if self.inner.is_clustered {
+            return Ok(Box::pin(self.bucket_and_identity(name)).await?.0);
+        }
         self.router().bucket(name).await
     }
 
     /// The bucket's state and the identity revision, in one linearizable read of group 0. Costs
     /// little more than `bucket`.
     pub async fn bucket_and_identity(&self, name: &str) -> Result<(Option<Bucket>, u64), KvError> {
+        if self.inner.is_clustered {
+            let directory = self.router().directory()?;
+            return Box::pin(self.confirmed_bucket(&directory, name)).await;
+        }
         self.router().bucket_and_identity(name).await
     }
 

@@ -68,7 +68,7 @@ pub async fn run(
     let mut asked: BTreeMap<GroupId, TransferReason> = BTreeMap::new();
     let mut wrong_since = None;
     loop {
-        clock::sleep(CHECK_INTERVAL).await;
+        clock::sleep(clock::until_tick(CHECK_INTERVAL)).await;
         let wrong_clocks = wrong_clocks(&cluster_cache, this, &mut wrong_since);
         let mut transferred = Ok(());
         for group in groups.all() {

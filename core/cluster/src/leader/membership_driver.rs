@@ -113,7 +113,7 @@ pub async fn run(
             None => job.succeeded(),
         }
         let interval = match round {
-            Ok(false) => CHECK_INTERVAL,
+            Ok(false) => clock::until_tick(CHECK_INTERVAL),
             Ok(true) | Err(_) => CHANGE_INTERVAL,
         };
         clock::sleep(interval).await;

@@ -6,6 +6,7 @@
 //! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
 //! | `timers` | removes keys whose TTL has expired |
 //! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
+//! | `heartbeat` | one heartbeat per node for all idle groups |
 //! | `balance` | balances leaders across the nodes |
 //! | `leadership_transfer` | transfers leadership while this node's disk is stalled or full, or its clock is wrong |
 //!
@@ -16,6 +17,7 @@
 //! readers (`group::leader_memory`), missing copies, which each replica repairs itself (`repair`).
 
 pub mod balance;
+pub mod heartbeat;
 pub mod leadership_transfer;
 pub mod lifecycle;
 pub(crate) mod membership;

@@ -120,7 +120,7 @@ pub async fn run(group: Arc<Group>, cluster_cache: Arc<ClusterCache>, jobs: Jobs
             clock::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
             continue;
         };
-        let wait = wait.min(LEADS_CHECK_INTERVAL);
+        let wait = wait.min(clock::until_tick(LEADS_CHECK_INTERVAL));
         if wait.is_zero() {
             clock::sleep(PAUSE).await;
         } else if clock::timeout(wait, group.replica.timer_set.notified())

@@ -2,7 +2,8 @@
 //!
 //! openraft's settings are here, with their reasons.
 //!
-//! Elsewhere: leadership transfer (`transfer`).
+//! Elsewhere: leadership transfer (`transfer`), idle groups (`sleep`), replacing a dead leader
+//! (`failover`), the votes that confirm a read (`read_term`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use super::network::RaftNetwork;
 use super::pace::Pace;
 use super::reversion::Acknowledgements;
 use super::runtime::paced;
+use super::sleep::SleepState;
 use super::state_machine::StateMachine;
 use super::transfer::LastTransfer;
 use super::types::{Command, RaftResponse, Types, term_of};
@@ -34,6 +36,11 @@ use crate::replica::peers::{NoPeers, Peers};
 /// The election timeout on fast disks (`pace`). Each member picks a random one, up to 1.5 times as
 /// long.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
+
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
+/// A follower grants no vote for this long after a heartbeat. openraft uses the longest election
+/// timeout. Reads never rely on the lease.
+pub(super) const LEADER_LEASE: Duration = Duration::from_millis(600);
 
 /// A group's status as reported by openraft.
 #[derive(Clone, Debug)]
@@ -77,6 +84,8 @@ pub(super) struct ReplicatedGroupState {
     pub log: RaftLog,
     pub pace: Arc<Pace>,
     pub last_transfer: LastTransfer,
+    pub sleep: SleepState,
+    pub may_campaign: AtomicBool,
     room: Arc<MemberDiskSpace>,
     /// See `reversion`.
     has_lost_entries: AtomicBool,
@@ -94,9 +103,9 @@ fn not_reached(error: WaitError, what: &'static str) -> RaftError {
 fn config(group: GroupId, may_campaign: bool) -> Config {
     Config {
         cluster_name: group.to_string(),
-        heartbeat_interval: 150,
+        heartbeat_interval: HEARTBEAT_INTERVAL.as_millis() as u64,
         election_timeout_min: ELECTION_TIMEOUT.as_millis() as u64,
-        election_timeout_max: ELECTION_TIMEOUT.as_millis() as u64 * 3 / 2,
+        election_timeout_max: LEADER_LEASE.as_millis() as u64,
         // An old leader that still reaches some members must not keep a connected majority from
         // electing a new one. This interval must be at least the leader's lease (600 ms) plus the
         // election timeout (600 ms).
@@ -135,7 +144,12 @@ impl RaftHandle {
         peers: Option<Arc<dyn Peers>>,
         may_campaign: bool,
     ) -> Result<RaftHandle, RaftError> {
-        let config = config(group, may_campaign).validate().map_err(Arc::new)?;
+        let config = Config {
+            // A node without peers campaigns on request and sends no heartbeats.
+            enable_tick: peers.is_some(),
+            ..config(group, may_campaign)
+        };
+        let config = config.validate().map_err(Arc::new)?;
         let pace = Pace::new(log.of_node());
         let room = Arc::<MemberDiskSpace>::default();
         let among = peers.as_ref().map(|_| {
@@ -143,6 +157,8 @@ impl RaftHandle {
                 log: log.clone(),
                 pace: pace.clone(),
                 last_transfer: LastTransfer::default(),
+                sleep: SleepState::new(pace.clone()),
+                may_campaign: AtomicBool::new(may_campaign),
                 room: room.clone(),
                 has_lost_entries: AtomicBool::new(false),
             })
@@ -172,6 +188,7 @@ impl RaftHandle {
     pub(super) fn note_lost_entries(&self) {
         if let Some(among) = &self.among {
             among.has_lost_entries.store(true, Ordering::Release);
+            among.may_campaign.store(false, Ordering::Release);
             self.raft.runtime_config().elect(false);
         }
     }
@@ -191,6 +208,7 @@ impl RaftHandle {
     /// Campaigns now instead of after an election timeout. Intended for a single voter, whose
     /// campaign disturbs no other node.
     pub async fn campaign(&self) -> Result<(), RaftError> {
+        self.wake();
         Ok(self.raft.trigger().elect(false).await?)
     }
 
@@ -218,6 +236,7 @@ impl RaftHandle {
     /// nothing, or that it stepped down while the command was in flight. After any other error the
     /// command may or may not have been committed.
     pub async fn write(&self, command: Command) -> Result<RaftResponse, RaftError> {
+        let _awake = self.keep_awake();
         Ok(self.raft.client_write(command).await?.data)
     }
 
@@ -226,6 +245,7 @@ impl RaftHandle {
     /// after the index was taken.
     pub(crate) async fn read_index(&self) -> Result<u64, RaftError> {
         minikv_base::planted!("read-without-round" => return Ok(self.last_applied()));
+        let _awake = self.keep_awake();
         let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await?;
         Ok(read.read_log_id().index())
     }
@@ -288,13 +308,25 @@ impl RaftHandle {
     /// as leader. Without heartbeats, the others elect a new leader.
     pub fn set_may_lead(&self, may_campaign: bool, may_send_heartbeats: bool) {
         let settings = self.raft.runtime_config();
-        settings.elect(may_campaign && !self.has_lost_entries());
+        let may_campaign = may_campaign && !self.has_lost_entries();
+        if let Some(among) = &self.among {
+            among.may_campaign.store(may_campaign, Ordering::Release);
+        }
+        self.wake();
+        settings.elect(may_campaign);
         settings.heartbeat(may_send_heartbeats);
     }
 
     /// When this member last heard from a leader. `None`: not since it started.
     pub(crate) fn led_at(&self) -> Option<Instant> {
         self.among.as_ref()?.pace.led_at()
+    }
+
+    /// Adapts the timeouts to the longest round trip from this node to a voter.
+    pub(crate) fn set_round_trip(&self, longest: Duration) {
+        if let Some(among) = &self.among {
+            among.pace.set_round_trip(longest);
+        }
     }
 
     /// On a leader whose own disk has free space: checks that enough other members do, too.
@@ -376,12 +408,14 @@ impl RaftHandle {
 
     /// Starts replicating the log to a node. The membership change is committed when this returns.
     pub(crate) async fn add_learner(&self, node: u64) -> Result<(), RaftError> {
+        let _awake = self.keep_awake();
         let added = self.raft.add_learner(node, BasicNode::new(""), false);
         Ok(added.await.map(drop)?)
     }
 
     /// Stops replicating the log to a learner.
     pub(crate) async fn remove_learner(&self, node: u64) -> Result<(), RaftError> {
+        let _awake = self.keep_awake();
         let change = ChangeMembers::RemoveNodes([node].into());
         let changed = self.raft.change_membership(change, false);
         Ok(changed.await.map(drop)?)
@@ -390,6 +424,7 @@ impl RaftHandle {
     /// Makes these nodes the voters, by a joint membership change. Former voters do not stay as
     /// learners. Also completes a change that another leader began.
     pub(crate) async fn change_voters(&self, voters: &BTreeSet<u64>) -> Result<(), RaftError> {
+        let _awake = self.keep_awake();
         let change = ChangeMembers::ReplaceAllVoters(voters.clone());
         let changed = self.raft.change_membership(change, false);
         Ok(changed.await.map(drop)?)
@@ -406,6 +441,7 @@ impl RaftHandle {
 
     /// Stops openraft. Commands in flight may or may not have been committed.
     pub async fn stop(&self) {
+        let _awake = self.keep_awake();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "a group did not stop cleanly");
         }

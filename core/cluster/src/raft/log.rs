@@ -63,6 +63,12 @@ impl RaftLog {
         self.store.log.clone()
     }
 
+    /// The vote and the last entry, including those that are only queued.
+    pub(super) fn vote_and_last(&self) -> Option<(RaftVote, RaftLogId)> {
+        let state = self.log().log_state(self.group);
+        Some((decode_vote(state.vote?).ok()?, from_log_id(state.last?)))
+    }
+
     /// Whether everything queued here is durable.
     pub(super) fn is_settled(&self) -> bool {
         let last = self.log().log_state(self.group).last;

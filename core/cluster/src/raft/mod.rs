@@ -5,7 +5,7 @@
 //!   group ──> handle ──> openraft ──> log            entries and votes, durable in the node's log
 //!                                ├──> state_machine  committed entries go to `replica`, snapshots come and go
 //!                                ├──> network, wire  messages to the other members, by `replica::peers`; whose disks are full (`disk_space`)
-//!                                └──> runtime        tasks, and a clock that runs slower where disks are slow (`pace`)
+//!                                └──> runtime        tasks, and a clock that slows down with latency (`pace`) and stops when idle (`sleep`)
 //!   node::transport ──> handle, wire (responses to the other members' messages)
 //! ```
 //! Belongs here: translation between openraft and the rest of the core, openraft's settings
@@ -15,12 +15,15 @@
 
 mod disk_space;
 mod error;
+mod failover;
 pub mod handle;
 pub mod log;
 pub(crate) mod network;
 mod pace;
+mod read_term;
 mod reversion;
 mod runtime;
+pub(crate) mod sleep;
 pub(crate) mod state_machine;
 #[cfg(test)]
 mod storage_suite;

@@ -1,5 +1,5 @@
 //! Sets the speed of openraft's clock for one member of a group. It runs slower when disks are
-//! slow, which lengthens its timeouts.
+//! slow or nodes are far apart, which lengthens its timeouts.
 //!
 //! An election takes about five sequential fsyncs: the candidate and the voters save the vote
 //! before sending it, each behind its disk's pending writes, and the new leader saves it again.
@@ -16,7 +16,9 @@
 //!   500 ms per fsync they reach their maximum, six times as long;
 //! * a leader uses the majority's fsync time, and each follower the slower of that and its own. So
 //!   no follower times out between two heartbeats, and one slow disk does not delay the election of
-//!   another leader.
+//!   another leader;
+//! * a heartbeat's timeout, which openraft sets to the heartbeat interval, is at least 1.5 times the
+//!   longest round trip to a voter, up to the same maximum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ use minikv_base::ids::NodeId;
 use minikv_storage::log::Log;
 use parking_lot::Mutex;
 
-use super::handle::ELECTION_TIMEOUT;
+use super::handle::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL};
 use super::runtime::Slowdown;
 
 /// Sequential fsyncs per election.
@@ -55,12 +57,28 @@ struct FsyncReports {
     leads: bool,
     /// When a leader was last heard from. `None`: not yet.
     led_at: Option<Instant>,
+    /// The longest round trip from this member to a voter.
+    round_trip: Duration,
+    /// The same for the leader.
+    leader_round_trip: Duration,
+}
+
+/// The latencies that a leader sends with each append.
+#[derive(Clone, Copy)]
+pub(crate) struct LeaderLatency {
+    /// The majority's fsync time.
+    pub fsync_ms: u32,
+    pub round_trip_ms: u32,
 }
 
 /// How many times longer than usual the timeouts must be.
 fn factor(fsync: Duration) -> f64 {
     let election = fsync * ELECTION_FSYNCS;
     (election.as_secs_f64() / ELECTION_TIMEOUT.as_secs_f64()).clamp(1.0, MOST)
+}
+
+fn distance_factor(round_trip: Duration) -> f64 {
+    (1.5 * round_trip.as_secs_f64() / HEARTBEAT_INTERVAL.as_secs_f64()).clamp(1.0, MOST)
 }
 
 /// The longest fsync time within the fastest majority, from the members' reports. `None` if there
@@ -94,11 +112,16 @@ impl Pace {
         let own = self.log.usual_fsync();
         let mut known = self.known.lock();
         let changed = change(&mut known);
-        let fsync = match known.leads {
-            true => known.majority,
-            false => known.majority.max(own),
+        let (fsync, round_trip) = if known.leads {
+            (known.majority, known.round_trip)
+        } else {
+            (
+                known.majority.max(own),
+                known.round_trip.max(known.leader_round_trip),
+            )
         };
-        self.slowdown.set(factor(fsync));
+        self.slowdown
+            .set(factor(fsync).max(distance_factor(round_trip)));
         changed
     }
 
@@ -107,22 +130,44 @@ impl Pace {
         millis(self.log.usual_fsync())
     }
 
-    /// Records that this member leads, and returns the majority's fsync time in milliseconds, which
-    /// is sent to followers with each append.
-    pub fn lead(&self) -> u32 {
+    /// Whether fsyncs here or on the majority are slow enough to lengthen the timeouts.
+    pub(super) fn has_slow_disks(&self) -> bool {
+        let own = self.log.usual_fsync();
+        factor(self.known.lock().majority.max(own)) > 1.0
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        self.known.lock().round_trip
+    }
+
+    pub(super) fn set_round_trip(&self, longest: Duration) {
+        self.change(|known| known.round_trip = longest);
+    }
+
+    /// Records that this member leads.
+    pub fn lead(&self) -> LeaderLatency {
         self.change(|known| {
             known.leads = true;
-            millis(known.majority)
+            LeaderLatency {
+                fsync_ms: millis(known.majority),
+                round_trip_ms: millis(known.round_trip),
+            }
         })
     }
 
-    /// Records the majority's fsync time that a leader sent with an append.
-    pub fn follow(&self, majority_ms: u32) {
+    /// Records an append from a leader.
+    pub fn follow(&self, leader: LeaderLatency) {
         self.change(|known| {
             known.leads = false;
             known.led_at = Some(clock::now());
-            known.majority = Duration::from_millis(majority_ms.into());
+            known.majority = Duration::from_millis(leader.fsync_ms.into());
+            known.leader_round_trip = Duration::from_millis(leader.round_trip_ms.into());
         });
+    }
+
+    /// Records a heartbeat from the leader of a sleeping group.
+    pub(super) fn note_leader_alive(&self) {
+        self.known.lock().led_at = Some(clock::now());
     }
 
     /// When a leader was last heard from. `None`: not yet.
@@ -152,7 +197,7 @@ impl Pace {
     pub(crate) fn fsync_timeout(&self, member: NodeId, usual: Duration) -> Duration {
         let known = self.known.lock();
         let fsync = known.others.get(&member).map(|(fsync, _)| *fsync);
-        timeout(fsync.unwrap_or(known.majority), usual)
+        timeout(fsync.unwrap_or(known.majority), usual) + known.round_trip
     }
 }
 
@@ -172,6 +217,16 @@ mod tests {
         assert_eq!(factor(200 * MS), 2.5);
         assert_eq!(factor(500 * MS), 6.25);
         assert_eq!(factor(30_000 * MS), MOST);
+    }
+
+    #[test]
+    fn heartbeat_timeout_exceeds_the_round_trip() {
+        assert_eq!(distance_factor(90 * MS), 1.0);
+        for round_trip in [160 * MS, 300 * MS, 600 * MS] {
+            let timeout = HEARTBEAT_INTERVAL.mul_f64(distance_factor(round_trip));
+            assert!(timeout > round_trip.mul_f64(1.4), "{round_trip:?}");
+        }
+        assert_eq!(distance_factor(60_000 * MS), MOST);
     }
 
     /// A node hangs for a minute, resumes and is killed. The leader must soon notice that its last

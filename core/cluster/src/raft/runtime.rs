@@ -1,11 +1,12 @@
-//! openraft's runtime: that of `env`, with a clock that can be slowed down for one member of a group (`pace`).
+//! openraft's runtime: that of `env`, with a clock that can be slowed down (`pace`) or stopped
+//! (`sleep`) for one member of a group.
 //!
 //! openraft calls its runtime through static functions, which do not know the member. So each of
 //! its tasks carries its member's slowdown, and passes it to the tasks that it spawns.
 //!
 //! Always true:
 //! * the clock never goes backward. A speed change applies only from then on;
-//! * a sleep in progress follows the new speed;
+//! * a sleep in progress follows the new speed, and sets no timer while the clock is stopped;
 //! * a standalone node has no slowdown: its tasks carry nothing, and use the clock of `env`.
 
 use std::cell::RefCell;
@@ -14,7 +15,7 @@ use std::io;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Elapsed};
@@ -44,6 +45,8 @@ struct Speed {
     /// When this speed took effect, on the clock of `env` and on this one.
     since: clock::Instant,
     then: clock::Instant,
+    /// `Some` while the clock is stopped: the tasks that wait for it to resume.
+    stopped: Option<Vec<Waker>>,
 }
 
 impl Default for Slowdown {
@@ -53,13 +56,23 @@ impl Default for Slowdown {
             factor: 1.0,
             since: now,
             then: now,
+            stopped: None,
         }))
     }
 }
 
 impl Speed {
     fn now(&self, now: clock::Instant) -> clock::Instant {
+        if self.stopped.is_some() {
+            return self.then;
+        }
         self.then + now.since(self.since).div_f64(self.factor)
+    }
+
+    /// Makes the current time the base for a change of speed.
+    fn rebase(&mut self) {
+        let now = clock::now();
+        (self.since, self.then) = (now, self.now(now));
     }
 }
 
@@ -68,13 +81,42 @@ impl Slowdown {
     pub fn set(&self, factor: f64) {
         let mut speed = self.0.lock();
         if speed.factor != factor {
-            let now = clock::now();
-            *speed = Speed {
-                factor,
-                since: now,
-                then: speed.now(now),
-            };
+            speed.rebase();
+            speed.factor = factor;
         }
+    }
+
+    pub(super) fn stop(&self) {
+        let mut speed = self.0.lock();
+        speed.rebase();
+        speed.stopped.get_or_insert_default();
+    }
+
+    /// Lets the clock run, after advancing it as if `missed` had passed on the clock of `env`.
+    pub(super) fn resume(&self, missed: Duration) {
+        let mut speed = self.0.lock();
+        speed.rebase();
+        speed.then = speed.then + missed.div_f64(speed.factor);
+        let waiting = speed.stopped.take();
+        drop(speed);
+        waiting.into_iter().flatten().for_each(Waker::wake);
+    }
+
+    /// If the clock is stopped, wakes the task when it resumes and returns true.
+    fn wake_on_resume(&self, waker: &Waker) -> bool {
+        let mut speed = self.0.lock();
+        let Some(waiting) = &mut speed.stopped else {
+            return false;
+        };
+        if !waiting.iter().any(|known| known.will_wake(waker)) {
+            waiting.push(waker.clone());
+        }
+        true
+    }
+
+    /// The time on this clock since one of its instants.
+    pub(super) fn elapsed(&self, since: Instant) -> Duration {
+        self.now().since(since.0)
     }
 
     fn now(&self) -> clock::Instant {
@@ -151,6 +193,8 @@ pin_project! {
         #[pin]
         timer: clock::Sleep,
         slowed: Option<(Arc<Slowdown>, clock::Instant)>,
+        // The timer has fired, and the clock was stopped.
+        is_parked: bool,
     }
 }
 
@@ -160,10 +204,12 @@ impl Sleep {
             None => Sleep {
                 timer: clock::sleep(duration),
                 slowed: None,
+                is_parked: false,
             },
             Some(slowdown) => Sleep {
                 timer: clock::sleep(slowdown.step(duration)),
                 slowed: Some((slowdown.clone(), slowdown.now() + duration)),
+                is_parked: false,
             },
         }
     }
@@ -175,13 +221,19 @@ impl Future for Sleep {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let mut this = self.project();
         loop {
-            ready!(this.timer.as_mut().poll(context));
+            if !*this.is_parked {
+                ready!(this.timer.as_mut().poll(context));
+            }
             let Some((slowdown, deadline)) = this.slowed else {
                 return Poll::Ready(());
             };
             let left = deadline.since(slowdown.now());
             if left.is_zero() {
                 return Poll::Ready(());
+            }
+            *this.is_parked = slowdown.wake_on_resume(context.waker());
+            if *this.is_parked {
+                return Poll::Pending;
             }
             this.timer.set(clock::sleep(slowdown.step(left)));
         }

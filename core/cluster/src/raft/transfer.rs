@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::NodeId;
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 
@@ -55,6 +54,9 @@ impl RaftHandle {
     /// On the leader: the other members that have responded recently and are at most `MAX_LAG` entries
     /// behind.
     pub(crate) fn caught_up(&self) -> Vec<u64> {
+        let Some(among) = &self.among else {
+            return Vec::new();
+        };
         let watched = self.raft().metrics();
         let metrics = watched.borrow_watched();
         let needed = metrics.last_log_index.unwrap_or(0).saturating_sub(MAX_LAG);
@@ -62,7 +64,7 @@ impl RaftHandle {
         let members = members.filter(|(node, matched)| {
             let answered = metrics.heartbeat.as_ref().and_then(|all| *all.get(node)?);
             **node != metrics.id
-                && answered.is_some_and(|at| at.elapsed() < ATTEMPT_TIMEOUT)
+                && answered.is_some_and(|at| among.pace.slowdown.elapsed(*at) < ATTEMPT_TIMEOUT)
                 && matched.as_ref().is_some_and(|at| at.index >= needed)
         });
         members.map(|(node, _)| *node).collect()
@@ -70,7 +72,9 @@ impl RaftHandle {
 
     /// Whether timeouts are currently stretched because of slow fsyncs.
     pub(crate) fn is_slowed_down(&self) -> bool {
-        self.attempt_timeout() > ATTEMPT_TIMEOUT
+        self.among
+            .as_ref()
+            .is_some_and(|among| among.pace.has_slow_disks())
     }
 
     /// If this node leads, asks another voter to take over. Does not wait for the result.
@@ -79,6 +83,7 @@ impl RaftHandle {
         let Some(among) = self.among.as_ref().filter(|_| status.leads) else {
             return Ok(());
         };
+        self.wake();
         *among.last_transfer.0.lock() = Some((status.term, clock::now()));
         Ok(self.raft().trigger().transfer_leader(to.0).await?)
     }

@@ -21,6 +21,7 @@ use openraft::raft::{
 use super::RaftError;
 use super::handle::RaftHandle;
 use super::log::RaftLog;
+use super::pace::LeaderLatency;
 use super::runtime::paced;
 use super::state_machine::received_snapshot;
 use super::types::{
@@ -37,7 +38,7 @@ fn lacks(what: &str) -> io::Error {
 
 // ---- parts ----
 
-fn id_out(id: &RaftLogId) -> peer::LogId {
+pub(super) fn id_out(id: &RaftLogId) -> peer::LogId {
     peer::LogId {
         term: term_of(id),
         index: id.index,
@@ -92,10 +93,14 @@ fn entry_in(entry: peer::LogEntry) -> io::Result<RaftEntry> {
 
 // ---- append ----
 
-/// Encodes an append request. `fsync_ms` is the fsync time for the receiver's `pace`.
-pub(crate) fn append_out(request: AppendEntriesRequest<Types>, fsync_ms: u32) -> ask::What {
+/// Encodes an append request. `latency` is for the receiver's `pace`.
+pub(crate) fn append_out(
+    request: AppendEntriesRequest<Types>,
+    latency: LeaderLatency,
+) -> ask::What {
     ask::What::Append(peer::Append {
-        fsync_ms,
+        fsync_ms: latency.fsync_ms,
+        round_trip_ms: latency.round_trip_ms,
         vote: Some(vote_out(&request.vote)),
         previous: request.prev_log_id.as_ref().map(id_out),
         entries: request.entries.into_iter().map(entry_out).collect(),
@@ -105,9 +110,14 @@ pub(crate) fn append_out(request: AppendEntriesRequest<Types>, fsync_ms: u32) ->
 }
 
 /// A heartbeat that tells a follower that it has acknowledged this entry. See `reversion`.
-pub(super) fn reminder_out(vote: &RaftVote, acknowledged: &RaftLogId, fsync_ms: u32) -> ask::What {
+pub(super) fn reminder_out(
+    vote: &RaftVote,
+    acknowledged: &RaftLogId,
+    latency: LeaderLatency,
+) -> ask::What {
     ask::What::Append(peer::Append {
-        fsync_ms,
+        fsync_ms: latency.fsync_ms,
+        round_trip_ms: latency.round_trip_ms,
         vote: Some(vote_out(vote)),
         previous: Some(id_out(acknowledged)),
         previous_acknowledged: true,
@@ -244,10 +254,17 @@ impl RaftHandle {
     }
 
     async fn append(&self, append: peer::Append) -> Result<reply::What, RaftError> {
-        let (majority_ms, was_acknowledged) = (append.fsync_ms, append.previous_acknowledged);
+        let latency = LeaderLatency {
+            fsync_ms: append.fsync_ms,
+            round_trip_ms: append.round_trip_ms,
+        };
+        let was_acknowledged = append.previous_acknowledged;
         let request = append_in(append)?;
         if let Some(among) = &self.among {
-            among.pace.follow(majority_ms);
+            among
+                .sleep
+                .on_append(&request.vote, !request.entries.is_empty());
+            among.pace.follow(latency);
         }
         let response = match &self.among {
             Some(among) if request.entries.is_empty() && !among.log.is_settled() => {
@@ -289,23 +306,27 @@ impl RaftHandle {
         among.map_or(0, |among| among.pace.own_ms())
     }
 
-    fn is_disk_full(&self) -> bool {
+    pub(super) fn is_disk_full(&self) -> bool {
         let among = self.among.as_ref();
         among.is_some_and(|among| !among.log.of_node().room().above_soft_mark())
     }
 
     async fn vote(&self, vote: peer::Vote) -> Result<reply::What, RaftError> {
+        self.wake();
         let response = self.raft().vote(vote_request_in(vote)?).await?;
         Ok(voted_out(response, self.fsync_ms()))
     }
 
     async fn pre_vote(&self, vote: peer::Vote) -> Result<reply::What, RaftError> {
+        // A sleeping follower's lease does not expire.
+        self.wake_if_needed();
         let response = self.raft().pre_vote(vote_request_in(vote)?).await?;
         Ok(voted_out(response, self.fsync_ms()))
     }
 
     async fn transfer(&self, transfer: peer::Transfer) -> Result<reply::What, RaftError> {
         let request = transfer_in(transfer)?;
+        let _awake = self.keep_awake();
         // Use the member's slowed clock, because the call waits for the disk for up to the length
         // of an election.
         let slowdown = self.among.as_ref().map(|among| among.pace.slowdown.clone());
@@ -326,6 +347,7 @@ impl RaftHandle {
     ) -> Result<peer::RaftVote, RaftError> {
         let from = vote_in(Some(vote))?;
         let snapshot = received_snapshot(received)?;
+        let _awake = self.keep_awake();
         let installed = self.raft().install_full_snapshot(from, snapshot).await?;
         let now = installed.vote;
         minikv_base::planted!("refused-state-is-installed" => return Ok(vote_out(&now)));
@@ -367,7 +389,13 @@ mod tests {
             ],
             leader_commit: None,
         };
-        let ask::What::Append(sent) = append_out(request.clone(), 3) else {
+        let ask::What::Append(sent) = append_out(
+            request.clone(),
+            LeaderLatency {
+                fsync_ms: 3,
+                round_trip_ms: 1,
+            },
+        ) else {
             panic!("an append");
         };
         assert_eq!(

@@ -80,7 +80,7 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
         }
         match is_due {
             true => task::yield_now().await,
-            false => _ = clock::timeout(CHECK_INTERVAL, queue.changed()).await,
+            false => _ = clock::timeout(clock::until_tick(CHECK_INTERVAL), queue.changed()).await,
         }
     }
 }
@@ -346,7 +346,8 @@ async fn fetch_chunks(
     }
     stream::iter(missing.iter().map(Ok))
         .try_for_each_concurrent(CONCURRENT_FETCHES, |piece| {
-            fetch_frame(group, run, piece, watch)
+            let copy = fetch_frame(group, run, piece, watch);
+            store.repair_budget.run(piece.frame_len, copy)
         })
         .await
 }

@@ -31,6 +31,12 @@ pub trait Peers: Send + Sync + 'static {
     /// Whether entries may use the features of this cluster version.
     fn may_write(&self, version: ClusterVersion) -> bool;
 
+    /// Whether enough voters have confirmed this boot for the local replica's vote to count.
+    fn is_boot_confirmed(&self, group: GroupId) -> bool;
+
+    /// The recently measured round trip to a node.
+    fn round_trip(&self, node: NodeId) -> Option<Duration>;
+
     /// Sends a request to the replica of `group` on node `to`.
     fn ask(
         &self,
@@ -51,6 +57,14 @@ impl Peers for NoPeers {
 
     fn may_write(&self, version: ClusterVersion) -> bool {
         version <= ClusterVersion::FIRST
+    }
+
+    fn is_boot_confirmed(&self, _: GroupId) -> bool {
+        true
+    }
+
+    fn round_trip(&self, _: NodeId) -> Option<Duration> {
+        None
     }
 
     fn ask(

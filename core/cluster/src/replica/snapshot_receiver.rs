@@ -114,7 +114,8 @@ fn log_end(replica: &Replica) -> u64 {
 
 /// Fetches the payloads that the snapshot references and this replica lacks. A payload of an entry
 /// that is not applied here counts as missing even if the entry is in the log: openraft may
-/// truncate or purge the log, which removes the payload's location.
+/// truncate or purge the log, which removes the payload's location. A payload beyond the log that has
+/// a location was fetched by an earlier attempt, possibly from another leader, and is kept.
 async fn fetch_payloads(
     replica: &Replica,
     source: &dyn SnapshotSource,
@@ -127,7 +128,8 @@ async fn fetch_payloads(
         while names.len() < MAX_PAYLOADS_ASKED
             && let Some(id) = unchecked.next()
         {
-            if id.index > applied || places.get(&LogItem::Payload(id))?.is_none() {
+            let is_logged = applied < id.index && id.index <= end;
+            if is_logged || places.get(&LogItem::Payload(id))?.is_none() {
                 names.push(id);
             }
         }

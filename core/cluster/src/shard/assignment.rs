@@ -1,9 +1,10 @@
 //! Assigns groups to nodes. The goals, by priority:
 //!
 //! 1. a group's replicas are spread over as many zones as possible;
-//! 2. each node's share of the replicas follows its weight. It exceeds that share, rounded up, only
+//! 2. evacuated nodes hold as few replicas as possible;
+//! 3. each node's share of the replicas follows its weight. It exceeds that share, rounded up, only
 //!    if zones or too few nodes require it;
-//! 3. as few replicas as possible move.
+//! 4. as few replicas as possible move.
 //!
 //! ```text
 //!           the second copy in a zone costs more       a copy that moves costs       each further copy on a node costs more
@@ -12,7 +13,9 @@
 //! Each replica is one unit of a minimum-cost flow, so the assignment is optimal under these
 //! priorities.
 //!
-//! Always true: repeating the assignment on its own result moves nothing.
+//! Always true:
+//! * no node gains more replicas than it has space for;
+//! * repeating the assignment on its own result moves nothing.
 //!
 //! Elsewhere: which nodes may host groups, and the replica count (`planner`).
 
@@ -28,6 +31,9 @@ pub(super) struct Candidate {
     pub zone: String,
     /// Its share of the copies, relative to the others. 0 counts as 1.
     pub weight: u32,
+    /// The number of replicas that it has space for. It may keep more.
+    pub capacity: usize,
+    pub is_evacuated: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,6 +42,8 @@ pub(super) struct GroupReplicas {
     pub copies: usize,
     /// The nodes that currently have a replica.
     pub held: Vec<u64>,
+    /// Other nodes that still store a complete copy, to which it is cheaper to move.
+    pub former: Vec<u64>,
 }
 
 /// The cost of a node's `nth` replica, from 0. The next replica goes where this is lowest. This is
@@ -44,33 +52,47 @@ fn load(nth: usize, weight: u32) -> i64 {
     ((nth as i64) << 32) / i64::from(weight.max(1))
 }
 
-/// The nodes of each group, ascending.
+/// The nodes of each group, ascending. A group gets fewer than it needs if space is short.
 pub(super) fn assign(groups: &[GroupReplicas], candidates: &[Candidate]) -> Vec<Vec<u64>> {
     let mut flow = Flow::default();
     let (source, sink) = (flow.vertex(), flow.vertex());
-    let mut zones: BTreeMap<&str, Vec<(u64, usize)>> = BTreeMap::new();
+    let mut zones: BTreeMap<&str, Vec<(u64, usize, bool)>> = BTreeMap::new();
     for one in candidates {
         let node = flow.vertex();
-        for nth in 0..groups.len() {
-            flow.edge(node, sink, [0, load(nth, one.weight), 0]);
+        let held = groups
+            .iter()
+            .filter(|group| group.held.contains(&one.node))
+            .count();
+        for nth in 0..one.capacity.clamp(held, groups.len()) {
+            flow.edge(
+                node,
+                sink,
+                [0, i64::from(one.is_evacuated), load(nth, one.weight), 0],
+            );
         }
-        zones.entry(&one.zone).or_default().push((one.node, node));
+        zones
+            .entry(&one.zone)
+            .or_default()
+            .push((one.node, node, one.capacity > held));
     }
     let mut edges = Vec::new();
     for group in groups {
         let this = flow.vertex();
         for _ in 0..group.copies {
-            flow.edge(source, this, [0; 3]);
+            flow.edge(source, this, [0; 4]);
         }
         let mut of_group = Vec::new();
         for nodes in zones.values() {
             let zone = flow.vertex();
             for nth in 0..nodes.len().min(group.copies) {
-                flow.edge(this, zone, [nth as i64, 0, 0]);
+                flow.edge(this, zone, [nth as i64, 0, 0, 0]);
             }
-            for (id, node) in nodes {
-                let moves = i64::from(!group.held.contains(id));
-                of_group.push((*id, flow.edge(zone, *node, [0, 0, moves])));
+            for (id, node, has_space) in nodes {
+                let moves = !group.held.contains(id);
+                let cost = i64::from(moves) * if group.former.contains(id) { 1 } else { 2 };
+                if *has_space || !moves {
+                    of_group.push((*id, flow.edge(zone, *node, [0, 0, 0, cost])));
+                }
             }
         }
         edges.push(of_group);
@@ -98,6 +120,8 @@ mod tests {
             node,
             zone: zone.to_string(),
             weight: *weight,
+            capacity: usize::MAX,
+            is_evacuated: false,
         };
         (1..).zip(nodes).map(candidate).collect()
     }
@@ -145,7 +169,7 @@ mod tests {
             held in prop::collection::vec(prop::collection::vec(1..8u64, 1..4), 3),
         ) {
             let nodes = candidates(&nodes);
-            let groups: Vec<GroupReplicas> = held.into_iter().map(|held| GroupReplicas { copies: 3, held }).collect();
+            let groups: Vec<GroupReplicas> = held.into_iter().map(|held| GroupReplicas { copies: 3, held, former: Vec::new() }).collect();
             let assigned = assign(&groups, &nodes);
             let threes = threes(&nodes);
             prop_assert!(assigned.iter().all(|nodes| threes.contains(nodes)), "{assigned:?}");
@@ -161,7 +185,7 @@ mod tests {
         #[test]
         fn no_node_has_more_than_its_share(weights in prop::collection::vec(1..5u32, 3..16)) {
             let nodes: Vec<(u32, u8)> = weights.iter().map(|weight| (*weight, 0)).collect();
-            let groups = vec![GroupReplicas { copies: 3, held: vec![1] }; 9];
+            let groups = vec![GroupReplicas { copies: 3, held: vec![1], former: Vec::new() }; 9];
             let assigned = assign(&groups, &candidates(&nodes));
             let all: u32 = weights.iter().sum();
             let share = |weight: &u32| (27 * weight).div_ceil(all) as usize;

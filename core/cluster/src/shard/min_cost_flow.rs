@@ -10,7 +10,7 @@
 
 /// A cost, compared lexicographically: no saving in a later component makes up for a higher cost in
 /// an earlier one.
-pub(super) type Cost = [i64; 3];
+pub(super) type Cost = [i64; 4];
 
 /// An edge with a capacity of one unit.
 struct Edge {

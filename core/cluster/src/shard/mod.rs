@@ -8,6 +8,9 @@
 mod assignment;
 pub mod map;
 mod min_cost_flow;
+pub mod node_health;
+#[cfg(test)]
+mod placement_tests;
 pub mod planner;
 pub mod router;
 pub(crate) mod waiting_writes;

@@ -12,7 +12,11 @@
 //! * A group's replica count never decreases. The slot of a removed node stays empty until another
 //!   node takes it.
 //! * A node that replaces a lost one takes over its slots, and nothing else moves.
+//! * A group stays where it is unless there is space for all its replicas, in as many zones as before.
+//!   Space that another move will free does not count.
 //! * A plan from outdated rows changes nothing, because each epoch is written once.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
@@ -20,11 +24,25 @@ use minikv_proto::entry as wire;
 use minikv_proto::row::{self, NodeState};
 use minikv_state::apply_result::ApplyResult;
 use minikv_state::entry::Body;
-use minikv_storage::engine::unreadable;
+use minikv_state::placement_policy::PlacementPolicy;
 
 use super::assignment::{Candidate, GroupReplicas, assign};
+use super::node_health::{NodeSpace, is_similar};
 use super::router::Router;
 use crate::group::cluster_cache::{ClusterState, node_state};
+
+/// From this number of nodes, group 0 has five replicas. Every request needs group 0, and two nodes
+/// of a large cluster are down at the same time more often.
+const LARGE_CLUSTER: usize = 10;
+const LARGE_DIRECTORY_REPLICAS: usize = 5;
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct PlacementInputs {
+    pub known: ClusterState,
+    pub policy: PlacementPolicy,
+    /// See `node_health::spaces`.
+    pub spaces: BTreeMap<u64, NodeSpace>,
+}
 
 /// Whether groups may be placed on this node. A replacement for a lost node reserves that node's
 /// slots as soon as it has an ID.
@@ -43,8 +61,64 @@ fn seat_of(node: &row::Node) -> u64 {
     }
 }
 
+/// The weight of each node, where similar weights are made equal.
+fn weights(nodes: &[&row::Node], policy: &PlacementPolicy) -> BTreeMap<u64, u32> {
+    if !policy.is_active() {
+        return nodes.iter().map(|node| (node.id, node.weight)).collect();
+    }
+    let mut reported: Vec<u32> = policy.weights.values().copied().collect();
+    reported.sort_unstable();
+    // A replacement that has not started yet counts like a typical node.
+    let weight_of = |node: &&row::Node| {
+        *policy
+            .weights
+            .get(&node.id)
+            .unwrap_or(&reported[reported.len() / 2])
+    };
+    let mut ascending: Vec<(u32, u64)> = nodes
+        .iter()
+        .map(|node| (weight_of(node), node.id))
+        .collect();
+    ascending.sort_unstable();
+    let mut level = 0;
+    let leveled = ascending.into_iter().map(|(weight, node)| {
+        if !is_similar(level, weight) {
+            level = weight;
+        }
+        (node, level)
+    });
+    leveled.collect()
+}
+
 /// The new placement of each group that has to change.
-pub fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
+pub fn plan(inputs: &PlacementInputs) -> Vec<(GroupId, row::Placement)> {
+    if !inputs.policy.is_active() {
+        return plan_groups(inputs, |_| true, 0);
+    }
+    // Group 0 holds no objects, so it is planned by itself and counts toward no node's share.
+    let is_active =
+        |node: &&u64| inputs.known.nodes.get(node).map(node_state) == Some(NodeState::Active);
+    let is_large = inputs.spaces.keys().filter(is_active).count() >= LARGE_CLUSTER;
+    let min_copies = if is_large {
+        LARGE_DIRECTORY_REPLICAS
+    } else {
+        0
+    };
+    let mut changes = plan_groups(inputs, |group| group == GroupId::DIRECTORY, min_copies);
+    changes.extend(plan_groups(inputs, |group| group != GroupId::DIRECTORY, 0));
+    changes
+}
+
+fn plan_groups(
+    inputs: &PlacementInputs,
+    is_planned: impl Fn(GroupId) -> bool,
+    min_copies: usize,
+) -> Vec<(GroupId, row::Placement)> {
+    let PlacementInputs {
+        known,
+        policy,
+        spaces,
+    } = inputs;
     let nodes: Vec<&row::Node> = known.nodes.values().filter(|node| may_hold(node)).collect();
     // Maps a node to the node that now holds its slots: either itself or its replacement.
     let holder = |id: &u64| {
@@ -52,31 +126,101 @@ pub fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
         let holder = nodes.iter().find(|node| seat_of(node) == seat)?;
         Some(holder.id)
     };
-    let possible = known.replicas.on(nodes.len());
+    let possible = known
+        .replicas
+        .on(nodes.len())
+        .max(if min_copies <= nodes.len() {
+            min_copies
+        } else {
+            0
+        });
     let copies = |placed: &row::Placement| placed.nodes.len().max(possible);
-    let placed = known.placements.iter();
+    let placed = known.placements.iter().filter(|(id, _)| is_planned(**id));
     // A group stays where it is if there are too few nodes for replication or for its current
     // replica count.
     let placed = placed.filter(|(_, placed)| (2..=nodes.len()).contains(&copies(placed)));
     let (ids, groups): (Vec<GroupId>, Vec<GroupReplicas>) = placed
         .map(|(id, placed)| {
-            let held = placed.nodes.iter().filter_map(holder).collect();
+            // A copy that is under way on a full node would never finish.
+            let is_stuck = |node: &u64| {
+                spaces
+                    .get(node)
+                    .is_some_and(|space| space.is_full && !space.complete.contains(id))
+            };
+            let held = placed
+                .nodes
+                .iter()
+                .filter_map(holder)
+                .filter(|node| !is_stuck(node))
+                .collect();
+            let former = spaces.iter().filter(|(node, space)| {
+                space.complete.contains(id) && !placed.nodes.contains(node)
+            });
+            let former = former.map(|(node, _)| *node).collect();
             let copies = copies(placed);
-            (*id, GroupReplicas { copies, held })
+            (
+                *id,
+                GroupReplicas {
+                    copies,
+                    held,
+                    former,
+                },
+            )
         })
         .unzip();
+    let weights = weights(&nodes, policy);
+    let capacity = |node: &u64| {
+        let capacity = spaces.get(node).and_then(|space| space.capacity);
+        capacity.map_or(0, |capacity| {
+            capacity + usize::from(is_planned(GroupId::DIRECTORY))
+        })
+    };
     let candidates = nodes.iter().map(|node| Candidate {
         node: node.id,
         zone: node.zone.clone(),
-        weight: node.weight,
+        weight: weights[&node.id],
+        capacity: capacity(&node.id),
+        is_evacuated: policy.evacuated.contains(&node.id),
     });
     let assigned = assign(&groups, &candidates.collect::<Vec<_>>());
     let is_joining = |id: &u64| node_state(&known.nodes[id]) == NodeState::Joining;
+    let all_zones = zone_count(known, nodes.iter().map(|node| &node.id));
+    let stores = |group: &GroupReplicas, node: &u64| {
+        group.held.contains(node) || group.former.contains(node)
+    };
+    let used = |node: &u64| groups.iter().filter(|group| stores(group, node)).count();
+    let mut unused: BTreeMap<u64, usize> = nodes
+        .iter()
+        .map(|node| (node.id, capacity(&node.id).saturating_sub(used(&node.id))))
+        .collect();
+    let zones_of = |id: &GroupId| zone_count(known, &known.placements[id].nodes);
+    let planned = ids.into_iter().zip(&groups).zip(assigned);
+    let (possible, blocked): (Vec<_>, Vec<_>) = planned.partition(|((id, group), nodes)| {
+        nodes.len() == group.copies && zone_count(known, nodes) >= zones_of(id).min(all_zones)
+    });
     let mut changes = Vec::new();
-    for (id, nodes) in ids.into_iter().zip(assigned) {
+    for ((id, group), nodes) in possible {
         let placed = &known.placements[&id];
-        // A placement that includes a joining node waits until that node is running.
-        if nodes != placed.nodes && !nodes.iter().any(is_joining) {
+        let is_needed = group.held.len() < group.copies
+            || group
+                .held
+                .iter()
+                .any(|node| policy.evacuated.contains(node))
+            || zone_count(known, &nodes) > zones_of(&id);
+        let added: Vec<u64> = nodes
+            .iter()
+            .copied()
+            .filter(|node| !stores(group, node))
+            .collect();
+        // Moves that only improve the balance assume that all other moves take place.
+        let is_due = (is_needed || blocked.is_empty())
+            && added.iter().all(|node| unused[node] > 0)
+            // A placement that includes a joining node waits until that node is running.
+            && !nodes.iter().any(is_joining);
+        if is_due && nodes != placed.nodes {
+            for node in added {
+                unused.entry(node).and_modify(|count| *count -= 1);
+            }
             let epoch = placed.epoch + 1;
             changes.push((id, row::Placement { nodes, epoch }));
         }
@@ -84,13 +228,23 @@ pub fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
     changes
 }
 
-/// Plans once, and writes the changes into the directory. Called on the leader of group 0.
-pub async fn update_placements(router: &Router) -> Result<(), KvError> {
+/// The number of zones of these nodes, not counting removed nodes.
+fn zone_count<'a>(known: &ClusterState, nodes: impl IntoIterator<Item = &'a u64>) -> usize {
+    let rows = nodes.into_iter().filter_map(|node| known.nodes.get(node));
+    let present = rows.filter(|node| node_state(node) != NodeState::Gone);
+    present
+        .map(|node| &node.zone)
+        .collect::<BTreeSet<_>>()
+        .len()
+}
+
+/// Writes the changes of a plan into the directory.
+pub async fn update_placements(
+    router: &Router,
+    changes: Vec<(GroupId, row::Placement)>,
+) -> Result<(), KvError> {
     let directory = router.directory()?;
-    let view = directory.read().await?;
-    let known = ClusterState::read(&*view).map_err(unreadable)?;
-    drop(view);
-    for (group, placement) in plan(&known) {
+    for (group, placement) in changes {
         tracing::info!(%group, nodes = ?placement.nodes, "assigning a new placement to a group");
         let body = Body::PutPlacement(wire::PutPlacement {
             group: u32::from(group.0),
@@ -106,12 +260,31 @@ pub async fn update_placements(router: &Router) -> Result<(), KvError> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use NodeState::{Active, Draining, Gone, Joining};
     use proptest::prelude::*;
 
     use super::*;
+
+    /// Plans with the weights of the node rows, and unlimited space.
+    fn plan(known: &ClusterState) -> Vec<(GroupId, row::Placement)> {
+        super::plan(&PlacementInputs {
+            known: known.clone(),
+            policy: PlacementPolicy::default(),
+            spaces: known
+                .nodes
+                .keys()
+                .map(|node| {
+                    (
+                        *node,
+                        NodeSpace {
+                            capacity: Some(1_000),
+                            ..NodeSpace::default()
+                        },
+                    )
+                })
+                .collect(),
+        })
+    }
 
     fn node(id: u64, state: NodeState) -> row::Node {
         row::Node {

@@ -35,11 +35,13 @@ use parking_lot::{Mutex, RwLock};
 
 use self::damage::DamageNotes;
 use self::frames::{ChunkLayout, FrameIndex, FramePart};
+use self::repair_budget::RepairBudget;
 use self::stage_watch::StageWatch;
 
 pub mod damage;
 pub mod frames;
 mod lost_segments;
+mod repair_budget;
 pub mod repair_queue;
 pub mod search;
 pub mod stage_watch;
@@ -54,6 +56,7 @@ pub struct LocalStore {
     pub log: Arc<Log>,
     pub places: LocationIndex,
     pub damage: DamageNotes,
+    pub(crate) repair_budget: RepairBudget,
     /// All groups on this node, tracked because the locations of their unapplied entries are not
     /// recorded yet. The references are weak: the groups hold this store, and a cycle would keep a
     /// stopped node from being freed.
@@ -118,6 +121,7 @@ impl LocalStore {
             log,
             places,
             damage: DamageNotes::default(),
+            repair_budget: RepairBudget::default(),
             groups: RwLock::default(),
             recovered: Mutex::default(),
             arriving: AtomicUsize::new(0),

@@ -2,14 +2,16 @@
 //!
 //! Always true:
 //! * the time is what this leader has observed itself;
+//! * the time does not run while the drive's node is down for maintenance;
 //! * being lost only starts a rebuild. Nothing is deleted because a drive is absent.
 
 use std::time::Duration;
 
 use minikv_base::env::clock;
-use minikv_base::ids::{DriveId, GroupId};
+use minikv_base::ids::{DriveId, GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_proto::row::{self, DriveState};
+use minikv_state::placement_policy::PlacementPolicy;
 
 use super::{Packer, RECENT};
 
@@ -37,6 +39,11 @@ impl Packer {
             node.drives().refresh_map().await?,
         );
         let topology = node.topology_of(&map, &reports);
+        let policy = node
+            .router
+            .directory()?
+            .query(PlacementPolicy::read)
+            .await?;
         let (mut lost, mut abandoned) = (Vec::new(), Vec::new());
         {
             let mut offline_since = self.offline_since.lock();
@@ -44,10 +51,12 @@ impl Packer {
                 let is_gone = node
                     .router
                     .cluster_cache
-                    .with(|known| known.is_gone(minikv_base::ids::NodeId(drive.node)));
+                    .with(|known| known.is_gone(NodeId(drive.node)));
                 let is_watched = row.state() == DriveState::Active
                     || (is_gone && row.state() != DriveState::Removed);
-                if drive.is_online || !is_watched {
+                let is_expected = policy.maintenance.contains(&drive.node)
+                    && !reports.contains_key(&NodeId(drive.node));
+                if drive.is_online || !is_watched || is_expected {
                     offline_since.remove(&drive.id);
                 } else if offline_since
                     .entry(drive.id)

@@ -10,6 +10,7 @@
 //! Always true:
 //! * a peer's boot is on disk, in both copies, before it is confirmed. A confirmation is a promise
 //!   that must survive a power failure;
+//! * the table of boots and addresses is sent only if the peer has not recorded it yet;
 //! * a node responds as soon as it starts, before its groups are open and before it is confirmed
 //!   itself. After a power failure on all nodes, one of them has to go first;
 //! * a node that any peer has rejected no longer participates in anything and confirms no other
@@ -21,6 +22,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +53,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The interval at which the request is repeated after a confirmation, because the peer may learn
 /// of other boots later.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+const REPEAT_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(10);
+/// Within those bounds, the interval grows with the cluster, which keeps the rate of messages low.
+const REPEAT_INTERVAL_PER_PEER: Duration = Duration::from_millis(500);
 
 /// Body of the file `boots`.
 #[derive(Clone, PartialEq, Message)]
@@ -497,6 +501,29 @@ impl BootExchange {
         table_to_wire(&self.known.lock())
     }
 
+    /// The digest of the known boots and addresses, and the rows unless that digest is `known`.
+    fn rows_unless(&self, known: u64) -> (u64, BootsRow) {
+        let rows = BootsRow {
+            nodes: self.table(),
+            addresses: self.addresses().to_wire(),
+            recovered: None,
+        };
+        let digest = xxhash_rust::xxh3::xxh3_64(&rows.encode_to_vec()).max(1);
+        (
+            digest,
+            if digest == known {
+                BootsRow::default()
+            } else {
+                rows
+            },
+        )
+    }
+
+    fn repeat_interval(&self) -> Duration {
+        let peers = self.known.lock().iter().count() as u32;
+        (REPEAT_INTERVAL_PER_PEER * peers).clamp(*REPEAT_INTERVAL.start(), *REPEAT_INTERVAL.end())
+    }
+
     /// Confirms a peer's boot, or responds with the conflicting boot that this node knows.
     pub(crate) async fn answer(
         &self,
@@ -528,6 +555,7 @@ impl BootExchange {
         }
         // Check again: two runs of the same node may have sent requests concurrently.
         let verdict = self.known.lock().judge(from, theirs, after);
+        let (digest, rows) = self.rows_unless(asked.known_digest);
         Ok(peer::Booted {
             number: self.own().number,
             nonce: nonce_to_wire(self.own()),
@@ -535,9 +563,10 @@ impl BootExchange {
                 BootVerdict::Accepted => None,
                 BootVerdict::Refused { known } => Some(boot_to_wire(from, known)),
             },
-            table: self.table(),
-            addresses: self.addresses().to_wire(),
+            table: rows.nodes,
+            addresses: rows.addresses,
             recovered: self.recovered().to_wire(),
+            digest,
         })
     }
 
@@ -579,14 +608,18 @@ impl BootExchange {
     /// Repeatedly asks one peer to confirm this boot, for as long as the node runs.
     pub(crate) async fn keep_asking(self: Arc<Self>, to: NodeId, peers: Arc<dyn Peers>) {
         let job = self.register_job(to);
-        let mut after = None;
+        let (mut after, mut was_confirmed) = (None, false);
+        // The digests of the rows that the peer has recorded from this node, and this node from the peer.
+        let (mut sent, mut received) = (0, 0);
         loop {
+            let (digest, rows) = self.rows_unless(sent);
             let question = ask::What::Boot(peer::Boot {
                 number: self.own().number,
                 nonce: nonce_to_wire(self.own()),
-                table: self.table(),
+                table: rows.nodes,
+                known_digest: received,
                 after: after.map(|known| boot_to_wire(self.node, known)),
-                addresses: self.addresses().to_wire(),
+                addresses: rows.addresses,
                 recovered: self.recovered().to_wire(),
             });
             // The request is not for any group, so group 0 stands in for the node.
@@ -594,7 +627,10 @@ impl BootExchange {
                 .ask(to, GroupId::DIRECTORY, question, ANSWER_TIMEOUT)
                 .await;
             let known = match answer {
-                Ok(reply::What::Booted(answer)) => self.take_answer(to, answer).await,
+                Ok(reply::What::Booted(answer)) => {
+                    (sent, received) = (digest, answer.digest);
+                    self.take_answer(to, answer).await
+                }
                 Ok(_) => Err(ExchangeError::OtherAnswer),
                 Err(error) => Err(error.into()),
             };
@@ -602,14 +638,25 @@ impl BootExchange {
                 return;
             }
             report_exchange(&job, known.as_ref().err());
+            if !matches!(known, Ok(None)) {
+                (sent, received) = (0, 0);
+            }
             match known {
-                Ok(None) => clock::sleep(REPEAT_INTERVAL).await,
+                Ok(None) => {
+                    was_confirmed = true;
+                    clock::sleep(self.repeat_interval()).await;
+                }
                 // The next request states that this node's current boot came after `known`.
                 Ok(Some(known)) if after != Some(known) => after = Some(known),
                 Ok(Some(_)) => clock::sleep(RETRY_DELAY).await,
                 Err(error) => {
                     tracing::debug!(to = to.0, %error, "this boot is not confirmed");
-                    clock::sleep(RETRY_DELAY).await;
+                    let delay = if was_confirmed {
+                        *REPEAT_INTERVAL.start()
+                    } else {
+                        RETRY_DELAY
+                    };
+                    clock::sleep(delay).await;
                 }
             }
         }
@@ -644,6 +691,7 @@ mod tests {
 
     fn asks(own: Boot, table: &KnownBoots) -> peer::Boot {
         peer::Boot {
+            known_digest: 0,
             number: own.number,
             nonce: nonce_to_wire(own),
             table: table_to_wire(table),

@@ -60,7 +60,7 @@ impl Node {
         let node = row::Node {
             address: presence.address.clone(),
             zone: presence.zone.clone(),
-            weight: presence.weight,
+            weight: super::ROW_WEIGHT,
             join: Bytes::from(presence.disk.clone()),
             seat: replaces.unwrap_or_default(),
             ..row::Node::default()

@@ -1,11 +1,11 @@
 //! Tracks the directory (group 0), which lists the cluster's nodes and the placement of groups, and
-//! acts on it: this node leaves groups, plans placement if it leads group 0, or stops
-//! participating. Responses from other nodes also carry their clock readings.
+//! acts on it: this node leaves groups, or stops participating.
+//! Responses from other nodes also carry their clock readings.
 //!
 //! Always true:
-//! * a node with a replica of group 0 reads its own copy, and every other node queries a peer. A
-//!   node with a replica also queries a peer periodically, because a copy that no longer receives
-//!   updates cannot tell that it is stale;
+//! * a node with a replica of group 0 reads its own copy, and every other node queries one that has.
+//!   All nodes also query each peer in turn, because a copy that no longer receives updates cannot
+//!   tell that it is stale;
 //! * a node that learns of its own removal stops participating.
 
 use std::sync::Arc;
@@ -15,7 +15,6 @@ use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::jobs::Job;
 use minikv_cluster::group::cluster_cache::ClusterState;
-use minikv_cluster::shard::planner;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_state::cluster_version::{ClusterVersion, VersionRow};
 
@@ -24,7 +23,7 @@ use crate::exclusion::Exclusion;
 use crate::transport::Transport;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A node whose own copy is current still queries a peer every fourth round.
+/// Every fourth round, a node queries the next of all its peers.
 const ROUNDS_PER_QUESTION: u64 = 4;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -36,15 +35,22 @@ pub(crate) async fn run(
     first: Vec<NodeId>,
 ) {
     let mut round = 0;
-    let placement = host.router.jobs.register("placement");
+    // The applied index at which the local copy was last read.
+    let mut read_at = None;
     let removal = host.router.jobs.register("replica-removal");
     loop {
         follow(
-            &host, &transport, &exclusion, &first, round, &placement, &removal,
+            &host,
+            &transport,
+            &exclusion,
+            &first,
+            round,
+            &mut read_at,
+            &removal,
         )
         .await;
         round += 1;
-        clock::sleep(INTERVAL).await;
+        clock::sleep(clock::until_tick(INTERVAL)).await;
     }
 }
 
@@ -54,24 +60,29 @@ async fn follow(
     exclusion: &Exclusion,
     first: &[NodeId],
     round: u64,
-    placement: &Job,
+    read_at: &mut Option<u64>,
     removal: &Job,
 ) {
     let (cluster_cache, this) = (&host.router.cluster_cache, host.identity.node);
     let directory = host.router.groups.find(GroupId::DIRECTORY);
-    let mut is_current = false;
-    if let Some(directory) = &directory
-        && let Ok(version) = VersionRow::read(&*directory.replica.view())
-    {
-        cluster_cache.learn_version(version.version());
+    let applied = directory
+        .as_ref()
+        .map(|directory| directory.replica.applied());
+    if let Some(directory) = directory.as_ref().filter(|_| applied != *read_at) {
+        let view = directory.replica.view();
+        if let Ok(version) = VersionRow::read(&*view) {
+            cluster_cache.learn_version(version.version());
+        }
+        *read_at = match ClusterState::read(&*view) {
+            Ok(known) if known.data_groups > 0 => {
+                cluster_cache.learn(known);
+                applied
+            }
+            _ => None,
+        };
     }
-    if let Some(directory) = &directory
-        && let Ok(known) = ClusterState::read(&*directory.replica.view())
-    {
-        is_current =
-            known.data_groups > 0 && directory.raft().is_some_and(|raft| raft.leader().is_some());
-        cluster_cache.learn(known);
-    }
+    let raft = directory.and_then(|directory| directory.raft());
+    let is_current = read_at.is_some() && raft.is_some_and(|raft| raft.leader().is_some());
     // The founders and the nodes that admitted this one may have left. Nodes known from earlier
     // runs then provide a way to reach the cluster.
     let known_nodes = transport.boots().known_nodes();
@@ -98,11 +109,33 @@ async fn follow(
     } else {
         round
     };
-    let next = turn as usize % others.len().max(1);
-    if (!is_current || is_turn)
-        && let Some(node) = others.get(next)
-    {
-        let (question, asked) = (ask::What::Directory(peer::Directory {}), clock::now());
+    let hosts = cluster_cache
+        .with(|known| known.wanted(GroupId::DIRECTORY))
+        .unwrap_or_default();
+    let hosts: Vec<NodeId> = others
+        .iter()
+        .copied()
+        .filter(|node| hosts.contains(&node.0))
+        .collect();
+    // Nodes start at different peers, so that their requests are spread evenly.
+    let nth = |nodes: &[NodeId], turn: u64| {
+        nodes
+            .get((turn.wrapping_add(this.0) % nodes.len().max(1) as u64) as usize)
+            .copied()
+    };
+    let node = if is_turn || !knows_groups {
+        nth(&others, turn)
+    } else if is_current {
+        None
+    } else {
+        nth(&hosts, round).or(nth(&others, round))
+    };
+    if let Some(node) = &node {
+        let known_digest = cluster_cache.with(ClusterState::digest);
+        let (question, asked) = (
+            ask::What::Directory(peer::Directory { known_digest }),
+            clock::now(),
+        );
         let answer = transport
             .peers()
             .ask(*node, GroupId::DIRECTORY, question, ANSWER_TIMEOUT);
@@ -120,13 +153,6 @@ async fn follow(
             "node {} was removed from the cluster; empty its data directory to let it join as a new node",
             this.0
         ));
-    }
-    if directory.is_some_and(|directory| directory.leads())
-        && !cluster_cache.with(planner::plan).is_empty()
-    {
-        placement.report(planner::update_placements(&host.router).await);
-    } else {
-        placement.succeeded();
     }
     host.leave_groups(removal).await;
 }

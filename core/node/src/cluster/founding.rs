@@ -144,7 +144,7 @@ async fn founded_by_another(router: &Router) -> Result<(), StartError> {
 fn first_entry(identity: &Identity, voters: &[NodeId], root: &Credentials) -> Body {
     let mut nodes = voters.iter().map(|node| row::Node {
         id: node.0,
-        weight: 1,
+        weight: super::ROW_WEIGHT,
         incarnation: 1,
         joined_ms: clock::wall_ms(),
         ..row::Node::default()

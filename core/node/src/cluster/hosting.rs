@@ -38,6 +38,7 @@ use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::other_nodes::OtherNodes;
 use minikv_cluster::group::registry::Registry;
 use minikv_cluster::group::remote::NoLocalRows;
+use minikv_cluster::group::term_requests::TermRequests;
 use minikv_cluster::group::{Group, damaged_log};
 use minikv_cluster::leader::{membership_driver, timers};
 use minikv_cluster::raft::types::vote_in_unused_term;
@@ -96,6 +97,7 @@ pub(crate) struct GroupHost {
     pub recovering: tokio::sync::Mutex<()>,
     /// The state that this node holds for backups.
     pub holds: Arc<Holds>,
+    pub term_requests: Arc<TermRequests>,
     /// Set at the end of startup.
     pub drives: std::sync::OnceLock<Arc<DriveManager>>,
 }
@@ -148,7 +150,12 @@ impl GroupHost {
     /// The nodes that serve requests which this node cannot serve itself.
     pub(crate) fn others(&self) -> OtherNodes {
         let first = self.options.first_peers();
-        OtherNodes::new(self.cluster_cache().clone(), first, self.node())
+        OtherNodes::new(
+            self.cluster_cache().clone(),
+            self.term_requests.clone(),
+            first,
+            self.node(),
+        )
     }
 
     /// Starts a group's tasks: repair of copies and of the replica, and membership changes while it

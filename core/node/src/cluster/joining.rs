@@ -49,7 +49,7 @@ fn row_of(identity: &Identity, presence: &Presence) -> row::Node {
         id: identity.node.0,
         address: presence.address.clone(),
         zone: presence.zone.clone(),
-        weight: presence.weight,
+        weight: super::ROW_WEIGHT,
         join: Bytes::from(disk.clone()),
         ..row::Node::default()
     }

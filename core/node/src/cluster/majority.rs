@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::clock;
+use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
 use minikv_cluster::shard::router::Router;
 use minikv_state::read;
 use parking_lot::Mutex;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// For a node without a replica of group 0. There may be a hundred of them.
+const REMOTE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node stays ready without reaching a majority. An election takes about a second, and
 /// clients notice no more than that.
@@ -36,17 +39,26 @@ impl Majority {
         loop {
             // Goes through another node if this one has no replica of group 0.
             let read = async { router.directory()?.query(read::cluster).await.map(drop) };
+            let mut interval = CHECK_INTERVAL;
             match clock::timeout(READ_TIMEOUT, read).await {
                 Ok(Ok(())) => {
                     *self.last_seen.lock() = clock::now();
+                    if router.groups.find(GroupId::DIRECTORY).is_none() {
+                        interval = REMOTE_CHECK_INTERVAL;
+                    }
                     job.succeeded();
                 }
                 // A missing majority is not a failure of the job. It is a result, which `check`
                 // reports.
-                Ok(Err(KvError::Unavailable(_))) | Err(_) => job.succeeded(),
+                Ok(Err(KvError::Unavailable(_))) => job.succeeded(),
+                // Retry at once, so that one lost message does not make the node unready.
+                Err(_) => {
+                    interval = Duration::ZERO;
+                    job.succeeded();
+                }
                 Ok(Err(error)) => job.failed(error),
             }
-            clock::sleep(CHECK_INTERVAL).await;
+            clock::sleep(interval).await;
         }
     }
 

@@ -6,6 +6,7 @@
 //!   joining             an empty disk becomes a node of an existing one
 //!   follow_directory    tracks the cluster's nodes and group placement, and acts on changes
 //!   hosting             adds and removes this node's replicas;  hosted_file, group_data: their state on disk
+//!   placement           assigns groups to nodes by capacity, and moves them off nodes that stay down
 //!   majority            whether a majority is reachable
 //!   drain_and_remove    operator commands: list, drain, remove, upgrade
 //!   overview            the actual state of all nodes and groups;  report: what each node contributes to it
@@ -29,6 +30,7 @@ pub(crate) mod leader_balance;
 mod lost_majority;
 pub(crate) mod majority;
 mod overview;
+pub(crate) mod placement;
 mod rebalance;
 pub(crate) mod recover;
 pub(super) mod replicas;
@@ -43,3 +45,7 @@ pub use overview::{DiskOverview, GroupOverview, NodeOverview, Overview};
 pub use rebalance::{Handover, Move, Rebalance};
 pub use unreadable::UnreadableObjects;
 pub use upgrade::VersionStatus;
+
+/// The weight in every node's row. Older builds place replicas by it, so it must not change during a
+/// rolling upgrade. The actual weight is in the node's reports.
+const ROW_WEIGHT: u32 = 1;

@@ -25,6 +25,7 @@ use minikv_cluster::group::cluster_cache::ClusterState;
 use minikv_proto::peer::{MemberReport, MissingCopies};
 use minikv_proto::row::{self, MemberRole, NodeState};
 use minikv_state::cluster_version::{ClusterVersion, VersionRow};
+use minikv_state::placement_policy::PlacementPolicy;
 use minikv_state::read;
 
 use super::report::{self, Response};
@@ -59,6 +60,11 @@ pub struct NodeOverview {
     pub disk: Option<DiskOverview>,
     /// The newest cluster version that it reads. `None`: it sent no report.
     pub reads: Option<ClusterVersion>,
+    /// Its longest round trip to another node. `None`: unknown.
+    pub round_trip: Option<Duration>,
+    pub in_maintenance: bool,
+    /// Whether it has been down for so long that its replicas are rebuilt elsewhere.
+    pub evacuated: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -101,10 +107,10 @@ impl Node {
             let cached = self.router.cluster_cache.known();
             let mut responses = Responses::new();
             let directory = self.read_directory_and_reports(&cached, &mut responses);
-            let (known, version) = match directory.await {
-                Ok((known, version)) => (known, Some(version)),
+            let (known, version, policy) = match directory.await {
+                Ok((known, version, policy)) => (known, Some(version), policy),
                 Err(error) if cached.placements.is_empty() => return Err(error),
-                Err(_) => (cached, None),
+                Err(_) => (cached, None, PlacementPolicy::default()),
             };
             // Also query the nodes that have joined since the cache was updated.
             self.request_reports(&known, &mut responses).await;
@@ -112,7 +118,8 @@ impl Node {
             let groups = groups.map(|id| self.group_overview(*id, &known, &responses));
             let groups = join_all(groups).await;
             let nodes = ClusterNode::all(&known).into_iter();
-            let nodes = nodes.map(|node| summarize_node(node, &groups, &responses));
+            let nodes =
+                nodes.map(|node| summarize_node(node, &groups, &responses).with_policy(&policy));
             Ok(Overview {
                 quorum: version.is_some(),
                 version: VersionStatus::of(&self.host, version.as_ref()),
@@ -128,9 +135,15 @@ impl Node {
         &self,
         cached: &ClusterState,
         responses: &mut Responses,
-    ) -> Result<(ClusterState, VersionRow), KvError> {
+    ) -> Result<(ClusterState, VersionRow, PlacementPolicy), KvError> {
         let directory = self.router.directory()?;
-        let read = directory.query(|view| Ok((ClusterState::read(view)?, VersionRow::read(view)?)));
+        let read = directory.query(|view| {
+            Ok((
+                ClusterState::read(view)?,
+                VersionRow::read(view)?,
+                PlacementPolicy::read(view)?,
+            ))
+        });
         let mut read = pin!(read);
         {
             let reports = pin!(self.request_reports(cached, responses));
@@ -317,8 +330,27 @@ fn summarize_node(
             stalled: report.disk_stalled,
         }),
         reads: report.map(|report| ClusterVersion(report.newest_version)),
+        round_trip: report
+            .filter(|report| report.round_trip_us > 0)
+            .map(|report| Duration::from_micros(report.round_trip_us)),
+        in_maintenance: false,
+        evacuated: false,
         down,
         planned,
+    }
+}
+
+impl NodeOverview {
+    fn with_policy(mut self, policy: &PlacementPolicy) -> NodeOverview {
+        let id = self.planned.id;
+        self.planned.weight = policy
+            .weights
+            .get(&id)
+            .copied()
+            .unwrap_or(self.planned.weight);
+        self.in_maintenance = policy.maintenance.contains(&id);
+        self.evacuated = policy.evacuated.contains(&id);
+        self
     }
 }
 

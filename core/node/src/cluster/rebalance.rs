@@ -46,17 +46,15 @@ pub struct Rebalance {
 impl Node {
     /// The changes that `rebalance` would make now.
     pub async fn plan_rebalance(&self) -> Result<Rebalance, KvError> {
-        let known = self.directory_now().await?;
-        let moves = planner::plan(&known)
-            .into_iter()
-            .map(|(group, placed)| Move {
-                group: group.0,
-                from: known
-                    .placements
-                    .get(&group)
-                    .map_or_else(Vec::new, |now| now.nodes.clone()),
-                to: placed.nodes,
-            });
+        let (known, changes) = self.plan_placements().await?;
+        let moves = changes.into_iter().map(|(group, placed)| Move {
+            group: group.0,
+            from: known
+                .placements
+                .get(&group)
+                .map_or_else(Vec::new, |now| now.nodes.clone()),
+            to: placed.nodes,
+        });
         let moves = moves.collect();
         let (groups, silent) = self.leaderships(&known).await;
         let is_active = |node: &u64| {
@@ -77,7 +75,7 @@ impl Node {
     pub async fn rebalance(&self) -> Result<Rebalance, KvError> {
         let mut plan = self.plan_rebalance().await?;
         if !plan.moves.is_empty() {
-            planner::update_placements(&self.router).await?;
+            planner::update_placements(&self.router, self.plan_placements().await?.1).await?;
         }
         let mut done = Vec::new();
         for handover in plan.leaders {

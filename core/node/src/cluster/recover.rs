@@ -243,7 +243,7 @@ async fn ask(
 /// This node's state for each group, its drives, and which of the lost nodes respond to it.
 pub(crate) async fn survey(host: &Arc<GroupHost>, request: peer::Survey) -> peer::Surveyed {
     let asked = request.lost.iter().map(|node| async move {
-        let question = ask::What::Directory(peer::Directory {});
+        let question = ask::What::Directory(peer::Directory::default());
         let answer = ask(host, *node, question, LOST_TIMEOUT).await;
         answer.is_ok().then_some(*node)
     });

@@ -6,6 +6,7 @@
 //! * replicas are never deleted: the count can be raised, but lowered only before groups have
 //!   reached it.
 
+use minikv_base::ids::GroupId;
 use minikv_base::types::KvError;
 use minikv_cluster::group::cluster_cache::ClusterState;
 use minikv_cluster::shard::router::Router;
@@ -41,7 +42,9 @@ async fn change(router: &Router, wanted: usize) -> Result<(), ClusterError> {
     let directory = router.directory()?;
     for _ in 0..MAX_TRIES {
         let known = directory.query(ClusterState::read).await?;
-        let copies = known.placements.values().map(|placed| placed.nodes.len());
+        // Group 0 may have more replicas than the setting.
+        let data = known.placements.range(GroupId(1)..);
+        let copies = data.map(|(_, placed)| placed.nodes.len());
         let has = copies.max().unwrap_or(0);
         if wanted < has {
             return Err(ClusterError::MoreCopies { has, wanted });

@@ -22,6 +22,8 @@ use super::hosting::GroupHost;
 /// A node that does not respond within this time is reported as down.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
+const GIB: u64 = 1 << 30;
+
 /// The outcome of requesting a node's report.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Response {
@@ -51,7 +53,33 @@ pub(super) fn of_this_node(host: &GroupHost) -> peer::NodeReport {
     let space = storage.disk.space(&host.options.data_dir);
     let (capacity_bytes, free_bytes) = space.map_or((0, 0), |space| (space.capacity, space.free));
     let groups = host.router.groups.all();
+    let log_bytes = storage
+        .log
+        .segments()
+        .into_iter()
+        .map(|segment| u64::from(segment.length));
+    // Every SSTable has a mirror copy.
+    let row_bytes = host
+        .router
+        .groups
+        .all()
+        .map(|group| 2 * group.replica.engine.durable().bytes);
+    let round_trips = host.peers.iter().flat_map(|peers| {
+        peers
+            .nodes()
+            .into_iter()
+            .filter_map(|node| peers.round_trip(node))
+    });
     peer::NodeReport {
+        weight: match host.options.presence.weight {
+            0 => u32::try_from(capacity_bytes.saturating_add(GIB / 2) / GIB)
+                .unwrap_or(u32::MAX)
+                .max(1),
+            weight => weight,
+        },
+        stored_bytes: log_bytes.chain(row_bytes).sum(),
+        usable_bytes: free_bytes.saturating_sub(storage.log.room().soft_mark),
+        round_trip_us: round_trips.max().map_or(0, |time| time.as_micros() as u64),
         newest_version: host.options.newest_version.0,
         capacity_bytes,
         free_bytes,
@@ -143,7 +171,7 @@ async fn request_leaders(
     deadline: clock::Instant,
 ) -> Result<Vec<peer::MemberReport>, PeerError> {
     let ask = |group, what| peers.ask(node, group, what, deadline.since(clock::now()));
-    let request = ask::What::Directory(peer::Directory {});
+    let request = ask::What::Directory(peer::Directory::default());
     let reply::What::Directory(directory) = ask(GroupId::DIRECTORY, request).await? else {
         return Ok(Vec::new());
     };

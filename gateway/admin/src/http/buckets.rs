@@ -1,7 +1,9 @@
-//! Bucket operations that S3 lacks: listing the buckets of all owners, and configuring compression.
+//! Bucket operations that S3 lacks: listing the buckets of all owners, deleting a bucket with its
+//! objects, and configuring compression.
 //!
 //! ```text
 //!   GET       /admin/v1/buckets
+//!   DELETE    /admin/v1/buckets/BUCKET
 //!   GET, PUT  /admin/v1/buckets/BUCKET/compression
 //! ```
 
@@ -14,7 +16,9 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::{DEFAULT_TENANT, Principal, owner_id};
 use minikv_model::object::compression::Codec;
 use minikv_model::object::dates;
-use minikv_service::ops::{OpError, all_buckets, get_bucket_compression, put_bucket_compression};
+use minikv_service::ops::{
+    OpError, all_buckets, force_delete_bucket, get_bucket_compression, put_bucket_compression,
+};
 use minikv_service::tenancy::bucket::BucketRef;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -53,6 +57,23 @@ pub struct BucketChange {
     pub to: String,
 }
 
+#[derive(Clone, PartialEq, Debug, Deserialize, JsonSchema)]
+pub struct BucketDeletionStart {
+    /// `after` of the previous response.
+    pub after: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BucketDeletion {
+    /// The number of versions and delete markers that this request deleted.
+    pub deleted: u64,
+    /// Whether the bucket was deleted. If not, repeat the request.
+    pub done: bool,
+    /// The key after which the next request should continue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+}
+
 /// `access` lets only the root key through.
 fn root() -> Caller {
     Caller::alone(Principal::root(""))
@@ -86,6 +107,22 @@ pub async fn all(State(state): State<Arc<HttpState>>) -> Response {
     answer(&AllBuckets {
         buckets: listed.collect(),
     })
+}
+
+pub async fn delete(
+    State(state): State<Arc<HttpState>>,
+    Path(bucket): Path<String>,
+    Query(start): Query<BucketDeletionStart>,
+) -> Response {
+    let bucket = BucketRef::named(bucket);
+    match force_delete_bucket(&state.operations, &root(), &bucket, start.after).await {
+        Ok(step) => answer(&BucketDeletion {
+            deleted: step.deleted,
+            done: step.is_done,
+            after: step.after,
+        }),
+        Err(error) => refused(&error),
+    }
 }
 
 pub async fn compression(

@@ -188,11 +188,13 @@ pub struct Forced {
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub enum NodeChange {
     Drain,
     Undrain,
     Remove,
+    BeginMaintenance,
+    EndMaintenance,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -214,6 +216,8 @@ pub async fn change(
         NodeChange::Drain => this.drain(node).await,
         NodeChange::Undrain => this.undrain(node).await,
         NodeChange::Remove => this.remove(node, force).await,
+        NodeChange::BeginMaintenance => this.set_maintenance(node, true).await,
+        NodeChange::EndMaintenance => this.set_maintenance(node, false).await,
     };
     match done {
         Ok(()) => answer(&NodeChanged { node, done: what }),

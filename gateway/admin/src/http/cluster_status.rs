@@ -44,6 +44,7 @@ pub struct NodeLine {
     /// `active`, `joining`, `draining` or `gone`.
     pub state: String,
     pub zone: String,
+    /// Its relative share of the replicas. By default, the size of its disk in GiB.
     pub weight: u32,
     pub address: String,
     /// Whether it responded to a request just now.
@@ -74,6 +75,15 @@ pub struct NodeLine {
     /// The newest cluster version that it supports. Absent: the node is down, is starting, or runs an older build.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supported_version: Option<u32>,
+    /// Its longest round trip to another node, in milliseconds. Absent: it is not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round_trip_ms: Option<f64>,
+    /// Its replicas and drives are not rebuilt elsewhere while it is down.
+    #[serde(default)]
+    pub maintenance: bool,
+    /// It has been down for so long that its replicas are rebuilt on other nodes.
+    #[serde(default)]
+    pub evacuated: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -166,6 +176,9 @@ impl ClusterStatus {
                 disk_full: node.disk.is_some_and(|disk| disk.full),
                 disk_stalled: node.disk.is_some_and(|disk| disk.stalled),
                 supported_version: node.reads.map(|version| version.0),
+                round_trip_ms: node.round_trip.map(|time| time.as_micros() as f64 / 1000.0),
+                maintenance: node.in_maintenance,
+                evacuated: node.evacuated,
             }
         };
         let copies = overview

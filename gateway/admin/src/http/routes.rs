@@ -179,7 +179,7 @@ pub static ROUTES: &[Route] = routes! {
         operation("upgrade", "Upgrade the cluster version to enable new features")
             .answers::<cluster::Upgraded>().or(&[409]);
     POST "/admin/v1/cluster/nodes/{node}/{what}" => cluster::change, Policy(ManageCluster), Nodes,
-        operation("changeNode", "Drain, undrain or remove a node")
+        operation("changeNode", "Drain, undrain or remove a node, or begin or end its maintenance")
             .place::<u64>("node").place::<cluster::NodeChange>("what").query::<cluster::Forced>()
             .answers::<cluster::NodeChanged>().or(&[404, 409]);
 
@@ -229,6 +229,9 @@ pub static ROUTES: &[Route] = routes! {
     // These span all tenants.
     GET "/admin/v1/buckets" => buckets::all, Root, All,
         operation("buckets", "List all buckets").answers::<buckets::AllBuckets>();
+    DELETE "/admin/v1/buckets/{bucket}" => buckets::delete, Root, All,
+        operation("forceDeleteBucket", "Delete a bucket's objects for about five seconds, and the bucket once it is empty")
+            .query::<buckets::BucketDeletionStart>().answers::<buckets::BucketDeletion>().or(&[404, 409]);
     GET "/admin/v1/buckets/{bucket}/compression" => buckets::compression, Root, All,
         operation("compression", "Get a bucket's compression setting")
             .answers::<buckets::Compression>().or(&[404]);

@@ -166,6 +166,7 @@ fn numbers(config: &Config) -> Result<(), ConfigError> {
     let numbers = [
         ("fsync-interval-ms", config.fsync_interval_ms, ANY),
         ("parity", config.parity.into(), 0..=MAX_PARITY),
+        ("groups", config.groups.into(), 1..=64),
         ("audit-days", config.audit_days, 1..=36_500),
         ("audit-bytes", config.audit_bytes, 1 << 20..=1 << 50),
         ("limits.connections", limits.connections.into(), ANY),

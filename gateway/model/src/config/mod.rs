@@ -115,6 +115,14 @@ documented! {
         pub cluster: Option<String>,
         /// Failure domain of this node. Replicas are spread across zones. By default, each machine is its own zone.
         pub zone: Option<String>,
+        /// This node's share of the replicas, relative to the other nodes. 0 means the size of the data directory's file system in GiB.
+    ///
+    /// Differences and changes of up to 10% are ignored.
+        pub weight: u32,
+        /// Number of Raft groups that hold the data, from 1 to 64. Use 32 for more than 8 nodes, and 64 for more than 32.
+        ///
+        /// The setting applies only when a store is created, and cannot be changed later.
+        pub groups: u32,
         /// Number of replicas once the cluster has that many nodes: 3, or 5 to tolerate the loss of any two nodes.
         ///
         /// The setting applies only while there is a single node. After that, use `minikv cluster replicas`.
@@ -262,7 +270,7 @@ documented! {
         pub scrub_days: u64,
         /// Maximum time that a large object stays in the data directory before it is moved to the drives. A busy store moves it sooner.
         pub pack_after_seconds: u64,
-        /// Time that a drive may be offline before its data is rebuilt on the other drives.
+        /// Time that a drive or node may be offline before its data is rebuilt on the others.
         pub rebuild_after_seconds: u64,
         /// Length of a day in lifecycle rules. Use values below 86400 only for testing.
         ///
@@ -306,6 +314,8 @@ impl Default for Config {
             initial_nodes: Vec::new(),
             cluster: None,
             zone: None,
+            weight: 0,
+            groups: 8,
             replicas: 3,
             replace: None,
             peers: Vec::new(),

@@ -19,6 +19,8 @@ const OF_NODES: &[&str] = &[
     "advertise-addr",
     "initial-nodes",
     "zone",
+    "weight",
+    "groups",
     "replicas",
     "replace",
     "engine",

@@ -162,6 +162,7 @@ pub(crate) async fn of_in(
             None => String::new(),
         },
         zone: given(&config.zone).unwrap_or_default().to_owned(),
+        weight: config.weight,
         peers: config
             .peers
             .iter()
@@ -354,7 +355,6 @@ fn found(
         presence: Presence {
             disk: key.name().to_vec(),
             zone: or_machine(presence.zone.clone()),
-            weight: 1,
             ..presence
         },
         is_founding: stored.is_none(),
@@ -474,7 +474,7 @@ async fn join_with(
     };
     let asked = JoinRequest {
         zone: presence.zone.clone(),
-        weight: presence.weight,
+        weight: 1,
         replaces: replaces.unwrap_or_default(),
         address: presence.address.clone(),
         ..JoinRequest::default()

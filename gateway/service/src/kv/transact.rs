@@ -23,8 +23,6 @@ use crate::store::Revision;
 
 /// Maximum writes per batch.
 pub const MAX_BATCH: usize = 1_000;
-/// Concurrent keys per batch: enough to share fsyncs, but few enough not to starve other calls.
-const AT_ONCE: usize = 256;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Check {
@@ -184,8 +182,10 @@ pub async fn batch(
         }
         outcomes
     });
-    let done: Vec<Vec<(usize, KvWriteResult)>> =
-        stream::iter(keys).buffer_unordered(AT_ONCE).collect().await;
+    let done: Vec<Vec<(usize, KvWriteResult)>> = stream::iter(keys)
+        .buffer_unordered(MAX_BATCH)
+        .collect()
+        .await;
     let mut outcomes: Vec<(usize, KvWriteResult)> = done.into_iter().flatten().collect();
     outcomes.sort_by_key(|(number, _)| *number);
     Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())

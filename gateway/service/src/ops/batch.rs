@@ -1,4 +1,4 @@
-//! Independent operations on many keys, which share their lookups.
+//! Independent operations on many keys, which share their lookups and log entries.
 //!
 //! Always true:
 //! * each key is authorized separately, and has the result of the operation on that key alone;
@@ -20,7 +20,7 @@ use crate::ops::{
     DeleteReply, DeleteTarget, GetObject, GetReply, OpContext, OpError, PutObject, PutReply,
     get_object,
 };
-use crate::store::{KvError, Version};
+use crate::store::{KvError, Version, WriteBatch};
 use crate::tenancy::bucket::BucketRef;
 
 const CONCURRENT_LOOKUPS: usize = 16;
@@ -30,6 +30,7 @@ pub(crate) struct Batch<'a> {
     caller: &'a Caller,
     /// A missing or inaccessible bucket is left out. Its keys look it up again and report the error.
     buckets: BTreeMap<String, ResolvedBucket<'a>>,
+    writes: WriteBatch,
 }
 
 /// Every key of the call fails for this reason.
@@ -73,6 +74,7 @@ impl<'a> Batch<'a> {
             ctx,
             caller,
             buckets: found.into_iter().flatten().collect(),
+            writes: WriteBatch::default(),
         })
     }
 
@@ -84,8 +86,10 @@ impl<'a> Batch<'a> {
     }
 
     pub async fn put(&self, request: PutObject) -> Result<PutReply, OpError> {
-        let bucket = self.bucket(&request.bucket);
-        put_in(self.ctx, self.caller, bucket, request).await
+        let batch = self
+            .bucket(&request.bucket)
+            .map(|bucket| (bucket, &self.writes));
+        put_in(self.ctx, self.caller, batch, request).await
     }
 
     /// Deletes the current version of a key.
@@ -95,10 +99,10 @@ impl<'a> Batch<'a> {
             ..DeleteTarget::default()
         };
         match self.bucket(bucket) {
-            Some(bucket) => delete_one(bucket, target, false).await,
+            Some(bucket) => delete_one(bucket, target, false, Some(&self.writes)).await,
             None => {
                 let bucket = authorize::find(self.ctx, self.caller, bucket).await?;
-                delete_one(&bucket, target, false).await
+                delete_one(&bucket, target, false, None).await
             }
         }
     }

@@ -9,7 +9,10 @@ use crate::ops::authorize::{self, ResolvedBucket};
 use crate::ops::object_lock::with_bypass;
 use crate::ops::version::record_of;
 use crate::ops::{DeleteTarget, OpContext, OpError, VersionName};
-use crate::store::{Bucket, Conditions, Deleted, GatewayStore, Revision, Version, VersionSelector};
+use crate::store::{
+    Bucket, Conditions, Deleted, GatewayStore, Revision, Version, VersionId, VersionSelector,
+    WriteBatch,
+};
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -46,14 +49,15 @@ pub async fn delete_object(
         version: request.version,
         conditions: request.conditions,
     };
-    delete_one(&visit, target, request.bypass_governance).await
+    delete_one(&visit, target, request.bypass_governance, None).await
 }
 
-/// Deletes one key, if the caller is authorized.
+/// Deletes one key, if the caller is authorized. The deletes of a `batch` may share an entry.
 pub(super) async fn delete_one(
     bucket: &ResolvedBucket<'_>,
     target: DeleteTarget,
     bypass_governance: bool,
+    batch: Option<&WriteBatch>,
 ) -> Result<DeleteReply, OpError> {
     let action = match target.version {
         Some(_) => Action::DeleteObjectVersion,
@@ -69,6 +73,11 @@ pub(super) async fn delete_one(
     let which = VersionName::select(version.as_deref())?;
     let key = ObjectKey::new(key)?;
     let named = which != VersionSelector::Current;
+    if let Some(batch) = batch.filter(|_| !named && conditions == Conditions::default()) {
+        let marker = Box::pin(batch.delete(store.kv(), bucket, key.to_bytes())).await;
+        let marker = marker.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+        return Ok(marker.map(marker_reply).unwrap_or_default());
+    }
     let delete = Delete {
         store: &store,
         bucket,
@@ -154,14 +163,15 @@ fn reply(deleted: &Deleted, named: Option<String>) -> DeleteReply {
             version: Some(version),
             revision: None,
         },
-        (None, Some(id)) => {
-            let version = VersionName::of(id, deleted.marker_is_null).to_string();
-            DeleteReply {
-                marker: true,
-                version: Some(version),
-                revision: Some(Revision::of(id)),
-            }
-        }
+        (None, Some(id)) => marker_reply((id, deleted.marker_is_null)),
         (None, None) => DeleteReply::default(),
+    }
+}
+
+fn marker_reply((id, is_null): (VersionId, bool)) -> DeleteReply {
+    DeleteReply {
+        marker: true,
+        version: Some(VersionName::of(id, is_null).to_string()),
+        revision: Some(Revision::of(id)),
     }
 }

@@ -7,11 +7,12 @@ use minikv_model::object::etag::quoted;
 
 use crate::ops::delete_object::delete_one;
 use crate::ops::{DeleteReply, OpContext, OpError, authorize};
-use crate::store::Conditions;
+use crate::store::{Conditions, WriteBatch};
 use crate::tenancy::bucket::BucketRef;
 
 pub const MAX_KEYS: usize = 1_000;
-/// Concurrent deletes per call: enough to share fsyncs, but few enough not to starve other calls.
+/// Concurrent deletes per call if each needs its own entry: enough to share fsyncs, but few enough
+/// not to starve other calls.
 const AT_ONCE: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -51,7 +52,15 @@ pub async fn delete_objects(
         )));
     }
     let bucket = authorize::find(ctx, caller, &request.bucket).await?;
-    let bypass = request.bypass_governance;
+    let (bypass, batch) = (request.bypass_governance, &WriteBatch::default());
+    let shares_entry = |target: &DeleteTarget| {
+        target.version.is_none() && target.conditions == Conditions::default()
+    };
+    let at_once = if request.targets.iter().all(shares_entry) {
+        MAX_KEYS
+    } else {
+        AT_ONCE
+    };
     let deletes = request.targets.into_iter().map(|target| {
         let etags = target.conditions.if_match.as_ref();
         let bucket = bucket.clone().overriding([
@@ -62,12 +71,12 @@ pub async fn delete_objects(
             DeleteOutcome {
                 key: target.key.clone(),
                 version: target.version.clone(),
-                result: delete_one(&bucket, target, bypass).await,
+                result: delete_one(&bucket, target, bypass, Some(batch)).await,
             }
         }
     });
     Ok(futures::stream::iter(deletes)
-        .buffered(AT_ONCE)
+        .buffered(at_once)
         .collect()
         .await)
 }

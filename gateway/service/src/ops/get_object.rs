@@ -65,8 +65,8 @@ pub async fn get_object(
     caller: &Caller,
     request: GetObject,
 ) -> Result<GetReply, OpError> {
-    let access = permit(ctx, caller, &request).await?;
-    while_replaced(|| read(ctx, &access, &request, None)).await
+    let (access, mut known) = permit(ctx, caller, &request).await?;
+    while_replaced(|| read(ctx, &access, &request, known.take())).await
 }
 
 pub(super) async fn read(

@@ -52,21 +52,29 @@ pub async fn head_object(
     caller: &Caller,
     request: GetObject,
 ) -> Result<ObjectHead, OpError> {
-    let access = permit(ctx, caller, &request).await?;
-    let found = while_replaced(|| find(ctx, &access, &request, None)).await?;
+    let (access, mut known) = permit(ctx, caller, &request).await?;
+    let found = while_replaced(|| find(ctx, &access, &request, known.take())).await?;
     Ok(found.head)
 }
 
-/// Resolves the bucket and authorizes a GET or HEAD.
+/// Resolves the bucket and authorizes a GET or HEAD. Also returns the version, if it was looked up at
+/// the same time.
 pub(super) async fn permit<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     request: &'a GetObject,
-) -> Result<VersionAccess<'a>, OpError> {
-    permit_in(
-        authorize::find(ctx, caller, &request.bucket).await?,
-        request,
-    )
+) -> Result<(VersionAccess<'a>, Option<Box<Version>>), OpError> {
+    let permit = |bucket| permit_in(bucket, request);
+    if request.version.is_some() || !authorize::reads_early(ctx) {
+        return Ok((
+            permit(authorize::find(ctx, caller, &request.bucket).await?)?,
+            None,
+        ));
+    }
+    let found = authorize::find_with_version(ctx, caller, &request.bucket, &request.key, permit);
+    let (access, version) = Box::pin(found).await?;
+    let version = version.map(|found| access.accept(found)).transpose()?;
+    Ok((access, version.map(Box::new)))
 }
 
 /// Like `permit`, for a bucket that was already looked up.

@@ -19,7 +19,7 @@ use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
 use minikv_model::object::record::ContentHeaders;
 use minikv_model::object::tags::Tags;
-use minikv_node::{Limits, Node, NodeOptions};
+use minikv_node::{Cluster, Founders, Limits, Node, NodeOptions};
 
 use super::*;
 use crate::store::payload::Payload;
@@ -34,7 +34,7 @@ pub(super) struct World {
     pub ctx: OpContext,
     /// Root.
     pub who: Caller,
-    node: Arc<Node>,
+    pub node: Arc<Node>,
     _dir: tempfile::TempDir,
 }
 
@@ -43,7 +43,21 @@ impl World {
         World::with(Limits::default()).await
     }
 
+    /// The only node of a cluster, which reads as the nodes of a larger one do.
+    pub async fn clustered() -> World {
+        let founders = Founders {
+            cluster: 7,
+            this: 1,
+            nodes: vec![1],
+        };
+        World::of(Limits::default(), Some(Cluster::Found(founders))).await
+    }
+
     async fn with(limits: Limits) -> World {
+        World::of(limits, None).await
+    }
+
+    async fn of(limits: Limits, cluster: Option<Cluster>) -> World {
         let dir = tempfile::tempdir().unwrap();
         let root = Credentials {
             access_key: "AK".into(),
@@ -51,6 +65,7 @@ impl World {
         };
         let options = NodeOptions {
             root: Some(root.clone()),
+            cluster,
             limits: Limits {
                 segment_bytes: Some(8 << 20),
                 ..limits
@@ -58,6 +73,9 @@ impl World {
             ..NodeOptions::new(dir.path())
         };
         let node = Node::start(Env::real(), options).await.unwrap();
+        while node.ready().is_err() {
+            minikv_base::env::clock::sleep(Duration::from_millis(20)).await;
+        }
         let ring = KeyRing::new("main", MasterKey::of_random(random_key())).unwrap();
         let ctx = OpContext::new(GatewayStore::local(node.kv()), &root, ring);
         let world = World {

@@ -21,6 +21,7 @@ use crate::ops::{OpContext, OpError, VersionName};
 use crate::store::payload::Payload;
 use crate::store::{
     Coding, Conditions, Hashing, Lock, NewContent, NewVersion, QuotaAmount, Revision, StoredBody,
+    WriteBatch,
 };
 use crate::tenancy::bucket::BucketRef;
 
@@ -89,15 +90,15 @@ pub fn put_object<'a>(
     put_in(ctx, caller, None, request)
 }
 
-/// Like `put_object`. Looks the bucket up unless it is `known`.
+/// Like `put_object`. A write of a batch comes with its bucket, and may share an entry.
 pub(super) async fn put_in<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
-    known: Option<&ResolvedBucket<'a>>,
+    batch: Option<(&ResolvedBucket<'a>, &WriteBatch)>,
     request: PutObject,
 ) -> Result<PutReply, OpError> {
-    let object = match known {
-        Some(bucket) => new_object::open_in(bucket.clone(), caller, request.wanted())?,
+    let object = match batch {
+        Some((bucket, _)) => new_object::open_in(bucket.clone(), caller, request.wanted())?,
         None => new_object::open(ctx, caller, request.wanted()).await?,
     };
     check_lock(&object.bucket, &request.lock)?;
@@ -114,8 +115,15 @@ pub(super) async fn put_in<'a>(
     } = store(ctx, &object, request).await?;
     let (bucket, etag) = (&object.bucket, new.etag.clone());
     let kv = bucket.store().kv();
-    let written = kv.put(bucket, key.to_bytes(), new, content, conditions);
-    let written = written.await;
+    let written = match batch {
+        Some((_, writes)) => {
+            Box::pin(writes.put(kv, bucket, key.to_bytes(), new, content, conditions)).await
+        }
+        None => {
+            kv.put(bucket, key.to_bytes(), new, content, conditions)
+                .await
+        }
+    };
     let written = written.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
     Ok(PutReply {
         etag,

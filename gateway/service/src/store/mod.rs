@@ -35,7 +35,8 @@ pub use minikv_cluster::kv::{
     FeedToken, KeyChange, KeyCondition, KvError, Limit, ListItem, ListPoint, ListRequest, Lock,
     LockChange, LockMode, MAX_INLINE_TOGETHER, NewContent, NewPart, NewVersion, Part, Period,
     QuotaAmount, Recheck, Refusal, Retention, Revision, TenantUsage, TransactChange, TransactWrite,
-    Upload, UploadsItem, UploadsRequest, Usage, Version, VersionSelector, Versioning, Written,
+    Upload, UploadsItem, UploadsRequest, Usage, Version, VersionSelector, Versioning, WriteBatch,
+    Written,
 };
 pub use scan::{Scanned, ScannedUploads, UploadPartList};
 pub use unpack::Unpacked;

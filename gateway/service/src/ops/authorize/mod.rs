@@ -12,6 +12,7 @@
 //!
 //! Elsewhere: the decision itself (`auth::permit`).
 
+mod early_read;
 mod explain;
 mod rules;
 mod service;
@@ -21,6 +22,7 @@ use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+pub(super) use early_read::{find_with_version, reads_early};
 use minikv_model::auth::acl;
 use minikv_model::auth::caller::{Caller, Override};
 use minikv_model::auth::condition_values::ObjectContext;

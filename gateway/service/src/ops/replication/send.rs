@@ -179,8 +179,8 @@ impl ReplicationLink {
         cause: Cause<'_>,
     ) -> Result<bool, ReplicateError> {
         let (asked, reader) = (self.get(source), self.reader());
-        let access = permit(&self.ctx, &reader, &asked).await?;
-        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked, None).await?;
+        let (access, known) = permit(&self.ctx, &reader, &asked).await?;
+        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked, known).await?;
         // The null version has since been replaced.
         let is_other = head.revision != source.revision;
         if is_other || head.is_replica {

@@ -1,0 +1,104 @@
+//! Sends one heartbeat to each other node for all idle groups that this node leads, and wakes the
+//! sleeping replicas that have work to do.
+//!
+//! Always true: a leader sleeps only while every follower confirms every heartbeat. Otherwise it
+//! sends openraft's own heartbeats, as do the leaders of older builds.
+//!
+//! Elsewhere: when a member may sleep (`raft::sleep`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use minikv_base::env::{clock, task};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_proto::peer::{self, ask, reply};
+
+use crate::group::registry::Registry;
+use crate::raft::handle::RaftHandle;
+use crate::raft::sleep::IdleLeader;
+use crate::replica::peers::Peers;
+
+/// With the timeout, this is less than the lease. After a lost heartbeat, the leader wakes before a
+/// follower would campaign.
+const INTERVAL: Duration = Duration::from_millis(280);
+/// In addition to the round trip.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
+
+struct IdleGroup {
+    id: GroupId,
+    raft: RaftHandle,
+    leader: IdleLeader,
+}
+
+/// Runs until dropped.
+pub async fn run(groups: Arc<Registry>, peers: Arc<dyn Peers>) {
+    loop {
+        clock::sleep(INTERVAL).await;
+        let mut idle = Vec::new();
+        for group in groups.all() {
+            let Some(raft) = group.raft() else { continue };
+            let voters = raft.voters().into_iter().flatten();
+            let longest = voters.filter_map(|node| peers.round_trip(node)).max();
+            raft.set_round_trip(longest.unwrap_or_default());
+            raft.wake_if_needed();
+            if let Some(leader) = raft.idle_leader() {
+                idle.push(IdleGroup {
+                    id: group.id,
+                    raft,
+                    leader,
+                });
+            }
+        }
+        if !idle.is_empty() {
+            // A slow node must not delay the next heartbeat to the others.
+            task::spawn(send(peers.clone(), idle));
+        }
+    }
+}
+
+async fn send(peers: Arc<dyn Peers>, idle: Vec<IdleGroup>) {
+    let mut by_node: BTreeMap<NodeId, Vec<&IdleGroup>> = BTreeMap::new();
+    for group in &idle {
+        for follower in &group.leader.followers {
+            by_node.entry(*follower).or_default().push(group);
+        }
+    }
+    let sent = by_node
+        .iter()
+        .map(|(node, groups)| send_to(&*peers, *node, groups));
+    let awake = join_all(sent).await.concat();
+    for group in idle.iter().filter(|group| !awake.contains(&group.id)) {
+        group.raft.sleep_as_leader(&group.leader);
+    }
+}
+
+/// Wakes and returns the groups that do not sleep on `node`.
+async fn send_to(peers: &dyn Peers, node: NodeId, groups: &[&IdleGroup]) -> Vec<GroupId> {
+    let idle = groups.iter().map(|group| peer::IdleGroup {
+        group: u32::from(group.id.0),
+        vote: Some(group.leader.vote),
+        last: Some(group.leader.last),
+    });
+    let heartbeat = ask::What::Heartbeat(peer::Heartbeat {
+        groups: idle.collect(),
+    });
+    let timeout = RESPONSE_TIMEOUT + peers.round_trip(node).unwrap_or_default();
+    let sleeping = match peers
+        .ask(node, GroupId::DIRECTORY, heartbeat, timeout)
+        .await
+    {
+        Ok(reply::What::Sleeping(sleeping)) => sleeping.groups,
+        _ => Vec::new(),
+    };
+    let awake = groups
+        .iter()
+        .filter(|group| !sleeping.contains(&u32::from(group.id.0)));
+    awake
+        .map(|group| {
+            group.raft.wake();
+            group.id
+        })
+        .collect()
+}

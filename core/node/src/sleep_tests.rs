@@ -1,0 +1,170 @@
+//! Idle groups, the replacement of their leaders, and distant nodes. Times are simulated.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use minikv_base::env::clock;
+use minikv_base::ids::GroupId;
+use minikv_base::types::Bucket;
+use minikv_sim::{NetworkConditions, run};
+
+use super::cluster_tests::Nodes;
+use super::tests::{get, make_bucket, put};
+
+const GROUPS: [GroupId; 3] = [GroupId(0), GroupId(1), GroupId(2)];
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Node 1 leads all groups, and they sleep.
+async fn asleep(seed: u64) -> (Nodes, Bucket) {
+    let nodes = Nodes::start(seed, 3, |_| {}, |_| {}).await;
+    for group in GROUPS {
+        nodes.lead(group, 1).await;
+    }
+    let bucket = make_bucket(&nodes.node(1).kv(), "b").await;
+    put(&nodes.node(2).kv(), &bucket, "key", "value".into()).await;
+    clock::sleep(4 * SECOND + Duration::from_millis(seed * 37)).await;
+    assert_eq!(sleeping(&nodes), 9);
+    (nodes, bucket)
+}
+
+fn sleeping(nodes: &Nodes) -> usize {
+    let members = (1..=3).flat_map(|node| GROUPS.map(|group| nodes.raft(node, group)));
+    members.filter(|raft| raft.is_asleep()).count()
+}
+
+fn terms(nodes: &Nodes) -> [u64; 3] {
+    GROUPS.map(|group| nodes.raft(2, group).status().term)
+}
+
+fn cut_from_1(nodes: &Nodes) {
+    (2..=3).for_each(|other| nodes.net.cut(1, other));
+}
+
+fn cut_to_1(nodes: &Nodes) {
+    (2..=3).for_each(|other| nodes.net.cut(other, 1));
+}
+
+/// The time until nodes 2 and 3 lead all groups.
+async fn failover(nodes: &Nodes) -> Duration {
+    let began = clock::now();
+    while !GROUPS
+        .iter()
+        .all(|group| (2..=3).any(|node| nodes.raft(node, *group).status().leads))
+    {
+        assert!(began.elapsed() < 20 * SECOND, "no leader was elected");
+        clock::sleep(Duration::from_millis(5)).await;
+    }
+    began.elapsed()
+}
+
+#[test]
+fn idle_groups_sleep_through_reads_and_wake_for_a_write() {
+    run(1, async {
+        let (nodes, bucket) = asleep(1).await;
+        let before = terms(&nodes);
+        clock::sleep(60 * SECOND).await;
+        for node in 1..=3 {
+            assert_eq!(get(&nodes.node(node).kv(), &bucket, "key").await, "value");
+        }
+        assert_eq!(sleeping(&nodes), 9);
+
+        let began = clock::now();
+        put(&nodes.node(2).kv(), &bucket, "key", "new".into()).await;
+        assert!(
+            began.elapsed() < Duration::from_millis(45),
+            "{:?}",
+            began.elapsed()
+        );
+        assert_eq!(sleeping(&nodes), 6);
+        clock::sleep(3 * SECOND).await;
+        assert_eq!((sleeping(&nodes), terms(&nodes)), (9, before));
+    });
+}
+
+#[test]
+fn silent_leader_of_sleeping_groups_is_replaced() {
+    let mut times = [1, 2, 3, 4, 5].map(|seed| {
+        run(seed, async move {
+            let (nodes, _) = asleep(seed).await;
+            cut_from_1(&nodes);
+            cut_to_1(&nodes);
+            failover(&nodes).await
+        })
+    });
+    times.sort();
+    println!("{times:?}");
+    assert!(times[2] < Duration::from_millis(1_500), "{times:?}");
+}
+
+#[test]
+fn leader_that_hears_no_responses_is_replaced() {
+    run(6, async {
+        let (nodes, _) = asleep(6).await;
+        cut_to_1(&nodes);
+        let took = failover(&nodes).await;
+        println!("{took:?}");
+        assert!(took < 3 * SECOND, "{took:?}");
+    });
+}
+
+#[test]
+fn refused_connection_starts_an_election_at_once() {
+    for seed in 1..=3 {
+        run(seed, async move {
+            let (nodes, _) = asleep(seed).await;
+            nodes.net.refuse(1);
+            cut_from_1(&nodes);
+            cut_to_1(&nodes);
+            let took = failover(&nodes).await;
+            assert!(took < Duration::from_millis(300), "{took:?}");
+        });
+    }
+}
+
+#[test]
+fn one_follower_that_is_refused_cannot_depose_the_leader() {
+    run(7, async {
+        let (nodes, _) = asleep(7).await;
+        let before = terms(&nodes);
+        nodes.net.cut(1, 2);
+        nodes.net.refuse(1);
+        nodes.net.clear_cuts();
+        nodes.net.cut(1, 3);
+        clock::sleep(5 * SECOND).await;
+        assert_eq!(terms(&nodes), before);
+    });
+}
+
+#[test]
+fn cluster_is_stable_at_150_ms_each_way() {
+    run(8, async {
+        let (nodes, bucket) = asleep(8).await;
+        let one_way = Duration::from_millis(150);
+        nodes.net.set_conditions(NetworkConditions {
+            delay: (one_way, one_way.mul_f64(1.05)),
+            ..NetworkConditions::default()
+        });
+        clock::sleep(15 * SECOND).await;
+        let (before, mut slowest) = (terms(&nodes), Duration::ZERO);
+        for round in 0..30 {
+            let (kv, began) = (nodes.node(1 + round % 3).kv(), clock::now());
+            kv.bucket("b").await.unwrap();
+            put(&kv, &bucket, "key", "far".into()).await;
+            // A node's first write also opens its session.
+            if round >= 3 {
+                slowest = slowest.max(began.elapsed());
+            }
+            clock::sleep(Duration::from_millis(round * 150)).await;
+        }
+        println!("{slowest:?}");
+        assert!(slowest < 8 * one_way, "{slowest:?}");
+        assert_eq!(terms(&nodes), before);
+        let overview = nodes.node(1).overview().await.unwrap();
+        assert!(
+            overview
+                .nodes
+                .iter()
+                .all(|node| node.round_trip >= Some(2 * one_way))
+        );
+    });
+}

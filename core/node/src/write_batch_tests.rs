@@ -1,0 +1,110 @@
+//! Independent writes that share log entries.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use bytes::Bytes;
+use futures::future::join_all;
+use minikv_base::types::{
+    AccountId, Bucket, Conditions, KvError, Limit, NewContent, Refusal, Written,
+};
+use minikv_cluster::kv::{Kv, WriteBatch};
+use minikv_sim::run;
+
+use super::cluster_tests::Nodes;
+use super::tests::{get, keys, make_bucket, new};
+
+/// Some values are empty, and some are too large to share an entry.
+fn value(key: usize) -> Bytes {
+    vec![key as u8; if key % 100 == 1 { 2_000 } else { key % 50 }].into()
+}
+
+async fn put_all(kv: &Kv, bucket: &Bucket, count: usize) -> Vec<Result<Written, KvError>> {
+    let batch = WriteBatch::default();
+    let puts = (0..count).map(|key| {
+        let (new, content) = (
+            new(value(key).len(), "etag"),
+            NewContent::Inline(value(key)),
+        );
+        batch.put(
+            kv,
+            bucket,
+            key.to_string().into(),
+            new,
+            content,
+            Conditions::default(),
+        )
+    });
+    futures::StreamExt::collect(puts.collect::<futures::stream::FuturesOrdered<_>>()).await
+}
+
+fn entries(nodes: &Nodes) -> u64 {
+    let leaders = (1..=5).flat_map(|node| nodes.node(node).replicas());
+    leaders
+        .filter(|replica| replica.leads)
+        .map(|replica| replica.applied)
+        .sum()
+}
+
+#[test]
+fn batch_takes_few_entries_and_each_value_outlives_the_others() {
+    run(1, async {
+        let nodes = Nodes::five_with_three_replicas(1, |_| {}).await;
+        let kv = nodes.node(5).kv();
+        let bucket = make_bucket(&kv, "b").await;
+        let before = entries(&nodes);
+        assert!(put_all(&kv, &bucket, 300).await.iter().all(Result::is_ok));
+        let batch = WriteBatch::default();
+        let deletes = (0..300)
+            .filter(|key| key % 7 != 0)
+            .map(|key| batch.delete(&kv, &bucket, key.to_string().into()));
+        assert!(
+            join_all(deletes)
+                .await
+                .into_iter()
+                .all(|marker| marker.unwrap().is_none())
+        );
+        assert!(
+            entries(&nodes) - before < 30,
+            "{}",
+            entries(&nodes) - before
+        );
+
+        assert_eq!(keys(&kv, &bucket).await.len(), 43);
+        for node in 1..=5 {
+            nodes.node(node).compact_now().await.unwrap();
+            for key in (0..300).step_by(7) {
+                assert_eq!(
+                    get(&nodes.node(node).kv(), &bucket, &key.to_string()).await,
+                    value(key)
+                );
+            }
+        }
+    });
+}
+
+#[test]
+fn quota_rejects_only_the_writes_that_exceed_it() {
+    run(2, async {
+        let nodes = Nodes::start(2, 1, |_| {}, |_| {}).await;
+        let kv = nodes.node(1).kv();
+        let bucket = make_bucket(&kv, "b").await;
+        kv.set_limit(
+            AccountId::Bucket(bucket.id),
+            Limit {
+                objects: Some(12),
+                ..Limit::NONE
+            },
+        )
+        .await
+        .unwrap();
+        let bucket = kv.bucket("b").await.unwrap().unwrap();
+        let results = put_all(&kv, &bucket, 20).await;
+        let rejected = results
+            .iter()
+            .filter(|result| matches!(result, Err(KvError::Refused(Refusal::QuotaExceeded))));
+        assert_eq!(
+            (keys(&kv, &bucket).await.len(), rejected.count()),
+            (12, 8),
+            "{results:?}"
+        );
+    });
+}
