@@ -43,6 +43,8 @@ struct LargeCluster {
 struct Traffic {
     sent_by: BTreeMap<u64, u64>,
     bytes: u64,
+    /// Requests to and from each node, by kind.
+    kinds: BTreeMap<u64, BTreeMap<String, u64>>,
     /// Requests that a replica of group 0 has to serve.
     for_directory: u64,
 }
@@ -145,6 +147,16 @@ impl LargeCluster {
             if let Some(Content::Ask(asked)) =
                 peer::Message::decode(sent.message.clone()).unwrap().content
             {
+                let what = format!("{:?}", asked.what);
+                let kind = what.split('(').nth(1).unwrap_or_default();
+                for node in [sent.from, sent.to] {
+                    *traffic
+                        .kinds
+                        .entry(node)
+                        .or_default()
+                        .entry(kind.to_owned())
+                        .or_default() += 1;
+                }
                 traffic.for_directory += u64::from(match asked.what {
                     Some(ask::What::ReadTerms(terms)) => terms.groups.contains(&0),
                     Some(ask::What::Rows(_) | ask::What::ReadIndex(_)) => asked.group == 0,
@@ -213,7 +225,7 @@ fn large_cluster_is_quiet_and_heals_itself() {
             )
             .await
             .unwrap();
-        let (cluster, objects) = (&cluster, 5 * count);
+        let (cluster, objects) = (&cluster, count * count / 2);
         let puts = (0..objects).map(|value| {
             let bucket = bucket.clone();
             cluster.on(1 + value % count, move |node| async move {
@@ -255,6 +267,11 @@ fn large_cluster_is_quiet_and_heals_itself() {
             "idle: {} messages per node and second, {busiest} from the busiest node, {} bytes each",
             all / count / 30,
             idle.bytes / all
+        );
+        let (node, _) = idle.sent_by.iter().max_by_key(|(_, sent)| **sent).unwrap();
+        println!(
+            "requests of the busiest node in 30 s: {:?}",
+            idle.kinds[node]
         );
         assert!(busiest <= 150);
 

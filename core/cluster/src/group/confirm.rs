@@ -93,6 +93,11 @@ impl Group {
         raft.read_term(self.id).await
     }
 
+    /// Whether a leader and a majority respond to the first attempt. It reads no rows.
+    pub async fn is_confirmed(&self) -> bool {
+        self.read_position().await.is_some()
+    }
+
     /// A position that covers every write acknowledged before this call. `None` if the first attempt
     /// does not confirm one.
     pub(crate) async fn read_position(&self) -> Option<ReadPosition> {

@@ -25,6 +25,8 @@ use crate::transport::Transport;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Every fourth round, a node queries the next of all its peers.
 const ROUNDS_PER_QUESTION: u64 = 4;
+/// With more nodes, each queries the replicas of group 0 only every second round.
+const MANY_NODES: usize = 32;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until dropped. `first`: the nodes to query until the directory is known.
@@ -125,7 +127,7 @@ async fn follow(
     };
     let node = if is_turn || !knows_groups {
         nth(&others, turn)
-    } else if is_current {
+    } else if is_current || (others.len() > MANY_NODES && round.wrapping_add(this.0) % 2 == 1) {
         None
     } else {
         nth(&hosts, round).or(nth(&others, round))

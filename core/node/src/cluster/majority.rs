@@ -38,7 +38,13 @@ impl Majority {
         let job = router.jobs.register("majority-check");
         loop {
             // Goes through another node if this one has no replica of group 0.
-            let read = async { router.directory()?.query(read::cluster).await.map(drop) };
+            let read = async {
+                let directory = router.directory()?;
+                if directory.is_remote() && directory.is_confirmed().await {
+                    return Ok(());
+                }
+                directory.query(read::cluster).await.map(drop)
+            };
             let mut interval = CHECK_INTERVAL;
             match clock::timeout(READ_TIMEOUT, read).await {
                 Ok(Ok(())) => {

@@ -93,8 +93,13 @@ impl Uploads {
         drive.probe().map_err(io::Error::other)?;
         disk.create_dir_all(&tmp)?;
         create_again_if_empty(disk, &drive.path.join(FRAGMENTS))?;
-        for name in disk.names(&tmp)? {
+        let unfinished = disk.names(&tmp)?;
+        for name in &unfinished {
             remove_if_present(disk, &tmp.join(name))?;
+        }
+        // Otherwise they could return after a brief disconnect, and no other check lists them.
+        if !unfinished.is_empty() {
+            disk.sync_dir(&tmp).await?;
         }
         disk.sync_dir(&drive.path).await
     }
