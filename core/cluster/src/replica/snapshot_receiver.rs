@@ -129,7 +129,7 @@ async fn fetch_payloads(
             && let Some(id) = unchecked.next()
         {
             let is_logged = applied < id.index && id.index <= end;
-            if is_logged || places.get(&LogItem::Payload(id))?.is_none() {
+            if is_logged || !replica.store.is_stored(&LogItem::Payload(id))? {
                 names.push(id);
             }
         }

@@ -299,3 +299,20 @@ fn rollback_of_a_node_deactivates_the_policy() {
     cluster.settle();
     assert!(!cluster.policy.is_active());
 }
+
+#[test]
+fn group_that_cannot_grow_is_still_rebuilt() {
+    let mut cluster = Cluster::new(&[("", 9); 5]);
+    cluster.known.replicas = minikv_state::replicas::Replicas {
+        wanted: 5,
+        ..Default::default()
+    };
+    let full = NodeReport {
+        disk_full: true,
+        ..cluster.report(5)
+    };
+    cluster.overrides.insert(5, NodeHealth::Reported(full));
+    assert_eq!(cluster.settle(), [6, 6, 6, 6, 0]);
+    cluster.down(3, DELAY);
+    assert_eq!(cluster.settle(), [8, 8, 0, 8, 0]);
+}

@@ -11,7 +11,8 @@
 //!   (`state::replicas`): one, three or five, never two.
 //! * A group's replica count never decreases. The slot of a removed node stays empty until another
 //!   node takes it.
-//! * A node that replaces a lost one takes over its slots, and nothing else moves.
+//! * A node that replaces a lost one takes over its slots. With the same weight and zone, nothing
+//!   else moves.
 //! * A group stays where it is unless there is space for all its replicas, in as many zones as before.
 //!   Space that another move will free does not count.
 //! * A plan from outdated rows changes nothing, because each epoch is written once.
@@ -93,7 +94,7 @@ fn weights(nodes: &[&row::Node], policy: &PlacementPolicy) -> BTreeMap<u64, u32>
 /// The new placement of each group that has to change.
 pub fn plan(inputs: &PlacementInputs) -> Vec<(GroupId, row::Placement)> {
     if !inputs.policy.is_active() {
-        return plan_groups(inputs, |_| true, 0);
+        return plan_groups(inputs, &|_| true, Some(0));
     }
     // Group 0 holds no objects, so it is planned by itself and counts toward no node's share.
     let is_active =
@@ -104,15 +105,25 @@ pub fn plan(inputs: &PlacementInputs) -> Vec<(GroupId, row::Placement)> {
     } else {
         0
     };
-    let mut changes = plan_groups(inputs, |group| group == GroupId::DIRECTORY, min_copies);
-    changes.extend(plan_groups(inputs, |group| group != GroupId::DIRECTORY, 0));
+    let mut changes = plan_groups(
+        inputs,
+        &|group| group == GroupId::DIRECTORY,
+        Some(min_copies),
+    );
+    changes.extend(plan_groups(
+        inputs,
+        &|group| group != GroupId::DIRECTORY,
+        Some(0),
+    ));
     changes
 }
 
+/// `growth`: groups grow to the cluster's setting and to at least this many replicas. With `None`, they
+/// keep their replica count.
 fn plan_groups(
     inputs: &PlacementInputs,
-    is_planned: impl Fn(GroupId) -> bool,
-    min_copies: usize,
+    is_planned: &dyn Fn(GroupId) -> bool,
+    growth: Option<usize>,
 ) -> Vec<(GroupId, row::Placement)> {
     let PlacementInputs {
         known,
@@ -126,15 +137,13 @@ fn plan_groups(
         let holder = nodes.iter().find(|node| seat_of(node) == seat)?;
         Some(holder.id)
     };
-    let possible = known
-        .replicas
-        .on(nodes.len())
-        .max(if min_copies <= nodes.len() {
-            min_copies
-        } else {
-            0
-        });
-    let copies = |placed: &row::Placement| placed.nodes.len().max(possible);
+    let wanted = growth.map_or(0, |least| {
+        known
+            .replicas
+            .on(nodes.len())
+            .max(if least <= nodes.len() { least } else { 0 })
+    });
+    let copies = |placed: &row::Placement| placed.nodes.len().max(wanted);
     let placed = known.placements.iter().filter(|(id, _)| is_planned(**id));
     // A group stays where it is if there are too few nodes for replication or for its current
     // replica count.
@@ -224,6 +233,10 @@ fn plan_groups(
             let epoch = placed.epoch + 1;
             changes.push((id, row::Placement { nodes, epoch }));
         }
+    }
+    // A group that has no space to grow can still be repaired or drained.
+    if changes.is_empty() && !blocked.is_empty() && growth.is_some() {
+        return plan_groups(inputs, is_planned, None);
     }
     changes
 }
