@@ -468,7 +468,7 @@ async fn join_with(
             false => presence.address,
         },
         zone: or_machine(presence.zone),
-        weight: 1,
+        weight: presence.weight,
         disk: key.name().to_vec(),
         peers: presence.peers,
     };
