@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   queue ── several small messages, or a part of a long one ──> body ──> HTTP/2 ──> TLS ──> peer
-//!   inbox <── whole messages <── tonic <────────────────────────── HTTP/2 <── TLS <── peer
+//!   inbox <── whole messages <── deframer <─────────────────────── HTTP/2 <── TLS <── peer
 //! ```
 //! Always true:
 //! * a long message is not copied when it is sent: its bytes are handed on as they are;
@@ -29,16 +29,16 @@ use minikv_base::env::net::TrafficClass;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::Shared;
-use crate::grpc;
+use crate::grpc::{self, MessageStream};
 use crate::peer::Peer;
 use crate::queue::{Queue, QueuedMessage};
 use crate::wire::{Frame, Hello, Passed, Ping, Pong, frame::What};
 
 /// Interval between liveness checks.
-const TICK: Duration = Duration::from_millis(300);
+const TICK: Duration = clock::LIVENESS_TICK;
 /// A peer that is silent for this many ticks is considered down. The first silent tick sends a
 /// ping.
 const SILENT_TICKS: u32 = 3;
@@ -237,7 +237,7 @@ pub(crate) async fn receive(
     peer: Arc<Peer>,
     lane: TrafficClass,
     connection: Arc<Connection>,
-    mut frames: Streaming<Frame>,
+    mut frames: MessageStream<Frame>,
 ) {
     let end = match lane {
         TrafficClass::Urgent => receive_and_watch(&shared, &peer, &connection, &mut frames).await,
@@ -270,11 +270,21 @@ pub(crate) async fn receive(
     connection.kill();
 }
 
+/// All connections share one wakeup. A late tick does not shorten the time that the peer has to respond.
+fn next_tick() -> clock::Sleep {
+    let wait = clock::until_tick(TICK);
+    clock::sleep(if wait < TICK * 3 / 4 {
+        wait + TICK
+    } else {
+        wait
+    })
+}
+
 async fn receive_and_watch(
     shared: &Shared,
     peer: &Peer,
     connection: &Arc<Connection>,
-    frames: &mut Streaming<Frame>,
+    frames: &mut MessageStream<Frame>,
 ) -> End {
     let ask = || {
         let wall_ms = clock::wall_ms();
@@ -282,7 +292,7 @@ async fn receive_and_watch(
     };
     ask();
     let (mut silent, mut ticks) = (0, 0);
-    let mut tick = pin!(clock::sleep(TICK));
+    let mut tick = pin!(next_tick());
     loop {
         // Poll for messages before the timer: if this process was paused, messages are waiting in
         // the socket.
@@ -303,7 +313,7 @@ async fn receive_and_watch(
             if silent > 1 || is_clock_due {
                 ask();
             }
-            tick.set(clock::sleep(TICK));
+            tick.set(next_tick());
             continue;
         };
         silent = 0;

@@ -1,4 +1,4 @@
-//! gRPC over our own HTTP/2 connections. tonic decodes messages and statuses, and we encode them.
+//! gRPC over our own HTTP/2 connections. tonic provides only the statuses.
 //!
 //! Three long-lived connections do not need what tonic's transport adds (load balancing, queues,
 //! its own reconnects), and it would copy each message into its own buffer.
@@ -15,15 +15,15 @@ use hyper::client::conn::http2::SendRequest;
 use minikv_base::env::task;
 use prost::Message;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::codec::{DecodeBuf, Decoder};
-use tonic::{Status, Streaming};
+
+use crate::deframer::Deframer;
+pub(crate) use crate::deframer::HEADER;
 
 pub(crate) const LANE: &str = "/minikv.net.Node/Lane";
 pub(crate) const JOIN: &str = "/minikv.net.Node/Join";
 
-/// Size of the gRPC header: the compression flag (unset) and the length.
-pub(crate) const HEADER: usize = 5;
 /// The maximum number of bytes that `Frame` adds to a message.
 pub(crate) const FRAME_OVERHEAD: usize = 40;
 
@@ -74,12 +74,54 @@ pub(crate) fn reply_with(message: &impl Message) -> Response<Body> {
     reply(Body::new(body))
 }
 
-/// Decodes the messages of a request.
-pub(crate) fn received<T: Message + Default + 'static>(
+/// The messages of a request or response.
+pub(crate) struct MessageStream<T> {
     body: Incoming,
-    max_message: usize,
-) -> Streaming<T> {
-    Streaming::new_request(Proto(PhantomData), body, None, Some(max_message))
+    unread: Bytes,
+    deframer: Deframer,
+    message: PhantomData<fn() -> T>,
+}
+
+pub(crate) fn received<T>(body: Incoming, max_message: usize) -> MessageStream<T> {
+    MessageStream {
+        body,
+        unread: Bytes::new(),
+        deframer: Deframer::new(max_message),
+        message: PhantomData,
+    }
+}
+
+impl<T: Message + Default> MessageStream<T> {
+    /// Returns `None` at the end of the stream. Canceling the call loses no data.
+    pub(crate) async fn message(&mut self) -> Result<Option<T>, Status> {
+        loop {
+            if let Some(message) = self.deframer.next(&mut self.unread)? {
+                return T::decode(message)
+                    .map(Some)
+                    .map_err(|error| Status::invalid_argument(error.to_string()));
+            }
+            // HTTP/2 reuses its receive buffer only if nothing refers to it.
+            self.unread = Bytes::new();
+            let Some(frame) = self.body.frame().await else {
+                if self.deframer.is_within_message() {
+                    return Err(Status::internal("the stream ended within a message"));
+                }
+                return Ok(None);
+            };
+            let frame = frame.map_err(|error| Status::unavailable(text(&error)))?;
+            match frame.into_data() {
+                Ok(data) => self.unread = data,
+                Err(frame) => frame.trailers_ref().map_or(Ok(()), check_status)?,
+            }
+        }
+    }
+}
+
+fn check_status(headers: &HeaderMap) -> Result<(), Status> {
+    match Status::from_header_map(headers) {
+        Some(status) if status.code() != tonic::Code::Ok => Err(status),
+        _ => Ok(()),
+    }
 }
 
 /// Sends a request and waits for the response headers.
@@ -88,7 +130,7 @@ pub(crate) async fn call<T: Message + Default + 'static>(
     path: &'static str,
     body: Body,
     max_message: usize,
-) -> Result<Streaming<T>, Status> {
+) -> Result<MessageStream<T>, Status> {
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;
     *request.version_mut() = Version::HTTP_2;
@@ -104,21 +146,12 @@ pub(crate) async fn call<T: Message + Default + 'static>(
     request.headers_mut().insert(http::header::TE, te);
     let response = http.send_request(request).await;
     let response = response.map_err(|error| Status::unavailable(text(&error)))?;
-    if let Some(status) = Status::from_header_map(response.headers())
-        && status.code() != tonic::Code::Ok
-    {
-        return Err(status);
+    check_status(response.headers())?;
+    if !response.status().is_success() {
+        let why = format!("unexpected HTTP status {}", response.status());
+        return Err(Status::unavailable(why));
     }
-    let status = response.status();
-    let decoder = Proto(PhantomData);
-    let body = response.into_body();
-    Ok(Streaming::new_response(
-        decoder,
-        body,
-        status,
-        None,
-        Some(max_message),
-    ))
+    Ok(received(response.into_body(), max_message))
 }
 
 /// Formats an error with its causes.
@@ -140,20 +173,6 @@ pub(crate) fn cause(status: &Status) -> String {
     match status.message() {
         "" => status.code().to_string(),
         message => message.to_owned(),
-    }
-}
-
-struct Proto<T>(PhantomData<fn() -> T>);
-
-impl<T: Message + Default> Decoder for Proto<T> {
-    type Item = T;
-    type Error = Status;
-
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<T>, Status> {
-        let message = T::decode(from);
-        message
-            .map(Some)
-            .map_err(|error| Status::invalid_argument(error.to_string()))
     }
 }
 

@@ -23,6 +23,7 @@
 
 mod accept;
 mod connection;
+mod deframer;
 mod dial;
 mod grpc;
 mod identity;

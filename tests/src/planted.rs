@@ -21,7 +21,7 @@ pub struct PlantedBug {
 /// Prefer a test: it takes a fraction of the time, and does not depend on a lucky seed.
 #[derive(Debug)]
 pub enum CaughtBy {
-    /// A unit test: the directory of its crate under `core`, and its full path.
+    /// A unit test: the name of its crate without `minikv-`, and its full path.
     Unit(&'static str, &'static str),
     /// An integration test of minikv-tests, by its full path.
     Integration(&'static str),
@@ -30,6 +30,12 @@ pub enum CaughtBy {
 }
 
 use CaughtBy::{Integration, Simulation, Unit};
+
+/// The directory of a unit test's crate, relative to this package.
+pub fn crate_dir(name: &str) -> String {
+    let parent = if name == "service" { "gateway" } else { "core" };
+    format!("../{parent}/{name}")
+}
 
 /// The bug of this name.
 pub fn find(name: &str) -> Result<&'static PlantedBug, String> {
@@ -62,6 +68,8 @@ pub static ALL: &[PlantedBug] = &[
     bug("vote-of-another-term-confirms", "any response confirms a read, whichever leader it follows", Unit("cluster", "group::confirm::tests::only_votes_for_the_leader_and_its_term_confirm_a_read")),
     bug("cached-bucket-not-confirmed", "a cached bucket is used although group 0 has changed", Unit("node", "read_tests::cached_bucket_shows_a_change_at_once_on_every_node")),
     bug("early-read-meets-a-later-policy", "a key that was read early is authorized with a later policy", Unit("node", "read_tests::early_read_is_not_used_with_a_later_policy")),
+    bug("error-sent-before-confirmation", "a missing key is reported before the caller is authorized", Unit("service", "ops::confirmation_tests::missing_key_is_not_reported_after_access_is_revoked")),
+    bug("write-proposed-before-confirmation", "a write is authorized with a cached bucket", Unit("service", "ops::confirmation_tests::write_is_not_proposed_after_access_is_revoked")),
     bug("follower-sleeps-through-silence", "a sleeping follower does not notice that its leader is silent", Unit("node", "sleep_tests::silent_leader_of_sleeping_groups_is_replaced")),
     bug("list-without-round", "listings read this node's replicas without requesting a read index", Integration("members::reads::isolated_node_serves_no_listing")),
     bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members::consensus::follower_that_missed_a_write_is_not_elected")),

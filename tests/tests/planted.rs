@@ -37,7 +37,7 @@ fn every_test_that_the_table_names_exists() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     for bug in planted::ALL {
         let (dir, test) = match bug.caught_by {
-            CaughtBy::Unit(name, test) => (format!("../core/{name}/src"), test),
+            CaughtBy::Unit(name, test) => (planted::crate_dir(name), test),
             CaughtBy::Integration(test) => ("tests".to_owned(), test),
             CaughtBy::Simulation(_) => continue,
         };
@@ -53,7 +53,8 @@ fn every_test_that_the_table_names_exists() {
 #[test]
 fn table_matches_the_planted_bugs_in_the_core() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core");
-    let mut in_core = BTreeSet::new();
+    let service = sources(&core.join(planted::crate_dir("service")));
+    let mut in_core: BTreeSet<String> = planted_in(&service).collect();
     for entry in fs::read_dir(core).unwrap() {
         let path = entry.unwrap().path();
         // `base` defines the macro and has only examples.

@@ -2,6 +2,7 @@
 //!
 //! This crate knows nothing about logs, Raft or S3. Every other crate builds on it.
 
+pub mod buffers;
 pub mod env;
 pub mod ids;
 pub mod jobs;

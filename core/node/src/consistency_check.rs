@@ -4,6 +4,7 @@
 //! Elsewhere: keeping rows and data consistent (`repair`, `leader::sweep`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use minikv_base::ids::{GroupId, PayloadId, StageId};
 use minikv_base::types::KvError;
@@ -84,10 +85,36 @@ fn names(group: &Group, lost: &[u64]) -> Result<(ReferencedItems, Vec<String>), 
     Ok((names, unfinished))
 }
 
+/// The runs that recently scanned rows reference, by group and digest. Replicas with the same rows can
+/// share a scan, and so can repeated checks.
+#[derive(Default)]
+pub struct ReferenceCache(BTreeMap<(GroupId, u128), Arc<BTreeMap<StageId, ChunkRun>>>);
+
+impl ReferenceCache {
+    const MAX_ENTRIES: usize = 256;
+
+    fn runs(&mut self, group: &Group) -> Result<Arc<BTreeMap<StageId, ChunkRun>>, EngineError> {
+        let before = group.replica.applied_and_digest();
+        if let Some(runs) = self.0.get(&(group.id, before.1)) {
+            return Ok(runs.clone());
+        }
+        let runs = Arc::new(names(group, &[])?.0.runs);
+        if self.0.len() == Self::MAX_ENTRIES {
+            self.0.clear();
+        }
+        if before == group.replica.applied_and_digest() {
+            self.0.insert((group.id, before.1), runs.clone());
+        }
+        Ok(runs)
+    }
+}
+
 /// Frames that rows reference but that are neither stored on this node nor on the missing-copies
 /// list.
-fn unlisted_missing(group: &Group) -> Result<Vec<LogItem>, EngineError> {
-    let (names, _) = names(group, &[])?;
+fn unlisted_missing(
+    group: &Group,
+    cache: &mut ReferenceCache,
+) -> Result<Vec<LogItem>, EngineError> {
     let view = group.replica.view();
     // A replica that is not yet, or no longer, a full member may be missing anything.
     let counts = |member: &row::Member| {
@@ -104,7 +131,7 @@ fn unlisted_missing(group: &Group) -> Result<Vec<LogItem>, EngineError> {
         }
     }
     let mut unlisted = Vec::new();
-    for run in names.runs.values() {
+    for run in cache.runs(group)?.values() {
         for item in group.replica.store.missing(run)? {
             let is_listed = match &item {
                 LogItem::Frame { chunk, .. } => listed.contains(&(chunk.stage, chunk.ordinal)),
@@ -196,6 +223,14 @@ impl Node {
     /// the frames; and one that has rejoined and not caught up, because its rows describe this
     /// node's earlier membership.
     pub fn unlisted_missing_frames(&self) -> Result<Vec<String>, KvError> {
+        self.unlisted_missing_frames_with(&mut ReferenceCache::default())
+    }
+
+    /// Like `unlisted_missing_frames`, for frequent checks.
+    pub fn unlisted_missing_frames_with(
+        &self,
+        cache: &mut ReferenceCache,
+    ) -> Result<Vec<String>, KvError> {
         let mut unlisted = Vec::new();
         for group in self.router.groups.data() {
             let last = group.log.log_state(group.id).last;
@@ -203,7 +238,7 @@ impl Node {
             if group.replica.applied() < known {
                 continue;
             }
-            let found = unlisted_missing(&group).map_err(unreadable)?;
+            let found = unlisted_missing(&group, cache).map_err(unreadable)?;
             let lines = found.iter().map(|item| format!("{}: {item}", group.id));
             unlisted.extend(lines);
         }

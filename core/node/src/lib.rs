@@ -68,6 +68,8 @@ mod running;
 mod sim_tests;
 #[cfg(test)]
 mod sleep_tests;
+#[cfg(test)]
+mod snapshot_resume_tests;
 mod start;
 mod start_cleanup;
 mod start_error;
@@ -94,7 +96,7 @@ pub use cluster::{
     ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move, NodeOverview, Overview,
     Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused, UnreadableObjects, VersionStatus,
 };
-pub use consistency_check::GroupSessions;
+pub use consistency_check::{GroupSessions, ReferenceCache};
 pub use gateways::{Gateway, GatewayTokens};
 pub use minikv_drives as drives;
 pub use minikv_proto::row::{MemberRole, NodeState};

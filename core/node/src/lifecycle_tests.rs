@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use minikv_base::env::{clock, random, task};
-use minikv_base::ids::GroupId;
+use minikv_base::ids::{GroupId, VShard};
 use minikv_base::types::lifecycle::{Due, Lifecycle, Rank, Rules, StoredVersion, UnreadableRules};
 use minikv_base::types::{
     Bucket, Conditions, CreateBucket, ListItem, ListRequest, Lock, NewContent, VersionSelector,
@@ -14,6 +15,7 @@ use minikv_base::types::{
 };
 use minikv_cluster::kv::Kv;
 use minikv_sim::{Latency, PowerCut, Scope, SimDisk, run};
+use minikv_state::cluster_version::ClusterVersion;
 
 use super::cluster_tests::Nodes;
 use super::tests::{keys, make_bucket, new, put};
@@ -304,4 +306,40 @@ fn objects_expire_in_groups_whose_leader_does_not_host_group_0() {
         clock::sleep(Duration::from_secs(5)).await;
         assert_eq!(nodes.job_errors(), before);
     });
+}
+
+/// The entries that it takes to expire 100 objects of one shard.
+async fn entries_to_expire(version: ClusterVersion) -> u64 {
+    let disk = super::sim_tests::disk(1);
+    let mut options = options();
+    options.newest_version = version;
+    let node = Node::start(disk.env(), options).await.unwrap();
+    let kv = node.kv();
+    let bucket = with_rules(&kv, "b", Versioning::Off).await;
+    let names = (0..).map(|number| format!("old/{number}"));
+    let names = names.filter(|key| VShard::of(bucket.id, key.as_bytes()) == VShard(9));
+    let names: Vec<String> = names.take(100).collect();
+    clock::sleep(Duration::from_millis(DAY_MS - clock::wall_ms() % DAY_MS)).await;
+    join_all(
+        names
+            .iter()
+            .map(|key| put(&kv, &bucket, key, "value".into())),
+    )
+    .await;
+    let group = node
+        .router
+        .route(bucket.id, names[0].as_bytes())
+        .unwrap()
+        .group;
+    let before = group.replica.applied();
+    clock::sleep(Duration::from_millis(2 * DAY_MS)).await;
+    assert!(keys(&kv, &bucket).await.is_empty());
+    assert_eq!(node.walker.as_ref().unwrap().counts().objects, 100);
+    group.replica.applied() - before
+}
+
+#[test]
+fn expirations_share_entries_once_the_cluster_version_allows_it() {
+    assert_eq!(run(1, entries_to_expire(ClusterVersion(9))), 4);
+    assert_eq!(run(1, entries_to_expire(ClusterVersion(8))), 100);
 }

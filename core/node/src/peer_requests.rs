@@ -301,6 +301,10 @@ impl Inner {
             }
             ask::What::Payloads(asked) => {
                 let payloads = member.replica.outgoing_snapshots.payloads(asked).await;
+                // A former leader that has left the group meanwhile would report its payloads as dropped.
+                if member.is_remote() {
+                    return reply::What::CheckpointGone(peer::CheckpointGone {});
+                }
                 payloads.map_or_else(not_sent, reply::What::Payloads)
             }
             ask::What::Install(asked) => {

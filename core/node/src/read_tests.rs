@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join3;
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
-use minikv_base::types::{Conditions, VersionSelector};
+use minikv_base::types::{Conditions, ListRequest, UploadsRequest, VersionSelector};
 use minikv_proto::peer::read_at::Outcome;
 use minikv_sim::{NetworkConditions, run};
 
@@ -76,6 +76,32 @@ fn bucket_and_key_are_confirmed_in_one_round_trip_on_every_replica() {
                 began.elapsed()
             );
         }
+    });
+}
+
+#[test]
+fn listing_reads_all_groups_in_one_round_trip() {
+    run(5, async {
+        let nodes = Nodes::start(5, 3, |_| {}, |_| {}).await;
+        let kv = nodes.node(2).kv();
+        let bucket = make_bucket(&kv, "b").await;
+        put(&kv, &bucket, "key", "value".into()).await;
+        let one_way = Duration::from_millis(20);
+        nodes.net.set_conditions(NetworkConditions {
+            delay: (one_way, one_way),
+            ..NetworkConditions::default()
+        });
+        clock::sleep(Duration::from_secs(1)).await;
+        let began = clock::now();
+        let (objects, uploads) = futures::join!(
+            kv.list(&bucket, ListRequest::default()),
+            kv.uploads(&bucket, UploadsRequest::default())
+        );
+        assert_eq!(
+            (objects.unwrap().items.len(), uploads.unwrap().items.len()),
+            (1, 0)
+        );
+        assert!(began.elapsed() < 3 * one_way, "{:?}", began.elapsed());
     });
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
-use minikv_base::types::Bucket;
+use minikv_base::types::{Bucket, Conditions, NewContent, NewVersion};
 use minikv_sim::{NetworkConditions, run};
 
 use super::cluster_tests::Nodes;
-use super::tests::{get, make_bucket, put};
+use super::tests::{get, keys, make_bucket, new, put};
 
 const GROUPS: [GroupId; 3] = [GroupId(0), GroupId(1), GroupId(2)];
 const SECOND: Duration = Duration::from_secs(1);
@@ -55,6 +55,32 @@ async fn failover(nodes: &Nodes) -> Duration {
         clock::sleep(Duration::from_millis(5)).await;
     }
     began.elapsed()
+}
+
+#[test]
+fn expiring_ttl_wakes_a_sleeping_group() {
+    run(2, async {
+        let (nodes, bucket) = asleep(2).await;
+        let kv = nodes.node(2).kv();
+        let version = NewVersion {
+            ttl: Some(10 * SECOND),
+            ..new(1, "etag")
+        };
+        let content = NewContent::Inline("x".into());
+        kv.put(
+            &bucket,
+            "lease".into(),
+            version,
+            content,
+            Conditions::default(),
+        )
+        .await
+        .unwrap();
+        clock::sleep(9 * SECOND).await;
+        assert_eq!((sleeping(&nodes), keys(&kv, &bucket).await.len()), (9, 2));
+        clock::sleep(SECOND + SECOND / 5).await;
+        assert_eq!(keys(&kv, &bucket).await.len(), 1);
+    });
 }
 
 #[test]

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use minikv_base::buffers;
 use minikv_base::env::clock::Instant;
 use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_base::env::task::JoinHandle;
@@ -392,7 +393,7 @@ impl Inner {
                 let left = deadline.since(clock::now()).as_millis() as u64;
                 ask.within_ms = left.max(1);
             }
-            let sent = self.net.send(to.0, lane, message.encode_to_vec().into());
+            let sent = self.net.send(to.0, lane, encode(message)?);
             if sent != Err(NotSent::Full) {
                 return sent;
             }
@@ -401,6 +402,18 @@ impl Inner {
             task::yield_now().await;
         }
     }
+}
+
+fn encode(message: &peer::Message) -> Result<Bytes, NotSent> {
+    let len = message.encoded_len();
+    if len < buffers::MIN_POOLED_MESSAGE {
+        return Ok(message.encode_to_vec().into());
+    }
+    let mut buffer = buffers::for_message(len);
+    message
+        .encode(&mut &mut buffer[..])
+        .map_err(|_| NotSent::TooLong)?;
+    Ok(buffer.into())
 }
 
 /// A request from a peer.

@@ -4,13 +4,14 @@
 use bytes::Bytes;
 use futures::future::join_all;
 use minikv_base::types::{
-    AccountId, Bucket, Conditions, KvError, Limit, NewContent, Refusal, Written,
+    AccountId, Bucket, Conditions, KvError, Limit, NewContent, Refusal, VersionSelector, Written,
 };
 use minikv_cluster::kv::{Kv, WriteBatch};
 use minikv_sim::run;
 
 use super::cluster_tests::Nodes;
 use super::tests::{get, keys, make_bucket, new};
+use super::{Node, sim_tests};
 
 /// Some values are empty, and some are too large to share an entry.
 fn value(key: usize) -> Bytes {
@@ -106,5 +107,32 @@ fn quota_rejects_only_the_writes_that_exceed_it() {
             (12, 8),
             "{results:?}"
         );
+    });
+}
+
+#[test]
+fn corrupt_value_in_a_shared_entry_is_never_returned() {
+    run(3, async {
+        let disk = sim_tests::disk(3);
+        let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
+        let kv = node.kv();
+        let bucket = make_bucket(&kv, "b").await;
+        assert!(put_all(&kv, &bucket, 50).await.iter().all(Result::is_ok));
+        let corrupt = value(40);
+        for (path, _) in disk.files() {
+            let bytes = disk.contents(&path).unwrap();
+            if let Some(at) = bytes
+                .windows(corrupt.len())
+                .position(|window| window == corrupt)
+            {
+                disk.flip_bit(&path, at as u64 + 5, 0).unwrap();
+            }
+        }
+        let version = kv.head(&bucket, b"40", &VersionSelector::Current).await;
+        let read = kv.inline_content(&version.unwrap().unwrap()).await;
+        assert!(matches!(read, Err(KvError::Damaged(_))), "{read:?}");
+        for key in 41..50 {
+            assert_eq!(get(&kv, &bucket, &key.to_string()).await, value(key));
+        }
     });
 }

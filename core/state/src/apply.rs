@@ -150,6 +150,7 @@ fn apply_rules(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
         Body::Release(release) => applying.release(release),
         Body::AdvanceFree(_) => applying.advance_free(),
         Body::Expire(expire) => applying.expire(expire),
+        Body::ExpireBatch(batch) => applying.expire_batch(batch),
         Body::KeepChanges(keep) => applying.keep_changes(keep),
         Body::Renew(renew) => applying.renew(renew),
         Body::TimeOut(out) => applying.time_out(out),

@@ -51,7 +51,9 @@ impl NewChanges {
         NewChanges {
             cause: match body {
                 Some(Body::CompleteUpload(_)) => ChangeCause::Upload,
-                Some(Body::Expire(_) | Body::TimeOut(_)) => ChangeCause::Expiry,
+                Some(Body::Expire(_) | Body::ExpireBatch(_) | Body::TimeOut(_)) => {
+                    ChangeCause::Expiry
+                }
                 _ => ChangeCause::Request,
             },
             are_kept: None,

@@ -13,6 +13,7 @@
 //!   version 6   changes record what the removal of a version uncovers (`KeepChanges.record_uncovered`)
 //!   version 7   changes record who requested them (`Target.origin`); gateway settings that an older build would ignore
 //!   version 8   drives and packs
+//!   version 9   `ExpireBatch`
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -34,7 +35,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(8);
+    pub const NEWEST: ClusterVersion = ClusterVersion(9);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -66,6 +67,8 @@ pub const BLOCKED_ENCRYPTION: ClusterVersion = ClusterVersion(7);
 
 /// Drives and packs need this version.
 pub const DRIVES: ClusterVersion = ClusterVersion(8);
+/// `ExpireBatch` needs this version.
+pub const EXPIRE_BATCHES: ClusterVersion = ClusterVersion(9);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -75,6 +78,7 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         | Body::ChangePacks(_)
         | Body::ReleaseSuperseded(_)
         | Body::PurgeFragments(_) => DRIVES,
+        Body::ExpireBatch(_) => EXPIRE_BATCHES,
         Body::GiveUpNodes(_) => ClusterVersion(2),
         Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
@@ -197,7 +201,7 @@ mod tests {
     ];
     const OF_LATER_VERSIONS: &[std::ops::RangeInclusive<u32>] = &[
         14..=14,
-        46..=48,
+        46..=49,
         80..=80,
         82..=82,
         84..=84,

@@ -26,7 +26,7 @@ pub mod free_list;
 pub mod identity;
 pub mod intent;
 pub mod keys;
-mod lifecycle;
+pub mod lifecycle;
 mod list;
 pub mod list_merge;
 pub mod list_uploads;

@@ -18,8 +18,8 @@
 //! Elsewhere: what is due (`types::lifecycle`), the scan for it (`leader::lifecycle`).
 
 use minikv_base::ids::VersionId;
-use minikv_base::types::Deleted;
 use minikv_base::types::content::{Malformed, upload_name};
+use minikv_base::types::{Deleted, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_proto::row;
 
@@ -33,7 +33,27 @@ use super::write_set::decode;
 /// delete markers, the version is kept.
 const MAX_NEWER_ROWS: usize = 600;
 
+/// The maximum number of items in an `ExpireBatch`.
+pub const MAX_EXPIRED: usize = 32;
+
+/// Whether an expiration takes few enough engine operations to be part of an `ExpireBatch`.
+pub fn fits_batch(expire: &wire::Expire) -> bool {
+    expire.newer == 0 && !matches!(expire.what, Some(What::Upload(_)))
+}
+
 impl ApplyContext<'_> {
+    pub fn expire_batch(&mut self, batch: &wire::ExpireBatch) -> Result<Done, Stop> {
+        if batch.items.len() > MAX_EXPIRED || !batch.items.iter().all(fits_batch) {
+            return Err(Malformed("batch of expirations").into());
+        }
+        for (number, expire) in batch.items.iter().enumerate() {
+            if !matches!(self.expire(expire)?, Done::Deleted(deleted) if deleted.existed) {
+                return Err(Refusal::CheckFailed(number as u32).into());
+            }
+        }
+        Ok(Done::Nothing)
+    }
+
     pub fn expire(&mut self, expire: &wire::Expire) -> Result<Done, Stop> {
         let place = self.place(expire.target.as_ref())?;
         let what = expire.what.as_ref().ok_or(Malformed("nothing to expire"))?;

@@ -3,10 +3,11 @@
 //!
 //! This crate does not know what records and rows mean, and does not know about other nodes.
 
-pub mod buffers;
 pub mod drive;
 pub mod engine;
 pub mod erasure;
 pub mod log;
 pub mod mirror;
 pub mod mirrored_file;
+
+pub use minikv_base::buffers;

@@ -21,6 +21,7 @@ mod partitions;
 use crate::notify::receiver;
 mod recover;
 mod slow_disks;
+mod snapshots;
 mod status;
 mod upgrade;
 pub mod world;

@@ -22,7 +22,7 @@ pub struct Entry {
     pub payload_len: u32,
     #[prost(
         oneof = "entry::Body",
-        tags = "10, 11, 12, 13, 14, 20, 21, 22, 23, 24, 25, 26, 27, 29, 30, 31, 32, 33, 34, 40, 41, 45, 46, 47, 48, 50, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 75, 80, 82, 84, 90, 91, 92, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111, 112, 120, 121, 122"
+        tags = "10, 11, 12, 13, 14, 20, 21, 22, 23, 24, 25, 26, 27, 29, 30, 31, 32, 33, 34, 40, 41, 45, 46, 47, 48, 49, 50, 60, 61, 62, 63, 64, 65, 66, 70, 71, 72, 73, 75, 80, 82, 84, 90, 91, 92, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109, 110, 111, 112, 120, 121, 122"
     )]
     pub body: ::core::option::Option<entry::Body>,
 }
@@ -80,6 +80,8 @@ pub mod entry {
         Renew(super::Renew),
         #[prost(message, tag = "48")]
         TimeOut(super::TimeOut),
+        #[prost(message, tag = "49")]
+        ExpireBatch(super::ExpireBatch),
         #[prost(message, tag = "50")]
         SetFacts(super::SetFacts),
         #[prost(message, tag = "60")]
@@ -599,6 +601,13 @@ pub mod expire {
         #[prost(bytes, tag = "5")]
         Upload(::prost::bytes::Bytes),
     }
+}
+/// Removes up to 32 versions, in order. If one of them is not removed, the entry is rejected and
+/// has no effect. No item may name an upload or set `newer`. Needs cluster version 9.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExpireBatch {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<Expire>,
 }
 /// Enables the change feed of a data group. If it is already enabled, only updates these settings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -711,6 +711,13 @@ pub struct Install {
     /// Encoded as in the leader's engine.
     #[prost(bytes = "bytes", tag = "3")]
     pub manifest: ::prost::bytes::Bytes,
+    /// The member may respond with a checkpoint that was offered earlier, instead of starting over.
+    #[prost(bool, tag = "4")]
+    pub may_resume: bool,
+    /// The last entry of that checkpoint, once the leader has found it in its own log. The member may
+    /// then install that checkpoint under this vote.
+    #[prost(message, optional, tag = "5")]
+    pub resume: ::core::option::Option<LogId>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Installed {
@@ -720,6 +727,12 @@ pub struct Installed {
     /// The installation failed. The text gives the reason. If neither field is set, it is in progress.
     #[prost(string, tag = "2")]
     pub failed: ::prost::alloc::string::String,
+    /// The last entry of a checkpoint that was offered earlier. See `Install.may_resume`.
+    #[prost(message, optional, tag = "3")]
+    pub earlier: ::core::option::Option<LogId>,
+    /// That checkpoint is installed. The leader continues with the entries after it.
+    #[prost(bool, tag = "4")]
+    pub earlier_installed: bool,
 }
 /// From a member that lost data to corruption, possibly data that it had acknowledged. Requests a
 /// checkpoint that the leader creates after this request and that covers its latest entry.

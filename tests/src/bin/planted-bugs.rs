@@ -163,7 +163,7 @@ impl<'a> Runner<'a> {
         };
         let checked = match bug.caught_by {
             CaughtBy::Unit(name, test) => {
-                by_test(&format!("minikv_{name}"), &format!("../core/{name}"), test)
+                by_test(&format!("minikv_{name}"), &planted::crate_dir(name), test)
             }
             CaughtBy::Integration(test) => by_test(INTEGRATION, ".", test),
             CaughtBy::Simulation(flags) => {

@@ -62,7 +62,7 @@ use futures::FutureExt;
 use minikv_core::env::sim::{NetworkConditions, Sim, SimNet};
 use minikv_core::env::{clock, task};
 use minikv_core::kv::{Bucket, CreateBucket, CreateBucketError, Versioning};
-use minikv_core::node::{Limits as NodeLimits, Node};
+use minikv_core::node::{Limits as NodeLimits, Node, ReferenceCache};
 use parking_lot::Mutex;
 
 use self::abandoned_uploads::AbandonedUploads;
@@ -368,6 +368,7 @@ async fn crash_failed_nodes(nodes: Nodes, faults_ended: Arc<AtomicBool>) {
 
 /// Looks for chunks that a node lacks and that are not on the list of missing copies.
 async fn watch_missing_chunks(nodes: Nodes, gaps: Arc<Mutex<Vec<String>>>) {
+    let mut cache = ReferenceCache::default();
     while gaps.lock().is_empty() {
         clock::sleep(WATCH_INTERVAL).await;
         // Skip nodes that lost their disks, and damaged disks. If a record header is damaged before
@@ -375,7 +376,8 @@ async fn watch_missing_chunks(nodes: Nodes, gaps: Arc<Mutex<Vec<String>>>) {
         // everything that its rows refer to. The audit covers that case.
         for node in nodes.intact() {
             if let Some(running) = nodes.running(node).filter(|_| !nodes.is_damaged(node)) {
-                gaps.lock().extend(chunks::unlisted(node, &running));
+                gaps.lock()
+                    .extend(chunks::unlisted(node, &running, &mut cache));
             }
         }
     }

@@ -29,7 +29,7 @@ pub fn content(value: Value) -> Bytes {
         false => 20 + any % 1500,
     };
     let text = format!("{value}.");
-    text.bytes().cycle().take(len as usize).collect()
+    Bytes::from(text.repeat((len as usize).div_ceil(text.len()))).slice(..len as usize)
 }
 
 /// Writes an object.

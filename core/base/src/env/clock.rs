@@ -159,6 +159,9 @@ pub fn sleep(duration: Duration) -> Sleep {
     Sleep { kind }
 }
 
+/// The interval of all checks that detect a failure by the passing of time. See `until_tick`.
+pub const LIVENESS_TICK: Duration = Duration::from_millis(280);
+
 /// The time until the next multiple of `interval` on the monotonic clock. Periodic checks that wait this
 /// long share one wakeup, which costs more than the checks themselves.
 pub fn until_tick(interval: Duration) -> Duration {

@@ -38,6 +38,7 @@ pub(crate) async fn store_frame(
 ) -> Result<u64, WriteFrameError> {
     let stage = frame.chunk.stage;
     let replica = &group.replica;
+    replica.store.repair_budget.note_request();
     // Each replica checks its own disk. A full disk does not block writes as long as the others
     // form a majority.
     if !replica.store.log.room().admits(WriteKind::Ordinary) {

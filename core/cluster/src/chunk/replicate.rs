@@ -22,8 +22,8 @@
 //! Elsewhere: the bounded window (`window`), the list of copies (`tally`).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -150,6 +150,7 @@ impl Replicator {
             ordinal: at.chunk,
         };
         let mut permit = Some(permit);
+        let checksum = FrameChecksum::default();
         let copies: FuturesUnordered<_> = places
             .into_iter()
             .map(|place| {
@@ -159,7 +160,7 @@ impl Replicator {
                     bytes: bytes.clone(),
                 };
                 let here = place.node() == self.group.replica.node;
-                self.copy(place, frame, permit.take_if(|_| here))
+                self.copy(place, frame, checksum.clone(), permit.take_if(|_| here))
             })
             .collect();
         let (here, membership) = (self.group.replica.node, self.membership.clone());
@@ -178,13 +179,17 @@ impl Replicator {
         &self,
         place: WindowSlot,
         frame: Frame,
+        checksum: FrameChecksum,
         permit: Option<Permit>,
     ) -> JoinHandle<(NodeId, Result<u64, WriteFrameError>)> {
         let (group, node) = (self.group.clone(), place.node());
         task::spawn(async move {
             let stored = match permit {
                 Some(permit) => receive::store_frame(&group, frame, permit).await,
-                None => store_on(&group, node, &frame).await,
+                None => {
+                    let checksum = *checksum.get_or_init(|| crc64(&frame.bytes));
+                    store_on(&group, node, &frame, checksum).await
+                }
             };
             place.answered(stored.as_ref().ok().copied());
             (node, stored)
@@ -216,6 +221,9 @@ impl Replicator {
         complete(&self.group, run, list).await
     }
 }
+
+/// The CRC64 of a frame, computed once for all peers.
+type FrameChecksum = Arc<OnceLock<u64>>;
 
 /// Waits until a majority has a frame or all replicas have responded.
 async fn enough(
@@ -251,14 +259,19 @@ fn given_up() -> KvError {
 }
 
 /// Stores a frame on another replica and returns that replica's life. Retries until `COPY_TIMEOUT`.
-async fn store_on(group: &Group, node: NodeId, frame: &Frame) -> Result<u64, WriteFrameError> {
+async fn store_on(
+    group: &Group,
+    node: NodeId,
+    frame: &Frame,
+    crc64: u64,
+) -> Result<u64, WriteFrameError> {
     let unreachable = |why: String| WriteFrameError::Failed(KvError::Unavailable(why));
     let Some(peers) = &group.peers else {
         return Err(unreachable("this node has no peers".to_owned()));
     };
     let what = ask::What::StoreFrame(peer::StoreFrame {
         name: Some(name_of(&frame.chunk, frame.frame)),
-        crc64: crc64(&frame.bytes),
+        crc64,
         bytes: frame.bytes.clone(),
     });
     let deadline = clock::now() + COPY_TIMEOUT;
@@ -368,7 +381,7 @@ async fn send_chunks(
         };
         let stored = match to == group.replica.node {
             true => store_here(group, frame).await,
-            false => store_on(group, to, &frame).await,
+            false => store_on(group, to, &frame, crc64(&frame.bytes)).await,
         };
         match stored {
             Ok(life) if *in_life.get_or_insert(life) == life => {}

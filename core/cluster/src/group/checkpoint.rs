@@ -40,8 +40,8 @@ const MAX_PINNED_FACTOR: u64 = 4;
 const BLOB_BYTES_FACTOR: u64 = 4;
 /// Delay after a failed checkpoint of the location index.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How often a waiting command checks the memtable size.
-const PRESSURE_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a delayed purge checks whether the other replicas have caught up.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(5);
 /// Delay after a round that left the memtables over budget, since writes to the disk may be
 /// failing.
 const STILL_OVER_DELAY: Duration = Duration::from_millis(100);
@@ -58,6 +58,7 @@ pub struct Backpressure {
     budget: Arc<OverlayBudget>,
     pub laggards: Laggards,
     pauses: AtomicUsize,
+    resumed: Notify,
 }
 
 /// A guard that makes new commands on this node wait until it is dropped.
@@ -66,6 +67,7 @@ pub struct Pause(Arc<Backpressure>);
 impl Drop for Pause {
     fn drop(&mut self) {
         self.0.pauses.fetch_sub(1, Ordering::Relaxed);
+        self.0.resumed.notify_waiters();
     }
 }
 
@@ -75,6 +77,7 @@ impl Backpressure {
             budget,
             laggards: Laggards::default(),
             pauses: AtomicUsize::new(0),
+            resumed: Notify::new(),
         }
     }
 
@@ -83,11 +86,18 @@ impl Backpressure {
         Pause(self.clone())
     }
 
+    fn must_wait(&self) -> bool {
+        self.budget.used() > 2 * self.budget.limit() || self.pauses.load(Ordering::Relaxed) > 0
+    }
+
     pub async fn wait(&self) {
-        while self.budget.used() > 2 * self.budget.limit()
-            || self.pauses.load(Ordering::Relaxed) > 0
-        {
-            clock::sleep(PRESSURE_INTERVAL).await;
+        while self.must_wait() {
+            // Boxed, because every write contains this future and few of them wait.
+            let freed = Box::pin(self.budget.next_release());
+            let resumed = Box::pin(self.resumed.notified());
+            if self.must_wait() {
+                futures::future::select(freed, resumed).await;
+            }
         }
     }
 }
@@ -258,7 +268,7 @@ async fn wait_for_members(group: &Group, raft: &RaftHandle, index: u64) {
     }
     let began = clock::now();
     while raft.has_member_behind(index) && began.elapsed() < CATCH_UP_TIMEOUT {
-        clock::sleep(PRESSURE_INTERVAL).await;
+        clock::sleep(CATCH_UP_INTERVAL).await;
     }
 }
 

@@ -39,6 +39,7 @@ pub struct ClusterState {
 #[derive(Default)]
 pub struct ClusterCache {
     known: RwLock<ClusterState>,
+    changed: Notify,
     /// The cluster version. 0 means unknown, which counts as the first version.
     version: AtomicU32,
     /// The newest version that an operation on this node would have used.
@@ -192,7 +193,16 @@ impl ClusterCache {
                 return false;
             }
         }
-        self.known.write().learn(heard)
+        let is_newer = self.known.write().learn(heard);
+        if is_newer {
+            self.changed.notify_waiters();
+        }
+        is_newer
+    }
+
+    /// Resolves when the nodes or placements change after this call.
+    pub(crate) fn next_change(&self) -> impl Future<Output = ()> {
+        self.changed.notified()
     }
 
     pub fn known(&self) -> ClusterState {

@@ -14,6 +14,8 @@
 //!   rows had different entries at the same index;
 //! * the group's directory under `incoming` exists from before the first byte is received until the
 //!   cleanup is durable. If the node finds the directory at startup, it repeats the cleanup;
+//! * a transfer outlives the leadership of its sender, if the sender still responds and the new leader
+//!   accepts the checkpoint. It is then installed under the new leader's vote;
 //! * a snapshot that openraft rejects or no longer needs is cleaned up in the same way as one that
 //!   was installed.
 //!
@@ -21,34 +23,30 @@
 //! (`replica::snapshot_sender`), the new rows (`engine::incoming`). The chunks they reference are
 //! fetched later, like those of a claim (`repair::copies`).
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{Either, select};
 use minikv_base::env::clock::Instant;
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, task};
-use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::ids::NodeId;
 use minikv_base::jobs::{JobError, Jobs};
 use minikv_base::types::KvError;
-use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::peer;
 use parking_lot::Mutex;
 
 use super::Group;
+use super::leader_checkpoint::{LEADER_TIMEOUT, LeaderCheckpoint};
 use crate::raft::RaftError;
-use crate::replica::peers::Peers;
-use crate::replica::snapshot_receiver::{clean_up, mark_of, receive, remove_received};
-use crate::replica::snapshot_sender::SnapshotSource;
+use crate::replica::snapshot_receiver::{
+    clean_up, last_entry_of, mark_of, receive, remove_received,
+};
 use crate::replica::{Replica, SnapshotError};
 
-/// Timeout for one piece, or one batch of payloads.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Delay before a piece is requested again.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// If the leader sends nothing for this long, the installation is aborted.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the snapshot's last entry to be applied after openraft has responded.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before the cleanup, so that a reader that has just read an old row still finds its data.
@@ -67,8 +65,8 @@ pub enum InstallError {
     NotRunning,
     #[error("the snapshot request contains no vote")]
     NoVote,
-    /// A newer snapshot is installed instead.
-    #[error("superseded by a newer snapshot")]
+    /// The leader offers a newer snapshot, or none.
+    #[error("no leader offers this snapshot any longer")]
     Superseded,
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
@@ -116,7 +114,7 @@ impl Group {
         installer.is_closed.store(true, Ordering::Release);
         if let Some(current) = &*installer.current.lock() {
             let mut progress = current.progress.lock();
-            if matches!(*progress, Progress::Fetching) {
+            if matches!(*progress, Progress::Fetching(_)) {
                 current.task.abort();
                 *progress = Progress::Ended(Err(InstallError::Leaving));
             }
@@ -146,18 +144,81 @@ impl Installer {
 }
 
 struct Installation {
-    from: NodeId,
-    checkpoint: u64,
+    source: Arc<LeaderCheckpoint>,
+    /// The term in which the checkpoint was first offered.
     term: u64,
+    last_entry: Option<peer::LogId>,
     progress: Arc<Mutex<Progress>>,
     task: JoinHandle<()>,
 }
 
 enum Progress {
-    Fetching,
+    Fetching(AcceptedOffer),
     /// The snapshot was handed to openraft. This step can be neither stopped nor repeated.
     Installing,
     Ended(Result<peer::RaftVote, InstallError>),
+}
+
+/// The latest message from a leader that wants the snapshot installed.
+#[derive(Clone, Copy)]
+struct AcceptedOffer {
+    vote: peer::RaftVote,
+    at: Instant,
+}
+
+impl Installation {
+    /// The response to an offer, or `None` if the offer replaces this installation.
+    fn respond(
+        &self,
+        from: NodeId,
+        asked: &peer::Install,
+        offer: AcceptedOffer,
+    ) -> Option<peer::Installed> {
+        // An offer from the same leader in a different term counts as a different snapshot, even if
+        // the checkpoint is the same.
+        let is_same = (self.source.from, self.source.checkpoint, self.term)
+            == (from, asked.checkpoint, offer.vote.term);
+        let earlier = self.last_entry.filter(|_| asked.may_resume && !is_same);
+        let mut response = peer::Installed {
+            earlier,
+            ..peer::Installed::default()
+        };
+        let mut progress = self.progress.lock();
+        match &mut *progress {
+            Progress::Ended(Ok(vote)) if is_same => response.vote = Some(*vote),
+            Progress::Ended(Err(error)) if is_same => response.failed = error.to_string(),
+            Progress::Ended(Ok(_)) if earlier.is_some() => response.earlier_installed = true,
+            Progress::Ended(_) => return None,
+            Progress::Installing => {}
+            Progress::Fetching(accepted) if accepted.vote.term > offer.vote.term => {}
+            Progress::Fetching(accepted) if is_same => *accepted = offer,
+            Progress::Fetching(accepted) if earlier.is_some() && !self.source.is_stalled() => {
+                if asked.resume == earlier {
+                    *accepted = offer;
+                }
+            }
+            Progress::Fetching(_) => {
+                self.task.abort();
+                *progress = Progress::Ended(Err(InstallError::Superseded));
+                return None;
+            }
+        }
+        Some(response)
+    }
+}
+
+/// Returns when no leader has asked for the snapshot for `LEADER_TIMEOUT`. A new leader may be sending
+/// its log instead.
+async fn until_unwanted(progress: &Mutex<Progress>) {
+    loop {
+        let deadline = match *progress.lock() {
+            Progress::Fetching(offer) if offer.at.elapsed() < LEADER_TIMEOUT => {
+                offer.at + LEADER_TIMEOUT
+            }
+            _ => return,
+        };
+        clock::sleep_until(deadline).await;
+    }
 }
 
 impl Group {
@@ -172,55 +233,38 @@ impl Group {
         if self.installer.is_closed() {
             return Err(InstallError::Leaving);
         }
+        let peers = self.peers.clone().ok_or(InstallError::NotRunning)?;
+        let offer = AcceptedOffer {
+            vote,
+            at: clock::now(),
+        };
         let mut current = self.installer.current.lock();
-        if let Some(known) = &*current {
-            // An offer from the same leader in a different term counts as a different snapshot,
-            // even if the checkpoint is the same.
-            let same =
-                (known.from, known.checkpoint, known.term) == (from, asked.checkpoint, vote.term);
-            let mut progress = known.progress.lock();
-            match &*progress {
-                Progress::Ended(ended) if same => {
-                    let ended = ended.clone();
-                    drop(progress);
-                    if ended.is_err() {
-                        // The next message starts over.
-                        *current = None;
-                    }
-                    return Ok(match ended {
-                        Ok(vote) => peer::Installed {
-                            vote: Some(vote),
-                            ..peer::Installed::default()
-                        },
-                        Err(error) => peer::Installed {
-                            vote: None,
-                            failed: error.to_string(),
-                        },
-                    });
-                }
-                Progress::Ended(_) => {}
-                Progress::Installing => return Ok(peer::Installed::default()),
-                Progress::Fetching if same || known.term > vote.term => {
-                    return Ok(peer::Installed::default());
-                }
-                // The offered snapshot comes from a newer checkpoint or a newer leader, so it
-                // supersedes the one being fetched.
-                Progress::Fetching => {
-                    known.task.abort();
-                    *progress = Progress::Ended(Err(InstallError::Superseded));
-                }
+        if let Some(response) = current
+            .as_ref()
+            .and_then(|known| known.respond(from, &asked, offer))
+        {
+            if !response.failed.is_empty() {
+                // The next message starts over.
+                *current = None;
             }
+            return Ok(response);
         }
-        let progress = Arc::new(Mutex::new(Progress::Fetching));
-        let (group, shared) = (self.clone(), progress.clone());
+        let last_entry = last_entry_of(&asked.manifest);
+        let source = Arc::new(LeaderCheckpoint::new(
+            peers,
+            from,
+            self.id,
+            asked.checkpoint,
+        ));
+        let progress = Arc::new(Mutex::new(Progress::Fetching(offer)));
+        let (group, sender, shared) = (self.clone(), source.clone(), progress.clone());
         let work = async move {
             let installer = group.installer.clone();
             let alone = installer.receiving.lock().await;
             if installer.is_closed() {
                 return;
             }
-            let ended = group.install(from, asked.checkpoint, asked.manifest, vote, &shared);
-            let ended = ended.await;
+            let ended = group.install(&sender, &asked.manifest, &shared).await;
             let error = ended.as_ref().err().cloned();
             let before = std::mem::replace(&mut *shared.lock(), Progress::Ended(ended));
             if let Some(error) = &error {
@@ -233,7 +277,7 @@ impl Group {
             }
             match before {
                 // No row references the received snapshot, so removing its files is enough.
-                Progress::Fetching | Progress::Ended(_)
+                Progress::Fetching(_) | Progress::Ended(_)
                     if installer.to_clean_up.lock().is_none() =>
                 {
                     if let Err(error) = remove_received(&group.replica) {
@@ -246,8 +290,8 @@ impl Group {
             }
         };
         *current = Some(Installation {
-            from,
-            checkpoint: asked.checkpoint,
+            source,
+            last_entry,
             term: vote.term,
             progress,
             task: task::spawn_thread("install", work),
@@ -257,30 +301,25 @@ impl Group {
 
     async fn install(
         &self,
-        from: NodeId,
-        checkpoint: u64,
-        manifest: Bytes,
-        vote: peer::RaftVote,
+        source: &LeaderCheckpoint,
+        manifest: &Bytes,
         progress: &Mutex<Progress>,
     ) -> Result<peer::RaftVote, InstallError> {
-        let (Some(raft), Some(peers)) = (self.raft(), self.peers.clone()) else {
-            return Err(InstallError::NotRunning);
+        let raft = self.raft().ok_or(InstallError::NotRunning)?;
+        let receiving = pin!(receive(&self.replica, source, manifest));
+        let received = match select(receiving, pin!(until_unwanted(progress))).await {
+            Either::Left((received, _)) => received?,
+            Either::Right(_) => return Err(InstallError::Superseded),
         };
-        let source = LeaderCheckpoint {
-            peers,
-            from,
-            group: self.id,
-            checkpoint,
-        };
-        let received = receive(&self.replica, &source, &manifest).await?;
-        {
+        let vote = {
             // From here on the directory must not be emptied.
             let mut progress = progress.lock();
-            if !matches!(*progress, Progress::Fetching) {
+            let Progress::Fetching(offer) = *progress else {
                 return Err(InstallError::Superseded);
-            }
+            };
             *progress = Progress::Installing;
-        }
+            offer.vote
+        };
         let at = mark_of(&received).map_err(SnapshotError::from)?.at;
         let vote = raft.install(vote, received).await?;
         // openraft ignores a snapshot whose entries it already knows to be committed. Still wait
@@ -326,73 +365,4 @@ pub(crate) fn clean_up_later(replica: &Arc<Replica>, installer: Arc<Installer>) 
             delay = CLEAN_UP_RETRY_DELAY;
         }
     }));
-}
-
-/// A checkpoint on the leader's disk, fetched piece by piece.
-pub(crate) struct LeaderCheckpoint {
-    pub peers: Arc<dyn Peers>,
-    pub from: NodeId,
-    pub group: GroupId,
-    pub checkpoint: u64,
-}
-
-impl LeaderCheckpoint {
-    /// Retries until the leader responds, reports that the checkpoint is gone, or `LEADER_TIMEOUT`
-    /// expires.
-    async fn ask<T>(
-        &self,
-        what: ask::What,
-        decode: impl Fn(reply::What) -> Option<T>,
-    ) -> Result<T, SnapshotError> {
-        let deadline = clock::now() + LEADER_TIMEOUT;
-        loop {
-            let asked = self
-                .peers
-                .ask(self.from, self.group, what.clone(), PIECE_TIMEOUT);
-            let error = match asked.await {
-                Ok(reply::What::CheckpointGone(_)) => {
-                    return Err(SnapshotError::Gone(self.checkpoint));
-                }
-                Ok(answer) => match decode(answer) {
-                    Some(answer) => return Ok(answer),
-                    None => SnapshotError::Unexpected(
-                        "the response does not match the request".to_owned(),
-                    ),
-                },
-                Err(error) => error.into(),
-            };
-            if clock::now() >= deadline {
-                return Err(error);
-            }
-            clock::sleep(RETRY_DELAY).await;
-        }
-    }
-}
-
-impl SnapshotSource for LeaderCheckpoint {
-    fn piece(&self, file: usize, at: u64) -> BoxFuture<'_, Result<Bytes, SnapshotError>> {
-        let what = ask::What::Piece(peer::Piece {
-            checkpoint: self.checkpoint,
-            file: file as u32,
-            at,
-        });
-        Box::pin(self.ask(what, |answer| match answer {
-            reply::What::Piece(piece) => Some(piece.bytes),
-            _ => None,
-        }))
-    }
-
-    fn payloads(
-        &self,
-        names: Vec<peer::PayloadName>,
-    ) -> BoxFuture<'_, Result<Vec<peer::Payload>, SnapshotError>> {
-        let what = ask::What::Payloads(peer::Payloads {
-            checkpoint: self.checkpoint,
-            names,
-        });
-        Box::pin(self.ask(what, |answer| match answer {
-            reply::What::Payloads(answer) => Some(answer.payloads),
-            _ => None,
-        }))
-    }
 }

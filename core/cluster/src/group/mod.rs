@@ -15,7 +15,8 @@
 //! | `read`, `confirm`, `term_requests` | linearizable reads on any replica |
 //! | `remote`, `remote_rows`, `read_views` | reads through another node, and the replica that serves them |
 //! | `other_nodes` | which node to use when this one cannot serve a request |
-//! | `checkpoint`, `install`, `damaged_log` | checkpoints and purges, snapshots from a leader, starting with a damaged log |
+//! | `checkpoint`, `install`, `leader_checkpoint`, `damaged_log` | checkpoints and purges, snapshots from a leader, starting with a damaged log |
+//! | `events` | what wakes the group's background jobs |
 //! | `laggards` | replicas whose disks cannot keep up with uploads |
 //! | `leader_memory`, `keepalive` | which stages and chunks are in use, as the leader knows it |
 //! | `registry`, `cluster_cache`, `clock_skew` | the groups of this node, and its view of the cluster and of the other clocks |
@@ -32,12 +33,14 @@ pub mod cluster_cache;
 pub mod command;
 pub(crate) mod confirm;
 pub mod damaged_log;
+mod events;
 pub(crate) mod forward;
 pub mod install;
 #[cfg(all(test, feature = "interleave"))]
 mod interleaved;
 pub mod keepalive;
 pub(crate) mod laggards;
+pub(crate) mod leader_checkpoint;
 pub mod leader_memory;
 pub mod log_end;
 pub mod other_nodes;
@@ -60,6 +63,7 @@ use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_storage::log::Log;
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 
 use self::checkpoint::Backpressure;
 use self::install::Installer;
@@ -124,6 +128,8 @@ pub struct Group {
     rounds: Arc<Rounds>,
     status: RwLock<MemberStatus>,
     raft: RwLock<Option<RaftHandle>>,
+    raft_replaced: Notify,
+    state_changed: Notify,
     session: RwLock<Option<Arc<Session>>>,
     opening_session: tokio::sync::Mutex<()>,
 }
@@ -157,6 +163,8 @@ impl Group {
             rounds: Arc::default(),
             status: RwLock::new(MemberStatus::Starting),
             raft: RwLock::new(None),
+            raft_replaced: Notify::new(),
+            state_changed: Notify::new(),
             session: RwLock::new(None),
             opening_session: tokio::sync::Mutex::new(()),
         }
@@ -232,6 +240,7 @@ impl Group {
 
     pub fn set_status(&self, status: MemberStatus) {
         *self.status.write() = status;
+        self.state_changed.notify_waiters();
     }
 
     /// What a membership change is waiting for, if this replica is the leader.
@@ -283,5 +292,7 @@ impl Group {
 
     pub fn set_raft(&self, raft: Option<RaftHandle>) {
         *self.raft.write() = raft;
+        self.raft_replaced.notify_waiters();
+        self.state_changed.notify_waiters();
     }
 }

@@ -98,6 +98,7 @@ async fn drop_in_time(views: Weak<HeldViews>, id: u64) {
 impl Group {
     /// Serves a request for rows from a node without a replica.
     pub async fn rows_for_peer(&self, asked: peer::Rows) -> peer::RowsAre {
+        self.replica.store.repair_budget.note_request();
         let rows = self.rows_of_one_view(asked).await;
         rows.unwrap_or_else(|error| peer::RowsAre {
             refused: error.to_string(),

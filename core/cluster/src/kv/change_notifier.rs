@@ -153,6 +153,7 @@ async fn look_out(kv: Weak<Inner>, id: GroupId) {
             }
             None => return,
         };
+        let activity = group.next_activity();
         if group.replica.applied() != applied {
             applied = group.replica.applied();
             sure_at = looked_at;
@@ -172,9 +173,13 @@ async fn look_out(kv: Weak<Inner>, id: GroupId) {
             let Some(kv) = kv.upgrade() else { return };
             kv.look_out.news.tell();
         }
-        let more = group.replica.applies_more_than(applied);
-        // Wait with a timeout, because nothing is applied locally for a remote group.
-        _ = clock::timeout(LOOK_INTERVAL, more).await;
+        // Nothing is applied locally for a remote group.
+        let interval = if group.is_remote() || group.is_older_than_answers() {
+            LOOK_INTERVAL
+        } else {
+            LOOK_INTERVAL.max(CONFIRM_INTERVAL.saturating_sub(sure_at.elapsed()))
+        };
+        _ = clock::timeout(interval, activity).await;
         drop(group);
         clock::sleep_until(looked_at + SHORTEST_PAUSE).await;
     }

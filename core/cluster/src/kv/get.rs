@@ -43,6 +43,8 @@ impl Kv {
                 extents,
                 ReadSource::Cache,
             );
+            let store = kv.inner.store.clone();
+            let pieces = pieces.inspect(move |_| store.repair_budget.note_request());
             let with_reason = pieces.or_else(move |fault| {
                 let (kv, version) = (kv.clone(), version.clone());
                 async move { Err(kv.read_error(&version, fault).await) }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::{BoxFuture, try_join, try_join_all};
 use minikv_base::ids::VShard;
 use minikv_base::types::{
     Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
@@ -28,11 +28,17 @@ const EXTRA_DEVIATIONS: f64 = 2.5;
 /// takes a request to another node, and the number of requests per read is limited.
 const MAX_ROLLED_UP_REMOTE: usize = 32;
 
+type ShardsByGroup = Vec<Vec<VShard>>;
+
 impl Kv {
     /// One page of a bucket's keys or versions, in key order (versions of a key newest first).
     pub async fn list(&self, bucket: &Bucket, request: ListRequest) -> Result<ListPage, KvError> {
         for _ in 0..MAX_READS {
-            if let Some(page) = self.list_once(bucket, &request).await? {
+            let (groups, mapped) = self.mapped_vshards()?;
+            // The groups confirm the map while they are read, so that both take one round trip.
+            let page = self.list_once(&groups, &mapped, bucket, &request);
+            let (owned, page) = try_join(self.owned_vshards(&groups), page).await?;
+            if owned == mapped && covers_all(&owned) {
                 return Ok(page);
             }
             self.router().reload_map().await?;
@@ -42,17 +48,25 @@ impl Kv {
         ))
     }
 
+    /// The data groups, and their shards according to this node's map.
+    fn mapped_vshards(&self) -> Result<(Vec<Arc<Group>>, ShardsByGroup), KvError> {
+        self.inner.store.repair_budget.note_request();
+        let (groups, map) = (self.router().data_groups()?, self.router().map());
+        let mapped = groups
+            .iter()
+            .map(|group| map.of_group(group.id).collect())
+            .collect();
+        Ok((groups, mapped))
+    }
+
     fn list_once<'a>(
         &'a self,
+        groups: &'a [Arc<Group>],
+        owned: &'a [Vec<VShard>],
         bucket: &'a Bucket,
         request: &'a ListRequest,
-    ) -> BoxFuture<'a, Result<Option<ListPage>, KvError>> {
+    ) -> BoxFuture<'a, Result<ListPage, KvError>> {
         Box::pin(async move {
-            let groups = self.router().data_groups()?;
-            let owned = self.owned_vshards(&groups).await?;
-            if !covers_all(&owned) {
-                return Ok(None);
-            }
             let max = request.max.clamp(1, 1000) as usize;
             let from = ListPoint {
                 after: request.after.clone(),
@@ -63,7 +77,7 @@ impl Kv {
             let mut share = share_of(max, groups.len());
             loop {
                 match merge.step() {
-                    MergeStep::Page(page) => return Ok(Some(page)),
+                    MergeStep::Page(page) => return Ok(page),
                     MergeStep::Ask(asks) => {
                         let mut pages = Vec::with_capacity(asks.len());
                         for (at, from) in asks {
@@ -95,7 +109,7 @@ impl Kv {
         })
     }
 
-    async fn owned_vshards(&self, groups: &[Arc<Group>]) -> Result<Vec<Vec<VShard>>, KvError> {
+    async fn owned_vshards(&self, groups: &[Arc<Group>]) -> Result<ShardsByGroup, KvError> {
         let mut reads = Vec::with_capacity(groups.len());
         for group in groups {
             reads.push(async move {
@@ -142,13 +156,18 @@ impl Kv {
         bucket: &Bucket,
         request: UploadsRequest,
     ) -> Result<UploadsPage, KvError> {
-        let groups = self.router().data_groups()?;
-        let owned = self.owned_vshards(&groups).await?;
+        let (groups, request) = (self.router().data_groups()?, &request);
         let mut pages = Vec::with_capacity(groups.len());
-        for (group, vshards) in groups.iter().zip(&owned) {
-            let page = group.query(|view| list_uploads::page(view, vshards, bucket.id, &request));
-            pages.push(page.await?);
+        for group in &groups {
+            pages.push(group.query(move |view| {
+                let vshards: Vec<_> = read::vshards(view)?
+                    .iter()
+                    .map(|owned| owned.vshard)
+                    .collect();
+                list_uploads::page(view, &vshards, bucket.id, request)
+            }));
         }
+        let pages = try_join_all(pages).await?;
         Ok(merge_uploads(pages, request.max.clamp(1, 1000) as usize))
     }
 }

@@ -22,7 +22,7 @@ use crate::replica::peers::Peers;
 
 /// With the timeout, this is less than the lease. After a lost heartbeat, the leader wakes before a
 /// follower would campaign.
-const INTERVAL: Duration = Duration::from_millis(280);
+const INTERVAL: Duration = clock::LIVENESS_TICK;
 /// In addition to the round trip.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -35,7 +35,7 @@ struct IdleGroup {
 /// Runs until dropped.
 pub async fn run(groups: Arc<Registry>, peers: Arc<dyn Peers>) {
     loop {
-        clock::sleep(INTERVAL).await;
+        clock::sleep(clock::until_tick(INTERVAL)).await;
         let mut idle = Vec::new();
         for group in groups.all() {
             let Some(raft) = group.raft() else { continue };

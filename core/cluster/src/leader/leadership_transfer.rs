@@ -29,7 +29,7 @@ use crate::group::cluster_cache::ClusterCache;
 use crate::group::registry::Registry;
 use crate::raft::handle::RaftHandle;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = clock::LIVENESS_TICK;
 /// Time allowed for the other node to win an election before this one stops its heartbeats.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(600);
 

@@ -3,7 +3,7 @@
 //! ```text
 //!   every round: buckets with rules (group 0) ──> not walked today, or changed since? ──> a page of versions or uploads
 //!                                                                                 ^              │ those that are due
-//!                                                                                 └── pause <────┴─ one entry for each
+//!                                                                                 └── pause <────┴─ one entry for up to 32
 //! ```
 //! Objects expire at the start of a day, so a bucket is walked once a day, and again if its state
 //! changes.
@@ -30,8 +30,10 @@ use minikv_base::types::lifecycle::{Lifecycle, LifecycleCounts, Rank, Rules};
 use minikv_base::types::{Bucket, KvError, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
+use minikv_state::cluster_version::EXPIRE_BATCHES;
 use minikv_state::entry::{Body, crc64};
 use minikv_state::keys::UploadName;
+use minikv_state::lifecycle::{MAX_EXPIRED, fits_batch};
 use minikv_state::read::{self, OwnedVshard};
 use minikv_storage::engine::unreadable;
 use parking_lot::Mutex;
@@ -41,8 +43,6 @@ use crate::shard::router::Router;
 
 /// Rows that are read together.
 const PAGE: usize = 500;
-/// Entries that are proposed together: one fsync for all.
-const BATCH: usize = 32;
 /// A walk pauses for this multiple of its working time, which limits it to 10% of a core.
 const PAUSE_FACTOR: u32 = 9;
 /// Working time between pauses.
@@ -51,6 +51,8 @@ const WORK_BEFORE_PAUSE: Duration = Duration::from_millis(2);
 const PAGE_COST: Duration = Duration::from_micros(20);
 /// Work charged per entry. Most of an entry's latency is spent waiting for the disk.
 const ENTRY_COST: Duration = Duration::from_micros(100);
+/// Work charged per version that shares an entry.
+const ITEM_COST: Duration = Duration::from_micros(25);
 /// The interval between rounds is the lifecycle day divided by this number, clamped to the bounds
 /// below. For a 24-hour day it is `MAX_INTERVAL`.
 const ROUNDS_A_DAY: u32 = 8;
@@ -100,6 +102,8 @@ struct Walk<'a> {
     bucket: &'a Bucket,
     rules: &'a dyn Rules,
     now_ms: u64,
+    /// Whether the cluster version allows `ExpireBatch`.
+    may_batch: bool,
     pace: Pace,
 }
 
@@ -138,7 +142,16 @@ impl Walker {
                 if router.cluster_cache.clock_error(now_ms).is_some() {
                     return Ok(());
                 }
-                if let Err(error) = self.visit(&group, bucket, &**rules, now_ms).await {
+                let walk = Walk {
+                    group: &group,
+                    bucket,
+                    rules: &**rules,
+                    now_ms,
+                    // `may_write` would raise the version of a single node, which prevents a rollback.
+                    may_batch: router.cluster_cache.version() >= EXPIRE_BATCHES,
+                    pace: Pace::default(),
+                };
+                if let Err(error) = self.visit(walk).await {
                     first_error.get_or_insert(error);
                 }
             }
@@ -146,29 +159,16 @@ impl Walker {
         first_error.map_or(Ok(()), Err)
     }
 
-    async fn visit(
-        &self,
-        group: &Group,
-        bucket: &Bucket,
-        rules: &dyn Rules,
-        now_ms: u64,
-    ) -> Result<(), KvError> {
+    async fn visit(&self, walk: Walk<'_>) -> Result<(), KvError> {
         let day_ms = (self.lifecycle.day().as_millis() as u64).max(1);
         let this = FinishedWalk {
-            day: now_ms / day_ms,
-            epoch: bucket.epoch,
+            day: walk.now_ms / day_ms,
+            epoch: walk.bucket.epoch,
         };
-        let at = (group.id, bucket.id);
+        let at = (walk.group.id, walk.bucket.id);
         if self.walked.lock().get(&at) == Some(&this) {
             return Ok(());
         }
-        let walk = Walk {
-            group,
-            bucket,
-            rules,
-            now_ms,
-            pace: Pace::default(),
-        };
         let ended = self.walk(walk).await?;
         if ended == WalkOutcome::Whole {
             self.walked.lock().insert(at, this);
@@ -312,21 +312,22 @@ impl Walker {
         }
     }
 
-    /// Commits an entry for everything that is due.
+    /// Expires everything that is due.
     async fn carry_out(
         &self,
         walk: &mut Walk<'_>,
         due: Vec<wire::Expire>,
     ) -> Result<WalkOutcome, KvError> {
         let mut ended = WalkOutcome::Whole;
-        for some in due.chunks(BATCH) {
-            let committed = some
+        for some in due.chunks(MAX_EXPIRED) {
+            let separate = self.expire_together(walk, some).await?;
+            let committed = separate
                 .iter()
                 .map(|expire| walk.group.propose_idempotent(Body::Expire(expire.clone())));
-            for (expire, answer) in some.iter().zip(join_all(committed).await) {
+            for (expire, answer) in separate.iter().zip(join_all(committed).await) {
                 ended = ended.and(self.count(expire, answer?));
             }
-            walk.pace.worked(ENTRY_COST * some.len() as u32);
+            walk.pace.worked(ENTRY_COST * separate.len() as u32);
             if ended == WalkOutcome::Stale {
                 break;
             }
@@ -335,16 +336,38 @@ impl Walker {
         Ok(ended)
     }
 
+    /// Commits one entry for as many expirations as possible. Returns those that need their own.
+    async fn expire_together(
+        &self,
+        walk: &mut Walk<'_>,
+        due: &[wire::Expire],
+    ) -> Result<Vec<wire::Expire>, KvError> {
+        let (items, rest): (Vec<_>, Vec<_>) = due.iter().cloned().partition(fits_batch);
+        if !walk.may_batch || items.len() < 2 {
+            return Ok(due.to_vec());
+        }
+        walk.pace
+            .worked(ENTRY_COST + ITEM_COST * items.len() as u32);
+        let batch = Body::ExpireBatch(wire::ExpireBatch { items });
+        if !matches!(
+            walk.group.propose_idempotent(batch).await?,
+            ApplyResult::Done(_)
+        ) {
+            return Ok(due.to_vec());
+        }
+        let mut counts = self.counts.lock();
+        for expire in due.iter().filter(|expire| fits_batch(expire)) {
+            count_removed(&mut counts, expire);
+        }
+        Ok(rest)
+    }
+
     fn count(&self, expire: &wire::Expire, answer: ApplyResult) -> WalkOutcome {
         let mut counts = self.counts.lock();
         match answer {
-            ApplyResult::Done(Done::Deleted(deleted)) if deleted.existed => match expire.what {
-                Some(What::Newest(_)) => counts.objects += 1,
-                Some(What::Noncurrent(_)) => counts.noncurrent += 1,
-                Some(What::LoneMarker(_)) => counts.markers += 1,
-                Some(What::Upload(_)) => counts.uploads += 1,
-                None => {}
-            },
+            ApplyResult::Done(Done::Deleted(deleted)) if deleted.existed => {
+                count_removed(&mut counts, expire)
+            }
             ApplyResult::Done(_) => counts.overtaken += 1,
             ApplyResult::Refused(Refusal::Locked) => counts.protected += 1,
             ApplyResult::Refused(Refusal::NoSuchBucket) => return WalkOutcome::Stale,
@@ -361,6 +384,16 @@ impl Walker {
             }
         }
         WalkOutcome::Whole
+    }
+}
+
+fn count_removed(counts: &mut LifecycleCounts, expire: &wire::Expire) {
+    match expire.what {
+        Some(What::Newest(_)) => counts.objects += 1,
+        Some(What::Noncurrent(_)) => counts.noncurrent += 1,
+        Some(What::LoneMarker(_)) => counts.markers += 1,
+        Some(What::Upload(_)) => counts.uploads += 1,
+        None => {}
     }
 }
 

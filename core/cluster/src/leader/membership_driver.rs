@@ -10,9 +10,11 @@
 //!   removal finds the learner, or the leader finds that the directory no longer wants the node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::select;
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId, StageId};
 use minikv_base::jobs::{JobError, Jobs};
@@ -33,6 +35,7 @@ use crate::raft::RaftError;
 use crate::raft::handle::{RaftHandle, RaftMembers};
 use crate::replica::peers::{PeerError, Peers};
 
+/// The minimum interval between checks for a new change.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The polling interval while a change is in progress.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(100);
@@ -112,11 +115,25 @@ pub async fn run(
             Some(error) => job.failed(error),
             None => job.succeeded(),
         }
-        let interval = match round {
-            Ok(false) => clock::until_tick(CHECK_INTERVAL),
-            Ok(true) | Err(_) => CHANGE_INTERVAL,
-        };
-        clock::sleep(interval).await;
+        if matches!(round, Ok(false)) {
+            wait_while_idle(&group, &cluster_cache).await;
+            clock::sleep(clock::until_tick(CHECK_INTERVAL)).await;
+        } else {
+            clock::sleep(CHANGE_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns when there may be something to do.
+async fn wait_while_idle(group: &Group, cluster_cache: &ClusterCache) {
+    let (state, activity) = (group.next_state_change(), group.next_activity());
+    let placement = cluster_cache.next_change();
+    let Some(raft) = group.raft().filter(|_| group.leads()) else {
+        return state.await;
+    };
+    // If this check fails, return now, so that the next round reports the error.
+    if is_settled(group, &raft, cluster_cache).unwrap_or(false) {
+        select(pin!(activity), pin!(placement)).await;
     }
 }
 
@@ -183,7 +200,7 @@ async fn round(
     Ok(true)
 }
 
-/// Whether there is nothing to do. Must be cheap, because idle groups call it constantly.
+/// Whether there is nothing to do. Must be cheap, because busy groups call it constantly.
 fn is_settled(
     group: &Group,
     raft: &RaftHandle,

@@ -64,11 +64,16 @@ const MAX_BULK_ENTRIES: usize = 10_000;
 /// A transaction that this leader has seen undecided for this long has lost its driver.
 const TXN_AGE: Duration = Duration::from_secs(10);
 
-/// Sweeps every group that this node leads, once.
+/// Sweeps every group that this node leads, once. The groups run concurrently, so their entries share
+/// fsyncs.
 pub async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<JobProgress, KvError> {
     let (mut progress, mut first_error) = (JobProgress::Idle, None);
-    for group in router.groups.all() {
-        match one(router, &group, limits).await {
+    let groups = router.groups.all().filter(|group| group.leads());
+    let sweeps: Vec<_> = groups
+        .map(|group| async move { one(router, &group, limits).await })
+        .collect();
+    for swept in join_all(sweeps).await {
+        match swept {
             Ok(JobProgress::Busy) => progress = JobProgress::Busy,
             Ok(JobProgress::Idle) => {}
             Err(error) => _ = first_error.get_or_insert(error),
@@ -95,9 +100,6 @@ async fn one(
     group: &Group,
     limits: &SweepLimits,
 ) -> Result<JobProgress, KvError> {
-    if !group.leads() {
-        return Ok(JobProgress::Idle);
-    }
     // Return any error at the end, so that an unreachable participant does not delay the remaining
     // work.
     let finished = finish_transactions(router, group).await;

@@ -24,10 +24,11 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, select};
 use minikv_base::env::clock;
 use minikv_base::jobs::Jobs;
 use minikv_base::types::KvError;
@@ -46,8 +47,8 @@ const LONGEST_COUNTED_MS: u64 = 86_400_000;
 /// How long a node must have been leader before it expires timers by the wall clock. Just after
 /// startup, a node has not compared clocks with its peers, and NTP may not have set its clock yet.
 const DATES_AFTER: Duration = Duration::from_secs(60);
-/// How often to check whether this replica has become the leader.
-const LEADS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often timers on the wall clock are checked, because that clock can jump.
+const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before reading new timers, so that they are read in batches.
 const GATHER: Duration = Duration::from_millis(20);
 /// Timers that are read together.
@@ -116,14 +117,18 @@ pub async fn run(group: Arc<Group>, cluster_cache: Arc<ClusterCache>, jobs: Jobs
     let job = jobs.register_for("ttl-expiry", group.id);
     let mut timers = Timers::default();
     loop {
-        let Some(wait) = job.report(round(&group, &cluster_cache, &mut timers).await) else {
+        let changed = pin!(group.next_state_change());
+        let Some(mut wait) = job.report(round(&group, &cluster_cache, &mut timers).await) else {
             clock::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
             continue;
         };
-        let wait = wait.min(clock::until_tick(LEADS_CHECK_INTERVAL));
+        if !timers.dated.is_empty() {
+            wait = wait.min(clock::until_tick(WALL_CLOCK_INTERVAL));
+        }
+        let timer_set = pin!(group.replica.timer_set.notified());
         if wait.is_zero() {
             clock::sleep(PAUSE).await;
-        } else if clock::timeout(wait, group.replica.timer_set.notified())
+        } else if clock::timeout(wait, select(timer_set, changed))
             .await
             .is_ok()
         {
@@ -140,11 +145,11 @@ async fn round(
 ) -> Result<Duration, KvError> {
     if !group.leads() {
         *timers = Timers::default();
-        return Ok(LEADS_CHECK_INTERVAL);
+        return Ok(Duration::MAX);
     }
     // Applying an entry that needs a damaged row would stop this replica.
     if group.has_unreadable_rows() {
-        return Ok(LEADS_CHECK_INTERVAL);
+        return Ok(Duration::from_millis(RETRY_DELAY_MS));
     }
     let term = group.raft().map_or(0, |raft| raft.status().term);
     if timers.term != term {

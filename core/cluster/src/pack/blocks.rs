@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::{FuturesUnordered, StreamExt};
+use minikv_base::buffers::Buffer;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::DriveId;
 use minikv_state::read::StoredPack;
-use minikv_storage::buffers::Buffer;
 use minikv_storage::drive::{DriveError, READ_BUFFERS, SlotBlocks};
 use minikv_storage::erasure::Codec;
 use parking_lot::Mutex;

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use minikv_base::buffers::Buffer;
 use minikv_base::env::clock;
 use minikv_base::ids::{DriveId, GroupId, NodeId, VShard};
 use minikv_base::types::content::vshard_of;
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_proto::peer::{ask, reply};
 use minikv_state::entry::crc64;
-use minikv_storage::buffers::Buffer;
 use minikv_storage::drive::{Drive, DriveError, FragmentName, PackLayout, PackTrailer, SlotBlocks};
 
 use super::Drives;

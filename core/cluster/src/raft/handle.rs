@@ -6,12 +6,13 @@
 //! (`failover`), the votes that confirm a read (`read_term`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use minikv_base::env::clock::Instant;
+use futures::future::{BoxFuture, Either, select};
+use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::KvError;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -19,6 +20,7 @@ use openraft::errors::Fatal;
 use openraft::impls::BasicNode;
 use openraft::metrics::WaitError;
 use openraft::{ChangeMembers, Config, ReadPolicy, ServerState, SnapshotPolicy};
+use tokio::sync::Notify;
 
 use super::RaftError;
 use super::disk_space::MemberDiskSpace;
@@ -89,6 +91,7 @@ pub(super) struct ReplicatedGroupState {
     room: Arc<MemberDiskSpace>,
     /// See `reversion`.
     has_lost_entries: AtomicBool,
+    entries_lost: Notify,
 }
 
 /// Converts a wait error and replaces openraft's message, which includes all its metrics. The
@@ -161,6 +164,7 @@ impl RaftHandle {
                 may_campaign: AtomicBool::new(may_campaign),
                 room: room.clone(),
                 has_lost_entries: AtomicBool::new(false),
+                entries_lost: Notify::new(),
             })
         });
         let acknowledgements = Arc::<Acknowledgements>::default();
@@ -190,6 +194,7 @@ impl RaftHandle {
             among.has_lost_entries.store(true, Ordering::Release);
             among.may_campaign.store(false, Ordering::Release);
             self.raft.runtime_config().elect(false);
+            among.entries_lost.notify_waiters();
         }
     }
 
@@ -257,40 +262,52 @@ impl RaftHandle {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<(), RaftError>> {
         Box::pin(async move {
-            let wait = self.raft.wait(Some(timeout));
-            let applied = wait.metrics(
-                |metrics| {
-                    metrics.running_state.is_err()
-                        || metrics
-                            .last_applied
-                            .as_ref()
-                            .is_some_and(|at| at.index >= index)
-                },
-                "has applied what was committed",
-            );
-            let metrics = applied.await.map_err(|error| {
-                not_reached(error, "committed entries are not applied on this node yet")
-            })?;
-            Ok(metrics.running_state?)
+            // openraft's own `wait` would copy all metrics whenever one of them changes.
+            let mut watched = self.raft.metrics();
+            let applied = async {
+                loop {
+                    {
+                        let metrics = watched.borrow_and_update();
+                        metrics.running_state.clone()?;
+                        if metrics.last_applied.is_some_and(|at| at.index >= index) {
+                            return Ok(());
+                        }
+                    }
+                    watched.changed().await.map_err(|_| Fatal::Stopped)?;
+                }
+            };
+            let late = RaftError::Timeout("committed entries are not applied on this node yet");
+            clock::timeout(timeout, applied).await.unwrap_or(Err(late))
         })
     }
 
-    /// Waits until this node leads in a term other than `known`, and returns that term. Fails if
-    /// openraft has stopped.
-    pub async fn wait_for_new_term(&self, known: u64) -> Result<u64, RaftError> {
-        let wait = self.raft.wait(None);
-        let led = wait.metrics(
-            |metrics| {
-                metrics.running_state.is_err()
-                    || (metrics.state == ServerState::Leader && metrics.current_term != known)
-            },
-            "leads",
-        );
-        let metrics = led
-            .await
-            .map_err(|error| not_reached(error, "this node is not the leader"))?;
-        metrics.running_state?;
-        Ok(metrics.current_term)
+    /// Calls `on_change` now, whenever the role, vote or membership changes, when entries are found to be
+    /// lost, and when openraft stops. Then it returns.
+    pub(crate) async fn follow_state(&self, mut on_change: impl FnMut()) {
+        let Some(among) = &self.among else { return };
+        // Only `all` changes with every entry. openraft updates it after `server`, and callers read it.
+        let (mut server, mut all) = (self.raft.server_metrics(), self.raft.metrics());
+        loop {
+            let lost = pin!(among.entries_lost.notified());
+            let newest = server.borrow_and_update().clone();
+            let is_published = {
+                let all = all.borrow_and_update();
+                (all.vote, all.state) == (newest.vote, newest.state)
+                    && all.membership_config == newest.membership_config
+                    && all.committed_membership_config == newest.committed_membership_config
+            };
+            on_change();
+            let changed = pin!(async {
+                if is_published {
+                    server.changed().await
+                } else {
+                    all.changed().await
+                }
+            });
+            if let Either::Left((Err(_), _)) = select(changed, lost).await {
+                return on_change();
+            }
+        }
     }
 
     /// Why openraft has stopped on this node, if it has.

@@ -24,6 +24,7 @@ mod read_term;
 mod reversion;
 mod runtime;
 pub(crate) mod sleep;
+mod snapshot;
 pub(crate) mod state_machine;
 #[cfg(test)]
 mod storage_suite;

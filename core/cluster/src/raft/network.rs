@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use minikv_base::env::task;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::peer::{ask, reply};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -35,8 +36,7 @@ use super::reversion::Acknowledgements;
 use super::state_machine::SnapshotData;
 use super::types::{Committed, RaftLogId, RaftVote, Types};
 use super::wire::{
-    append_out, appended_in, reminder_out, transfer_out, vote_in, vote_out, vote_request_out,
-    voted_in,
+    append_out, appended_in, reminder_out, transfer_out, vote_request_out, voted_in,
 };
 use crate::replica::peers::{PeerError, Peers};
 
@@ -44,7 +44,7 @@ pub(crate) type RaftSnapshot = Snapshot<Committed, u64, BasicNode, SnapshotData>
 
 /// The timeout for an append with entries, which the follower fsyncs. Extended if its disk is known
 /// to be slow.
-const APPEND_TIMEOUT: Duration = Duration::from_millis(1_000);
+pub(super) const APPEND_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// How long to wait for this node's own fsync of entries that a follower has acknowledged.
 const OWN_FSYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
 
@@ -59,10 +59,10 @@ pub(super) struct RaftNetwork {
 
 /// A connection to one other member.
 pub(super) struct Connection {
-    to: NodeId,
-    group: GroupId,
-    peers: Arc<dyn Peers>,
-    log: RaftLog,
+    pub to: NodeId,
+    pub group: GroupId,
+    pub peers: Arc<dyn Peers>,
+    pub log: RaftLog,
     pace: Arc<Pace>,
     room: Arc<MemberDiskSpace>,
     acknowledgements: Arc<Acknowledgements>,
@@ -120,7 +120,7 @@ impl Connection {
         unreachable(self.failed("it lacks entries that it acknowledged"))
     }
 
-    fn failed(&self, why: impl ToString) -> PeerError {
+    pub(super) fn failed(&self, why: impl ToString) -> PeerError {
         PeerError {
             node: self.to,
             why: why.to_string(),
@@ -187,19 +187,20 @@ impl RaftNetworkV2<Types> for Connection {
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let unreachable = |error: PeerError| StreamingError::Unreachable(Unreachable::new(&error));
-        let SnapshotData::Outgoing(snapshot) = snapshot.snapshot else {
-            let why = "a received snapshot cannot be forwarded";
+        let (SnapshotData::Outgoing(snapshot), Some(last)) =
+            (snapshot.snapshot, snapshot.meta.last_log_id)
+        else {
+            let why = "a received or empty snapshot cannot be sent";
             return Err(unreachable(self.failed(why)));
         };
-        let sent = snapshot.send(&*self.peers, self.to, vote_out(&vote));
-        match select(pin!(cancel), pin!(sent)).await {
-            Either::Left((closed, _)) => Err(StreamingError::Closed(closed)),
-            Either::Right((Ok(vote), _)) => {
-                let vote = vote_in(Some(vote));
-                let vote = vote.map_err(|error| unreachable(self.failed(error)))?;
-                Ok(SnapshotResponse::new(vote))
+        let sent = pin!(self.send_snapshot(vote, &snapshot, last));
+        match select(pin!(cancel), sent).await {
+            Either::Left((closed, _)) => {
+                // The next leader may let the member finish this transfer.
+                task::spawn(snapshot.clone().hold());
+                Err(StreamingError::Closed(closed))
             }
-            Either::Right((Err(error), _)) => Err(unreachable(error)),
+            Either::Right((vote, _)) => vote.map(SnapshotResponse::new).map_err(unreachable),
         }
     }
 

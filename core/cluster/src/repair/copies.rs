@@ -18,10 +18,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::select;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{ChunkId, PayloadId, StageId, VShard};
@@ -44,7 +46,7 @@ use crate::store::repair_queue::{Missing, ReferencedData};
 use crate::store::stage_watch::StageWatch;
 use crate::store::{ReadItemError, UncheckedItems, WriteFrameError, items_of, log_failed};
 
-/// The interval between rounds when nothing new is queued.
+/// The minimum interval between rounds when nothing new is queued.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of missing copies that one round fetches.
 const MAX_LISTED: usize = 256;
@@ -67,7 +69,10 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
     let queue = &group.replica.repair_queue;
     loop {
         let mut is_more_listed = false;
-        job.report(round(&group, &mut listed, &mut is_more_listed).await);
+        let activity = group.next_activity();
+        let has_failed = job
+            .report(round(&group, &mut listed, &mut is_more_listed).await)
+            .is_none();
         let deadline = clock::now() + CHECK_INTERVAL;
         let mut is_due = is_more_listed;
         while may_repair(&group) && searcher.go_on(&group).await {
@@ -78,10 +83,18 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
             }
             task::yield_now().await;
         }
-        match is_due {
-            true => task::yield_now().await,
-            false => _ = clock::timeout(clock::until_tick(CHECK_INTERVAL), queue.changed()).await,
+        if is_due {
+            task::yield_now().await;
+            continue;
         }
+        let has_work_left = group.peers.is_some() && (listed.has_items || !queue.is_empty());
+        let next_round = async {
+            if !has_failed && !has_work_left {
+                activity.await;
+            }
+            clock::sleep(clock::until_tick(CHECK_INTERVAL)).await;
+        };
+        select(pin!(queue.changed()), pin!(next_round)).await;
     }
 }
 
@@ -390,6 +403,8 @@ async fn fetch_frame(
 struct ListedCopies {
     /// The last item scanned. `None`: start from the beginning.
     after: Option<ListKey>,
+    /// Whether the list named this node in the last round.
+    has_items: bool,
 }
 
 /// Stage and first chunk of an item.
@@ -406,7 +421,8 @@ impl ListedCopies {
         let Some(member) = members.into_iter().find(|member| member.node == this) else {
             return Ok(false);
         };
-        if read::missing_count(&*view, this).map_err(unreadable)? == 0 {
+        self.has_items = read::missing_count(&*view, this).map_err(unreadable)? > 0;
+        if !self.has_items {
             self.after = None;
             return Ok(false);
         }

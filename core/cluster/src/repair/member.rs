@@ -53,8 +53,8 @@ use minikv_storage::engine::EngineError;
 use minikv_storage::log::{Ack, LogError, LogItem};
 use tokio::sync::oneshot;
 
-use crate::group::install::{self, LeaderCheckpoint};
-use crate::group::{Group, MemberStatus, checkpoint, damaged_log};
+use crate::group::leader_checkpoint::LeaderCheckpoint;
+use crate::group::{Group, MemberStatus, checkpoint, damaged_log, install};
 use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
 use crate::raft::types::{decode_vote, encode_vote, vote_in_unused_term, voters_of};
@@ -62,7 +62,7 @@ use crate::raft::wire::{vote_in, vote_out};
 use crate::replica::SnapshotError;
 use crate::replica::snapshot_receiver::{ReceivedSnapshot, mark_of, receive};
 
-/// The interval between damage checks, and between repair attempts.
+/// The minimum interval between damage checks, and between repair attempts.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between warnings that a replica is still not repaired.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -156,9 +156,11 @@ pub async fn run(group: Arc<Group>, jobs: Jobs) {
     let mut warned_at = None;
     loop {
         clock::sleep(clock::until_tick(CHECK_INTERVAL)).await;
+        let changed = group.next_state_change();
         let Some(fault) = fault_of(&group) else {
             warned_at = None;
             job.succeeded();
+            changed.await;
             continue;
         };
         let repaired = repair(&group, &fault).await;
@@ -331,12 +333,7 @@ async fn leader_snapshot(
         };
         let vote = offer.vote;
         let vote = vote.ok_or(RepairError::Incomplete("a snapshot without a vote"))?;
-        let source = LeaderCheckpoint {
-            peers: peers.clone(),
-            from: node,
-            group: group.id,
-            checkpoint: offer.checkpoint,
-        };
+        let source = LeaderCheckpoint::new(peers.clone(), node, group.id, offer.checkpoint);
         let received = receive(&group.replica, &source, &offer.manifest).await?;
         return Ok((received, vote));
     }

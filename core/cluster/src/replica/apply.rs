@@ -144,6 +144,12 @@ impl<'a> Round<'a> {
     fn command(&mut self, id: LogId, command: &Bytes) -> Result<ApplyResult, EntryError> {
         let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let frame = state::entry::decode(command).map_err(malformed)?;
+        // Clients may all be connected to other nodes. Their writes still use this node's disk.
+        if let Some(Body::Put(_) | Body::Delete(_) | Body::ClaimPart(_) | Body::Transact(_)) =
+            frame.entry.body
+        {
+            self.replica.store.repair_budget.note_request();
+        }
         let group = GroupContext {
             id: self.replica.id,
             index: id.index,

@@ -27,7 +27,7 @@ use minikv_storage::engine::{EngineError, View};
 use minikv_storage::log::{Hold, LogItem, LogLocation, OverlayLoan};
 
 use super::payload_set::PayloadSet;
-use super::snapshot_sender::{SnapshotError, SnapshotSource};
+use super::snapshot_sender::{PIECE_BYTES, SnapshotError, SnapshotSource};
 use super::{AppliedMark, Replica};
 
 /// Payloads requested per message.
@@ -84,7 +84,7 @@ pub async fn receive(
     for (file, len) in incoming.files().collect::<Vec<_>>().into_iter().enumerate() {
         let mut at = 0;
         while at < len {
-            let piece = source.piece(file, at).await?;
+            let piece = paced(replica, source.piece(file, at)).await?;
             if piece.is_empty() {
                 let what = format!("file {file} ends at {at} instead of {len}");
                 return Err(SnapshotError::Unexpected(what));
@@ -104,6 +104,15 @@ pub async fn receive(
     minikv_base::planted!("half-installed-snapshot" => return Ok(received));
     fetch_payloads(replica, source, &mut received).await?;
     Ok(received)
+}
+
+/// Fetches one message within the repair budget.
+async fn paced<T>(replica: &Replica, fetch: impl Future<Output = T>) -> T {
+    replica
+        .store
+        .repair_budget
+        .run(PIECE_BYTES as u32, fetch)
+        .await
 }
 
 /// The last index that this member has applied or has in its log.
@@ -140,11 +149,12 @@ async fn fetch_payloads(
             index: id.index,
             term: id.term,
         });
-        let found = source.payloads(asked.collect()).await?;
+        let found = paced(replica, source.payloads(asked.collect())).await?;
         if found.is_empty() || found.len() > names.len() {
             let what = "the leader's response has an unexpected number of payloads".to_owned();
             return Err(SnapshotError::Unexpected(what));
         }
+        check_log_end(replica, end)?;
         let mut batch = Vec::new();
         for (id, found) in names.drain(..found.len()).zip(found) {
             match found.what {
@@ -177,8 +187,12 @@ async fn fetch_payloads(
             received._holds.extend(written.hold);
         }
     }
+    check_log_end(replica, end)
+}
+
+/// Fails if the log has grown. Truncating the new entries would remove the locations of fetched payloads.
+fn check_log_end(replica: &Replica, end: u64) -> Result<(), SnapshotError> {
     if log_end(replica) > end {
-        // Truncating the new entries would remove locations that were recorded above.
         let what = "the log grew while the snapshot was being received".to_owned();
         return Err(SnapshotError::Unexpected(what));
     }
@@ -288,6 +302,16 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
             _ => return Ok(()),
         }
     }
+}
+
+/// The last entry of an offered checkpoint. `None` if its manifest is invalid, which `receive` reports.
+pub(crate) fn last_entry_of(manifest: &Bytes) -> Option<peer::LogId> {
+    let manifest = EngineManifest::decode("received manifest", manifest).ok()?;
+    let at = AppliedMark::decode(manifest.applied.as_ref()).ok()?.at?;
+    Some(peer::LogId {
+        term: at.term,
+        index: at.index,
+    })
 }
 
 /// The applied mark of a snapshot.

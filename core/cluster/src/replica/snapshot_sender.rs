@@ -16,6 +16,8 @@
 //!   the disk is nearly full;
 //! * the leader gives up on a receiver that does not respond for `MEMBER_TIMEOUT`. openraft
 //!   restarts with the newest checkpoint;
+//! * a receiver continues an earlier transfer only if this leader's log contains the last entry of that
+//!   checkpoint. After a recovery from quorum loss, the two histories might differ;
 //! * a payload that a later entry dropped need not be sent. A reader on the receiver first waits
 //!   for that later entry.
 //!
@@ -42,7 +44,7 @@ use super::peers::{PeerError, Peers};
 use crate::store::{LocalStore, ReadItemError};
 
 /// Approximate file bytes per message.
-const PIECE_BYTES: usize = 256 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// Approximate payload bytes per message. The last payload may exceed the limit.
 const PAYLOAD_BYTES: usize = 256 << 10;
 /// The timeout for the response to one `Install`.
@@ -50,7 +52,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval between `Install` messages.
 const INSTALL_INTERVAL: Duration = Duration::from_millis(100);
 /// The transfer is abandoned if the receiver does not respond for this long.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The log after a checkpoint is retained for this long after the last message from its receiver.
 const KEEP_LOG_FOR: Duration = Duration::from_secs(10);
 
@@ -220,7 +222,7 @@ impl OutgoingSnapshot {
             if clock::now() - asked > MEMBER_TIMEOUT {
                 return;
             }
-            self.keep_log_until(asked + KEEP_LOG_FOR);
+            self.keep_log(self.index, asked + KEEP_LOG_FOR);
             clock::sleep(MEMBER_TIMEOUT / 10).await;
         }
     }
@@ -231,34 +233,52 @@ impl OutgoingSnapshot {
             vote: Some(vote),
             checkpoint: self.export.info().generation,
             manifest: self.export.manifest(),
+            ..peer::Install::default()
         }
     }
 
-    /// Has `to` install the snapshot, and returns its resulting vote. Fails if `to` stops
-    /// responding.
-    pub async fn send(
+    /// Has `to` install the snapshot or, with `may_resume`, one that it has already begun to fetch.
+    /// Fails if `to` stops responding.
+    pub(crate) async fn send(
         &self,
         peers: &dyn Peers,
         to: NodeId,
         vote: peer::RaftVote,
-    ) -> Result<peer::RaftVote, PeerError> {
-        let what = self.offer(vote);
+        may_resume: bool,
+    ) -> Result<SnapshotSent, PeerError> {
+        let mut offer = peer::Install {
+            may_resume,
+            ..self.offer(vote)
+        };
         let mut last_heard = clock::now();
         loop {
-            self.keep_log_until(last_heard + KEEP_LOG_FOR);
-            let asked = ask::What::Install(what.clone());
+            let first_needed = offer
+                .resume
+                .map_or(self.index, |at| at.index.min(self.index));
+            self.keep_log(first_needed, last_heard + KEEP_LOG_FOR);
+            let asked = ask::What::Install(offer.clone());
             match peers.ask(to, self.group, asked, ANSWER_TIMEOUT).await {
-                Ok(reply::What::Installed(answer)) => match answer.vote {
-                    Some(vote) => {
-                        self.keep_log_until(clock::now() + KEEP_LOG_FOR);
-                        return Ok(vote);
+                Ok(reply::What::Installed(answer)) => {
+                    last_heard = clock::now();
+                    if let Some(vote) = answer.vote {
+                        self.keep_log_after(self.index);
+                        return Ok(SnapshotSent::Installed(vote));
                     }
-                    None if answer.failed.is_empty() => last_heard = clock::now(),
-                    None => {
-                        let why = answer.failed;
-                        return Err(PeerError { node: to, why });
+                    if !answer.failed.is_empty() {
+                        return Err(PeerError {
+                            node: to,
+                            why: answer.failed,
+                        });
                     }
-                },
+                    offer.resume = answer.earlier.filter(|at| self.has_log_after(at));
+                    if let Some(at) = offer.resume.filter(|_| answer.earlier_installed) {
+                        return Ok(SnapshotSent::EarlierInstalled(at));
+                    }
+                    if offer.may_resume && offer.resume != answer.earlier {
+                        offer.may_resume = false;
+                        continue;
+                    }
+                }
                 Err(error) if clock::now() - last_heard > MEMBER_TIMEOUT => return Err(error),
                 _ => {}
             }
@@ -266,9 +286,37 @@ impl OutgoingSnapshot {
         }
     }
 
-    fn keep_log_until(&self, until: Instant) {
-        self.kept_log.lock().insert(self.index, until);
+    /// Whether this entry is part of this replica's history, and no later one has been purged.
+    fn has_log_after(&self, at: &peer::LogId) -> bool {
+        let log = &self.store.log;
+        let known = [
+            log.entry_id(self.group, at.index),
+            log.log_state(self.group).purged,
+        ];
+        known
+            .iter()
+            .flatten()
+            .any(|id| (id.term, id.index) == (at.term, at.index))
     }
+
+    /// Retains the log after `index` for the next `KEEP_LOG_FOR`.
+    pub(crate) fn keep_log_after(&self, index: u64) {
+        self.keep_log(index, clock::now() + KEEP_LOG_FOR);
+    }
+
+    fn keep_log(&self, index: u64, until: Instant) {
+        let mut kept_log = self.kept_log.lock();
+        let kept = kept_log.entry(index).or_insert(until);
+        *kept = until.max(*kept);
+    }
+}
+
+/// How a transfer ended.
+pub(crate) enum SnapshotSent {
+    /// The member installed the snapshot, and now has this vote.
+    Installed(peer::RaftVote),
+    /// The member installed a snapshot that was offered earlier, which ends at this entry.
+    EarlierInstalled(peer::LogId),
 }
 
 /// Where the pieces of a checkpoint come from.

@@ -104,8 +104,10 @@ impl Router {
 
     pub fn route(&self, bucket: BucketId, key: &[u8]) -> Result<Route, KvError> {
         let (vshard, home) = self.map().home_of(bucket, key);
+        let group = self.groups.get(home.group)?;
+        group.replica.store.repair_budget.note_request();
         Ok(Route {
-            group: self.groups.get(home.group)?,
+            group,
             vshard,
             epoch: home.epoch,
         })

@@ -41,7 +41,7 @@ use self::stage_watch::StageWatch;
 pub mod damage;
 pub mod frames;
 mod lost_segments;
-mod repair_budget;
+pub mod repair_budget;
 pub mod repair_queue;
 pub mod search;
 pub mod stage_watch;
@@ -56,7 +56,7 @@ pub struct LocalStore {
     pub log: Arc<Log>,
     pub places: LocationIndex,
     pub damage: DamageNotes,
-    pub(crate) repair_budget: RepairBudget,
+    pub repair_budget: RepairBudget,
     /// All groups on this node, tracked because the locations of their unapplied entries are not
     /// recorded yet. The references are weak: the groups hold this store, and a cycle would keep a
     /// stopped node from being freed.
@@ -393,6 +393,15 @@ impl LocalStore {
         checksum: u64,
     ) -> Result<Bytes, ReadItemError> {
         let item = LogItem::Payload(payload);
+        // Only a payload that several objects share has offsets. Avoid reading the other objects.
+        if offset > 0
+            && let Some(place) = self.places.get(&item).map_err(unreadable)?
+        {
+            let is_intact = |content: &[u8]| crc64(content) == checksum;
+            if let Some(content) = self.log.read_slice(place, (offset, len), is_intact).await {
+                return Ok(content);
+            }
+        }
         let bytes = self.read_item(item).await?;
         let end = offset as usize + len as usize;
         if bytes.len() < end {

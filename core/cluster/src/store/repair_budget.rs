@@ -1,37 +1,103 @@
-//! Limits the bytes that all repairs of a node copy at the same time, so that a client's write waits
-//! behind little of that work, on the network and on the disk.
+//! Paces repair copies according to the node's client load, so that they yield to clients on the
+//! network and on the disks.
 //!
-//! Always true: a copy occupies its share for at most `MAX_HOLD`. A distant or dead replica, or a slow
-//! disk, therefore cannot reduce repair below `MAX_BYTES` in that time.
+//! | load | budget | after each copy |
+//! |---|---|---|
+//! | none | `IDLE_BYTES` | no pause |
+//! | full | `BUSY_BYTES` | a pause as long as the copy |
+//!
+//! Always true: a copy and its pause occupy their share of the budget for at most `MAX_HOLD`, and a slow
+//! copy then continues without it. Neither clients nor a dead replica can therefore stop repair.
 
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use minikv_base::env::clock;
+use minikv_base::env::clock::{self, Instant};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-const MAX_BYTES: u32 = 2 << 20;
-const MAX_HOLD: Duration = Duration::from_millis(50);
+const IDLE_BYTES: u32 = 8 << 20;
+const BUSY_BYTES: u32 = 1 << 20;
+const MAX_HOLD: Duration = Duration::from_millis(25);
+/// Client operations are counted over at least this time.
+const WINDOW: Duration = Duration::from_millis(500);
+/// Client operations per window at which repair yields the most.
+const FULL_LOAD: u32 = 16;
 
-pub(crate) struct RepairBudget(Semaphore);
+#[derive(Default)]
+struct ClientLoad {
+    /// Operations in the current window.
+    operations: AtomicU32,
+    /// When the last window ended, and its operations.
+    last_window: Mutex<Option<(Instant, u32)>>,
+}
+
+impl ClientLoad {
+    /// From 0 to `FULL_LOAD`.
+    fn level(&self) -> u32 {
+        let mut last = self.last_window.lock();
+        if last.is_none_or(|(ended, _)| ended.elapsed() >= WINDOW) {
+            *last = Some((clock::now(), self.operations.swap(0, Ordering::Relaxed)));
+        }
+        let before = last.map_or(0, |(_, operations)| operations);
+        before
+            .max(self.operations.load(Ordering::Relaxed))
+            .min(FULL_LOAD)
+    }
+}
+
+pub struct RepairBudget {
+    shares: Semaphore,
+    load: Arc<ClientLoad>,
+}
 
 impl Default for RepairBudget {
     fn default() -> RepairBudget {
-        RepairBudget(Semaphore::new(MAX_BYTES as usize))
+        RepairBudget {
+            shares: Semaphore::new(IDLE_BYTES as usize),
+            load: Arc::default(),
+        }
     }
 }
 
 impl RepairBudget {
-    /// Runs `copy` once it is its turn.
-    pub(crate) async fn run<T>(&self, bytes: u32, copy: impl Future<Output = T>) -> T {
-        let share = self.0.acquire_many(bytes.min(MAX_BYTES)).await;
-        let mut copy = pin!(copy);
-        let done = clock::timeout(MAX_HOLD, &mut copy).await;
-        drop(share);
-        match done {
-            Ok(result) => result,
-            Err(_) => copy.await,
+    /// A separate budget that follows the same load, for copies to another disk.
+    pub fn for_other_disk(&self) -> RepairBudget {
+        RepairBudget {
+            load: self.load.clone(),
+            ..RepairBudget::default()
         }
+    }
+
+    /// Records that this node is doing work for a client.
+    pub(crate) fn note_request(&self) {
+        // On a busy node most calls only read, so cores do not contend for the cache line.
+        if self.load.operations.load(Ordering::Relaxed) < FULL_LOAD {
+            self.load.operations.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Runs `copy` once it is its turn.
+    pub async fn run<T>(&self, bytes: u32, copy: impl Future<Output = T>) -> T {
+        let load = self.load.level();
+        let weight = (IDLE_BYTES / BUSY_BYTES * load / FULL_LOAD).max(1);
+        let share = self
+            .shares
+            .acquire_many(bytes.saturating_mul(weight).min(IDLE_BYTES))
+            .await;
+        let (mut copy, began) = (pin!(copy), clock::now());
+        let Ok(result) = clock::timeout(MAX_HOLD, &mut copy).await else {
+            drop(share);
+            return copy.await;
+        };
+        let took = began.elapsed();
+        let pause = (took * load / FULL_LOAD).min(MAX_HOLD.saturating_sub(took));
+        if !pause.is_zero() {
+            clock::sleep(pause).await;
+        }
+        result
     }
 }
 
@@ -41,20 +107,36 @@ mod tests {
 
     use super::*;
 
-    /// The time that eight copies of half the budget take together.
-    async fn total(each: Duration) -> Duration {
-        let (budget, began) = (RepairBudget::default(), clock::now());
-        let copy = |_| budget.run(MAX_BYTES / 2, async { clock::sleep(each).await });
-        join_all((0..8).map(copy)).await;
+    const QUICK: Duration = Duration::from_millis(5);
+
+    /// The time that 16 copies of 1 MiB take together.
+    async fn total(budget: &RepairBudget, each: Duration) -> Duration {
+        let began = clock::now();
+        let copy = |_| budget.run(1 << 20, async { clock::sleep(each).await });
+        join_all((0..16).map(copy)).await;
         began.elapsed()
     }
 
     #[test]
-    fn copies_take_turns_but_a_slow_one_does_not_block_the_others() {
+    fn repair_follows_the_client_load() {
         minikv_sim::run(1, async {
-            let (quick, slow) = (MAX_HOLD / 5, 100 * MAX_HOLD);
-            assert_eq!(total(quick).await, 4 * quick);
-            assert_eq!(total(slow).await, 3 * MAX_HOLD + slow);
+            let node = RepairBudget::default();
+            let drive = node.for_other_disk();
+            for (requests, copy_times) in [(0, 2), (1000, 32), (FULL_LOAD / 2, 12), (0, 2)] {
+                clock::sleep(WINDOW).await;
+                (0..requests).for_each(|_| node.note_request());
+                let both = join_all([total(&node, QUICK), total(&drive, QUICK)]).await;
+                assert_eq!(both, [copy_times * QUICK; 2], "{requests} requests");
+            }
+        });
+    }
+
+    #[test]
+    fn slow_copy_does_not_block_the_others() {
+        minikv_sim::run(1, async {
+            let (budget, slow) = (RepairBudget::default(), 100 * MAX_HOLD);
+            (0..FULL_LOAD).for_each(|_| budget.note_request());
+            assert_eq!(total(&budget, slow).await, 15 * MAX_HOLD + slow);
         });
     }
 }

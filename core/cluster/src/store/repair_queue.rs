@@ -234,6 +234,14 @@ impl RepairQueue {
         std::mem::take(&mut self.inner.lock().doubtful)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        let inner = self.inner.lock();
+        !inner.everything
+            && inner.missing.is_empty()
+            && inner.doubtful.is_empty()
+            && inner.damaged.is_empty()
+    }
+
     /// Like `take_everything`, but does not reset the flag.
     pub fn is_search_due(&self) -> bool {
         self.inner.lock().everything

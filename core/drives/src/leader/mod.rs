@@ -35,6 +35,7 @@ use minikv_base::env::random;
 use minikv_base::ids::{DriveId, GroupId, StageId};
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
+use minikv_cluster::store::repair_budget::RepairBudget;
 use minikv_proto::drive::GroupSurvey;
 use minikv_proto::entry::Domains;
 use minikv_proto::row::MemberRole;
@@ -60,6 +61,8 @@ pub(crate) struct Packer {
     writing: Mutex<BTreeSet<u64>>,
     /// One permit per MiB of buffers.
     memory: Semaphore,
+    /// For each drive to which fragments are being copied.
+    repair_budgets: Mutex<BTreeMap<DriveId, Arc<RepairBudget>>>,
     /// Runs that could not be read: since when, and why.
     unreadable: Mutex<BTreeMap<StageId, (Instant, String)>>,
     /// For each group that an operator is flushing: the last stage to pack, and when it was last asked for.
@@ -111,6 +114,7 @@ impl Packer {
             node,
             writing: Mutex::default(),
             memory: Semaphore::new(write::MEMORY_MIB as usize),
+            repair_budgets: Mutex::default(),
             unreadable: Mutex::default(),
             flushes: Mutex::default(),
             packed_all_at: Mutex::default(),

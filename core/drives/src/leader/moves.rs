@@ -6,15 +6,17 @@
 //! Always true: the old file stays current until the new one is durable and has the checksum that the
 //! row has recorded since the pack was sealed.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
-use futures::future::try_join_all;
+use futures::future::{join, try_join_all};
 use futures::{StreamExt, stream};
 use minikv_base::ids::DriveId;
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
+use minikv_cluster::store::repair_budget::RepairBudget;
 use minikv_proto::entry::{self as wire, change_packs::Change};
 use minikv_state::apply_result::Done;
 use minikv_state::read::StoredPack;
@@ -23,11 +25,21 @@ use minikv_storage::drive::{DriveError, FragmentName, PackTrailer};
 use super::write::placement_of;
 use super::{Packer, members_and_tolerance};
 use crate::node::{change_packs, drive_failed};
+use crate::plan::health;
 use crate::plan::tasks::{SlotMoves, domains_of};
 use crate::plan::topology::Topology;
 
 /// Reads that are in flight while a piece is written.
 const READ_AHEAD: usize = 2;
+/// The approximate size of one read.
+const READ_BYTES: u32 = 1 << 20;
+
+async fn paced<T>(budget: Option<&RepairBudget>, bytes: u32, step: impl Future<Output = T>) -> T {
+    match budget {
+        Some(budget) => budget.run(bytes, step).await,
+        None => step.await,
+    }
+}
 
 impl Packer {
     /// Reads the trailer from any fragment that has an intact one.
@@ -88,11 +100,15 @@ impl Packer {
         let placed =
             |(slot, drive): &(usize, DriveId)| (*slot, placement_of(entry, *drive, writing.nonce));
         let placed: Vec<_> = moves.iter().map(placed).collect();
+        // A pack that one more failure would make unreadable does not yield to clients.
+        let has_margin = health::margin(topology, pack).is_some_and(|margin| margin > 0);
         let copied = async {
             self.node.sync_log().await?;
             let copies = placed.iter().map(|(slot, placement)| async {
+                let to = pack.file_at(*slot, placement);
+                let budget = has_margin.then(|| self.repair_budget(group, to.0));
                 let crc64 = self
-                    .copy_fragment(pack, pack.file_at(*slot, placement), &trailer)
+                    .copy_fragment(pack, to, &trailer, budget.as_deref())
                     .await?;
                 Ok::<_, KvError>(wire::SlotPlacement {
                     slot: *slot as u32,
@@ -127,12 +143,21 @@ impl Packer {
         Ok(())
     }
 
+    /// Each destination has its own budget, so that a node with more drives rebuilds faster.
+    fn repair_budget(&self, group: &Group, drive: DriveId) -> Arc<RepairBudget> {
+        let mut budgets = self.repair_budgets.lock();
+        budgets.retain(|_, budget| Arc::strong_count(budget) > 1);
+        let new = || Arc::new(group.replica.store.repair_budget.for_other_disk());
+        budgets.entry(drive).or_insert_with(new).clone()
+    }
+
     /// Writes a slot's new file, and returns the checksum of its blocks.
     async fn copy_fragment(
         &self,
         pack: &StoredPack,
         to: (DriveId, FragmentName),
         trailer: &Bytes,
+        budget: Option<&RepairBudget>,
     ) -> Result<u64, KvError> {
         let (drives, slot) = (self.node.drives(), usize::from(to.1.slot));
         let reads = pack
@@ -141,19 +166,20 @@ impl Packer {
             .map(|blocks| drives.read_blocks(pack, slot, blocks));
         let mut reads = stream::iter(reads).buffered(READ_AHEAD);
         let (mut digest, mut offset) = (Digest::new(CrcAlgorithm::Crc64Nvme), 0);
-        let mut next = reads.next().await;
+        let first_len = u32::try_from(pack.file_len())
+            .unwrap_or(u32::MAX)
+            .min(READ_BYTES);
+        let mut next = paced(budget, first_len, reads.next()).await;
         while let Some(blocks) = next {
             #[allow(unused_mut, reason = "a planted bug changes it")]
             let mut blocks = blocks.map_err(drive_failed)?;
             minikv_base::planted!("rebuilt-fragment-not-compared" => blocks[0] ^= 1);
             digest.update(&blocks);
-            let at = offset;
-            offset += blocks.len() as u64;
+            let len = blocks.len() as u32;
+            let write = drives.write(to, pack.file_len(), offset, blocks.into());
+            offset += u64::from(len);
             let written;
-            (written, next) = futures::join!(
-                drives.write(to, pack.file_len(), at, blocks.into()),
-                reads.next()
-            );
+            (written, next) = paced(budget, len, join(write, reads.next())).await;
             written.map_err(drive_failed)?;
         }
         let crc64 = digest.finalize();

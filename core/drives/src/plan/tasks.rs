@@ -250,7 +250,8 @@ pub fn repair_moves(
         .unwrap_or_default()
 }
 
-/// Moves fragments from the fullest drives to those that hold much less than the average.
+/// Moves fragments from drives above the average fill to drives below it, if one of the two is more than
+/// 10% from the average.
 ///
 /// `used` counts only this group's fragments, and every move evens those out. So the groups need not
 /// coordinate, and no fragment moves back and forth.
@@ -271,7 +272,11 @@ fn rebalance(
     let average = total(|drive| drive.fragment_bytes) / total(|drive| drive.capacity);
     let mut underused =
         placement::candidates(topology, inputs.pack_bytes.min(1 << 20), Purpose::NewData);
-    underused.retain(|drive| fill(drive.fragment_bytes, drive) < 0.9 * average);
+    let is_low = |drive: &DriveInfo| fill(drive.fragment_bytes, drive) < 0.9 * average;
+    let is_high = |drive: &DriveInfo| fill(drive.fragment_bytes, drive) > 1.1 * average;
+    let has_high = online.iter().any(|drive| is_high(drive));
+    underused
+        .retain(|drive| is_low(drive) || (has_high && fill(drive.fragment_bytes, drive) < average));
     let mut planned = Vec::new();
     for pack in packs.take_while(|_| !underused.is_empty()) {
         let (scheme, len) = (pack.layout.scheme, pack.file_len());
@@ -295,7 +300,8 @@ fn rebalance(
             let (zone, node, device) = spread.load(from);
             let better = underused.iter().filter(|to| {
                 let load = spread.load(to);
-                spread.admits(to)
+                (is_high(from) || is_low(to))
+                    && spread.admits(to)
                     && to.free > 2 * len
                     && load.0 <= zone
                     && load.1 <= node

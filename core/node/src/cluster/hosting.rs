@@ -71,8 +71,6 @@ use crate::{NodeOptions, StartError};
 const MEMBERS_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for the readers and writers of a leaving replica to finish.
 const USERS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval between checks whether a stopped replica leads again.
-const RAFT_STOPPED_DELAY: Duration = Duration::from_millis(100);
 
 /// The groups on this node, and everything needed to open one.
 pub(crate) struct GroupHost {
@@ -170,7 +168,7 @@ impl GroupHost {
             tasks.push(task::spawn(timers));
         }
         if group.peers.is_some() {
-            tasks.push(task::spawn(follow_terms(group.clone())));
+            tasks.push(task::spawn(group.clone().follow_raft()));
             tasks.push(task::spawn(member::run(group.clone(), jobs.clone())));
             let groups = self.router.groups.clone();
             let driver = membership_driver::run(
@@ -562,22 +560,5 @@ impl NodeService for Weak<GroupHost> {
             let host = host.ok_or(HostError::Stopping)?;
             recover::go_on(&host, asked).await
         })
-    }
-}
-
-/// Clears the leader's in-memory state at the start of each term that this replica leads, because
-/// it is valid for one term only.
-async fn follow_terms(group: Arc<Group>) {
-    let mut known = 0;
-    loop {
-        if let Some(raft) = group.raft() {
-            while let Ok(term) = raft.wait_for_new_term(known).await {
-                group.memory.begin_term(term, group.replica.applied());
-                known = term;
-            }
-        }
-        // The replica's Raft has stopped. It restarts after a repair, and can then lead in another
-        // term.
-        clock::sleep(RAFT_STOPPED_DELAY).await;
     }
 }

@@ -159,9 +159,9 @@ impl Tree {
     /// Every file and directory with a path.
     pub(super) fn reachable(&self) -> &BTreeSet<Node> {
         self.reachable.get_or_init(|| {
-            let mut found = BTreeSet::new();
+            let mut found = Vec::new();
             self.gather(Node::Dir(ROOT), &mut found);
-            Arc::new(found)
+            Arc::new(BTreeSet::from_iter(found))
         })
     }
 
@@ -181,8 +181,8 @@ impl Tree {
     }
 
     /// Adds a node and everything below it.
-    pub(super) fn gather(&self, node: Node, found: &mut BTreeSet<Node>) {
-        found.insert(node);
+    pub(super) fn gather(&self, node: Node, found: &mut impl Extend<Node>) {
+        found.extend([node]);
         if let Node::Dir(dir) = node {
             for (_, below) in self.entries(dir) {
                 self.gather(below, found);

@@ -89,8 +89,7 @@ impl State {
 
     /// Removes files and directories that have no path, now or after any crash.
     pub(super) fn collect(&mut self) {
-        let mut alive = self.cached.reachable().clone();
-        alive.extend(self.durable.reachable());
+        let mut alive = self.cached.reachable() | self.durable.reachable();
         loop {
             let before = alive.len();
             for pending in &self.pending {

@@ -664,6 +664,7 @@ fn file_of(body: &Body) -> &'static str {
         Body::Release(_) => "release",
         Body::AdvanceFree(_) => "advance_free",
         Body::Expire(_) => "expire",
+        Body::ExpireBatch(_) => "expire_batch",
         Body::KeepChanges(_) => "keep_changes",
         Body::Renew(_) => "renew",
         Body::TimeOut(_) => "time_out",
@@ -705,7 +706,7 @@ fn file_of(body: &Body) -> &'static str {
     }
 }
 
-const KINDS: usize = 60;
+const KINDS: usize = 61;
 
 pub(super) fn target() -> Option<wire::Target> {
     Some(wire::Target {
@@ -926,6 +927,14 @@ pub(super) fn all_entries() -> Vec<Body> {
             what: Some(wire::expire::What::Noncurrent(4)),
             tags_crc64: 0x1122_3344_5566_7788,
             newer: 3,
+        }),
+        Body::ExpireBatch(wire::ExpireBatch {
+            items: vec![wire::Expire {
+                target: target(),
+                what: Some(wire::expire::What::Newest(4)),
+                tags_crc64: 0x1122_3344_5566_7788,
+                newer: 0,
+            }],
         }),
         Body::KeepChanges(wire::KeepChanges {
             limit: 100_000,

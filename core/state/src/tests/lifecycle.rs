@@ -4,25 +4,30 @@
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, UploadId, VShard, VersionId};
 use minikv_base::types::lifecycle::Rank;
-use minikv_base::types::{ListItem, ListRequest, Versioning};
+use minikv_base::types::{ListItem, ListRequest, Refusal, Versioning};
 use minikv_proto::entry::{self as wire, expire::What};
 
 use super::world::{Dice, World, name_of};
 use crate::apply_result::{ApplyResult, Done, TryAgain};
 use crate::entry::{Body, crc64};
+use crate::lifecycle::MAX_EXPIRED;
 use crate::read::{self, LifecyclePosition};
 
 fn seq(b: BucketId, key: &str, id: VersionId) -> u64 {
     id.open(VShard::of(b, key.as_bytes())).unwrap()
 }
 
-fn body(w: &World, b: BucketId, key: &str, what: What, newer: u32) -> Body {
-    Body::Expire(wire::Expire {
+fn item(w: &World, b: BucketId, key: &str, what: What, newer: u32) -> wire::Expire {
+    wire::Expire {
         target: w.target(b, key),
         what: Some(what),
         tags_crc64: crc64(b""),
         newer,
-    })
+    }
+}
+
+fn body(w: &World, b: BucketId, key: &str, what: What, newer: u32) -> Body {
+    Body::Expire(item(w, b, key, what, newer))
 }
 
 /// Returns whether anything was removed.
@@ -60,6 +65,79 @@ fn expiration_has_the_same_effect_as_a_delete() {
         assert!(!expire(&mut w, b, "k", what, 0));
         assert!(w.rows == before, "a repeat changes nothing");
     }
+}
+
+/// Writes the keys "0", "1" and so on, and returns their expirations.
+fn due(w: &mut World, b: BucketId, count: usize) -> Vec<wire::Expire> {
+    let one = |number: usize| {
+        let key = number.to_string();
+        w.put(b, &key, "value");
+        item(w, b, &key, newest(w, b, &key), 0)
+    };
+    (0..count).map(one).collect()
+}
+
+fn batch(items: Vec<wire::Expire>) -> Body {
+    Body::ExpireBatch(wire::ExpireBatch { items })
+}
+
+#[test]
+fn full_batch_expires_every_object() {
+    for versioning in [Versioning::Off, Versioning::Enabled, Versioning::Suspended] {
+        let mut w = World::new();
+        let b = w.bucket(1, versioning);
+        let items = due(&mut w, b, MAX_EXPIRED);
+        w.done(batch(items));
+        w.check();
+        for number in 0..MAX_EXPIRED {
+            assert!(
+                w.get(b, &number.to_string())
+                    .is_none_or(|version| version.is_delete_marker)
+            );
+        }
+    }
+}
+
+#[test]
+fn batch_removes_several_versions_of_one_key_in_order() {
+    let mut w = World::new();
+    let b = w.bucket(1, Versioning::Enabled);
+    let mut items = Vec::new();
+    for _ in 0..3 {
+        w.put(b, "k", "value");
+        let what = What::Noncurrent(seq(b, "k", w.get(b, "k").unwrap().id));
+        items.push(item(&w, b, "k", what, 0));
+    }
+    w.delete(b, "k");
+    let what = What::LoneMarker(seq(b, "k", w.get(b, "k").unwrap().id));
+    items.push(item(&w, b, "k", what, 0));
+    w.done(batch(items));
+    w.check();
+    assert!(w.get(b, "k").is_none());
+}
+
+#[test]
+fn batch_has_no_effect_if_an_object_changed_or_it_exceeds_a_limit() {
+    let mut w = World::new();
+    let b = w.bucket(1, Versioning::Off);
+    let items = due(&mut w, b, MAX_EXPIRED + 1);
+    w.put(b, "2", "overwritten");
+    let before = w.rows.clone();
+    assert_eq!(
+        w.answer(batch(items[..4].to_vec())),
+        ApplyResult::Refused(Refusal::CheckFailed(2))
+    );
+    let costly = wire::Expire {
+        newer: 1,
+        ..items[0].clone()
+    };
+    for items in [items, vec![costly]] {
+        assert!(matches!(
+            w.answer(batch(items)),
+            ApplyResult::Refused(Refusal::Unsupported(_))
+        ));
+    }
+    assert!(w.rows == before);
 }
 
 /// Any write between the scan and the entry wins.

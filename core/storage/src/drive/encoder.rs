@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
+use minikv_base::buffers::{Buffer, BufferPool};
 use minikv_base::ids::PackId;
 
 use super::layout::{BLOCK_BYTES, CELL_BLOCKS, PackLayout, SlotBlocks};
-use crate::buffers::{Buffer, BufferPool};
 use crate::erasure::{Codec, Decoder};
 
 /// Each holds a full cell. Shrink it when no pack is being written.

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minikv_base::buffers::{Buffer, BufferPool};
 use minikv_base::env::disk::{File, Open};
 use minikv_base::env::{clock, task};
 use minikv_base::ids::VShard;
@@ -19,7 +20,6 @@ use super::layout::{BLOCK_BYTES, BLOCKS_PER_READ, SlotBlocks};
 use super::name::{self, FRAGMENTS};
 use super::trailer::FOOTER;
 use super::{Drive, DriveError, FragmentName, PackTrailer};
-use crate::buffers::{Buffer, BufferPool};
 
 /// Each holds the blocks of one read.
 pub static READ_BUFFERS: BufferPool =

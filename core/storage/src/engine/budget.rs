@@ -12,6 +12,7 @@ pub struct OverlayBudget {
     limit: usize,
     used: AtomicUsize,
     over: Notify,
+    freed: Notify,
 }
 
 impl OverlayBudget {
@@ -21,6 +22,7 @@ impl OverlayBudget {
             limit,
             used: AtomicUsize::new(0),
             over: Notify::new(),
+            freed: Notify::new(),
         })
     }
 
@@ -36,6 +38,11 @@ impl OverlayBudget {
     /// Whether a group should take a checkpoint, preferably the one with the largest memtable.
     pub fn is_over(&self) -> bool {
         self.used() > self.limit
+    }
+
+    /// Resolves when a memtable shrinks after this call.
+    pub fn next_release(&self) -> impl Future<Output = ()> {
+        self.freed.notified()
     }
 
     pub async fn wait_until_over(&self) {
@@ -80,6 +87,7 @@ impl BudgetShare {
             self.budget
                 .used
                 .fetch_sub(before - bytes, Ordering::Relaxed);
+            self.budget.freed.notify_waiters();
         }
     }
 

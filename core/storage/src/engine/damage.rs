@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::EngineError;
 
@@ -33,6 +35,7 @@ pub struct RepairedFile {
 pub struct DamageList {
     damaged: Mutex<BTreeMap<String, DamagedFile>>,
     repaired: Mutex<Vec<RepairedFile>>,
+    noted: Notify,
 }
 
 impl DamageList {
@@ -51,6 +54,13 @@ impl DamageList {
                 damaged.insert(file.into(), damage);
             }
         }
+        drop(damaged);
+        self.noted.notify_waiters();
+    }
+
+    /// Resolves when damage is recorded after this call.
+    pub(super) fn next(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.noted.notified())
     }
 
     /// All damaged files, sorted by name.

@@ -386,6 +386,10 @@ impl<D: Database> Engine for DatabaseEngine<D> {
         self.0.store.damage()
     }
 
+    fn next_damage(&self) -> BoxFuture<'_, ()> {
+        self.0.store.damage_list.next()
+    }
+
     fn repaired(&self) -> Vec<RepairedFile> {
         self.0.store.repaired()
     }

@@ -220,6 +220,10 @@ pub trait Engine: View + 'static {
     }
     /// Damaged files, found by reads and by scrubbing.
     fn damage(&self) -> Vec<DamagedFile>;
+    /// Resolves when damage is found after this call.
+    fn next_damage(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
     /// Files that were repaired since the engine was opened.
     fn repaired(&self) -> Vec<RepairedFile>;
     /// Repairs damaged files from their mirror copies and returns the repaired files.

@@ -353,6 +353,10 @@ impl Engine for Native {
         self.0.store.damage()
     }
 
+    fn next_damage(&self) -> BoxFuture<'_, ()> {
+        self.0.store.damage_list.next()
+    }
+
     fn repaired(&self) -> Vec<RepairedFile> {
         self.0.store.repaired()
     }

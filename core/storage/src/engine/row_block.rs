@@ -292,16 +292,15 @@ impl RowsCursor {
     /// Moves to the first key not less than `key`. Returns false if the block has no such key.
     pub fn seek(&mut self, key: &[u8]) -> Result<bool, BadBlock> {
         self.on_row = false;
-        if self.rows.restarts == 0 {
+        let Some((_, entry)) = self.rows.lower_bound(key)? else {
+            self.next = self.rows.entries_end;
             return Ok(false);
-        }
-        self.next = self.rows.restart(self.rows.restart_before(key)?);
-        while self.advance()? {
-            if *self.key >= *key {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        };
+        // The bytes that this entry shares with the previous one also match `key`.
+        self.key.clear();
+        self.key.extend_from_slice(&key[..entry.shared]);
+        self.move_to(entry);
+        Ok(true)
     }
 
     /// Returns false if there are no more rows.
@@ -318,11 +317,16 @@ impl RowsCursor {
             )));
         }
         self.key.truncate(entry.shared);
+        self.move_to(entry);
+        Ok(true)
+    }
+
+    /// `self.key` must hold the entry's shared prefix.
+    fn move_to(&mut self, entry: Entry) {
         self.key.extend_from_slice(&self.rows.body[entry.own_key]);
         self.row = entry.row;
         self.next = entry.next;
         self.on_row = true;
-        Ok(true)
     }
 
     pub fn on_row(&self) -> bool {

@@ -39,13 +39,12 @@ impl RunCursor {
         if *key > *self.run.meta().max {
             return Ok(());
         }
-        let run = self.run.clone();
-        self.part = run.root()?.find(key);
+        self.part = self.run.root()?.find(key);
         if !self.enter_part()? {
             return Ok(());
         }
-        let below = self.index.seek(key).map_err(|bad| run.bad(bad))?;
-        if below && self.enter_data()? && !self.data.seek(key).map_err(|bad| run.bad(bad))? {
+        let below = self.index.seek(key).map_err(|bad| self.run.bad(bad))?;
+        if below && self.enter_data()? && !self.data.seek(key).map_err(|bad| self.run.bad(bad))? {
             // The index entry's key may be greater than the block's last key, with `key` between
             // the two.
             return self.next_block();
@@ -56,20 +55,19 @@ impl RunCursor {
     /// Like `seek`, but the cursor must be on a row less than `key`. Usually stays within the same
     /// data or index block.
     pub fn skip_to(&mut self, key: &[u8]) -> Result<(), EngineError> {
-        let run = self.run.clone();
         // An index entry's key is at least every key of its block, and less than every key of the
         // next.
         if !self.index.on_row() || *key > *self.index.key() {
-            if run.root()?.find(key) != self.part {
+            if self.run.root()?.find(key) != self.part {
                 return self.seek(key);
             }
-            if !self.index.seek(key).map_err(|bad| run.bad(bad))? {
+            if !self.index.seek(key).map_err(|bad| self.run.bad(bad))? {
                 self.data.enter_nothing();
                 return Ok(());
             }
             self.enter_data()?;
         }
-        match self.data.seek(key).map_err(|bad| run.bad(bad))? {
+        match self.data.seek(key).map_err(|bad| self.run.bad(bad))? {
             true => Ok(()),
             false => self.next_block(),
         }
@@ -103,11 +101,10 @@ impl RunCursor {
 
     fn next_block(&mut self) -> Result<(), EngineError> {
         self.data.enter_nothing();
-        let run = self.run.clone();
         loop {
-            if self.index.advance().map_err(|bad| run.bad(bad))? {
+            if self.index.advance().map_err(|bad| self.run.bad(bad))? {
                 self.enter_data()?;
-                if self.data.advance().map_err(|bad| run.bad(bad))? {
+                if self.data.advance().map_err(|bad| self.run.bad(bad))? {
                     return Ok(());
                 }
                 continue;

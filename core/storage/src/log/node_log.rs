@@ -254,6 +254,17 @@ impl Log {
         reader::read(&self.shared, place, item).await
     }
 
+    /// Reads the part of an item at an offset and length, for which the caller has a checksum. Returns
+    /// `None` after any failure. `read` then finds the cause, or an intact mirror copy.
+    pub async fn read_slice(
+        &self,
+        place: LogLocation,
+        part: (u32, u32),
+        is_intact: impl FnOnce(&[u8]) -> bool,
+    ) -> Option<Bytes> {
+        reader::read_slice(&self.shared, place, part, is_intact).await
+    }
+
     /// As `read`, but from the device instead of the page cache.
     pub async fn read_uncached(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * returned bytes match their checksum, were read from the position recorded in their header, and
-//!   belong to the requested item or entry;
+//!   belong to the requested item or entry. `read_slice` uses the caller's checksum instead;
 //! * the calling thread never waits for the device: data that is not in the page cache is read on
 //!   another thread;
 //! * a segment stays readable during a read, even if it is deleted.
@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
+use minikv_base::buffers::BufferPool;
 use minikv_base::env::task;
 use minikv_base::ids::GroupId;
 
@@ -24,7 +25,6 @@ use super::loss::SegmentFault;
 use super::record::{HEADER, RecordHeader, RecordSubject};
 use super::segment::{Segment, is_out_of_resources};
 use super::shared::Shared;
-use crate::buffers::BufferPool;
 
 /// Each holds a whole frame with its header.
 static FRAME_BUFFERS: BufferPool = BufferPool::new((1 << 20) + HEADER, 8);
@@ -227,6 +227,21 @@ pub(super) async fn read(
         return Ok(intact);
     }
     verified.inspect_err(|_| note_truncation(shared, &segment))
+}
+
+pub(super) async fn read_slice(
+    shared: &Arc<Shared>,
+    place: LogLocation,
+    (offset, len): (u32, u32),
+    is_intact: impl FnOnce(&[u8]) -> bool,
+) -> Option<Bytes> {
+    if offset.checked_add(len)? > place.len {
+        return None;
+    }
+    let (segment, _) = find(shared, place).await.ok()?;
+    let at = place.position.offset() + HEADER as u32 + offset;
+    let bytes = bytes_at(&segment, at, len as usize).await.ok()?;
+    (bytes.len() == len as usize && is_intact(&bytes)).then_some(bytes)
 }
 
 pub(super) async fn read_uncached(

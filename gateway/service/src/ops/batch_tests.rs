@@ -30,7 +30,7 @@ async fn fill(world: &World, keys: usize, versions: usize) {
     futures::future::try_join_all(puts).await.unwrap();
 }
 
-fn get(key: &str) -> GetObject {
+pub(super) fn get(key: &str) -> GetObject {
     GetObject {
         bucket: BucketRef::named("other"),
         key: key.into(),

@@ -65,13 +65,17 @@ pub(super) async fn permit<'a>(
     request: &'a GetObject,
 ) -> Result<(VersionAccess<'a>, Option<Box<Version>>), OpError> {
     let permit = |bucket| permit_in(bucket, request);
-    if request.version.is_some() || !authorize::reads_early(ctx) {
+    // `permit` reports an invalid version ID.
+    let early =
+        authorize::reads_early(ctx).then(|| VersionName::select(request.version.as_deref()).ok());
+    let Some(which) = early.flatten() else {
         return Ok((
             permit(authorize::find(ctx, caller, &request.bucket).await?)?,
             None,
         ));
-    }
-    let found = authorize::find_with_version(ctx, caller, &request.bucket, &request.key, permit);
+    };
+    let found =
+        authorize::find_with_version(ctx, caller, &request.bucket, &request.key, &which, permit);
     let (access, version) = Box::pin(found).await?;
     let version = version.map(|found| access.accept(found)).transpose()?;
     Ok((access, version.map(Box::new)))

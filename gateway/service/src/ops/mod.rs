@@ -14,6 +14,8 @@ mod bucket_logging;
 mod bucket_policy;
 mod bucket_settings;
 mod complete_multipart_upload;
+#[cfg(test)]
+mod confirmation_tests;
 mod copy_object;
 mod create_bucket;
 mod create_multipart_upload;

@@ -27,6 +27,9 @@ const LANES: usize = 16;
 /// With fewer large uploads than this, hashing in parallel with the write is faster than batching
 /// frames into SIMD lanes.
 const MANY_UPLOADS: usize = 4;
+/// Frames are still batched for this long after there were `MANY_UPLOADS`. In a cluster, an upload
+/// spends most of its time opening and claiming its stage, and is not counted then.
+const BUSY_FOR: Duration = Duration::from_secs(1);
 /// A shorter body is faster to hash than to queue.
 const SHORTEST_LISTED: usize = 4 << 10;
 /// Small bodies that arrive this close together are likely to be followed by more.
@@ -106,6 +109,7 @@ pub(super) struct Hashers {
     turns: Arc<Semaphore>,
     frames: Arc<Mutex<List>>,
     uploads: AtomicUsize,
+    last_busy: Mutex<Option<Instant>>,
     small: Arc<Mutex<List>>,
     last_small: Mutex<Option<Instant>>,
 }
@@ -116,6 +120,7 @@ impl Hashers {
             turns: Arc::new(Semaphore::new(cores)),
             frames: Arc::default(),
             uploads: AtomicUsize::new(0),
+            last_busy: Mutex::default(),
             small: Arc::default(),
             last_small: Mutex::default(),
         }
@@ -148,6 +153,14 @@ impl Hashers {
         listed.hashed().await
     }
 
+    fn is_busy(&self) -> bool {
+        let mut last_busy = self.last_busy.lock();
+        if self.uploads.load(Ordering::Relaxed) >= MANY_UPLOADS {
+            *last_busy = Some(clock::now());
+        }
+        last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR)
+    }
+
     fn follows_closely(&self) -> bool {
         let now = clock::now();
         let before = self.last_small.lock().replace(now);
@@ -177,7 +190,7 @@ impl Md5Stream {
     pub async fn add(&mut self, frame: Bytes) -> Result<(), KvError> {
         let state = self.so_far().await?;
         let listed = Listed::on(&self.hashers.frames, state, frame);
-        if self.hashers.uploads.load(Ordering::Relaxed) < MANY_UPLOADS {
+        if !self.hashers.is_busy() {
             self.begin(&listed);
         }
         self.listed = Some(listed);

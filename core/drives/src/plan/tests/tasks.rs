@@ -315,3 +315,18 @@ fn new_drive_gets_its_share_and_no_fragment_moves_twice() {
         assert!(fragments >= at_least, "{counts:?}: {fragments}");
     }
 }
+
+#[test]
+fn overfull_drive_is_relieved_although_no_drive_is_far_below_the_average() {
+    let packs: Vec<_> = (0..4).map(|index| pack(index, "4+2", GIB, &SIX)).collect();
+    for (fullest, is_relieved) in [(108, false), (125, true)] {
+        let mut topology = cluster(&[12]);
+        for drive in topology.drives.values_mut() {
+            drive.fragment_bytes = 100 << 20;
+        }
+        drive(&mut topology, 1).fragment_bytes = fullest << 20;
+        let moves = planned(&topology, &packs).rebalance;
+        assert_eq!(!moves.is_empty(), is_relieved);
+        assert!(moves.iter().all(|(_, slots)| slots[0].0 == 0));
+    }
+}

@@ -20,7 +20,7 @@ use crate::store::{KvError, Version, VersionSelector};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::directory_name;
 
-/// The current version of a key. `None` if it still has to be looked up.
+/// The requested version of a key. `None` if it still has to be looked up.
 pub(in crate::ops) type EarlyRead = Option<Result<Option<Version>, KvError>>;
 
 /// Whether an early read can save time.
@@ -28,12 +28,13 @@ pub(in crate::ops) fn reads_early(ctx: &OpContext) -> bool {
     ctx.inner.vault.store.kv().is_clustered()
 }
 
-/// Like `find` followed by `permit`, and also returns the current version of `key`.
+/// Like `find` followed by `permit`, and also returns the version `which` of `key`.
 pub(in crate::ops) async fn find_with_version<'a, T>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     asked: &BucketRef,
     key: &str,
+    which: &VersionSelector,
     permit: impl FnOnce(ResolvedBucket<'a>) -> Result<T, OpError>,
 ) -> Result<(T, EarlyRead), OpError> {
     let store = &ctx.inner.vault.store;
@@ -46,8 +47,14 @@ pub(in crate::ops) async fn find_with_version<'a, T>(
     let mut version = pin!(maybe_done(store.version(
         &cached.bucket,
         key.as_bytes(),
-        &VersionSelector::Current
+        which
     )));
+    minikv_base::planted!("error-sent-before-confirmation" => {
+        version.as_mut().await;
+        if let Some(Ok(None)) = version.as_mut().output_mut() {
+            return Err(OpError::NoSuchKey { key: key.to_owned(), marker: None });
+        }
+    });
     let bucket = match select(found, version.as_mut()).await {
         Either::Left((bucket, _)) => bucket,
         Either::Right(((), found)) => found.await,

@@ -150,6 +150,9 @@ pub(super) async fn find<'a>(
     let unseen = |error| unseen(caller, error);
     let name = directory_name(caller, &asked.name);
     let name = name.ok_or_else(|| unseen(no_such_bucket(&asked.name)))?;
+    minikv_base::planted!("write-proposed-before-confirmation" => if let Some(cached) = vault.store.kv().cached_bucket(&name) {
+        return ResolvedBucket::new(vault, Cow::Borrowed(caller), asked, Bucket::clone(&cached.bucket));
+    });
     if caller.member.is_some() {
         // Boxed, so that this future stays small for callers that do not take this branch.
         let (caller, facts) = Box::pin(find_for_member(ctx, caller, &name, asked)).await?;

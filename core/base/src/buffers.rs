@@ -8,6 +8,29 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+/// Space for the other fields of a message that carries a frame.
+const MESSAGE_OVERHEAD: usize = 1 << 10;
+
+/// One pool for each frame size.
+static MESSAGE_BUFFERS: [BufferPool; 5] = [
+    BufferPool::new((64 << 10) + MESSAGE_OVERHEAD, 16),
+    BufferPool::new((128 << 10) + MESSAGE_OVERHEAD, 16),
+    BufferPool::new((256 << 10) + MESSAGE_OVERHEAD, 8),
+    BufferPool::new((512 << 10) + MESSAGE_OVERHEAD, 8),
+    BufferPool::new((1 << 20) + MESSAGE_OVERHEAD, 16),
+];
+
+/// Shorter messages are cheaper to allocate than to take from a pool.
+pub const MIN_POOLED_MESSAGE: usize = (32 << 10) + MESSAGE_OVERHEAD;
+
+/// A buffer of `len` bytes for a message between nodes.
+pub fn for_message(len: usize) -> Buffer {
+    match MESSAGE_BUFFERS.iter().find(|pool| len <= pool.len) {
+        Some(pool) => pool.take(len),
+        None => Buffer::from(vec![0; len]),
+    }
+}
+
 pub struct BufferPool {
     /// The length of a reusable buffer.
     len: usize,

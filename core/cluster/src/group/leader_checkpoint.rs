@@ -1,0 +1,123 @@
+//! Fetches the pieces of a checkpoint from the leader that offered it, with retries.
+//!
+//! Elsewhere: what is fetched (`replica::snapshot_receiver`), and when (`install`, `repair::member`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_proto::peer::{self, ask, reply};
+use parking_lot::Mutex;
+
+use crate::replica::SnapshotError;
+use crate::replica::peers::Peers;
+use crate::replica::snapshot_sender::SnapshotSource;
+
+/// Timeout for one piece, or one batch of payloads.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before a piece is requested again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// If the leader sends nothing for this long, the installation is aborted.
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Long enough for one lost message.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+
+/// A checkpoint on the leader's disk, fetched piece by piece.
+pub(crate) struct LeaderCheckpoint {
+    peers: Arc<dyn Peers>,
+    pub from: NodeId,
+    group: GroupId,
+    pub checkpoint: u64,
+    /// When the pending request was first sent.
+    waiting_since: Mutex<Option<Instant>>,
+}
+
+impl LeaderCheckpoint {
+    pub(crate) fn new(
+        peers: Arc<dyn Peers>,
+        from: NodeId,
+        group: GroupId,
+        checkpoint: u64,
+    ) -> LeaderCheckpoint {
+        LeaderCheckpoint {
+            peers,
+            from,
+            group,
+            checkpoint,
+            waiting_since: Mutex::default(),
+        }
+    }
+
+    /// Whether the sender has stopped responding.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.waiting_since
+            .lock()
+            .is_some_and(|since| since.elapsed() > STALLED_AFTER)
+    }
+
+    /// Retries until the leader responds, reports that the checkpoint is gone, or `LEADER_TIMEOUT`
+    /// expires.
+    async fn ask<T>(
+        &self,
+        what: ask::What,
+        decode: impl Fn(reply::What) -> Option<T>,
+    ) -> Result<T, SnapshotError> {
+        *self.waiting_since.lock() = Some(clock::now());
+        let deadline = clock::now() + LEADER_TIMEOUT;
+        loop {
+            let asked = self
+                .peers
+                .ask(self.from, self.group, what.clone(), PIECE_TIMEOUT);
+            let error = match asked.await {
+                Ok(reply::What::CheckpointGone(_)) => {
+                    return Err(SnapshotError::Gone(self.checkpoint));
+                }
+                Ok(answer) => match decode(answer) {
+                    Some(answer) => {
+                        *self.waiting_since.lock() = None;
+                        return Ok(answer);
+                    }
+                    None => SnapshotError::Unexpected(
+                        "the response does not match the request".to_owned(),
+                    ),
+                },
+                Err(error) => error.into(),
+            };
+            if clock::now() >= deadline {
+                return Err(error);
+            }
+            clock::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+impl SnapshotSource for LeaderCheckpoint {
+    fn piece(&self, file: usize, at: u64) -> BoxFuture<'_, Result<Bytes, SnapshotError>> {
+        let what = ask::What::Piece(peer::Piece {
+            checkpoint: self.checkpoint,
+            file: file as u32,
+            at,
+        });
+        Box::pin(self.ask(what, |answer| match answer {
+            reply::What::Piece(piece) => Some(piece.bytes),
+            _ => None,
+        }))
+    }
+
+    fn payloads(
+        &self,
+        names: Vec<peer::PayloadName>,
+    ) -> BoxFuture<'_, Result<Vec<peer::Payload>, SnapshotError>> {
+        let what = ask::What::Payloads(peer::Payloads {
+            checkpoint: self.checkpoint,
+            names,
+        });
+        Box::pin(self.ask(what, |answer| match answer {
+            reply::What::Payloads(answer) => Some(answer.payloads),
+            _ => None,
+        }))
+    }
+}
