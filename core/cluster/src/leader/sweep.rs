@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use minikv_base::env::clock;
-use minikv_base::ids::TxnId;
+use minikv_base::ids::{GroupId, TxnId};
 use minikv_base::jobs::JobProgress;
 use minikv_base::types::KvError;
 use minikv_base::types::content::Content;
@@ -64,15 +64,15 @@ const MAX_BULK_ENTRIES: usize = 10_000;
 /// A transaction that this leader has seen undecided for this long has lost its driver.
 const TXN_AGE: Duration = Duration::from_secs(10);
 
-/// Sweeps every group that this node leads, once. The groups run concurrently, so their entries share
-/// fsyncs.
+/// Sweeps every group that this node leads, once. The data groups run concurrently, so their entries
+/// share fsyncs.
 pub async fn round(router: &Arc<Router>, limits: &SweepLimits) -> Result<JobProgress, KvError> {
     let (mut progress, mut first_error) = (JobProgress::Idle, None);
-    let groups = router.groups.all().filter(|group| group.leads());
-    let sweeps: Vec<_> = groups
-        .map(|group| async move { one(router, &group, limits).await })
-        .collect();
-    for swept in join_all(sweeps).await {
+    let sweep = |group: Arc<Group>| async move { one(router, &group, limits).await };
+    // Group 0 comes first: it finishes the deletion of buckets, whose uploads the others then remove.
+    let directory = join_all(router.groups.find(GroupId::DIRECTORY).map(sweep)).await;
+    let data: Vec<_> = router.groups.data().map(sweep).collect();
+    for swept in directory.into_iter().chain(join_all(data).await) {
         match swept {
             Ok(JobProgress::Busy) => progress = JobProgress::Busy,
             Ok(JobProgress::Idle) => {}
@@ -100,6 +100,9 @@ async fn one(
     group: &Group,
     limits: &SweepLimits,
 ) -> Result<JobProgress, KvError> {
+    if !group.leads() {
+        return Ok(JobProgress::Idle);
+    }
     // Return any error at the end, so that an unreachable participant does not delay the remaining
     // work.
     let finished = finish_transactions(router, group).await;
