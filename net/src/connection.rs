@@ -270,7 +270,7 @@ pub(crate) async fn receive(
     connection.kill();
 }
 
-/// All connections share one wakeup. A late tick does not shorten the time that the peer has to respond.
+/// All connections share one wakeup. After a late tick, the peer still has most of a tick to respond.
 fn next_tick() -> clock::Sleep {
     let wait = clock::until_tick(TICK);
     clock::sleep(if wait < TICK * 3 / 4 {
