@@ -100,7 +100,7 @@ impl Packer {
         let placed =
             |(slot, drive): &(usize, DriveId)| (*slot, placement_of(entry, *drive, writing.nonce));
         let placed: Vec<_> = moves.iter().map(placed).collect();
-        // A pack that one more failure would make unreadable does not yield to clients.
+        // A pack with no spare fragment does not yield to clients.
         let has_margin = health::margin(topology, pack).is_some_and(|margin| margin > 0);
         let copied = async {
             self.node.sync_log().await?;

@@ -277,6 +277,11 @@ fn rebalance(
     let has_high = online.iter().any(|drive| is_high(drive));
     underused
         .retain(|drive| is_low(drive) || (has_high && fill(drive.fragment_bytes, drive) < average));
+    // In a fixed order, all groups would break ties in favor of the same drive, and overfill it.
+    let deficit = |drive: &DriveInfo| {
+        ((average * drive.capacity as f64) as u64).saturating_sub(drive.fragment_bytes)
+    };
+    let underused = placement::rank(&underused, inputs.seed, deficit);
     let mut planned = Vec::new();
     for pack in packs.take_while(|_| !underused.is_empty()) {
         let (scheme, len) = (pack.layout.scheme, pack.file_len());

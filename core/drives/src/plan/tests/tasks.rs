@@ -330,3 +330,24 @@ fn overfull_drive_is_relieved_although_no_drive_is_far_below_the_average() {
         assert!(moves.iter().all(|(_, slots)| slots[0].0 == 0));
     }
 }
+
+#[test]
+fn groups_do_not_all_move_fragments_to_the_same_drive() {
+    let mut topology = cluster(&[12]);
+    for full in SIX {
+        drive(&mut topology, full).fragment_bytes = 100 << 20;
+    }
+    let packs = rows(&[pack(0, "4+2", GIB, &SIX), pack(1, "4+2", GIB, &SIX)]);
+    let first_destination = |seed| {
+        let mut inputs = inputs(&topology);
+        inputs.seed = seed;
+        plan(&packs, &inputs).unwrap().rebalance[0].1[0].1
+    };
+    assert_eq!(
+        (0..64)
+            .map(first_destination)
+            .collect::<BTreeSet<_>>()
+            .len(),
+        6
+    );
+}
