@@ -443,6 +443,9 @@ fn verify_entry(
     {
         return Err("another record is stored at its position");
     }
+    if record.len() != len(one) as usize {
+        return Err("its segment is truncated");
+    }
     let (payload, head) = record[HEADER..].split_at(header.payload_len as usize);
     if crc32c(head) != header.head_crc {
         return Err("checksum mismatch in its command");

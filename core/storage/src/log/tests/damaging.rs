@@ -829,3 +829,27 @@ fn segment_truncated_at_any_boundary_opens_and_reports_the_loss() {
         }
     }
 }
+
+/// Found by simulation seed 300733.
+#[test]
+fn scrub_reports_an_entry_that_is_truncated_at_any_byte() {
+    let disk = disk(1);
+    sim::run(1, async {
+        let log = open(&disk).await.log;
+        log.appended(G1, vec![entry(1, 0, 45, 30)]).await.unwrap();
+        assert!(log.scrub_entries(G1, 0, 1 << 20).await.damaged.is_empty());
+        let spots = layout(&disk, Stream::Meta);
+        let is_command = |what| matches!(what, ByteRangeKind::Head(RecordSubject::Entry { .. }));
+        let command = spots.iter().find(|spot| is_command(spot.what)).unwrap();
+        let file = disk
+            .env()
+            .disk
+            .open(&command.path, Open::ReadWrite)
+            .unwrap();
+        for length in (command.bytes.end - 200..command.bytes.end).rev() {
+            file.set_len(length).unwrap();
+            let scrubbed = log.scrub_entries(G1, 0, 1 << 20).await;
+            assert_eq!(scrubbed.damaged, [0], "truncated at {length}");
+        }
+    });
+}
