@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Measures how cost and memory grow with the object count, by filling one store to 10k, 100k, 1M (and 10M) objects of 1 KiB.
-#   bench/growth.sh [--full] [LEVEL...]     default: 10000 100000 1000000; --full adds 10000000 (about 20 GB, half an hour)
+#   bench/growth.sh [--full] [--batch] [--profile] [LEVEL...]     default: 10000 100000 1000000; --full adds 10000000 (about 20 GB, half an hour)
+# --batch fills the store through `_batch`, which is several times faster. --profile prints the most expensive functions of the reads (requires perf).
 # Run cargo build --release -p minikv -p s3load first. Measures at each level: the PUTs that fill the store from the previous level (including
 # background work: server CPU is counted until it is idle again), then PUT, GET, HEAD, LIST, listings with a delimiter, the first and last
 # pages, RSS, disk usage, bytes written, and the time from exec to the first signed HEAD after kill -9 (as in bench/restart.sh).
@@ -10,7 +11,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 levels=()
 for arg in "$@"; do
-  case $arg in --full) full=1 ;; *) levels+=("$arg") ;; esac
+  case $arg in --full) full=1 ;; --batch) batch=1 ;; --profile) profile=1 ;; *) levels+=("$arg") ;; esac
 done
 [ ${#levels[@]} -gt 0 ] || levels=(10000 100000 1000000)
 [ -z "${full:-}" ] || levels+=(10000000)
@@ -72,6 +73,15 @@ measured() { # LEVEL
   echo "  RSS after these: $(rss) MiB"
 }
 
+profiled() { # NAME ARGS...
+  echo "  profile of $1:"
+  drive --no-preload --duration 4 "${@:2}" >/dev/null &
+  perf record -q -F 999 -o "$dir/perf" -p $server -- sleep 3 >/dev/null 2>&1
+  wait $!
+  perf report -i "$dir/perf" --no-children --sort dso --stdio 2>/dev/null | awk '/^ *[0-9].*kernel/ { print "    " $1 " kernel, in total" }'
+  perf report -i "$dir/perf" --no-children --sort symbol --stdio 2>/dev/null | awk '/^ *[0-9]/ && n++ < 12 { $1 = $1; print "    " $0 }'
+}
+
 restarts() { # Three times: kill -9, start, and request the most recently written object.
   local took=() before round
   for round in 1 2 3; do
@@ -96,8 +106,12 @@ free() { exec 6>&- 7>&-; }
 have=0
 for level in "${levels[@]}"; do
   before=($(written)) cpu=$(ticks)
-  result=$("$load" --endpoint http://$s3 --access "$MINIKV_ROOT_ACCESS_KEY" --secret "$MINIKV_ROOT_SECRET_KEY" --bucket bench --create-bucket --size 1KiB \
-    --folders $folders --prefix growth/ --seed 1 --op put --first "$have" --count $((level - have)) --concurrency 64 --pids $server)
+  if [ -n "${batch:-}" ]; then
+    [ "$have" -gt 0 ] || ask -X PUT "http://$s3/bench"
+    result=$(python3 bench/fill.py $http "$have" "$level" $folders)
+  else
+    result=$(drive --op put --first "$have" --count $((level - have)) --concurrency 64)
+  fi
   filled=$(ticks)
   settle
   after=($(written))
@@ -116,6 +130,11 @@ PY
   echo "  RSS idle: $(rss) MiB; on disk: $(du -sm "$dir/store" | cut -f1) MiB"
   hold
   measured "$level"
+  if [ -n "${profile:-}" ]; then
+    profiled GET --op get --objects "$level" --concurrency 64
+    profiled HEAD --op stat --objects "$level" --concurrency 64
+    profiled "LIST delimiter" --op list --list-from first --delimiter / --objects "$level" --concurrency 1
+  fi
   settle
   echo "  RSS idle again: $(rss) MiB"
   restarts
