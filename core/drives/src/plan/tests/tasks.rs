@@ -351,3 +351,58 @@ fn groups_do_not_all_move_fragments_to_the_same_drive() {
         6
     );
 }
+
+#[test]
+fn sixty_four_groups_fill_a_hundred_drives_evenly() {
+    const GROUPS: usize = 64;
+    const PACKS: usize = 40 * GROUPS;
+    fn account(topology: &mut Topology, pack: &StoredPack, sign: i64) {
+        for (DriveId(id), _) in pack.live_files() {
+            let drive = drive(topology, id);
+            drive.fragment_bytes = drive
+                .fragment_bytes
+                .strict_add_signed(sign * pack.file_len() as i64);
+            drive.free = drive.capacity - drive.fragment_bytes;
+        }
+    }
+    let mut topology = Topology::uniform(100, 1);
+    for drive in topology.drives.values_mut() {
+        drive.zone = (drive.node % 5).to_string();
+        topology.zones.insert(drive.node, drive.zone.clone());
+    }
+    let target = crate::plan::scheme::target(&topology).unwrap();
+    let mut groups = vec![Vec::new(); GROUPS];
+    for number in 0..PACKS {
+        let all: Vec<_> = topology.drives.values().collect();
+        let chosen = place(&all, target, topology.needed, number as u64).unwrap();
+        let chosen: Vec<u64> = chosen.iter().map(|drive| drive.id.0).collect();
+        let pack = pack((number / GROUPS) as u64, &target.to_string(), GIB, &chosen);
+        account(&mut topology, &pack, 1);
+        groups[number % GROUPS].push(pack);
+    }
+    let fills = |topology: &Topology| {
+        let bytes = || topology.drives.values().map(|drive| drive.fragment_bytes);
+        let mean = bytes().sum::<u64>() as f64 / 100.0;
+        [bytes().min(), bytes().max()].map(|bytes| bytes.unwrap() as f64 / mean)
+    };
+    let (placed, mut moved) = (fills(&topology), 0);
+    for seed in 0..2 * GROUPS {
+        let packs = &mut groups[seed % GROUPS];
+        let inputs = TaskInputs {
+            seed: seed as u64,
+            ..inputs(&topology)
+        };
+        for (pack, moves) in plan(&rows(packs), &inputs).unwrap().rebalance {
+            let pack = &mut packs[pack.id.0.index as usize];
+            account(&mut topology, pack, -1);
+            carry_out(&topology, pack, &moves);
+            account(&mut topology, pack, 1);
+            moved += 1;
+        }
+    }
+    let [least, most] = fills(&topology);
+    println!(
+        "{PACKS} packs of {target}: fill {placed:.3?} of the mean, {least:.3} to {most:.3} after {moved} moves"
+    );
+    assert!(least >= 0.9 && most <= 1.1);
+}
