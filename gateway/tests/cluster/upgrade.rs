@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::load::{GOES_ON, Load};
-use super::world::{Cluster, set};
+use super::world::{Cluster, set, setup};
 
 /// See `serve::node_options`. Only test builds support it.
 const NEXT_VERSION: &str = "TEST_NEXT_CLUSTER_VERSION";
@@ -33,13 +33,13 @@ async fn exchange(cluster: &mut Cluster, load: &Load, node: usize, is_next: bool
 /// old version is rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_can_be_rolled_back_until_finalized() {
-    if std::env::var_os("MINIKV_BINARY").is_some() {
-        minikv_core::skipped::report(
-            "MINIKV_BINARY is set, and only a test build can act as the next version",
-        );
-        return;
-    }
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_with(|_, data_dir| {
+        let mut setup = setup(data_dir);
+        // Ignores `MINIKV_BINARY`, because only a test build can act as the next version.
+        setup.binary = env!("CARGO_BIN_EXE_minikv").into();
+        setup
+    })
+    .await;
     let load = Load::begin(&cluster).await;
     let upgraded = |cluster: &Cluster| cluster.any().command(&["cluster", "upgrade"]);
     let before = upgraded(&cluster).unwrap()["cluster_version"].as_u64();
