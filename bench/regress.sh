@@ -96,8 +96,15 @@ if [ "$1" = --users ]; then
 JSON
   admin policy put ten "$work/ten.json" >/dev/null
   callers="root:$access:$secret:bench"
-  for policy in readwrite ten; do
-    admin user create "$policy" --policy "$policy" >/dev/null
+  for policy in readwrite ten; do admin user create "$policy" --policy "$policy" >/dev/null; done
+  # Each group has its own policy, and the last one allows the request.
+  admin user create groups >/dev/null
+  for team in team-{1..9} bench-groups; do
+    echo "{\"Statement\": {\"Effect\": \"Allow\", \"Action\": \"s3:*\", \"Resource\": \"arn:aws:s3:::$team/*\"}}" | admin policy put "$team" - >/dev/null
+    admin group create "$team" --policy "$team" >/dev/null
+    admin group add "$team" groups >/dev/null
+  done
+  for policy in readwrite ten groups; do
     key=$(admin access-key create --user "$policy" --json | sed 's/.*"access_key":"\([^"]*\)","secret_key":"\([^"]*\)".*/\1:\2/')
     callers="$callers $policy:$key:bench-$policy"
   done
@@ -126,10 +133,10 @@ JSON
     done
   done
   stop
-  paste -d' ' "$work"/{root,readwrite,ten}.txt | awk '
-    BEGIN { printf "%-5s %9s   %s\n", "", "request", "spent on authorization and quotas: root, readwrite, ten statements" }
-    { printf "%-5s %9d   %6d %4.1f %%  %6d %4.1f %%  %6d %4.1f %%\n", $1, $2, $3, $3 / $2 * 100, $6, $6 / $2 * 100, $9, $9 / $2 * 100
-      if ($3 == 0 || $6 > $2 / 10 || $9 > $2 / 10) bad = 1 }
+  paste -d' ' "$work"/{root,readwrite,ten,groups}.txt | awk '
+    BEGIN { printf "%-5s %9s   %s\n", "", "request", "spent on authorization and quotas: root, readwrite, ten statements, ten groups" }
+    { printf "%-5s %9d   %6d %4.1f %%  %6d %4.1f %%  %6d %4.1f %%  %6d %4.1f %%\n", $1, $2, $3, $3 / $2 * 100, $6, $6 / $2 * 100, $9, $9 / $2 * 100, $12, $12 / $2 * 100
+      if ($3 == 0 || $6 > $2 / 10 || $9 > $2 / 10 || $12 > $2 / 10) bad = 1 }
     END { exit bad || NR != 3 }'
   exit
 fi

@@ -19,4 +19,5 @@ export default [
       "no-unused-vars": "off",
     },
   },
+  { files: ["compat-tests/**"], languageOptions: { globals: globals.node } },
 ];

@@ -1,76 +1,9 @@
-// End-to-end test of the console in Chromium. The first step that fails ends the run, with a screenshot if SCREENSHOTS is set.
+// End-to-end test of the console in Chromium.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { mkdirSync, readFileSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
-import { createRequire } from "node:module";
-import { chromium } from "playwright-core";
-
-const scratch = process.env.SCRATCH;
-const read = (name) => JSON.parse(readFileSync(`${scratch}/${name}`, "utf8"));
-const address = read("ready").http.replace("127.0.0.1", "localhost");
-const root = read("keys");
-const pictures = process.env.SCREENSHOTS;
-if (pictures) mkdirSync(pictures, { recursive: true });
-const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
-
-const browser = await chromium.launch({
-  executablePath: process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim(),
-  args: ["--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
-});
-
-let passed = 0;
-const began = Date.now();
-
-/** @returns a page on which any script error or Content Security Policy violation fails the test */
-async function open(options = {}) {
-  // Reduced motion disables fade-ins: partly transparent text would fail the contrast check.
-  const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, acceptDownloads: true, reducedMotion: "reduce", ...options });
-  const page = await context.newPage();
-  page.setDefaultTimeout(10_000);
-  page.faults = [];
-  page.on("pageerror", (error) => page.faults.push(error.message));
-  page.on("console", (message) => {
-    if (/Content Security Policy|Trusted/.test(message.text())) page.faults.push(message.text());
-  });
-  return page;
-}
-
-async function signIn(page, key) {
-  await page.goto(address);
-  await page.getByLabel("Access key").fill(key.access_key);
-  await page.getByLabel("Secret key").fill(key.secret_key);
-  await page.getByRole("button", { name: "Sign in" }).click();
-  await page.getByRole("heading", { name: "Buckets", level: 1 }).waitFor();
-}
-
-async function step(page, promise, work) {
-  const start = Date.now();
-  try {
-    await work();
-    assert.deepEqual(page.faults, []);
-  } catch (error) {
-    if (pictures) await page.screenshot({ path: `${pictures}/failed.png` });
-    console.error(`FAILED  ${promise}\n${error.stack}\n${page.faults.join("\n")}`);
-    await browser.close();
-    process.exit(1);
-  }
-  passed += 1;
-  console.log(`ok  ${promise} (${Date.now() - start} ms)`);
-}
-
-/** Asserts that axe finds no WCAG level A or AA violations. */
-async function isAccessible(page, name) {
-  await page.evaluate(`${axe}; undefined`);
-  const { violations } = await page.evaluate(() => globalThis.axe.run({ runOnly: ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"] }));
-  const told = violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html, failureSummary }) => `${html}\n${failureSummary}`).join("\n")}`);
-  assert.deepEqual(told, [], name);
-}
-
-async function picture(page, name) {
-  if (pictures) await page.screenshot({ path: `${pictures}/${name}.png` });
-}
+import { address, finish, isAccessible, open, picture, read, root, scratch, signIn, step } from "./browser.js";
 
 /** Calls the key-value API as root, without the console. */
 async function kv(method, path, body) {
@@ -507,7 +440,7 @@ await step(other, "a read-only user sees no write actions, on a phone in dark mo
   await signIn(other, bob);
   await other.getByRole("button", { name: "Menu" }).click();
   const pages = other.getByRole("navigation", { name: "Pages" });
-  assert.deepEqual(await pages.getByRole("listitem").allInnerTexts(), ["Buckets", "Connect"]);
+  assert.deepEqual(await pages.getByRole("listitem").allInnerTexts(), ["Buckets", "My keys", "Connect"]);
   await other.goto(`${address}/#/buckets/photos/`);
   await other.getByRole("link", { name: "green.svg" }).waitFor();
   await other.waitForLoadState("networkidle");
@@ -543,7 +476,7 @@ await step(alice, "the administrator of a tenant with its own namespace can mana
   await signIn(alice, await user(page, "alice", "tenant-admin", "acme"));
   const inside = alice.getByRole("main");
   const pages = alice.getByRole("navigation", { name: "Pages" });
-  assert.deepEqual(await pages.getByRole("listitem").allInnerTexts(), ["Buckets", "Users", "Policies", "Usage", "Audit", "Connect"]);
+  assert.deepEqual(await pages.getByRole("listitem").allInnerTexts(), ["Buckets", "Users", "Groups", "Policies", "Usage", "Audit", "My keys", "Connect"]);
   await alice.getByRole("button", { name: "Create bucket" }).click();
   await alice.getByLabel("Bucket name").fill("photos");
   await alice.getByRole("button", { name: "Create", exact: true }).click();
@@ -657,5 +590,4 @@ await step(page, "a bucket and its contents are deleted after its name is typed"
 const files = readdirSync("gateway/console", { recursive: true }).filter((name) => /\.(js|css|svg|html)$/.test(name));
 const sizes = await Promise.all(files.map((name) => sent(`${address}/console/${name}`)));
 console.log(`    total for all pages: ${Math.round(sizes.reduce((sum, size) => sum + size) / 1024)} KiB`);
-await browser.close();
-console.log(`${passed} passed, 0 failed in ${((Date.now() - began) / 1000).toFixed(1)} s`);
+await finish();

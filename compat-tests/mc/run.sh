@@ -123,6 +123,17 @@ check "admin commands are denied to an ordinary user" refused "do not allow" as_
 check "admin user add sets a new secret" bash -c "$mc admin user add m $user second-secret"
 check "the old secret is refused" refused "" as_user first-secret ls u
 check "the new secret is accepted" as_user second-secret ls u
+check "a user creates its own access key" as_user second-secret admin accesskey create u --description "for backups"
+check "a user lists its own access keys" as_user second-secret admin accesskey ls u
+check "root creates its own access key" bash -c "$mc admin accesskey create m --access-key $key && $mc admin accesskey ls m --self | grep -q $key && $mc admin accesskey rm m $key"
+check "admin group add" $mc admin group add m "$user-group" "$user"
+check "admin group add of an unknown user is rejected" refused "there is no user" $mc admin group add m "$user-group" nobody-here
+check "admin policy attach --group" $mc admin policy attach m diagnostics --group "$user-group"
+check "the group's policy applies" as_user second-secret admin info u
+check "admin group ls and info" bash -c "$mc admin group ls m | grep -q $user-group && $mc admin group info m $user-group | grep -q diagnostics"
+check "user info and policy entities show the group" bash -c "$mc admin user info m $user | grep -q $user-group && $mc admin policy entities m --policy diagnostics | grep -q $user-group"
+check "admin group disable" bash -c "$mc admin group disable m $user-group && $mc admin group info m $user-group | grep -q disabled"
+check "admin group rm" bash -c "$mc admin group rm m $user-group $user && $mc admin group rm m $user-group"
 check "admin accesskey create" $mc admin accesskey create m "$user" --access-key "$key" --secret-key key-secret-1 --expiry-duration 24h
 check "admin accesskey ls" bash -c "$mc admin accesskey ls m | grep $key | grep -q 'from now' && $mc admin accesskey ls m $user | grep -q $key"
 check "admin accesskey info" bash -c "$mc admin accesskey info m $key | grep -q $user"
@@ -130,7 +141,7 @@ key_of_user=$key
 check "the access key is accepted" as_user key-secret-1 ls "u/$BUCKET"
 check "admin accesskey edit" $mc admin accesskey edit m "$key" --secret-key key-secret-2 --policy "$WORK/policy.json"
 check "the edited access key has fewer permissions than its user" refused "Access Denied" as_user key-secret-2 ls "u/$BUCKET"
-check "admin accesskey create --name is refused" refused "does not store a name" $mc admin accesskey create m "$user" --name laptop
+check "admin accesskey edit --name" bash -c "$mc admin accesskey edit m $key --name laptop && $mc admin accesskey info m $key | grep -q laptop"
 check "admin accesskey disable" $mc admin accesskey disable m "$key"
 check "admin accesskey info shows that it is disabled" bash -c "$mc admin accesskey info m $key | grep -q disabled"
 check "admin accesskey enable" $mc admin accesskey enable m "$key"
@@ -155,5 +166,5 @@ check "admin user info of an unknown user fails" refused "there is no user" $mc 
 check "admin heal suggests an alternative" refused "minikv status" $mc admin heal m
 check "admin service restart suggests an alternative" refused "systemctl" $mc --json admin service restart m
 check "admin config suggests an alternative" refused "minikv config show" $mc admin config get m api
-check "admin group suggests an alternative" refused "no groups" $mc admin group ls m
+check "idp suggests an alternative" refused "minikv idp" $mc idp openid ls m
 check "rb the bucket again" $mc rb --force "m/$BUCKET"

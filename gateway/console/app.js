@@ -1,9 +1,10 @@
-// The application shell: sign-in, navigation and the upload panel.
+// The application shell: the session, navigation and the upload panel.
 
 import { html, render, useEffect, useRef, useState } from "./vendor/htm-preact.js";
-import { goOn, readSession, signIn, signOut, whenOthersSignIn, whenSessionChanges } from "./lib/api.js";
+import { goOn, readSession, signOut, whenOthersSignIn, whenSessionChanges } from "./lib/api.js";
 import { go, link, useRoute } from "./lib/route.js";
 import { setAddress } from "./lib/s3.js";
+import { Mark, SignIn, finishSingleSignOn } from "./lib/sign-in.js";
 import { Failure, Icon, Loading, Notices } from "./lib/ui.js";
 import { Uploads } from "./lib/uploads.js";
 
@@ -13,18 +14,20 @@ import { Uploads } from "./lib/uploads.js";
 /** @typedef {{ route: import("./lib/route.js").Route, session: Session }} PageProps */
 
 /**
- * Pages are loaded on first use. A page is hidden unless the session is allowed the action in `needs`. Drives is also hidden in a store without drives.
+ * Pages are loaded on first use. A page is hidden unless the session is allowed the action in `needs`. It is also hidden if the session's property `flag` is false.
  *
- * @type {{ name: string, words: string, icon: IconName, needs?: string, load: () => Promise<{ Page: any }> }[]}
+ * @type {{ name: string, words: string, icon: IconName, needs?: string, flag?: "drives" | "own_keys", load: () => Promise<{ Page: any }> }[]}
  */
 const PAGES = [
   { name: "buckets", words: "Buckets", icon: "buckets", load: () => import("./pages/buckets.js") },
   { name: "users", words: "Users", icon: "users", needs: "minikv:ManageUsers", load: () => import("./pages/users.js") },
+  { name: "groups", words: "Groups", icon: "group", needs: "minikv:ManageUsers", load: () => import("./pages/groups.js") },
   { name: "policies", words: "Policies", icon: "shield", needs: "minikv:ManagePolicies", load: () => import("./pages/policies.js") },
   { name: "usage", words: "Usage", icon: "chart", needs: "minikv:ReadUsage", load: () => import("./pages/usage.js") },
   { name: "cluster", words: "Cluster", icon: "nodes", needs: "minikv:ReadStatus", load: () => import("./pages/cluster.js") },
-  { name: "drives", words: "Drives", icon: "drive", needs: "minikv:ReadStatus", load: () => import("./pages/drives.js") },
+  { name: "drives", words: "Drives", icon: "drive", needs: "minikv:ReadStatus", flag: "drives", load: () => import("./pages/drives.js") },
   { name: "audit", words: "Audit", icon: "list", needs: "minikv:ReadAudit", load: () => import("./pages/audit.js") },
+  { name: "keys", words: "My keys", icon: "key", flag: "own_keys", load: () => import("./pages/keys.js") },
   { name: "connect", words: "Connect", icon: "plug", load: () => import("./pages/connect.js") },
 ];
 
@@ -46,53 +49,6 @@ function useTheme() {
     setTheme(isOwn ? next : "");
   };
   return /** @type {const} */ ([isDark, turn]);
-}
-
-function Mark() {
-  return html`<span class="mark"><img src="/console/icon.svg" alt="" width="24" height="24" />minikv</span>`;
-}
-
-/** @param {{ place: Place, before?: Session }} props `before`: the session that ended */
-function SignIn({ place, before }) {
-  const [error, setError] = useState("");
-  const [busy, setBusy] = useState(false);
-  const submit = async (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const fields = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const word = (/** @type {string} */ name) => String(fields.get(name)).trim();
-    setBusy(true);
-    try {
-      await signIn(word("access-key"), word("secret-key"));
-    } catch (failed) {
-      setError(/** @type {Error} */ (failed).message);
-      setBusy(false);
-    }
-  };
-  return html`<form onSubmit=${submit} method="post">
-      <${Mark} />
-      <h1>Sign in</h1>
-      ${before && html`<p class="soft" role="status">Your session has ended. Sign in to continue. Your unsaved input is preserved.</p>`}
-      ${place.private
-        ? html`<label class="field">
-              <span>Access key</span>
-              <input name="access-key" autocomplete="username" required autofocus=${!before} defaultValue=${before?.access_key} spellcheck=${false} autocapitalize="none" />
-            </label>
-            <label class="field">
-              <span>Secret key</span>
-              <input name="secret-key" type="password" autocomplete="current-password" required autofocus=${before !== undefined} />
-            </label>
-            ${error && html`<p class="refused" role="alert">${error}</p>`}
-            <button class="button primary" disabled=${busy}>${busy ? "Signing in…" : "Sign in"}</button>
-            <details>
-              <summary>Where do I find my access key?</summary>
-              <p>To display the root access key, run this command on the server:</p>
-              <pre>minikv credentials show</pre>
-              <p>For any other key, contact your administrator.</p>
-            </details>`
-        : html`<p>Sign-in is disabled over remote HTTP connections because your secret key could be intercepted.</p>
-            <p>Start the server with <code>--tls auto</code>, or open the console through an SSH tunnel:</p>
-            <pre>ssh -L 9001:localhost:9001 -L 9000:localhost:9000 ${location.hostname}</pre>`}
-    </form>`;
 }
 
 /**
@@ -117,7 +73,7 @@ function Frame({ session }) {
   const [isOpen, setOpen] = useState(false);
   const [pages, setPages] = useState(/** @type {Record<string, any>} */ ({}));
   const [error, setError] = useState(/** @type {Error | undefined} */ (undefined));
-  const mine = PAGES.filter(({ name, needs }) => (!needs || session.can.includes(needs)) && (name !== "drives" || session.drives));
+  const mine = PAGES.filter(({ needs, flag }) => (!needs || session.can.includes(needs)) && (!flag || session[flag]));
   const open = mine.find(({ name }) => name === route.page) ?? mine[0];
   const Page = pages[open.name];
   const load = () => {
@@ -152,7 +108,7 @@ function Frame({ session }) {
         )}
       </ul>
       <footer>
-        <span class="who" title=${`Access key ${session.access_key}`}>${session.root ? "root" : session.user}</span>
+        <span class="who" title=${session.single_sign_on ? session.user : `Access key ${session.access_key}`}>${session.root ? "root" : (session.display_name ?? session.user)}</span>
         <button class="quiet" onClick=${turnTheme} aria-label=${isDark ? "Switch to light mode" : "Switch to dark mode"}><${Icon} name=${isDark ? "sun" : "moon"} /></button>
         <button class="quiet" onClick=${leave} aria-label="Sign out"><${Icon} name="leave" /></button>
         <small>minikv ${session.version}</small>
@@ -165,7 +121,8 @@ function Frame({ session }) {
   </div>`;
 }
 
-function App() {
+/** @param {{ failure?: string }} props why a sign-in through a provider failed */
+function App({ failure }) {
   const [place, setPlace] = useState(/** @type {Place | undefined} */ (undefined));
   const [ended, setEnded] = useState(false);
   const [error, setError] = useState(/** @type {Error | undefined} */ (undefined));
@@ -195,11 +152,12 @@ function App() {
   }, []);
   if (error && !place) return html`<main class="sign-in"><${Failure} error=${error} retry=${load} /></main>`;
   if (!place) return null;
-  if (!place.session) return html`<main class="sign-in"><${SignIn} place=${place} /></main>`;
+  if (!place.session) return html`<main class="sign-in"><${SignIn} place=${place} failure=${failure} /></main>`;
   return html`<${Frame} session=${place.session} />
     ${ended && html`<${SignInAgain} place=${place} before=${place.session} />`}
     <${Notices} />`;
 }
 
+const failure = await finishSingleSignOn().catch((/** @type {Error} */ error) => error.message);
 if (!location.hash) go(link("buckets"));
-render(html`<${App} />`, document.body);
+render(html`<${App} failure=${failure} />`, document.body);

@@ -463,7 +463,7 @@ fn each_role_can_call_only_its_own_routes() {
         for route in ROUTES {
             let may = match route.permission {
                 Permission::Public | Permission::Metrics | Permission::Bucket => continue,
-                Permission::AnyKey => true,
+                Permission::AnyKey | Permission::AccessKeys => true,
                 Permission::Policy(action) => policy.always_allows(action),
                 Permission::Root | Permission::Invite => false,
             };

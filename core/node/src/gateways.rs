@@ -10,8 +10,8 @@
 //! * a gateway has no vote, no replica and no row in the directory. Nodes track it only in memory,
 //!   while it sends greetings;
 //! * a node serves it only the RPCs that client requests need: no Raft or membership RPC, no entry
-//!   that changes nodes, placements or credentials, and no secret except the key ring. Nodes send
-//!   it no requests, so they never rely on a response from it;
+//!   that changes nodes, placements or credentials other than those of single sign-on, and no secret
+//!   except the key ring. Nodes send it no requests, so they never rely on a response from it;
 //! * a gateway that joined with a revoked token, or cannot read the cluster's format, is not served
 //!   and is told to stop.
 //!
@@ -237,6 +237,9 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
 /// Whether client requests propose this kind of entry. Excludes entries that only leaders, nodes
 /// and operators propose.
 fn is_of_clients(body: &Body) -> bool {
+    if let Body::PutOpaque(put) = body {
+        return minikv_state::identity::is_sign_in(put);
+    }
     matches!(
         body,
         Body::OpenSession(_)
@@ -432,6 +435,22 @@ mod tests {
         assert!(proposes(Body::SetLimited(Default::default())));
         assert!(proposes(Body::Deal(Default::default())));
         assert!(proposes(Body::Credit(Default::default())));
+        let identities = minikv_state::identity::TABLE;
+        for (table, key, is_served) in [
+            (identities, "session", true),
+            (identities, "x", true),
+            (identities, "user", false),
+            (identities, "key", false),
+            (identities, "", false),
+            (identities - 1, "secret", false),
+        ] {
+            let put = minikv_proto::entry::PutOpaque {
+                table: table.into(),
+                key: key.into(),
+                ..Default::default()
+            };
+            assert_eq!(proposes(Body::PutOpaque(put)), is_served, "{table} {key}");
+        }
         for body in [
             Body::JoinNode(Default::default()),
             Body::SetNodeState(Default::default()),

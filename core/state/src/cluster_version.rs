@@ -14,6 +14,7 @@
 //!   version 7   changes record who requested them (`Target.origin`); gateway settings that an older build would ignore
 //!   version 8   drives and packs
 //!   version 9   `ExpireBatch`
+//!   version 10  user groups, identity providers, and new fields of users and access keys
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -35,7 +36,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(9);
+    pub const NEWEST: ClusterVersion = ClusterVersion(10);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -69,6 +70,8 @@ pub const BLOCKED_ENCRYPTION: ClusterVersion = ClusterVersion(7);
 pub const DRIVES: ClusterVersion = ClusterVersion(8);
 /// `ExpireBatch` needs this version.
 pub const EXPIRE_BATCHES: ClusterVersion = ClusterVersion(9);
+/// User groups, identity providers, self-service and named access keys need this version.
+pub const GROUPS_AND_PROVIDERS: ClusterVersion = ClusterVersion(10);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {

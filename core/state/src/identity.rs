@@ -29,6 +29,16 @@ use super::keys;
 pub const TABLE: u8 = 3;
 /// The cluster version that introduced users, access keys and policies.
 pub const VERSION: ClusterVersion = ClusterVersion(3);
+/// The first byte of the keys of sign-in sessions.
+pub const SESSION_ROWS: u8 = b's';
+/// The first byte of the keys of users who come from an identity provider.
+pub const EXTERNAL_USER_ROWS: u8 = b'x';
+
+/// Whether the entry changes one of the rows that signing in through an identity provider writes.
+pub fn is_sign_in(put: &wire::PutOpaque) -> bool {
+    put.table == u32::from(TABLE)
+        && matches!(put.key.first(), Some(&(SESSION_ROWS | EXTERNAL_USER_ROWS)))
+}
 
 impl ApplyContext<'_> {
     pub(super) fn put_identity(&mut self, key: Bytes, put: &wire::PutOpaque) -> Result<Done, Stop> {

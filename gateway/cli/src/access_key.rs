@@ -10,6 +10,7 @@ use minikv_model::auth::bearer::{self, Audience};
 use minikv_model::config::Environment;
 use minikv_model::object::text::{self, Syntax};
 use minikv_model::object::{dates, span};
+use minikv_service::tenancy::identity::rows::ROOT_USER;
 use serde_json::{Value, json};
 
 use super::client::ClientCall;
@@ -35,12 +36,21 @@ enum AccessKeyCommand {
         /// User who owns the key; defaults to the user who runs the command
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
+        /// Create an additional key for root, with the permissions of the policy `admin`
+        #[arg(long, conflicts_with = "user")]
+        root: bool,
         /// Lifetime of the key, such as 90m, 12h or 30d; by default the key does not expire
         #[arg(long, value_name = "TIME", value_parser = seconds)]
         expires: Option<u64>,
         /// Policy file that further restricts the key's permissions
         #[arg(long, value_name = "FILE")]
         policy: Option<PathBuf>,
+        /// Short name that helps to recognize the key
+        #[arg(long, value_name = "TEXT")]
+        name: Option<String>,
+        /// What the key is used for
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
         #[command(flatten)]
         place: TenantScopeArgs,
     },
@@ -91,7 +101,7 @@ struct AccessKeyIdArgs {
 }
 
 /// Parses a duration such as `30d` into seconds.
-fn seconds(text: &str) -> Result<u64, String> {
+pub fn seconds(text: &str) -> Result<u64, String> {
     let seconds = span::parse(text).map(|span| span.as_secs());
     let seconds = seconds.filter(|seconds| *seconds > 0);
     seconds.ok_or_else(|| "expected a number and a unit, such as 90m, 12h or 30d".to_owned())
@@ -101,8 +111,11 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
     match args.what {
         AccessKeyCommand::Create {
             user,
+            root,
             expires,
             policy,
+            name,
+            description,
             place,
         } => {
             let policy = match &policy {
@@ -116,10 +129,12 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
                 None => None,
             };
             let request = KeyRequest {
-                user,
+                user: user.or(root.then(|| ROOT_USER.to_owned())),
                 tenant: place.tenant.clone(),
                 expires_seconds: expires,
                 policy,
+                name,
+                description,
                 ..KeyRequest::default()
             };
             let call = ClientCall::new(Method::POST).path("/admin/v1/access-keys");
@@ -145,6 +160,11 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
                 let mut notes = Vec::new();
                 notes.extend((!key.enabled).then_some("disabled"));
                 notes.extend(key.policy.as_ref().map(|_| "restricted"));
+                notes.extend(
+                    [&*key.name, &*key.description]
+                        .into_iter()
+                        .filter(|text| !text.is_empty()),
+                );
                 let expires = key.expires.as_deref().map(to_the_second);
                 [
                     key.access_key.clone(),

@@ -15,7 +15,7 @@ pub struct EnvArgs {
     #[arg(long, value_enum, default_value = "bash")]
     shell: Shell,
     #[command(flatten)]
-    target: ConnectionArgs,
+    pub target: ConnectionArgs,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -32,7 +32,10 @@ pub fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
         &Environment::of_process(),
         Prefer::DataDirectory,
     )?;
-    let variables = variables(&target)?;
+    print(args, &variables(&target)?, output)
+}
+
+pub fn print(args: &EnvArgs, variables: &[(&str, String)], output: Output) -> Result<(), Failure> {
     output.answer(
         || {
             variables

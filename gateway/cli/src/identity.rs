@@ -12,7 +12,7 @@ use super::client::body::CallBody;
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
-use super::output::Output;
+use super::output::{Output, visible};
 
 /// The server, and a tenant on it.
 #[derive(Args, Debug)]
@@ -67,7 +67,7 @@ pub fn print<T: Serialize, const N: usize>(
     table.load_style(presets::NOTHING);
     table.set_header(header);
     for line in lines {
-        table.add_row(row(line));
+        table.add_row(row(line).map(|cell| visible(&cell)));
     }
     output.answer(|| table.to_string(), || serde_json::Value::Null)
 }

@@ -38,11 +38,14 @@ mod erasure;
 mod explain;
 mod export;
 mod get;
+mod group;
 mod health;
 mod identity;
+mod idp;
 mod import;
 mod interrupt;
 mod key;
+mod login;
 mod ls;
 mod maintenance;
 mod man;
@@ -59,6 +62,7 @@ mod recover_cluster;
 mod renamed;
 mod replication;
 mod server;
+mod session;
 mod site;
 mod status;
 mod tenant;
@@ -126,14 +130,25 @@ enum Command {
     Quota(quota::QuotaArgs),
     /// Show storage usage by tenant and bucket
     Usage(usage::UsageArgs),
-    /// List, create and delete tenants (groups of users, keys and buckets)
+    /// List, create and delete tenants (accounts that own users, keys and buckets)
     Tenant(tenant::TenantArgs),
     /// List, create, disable and delete users
     User(user::UserArgs),
+    /// Manage groups of users
+    Group(group::GroupArgs),
     /// List, create, rotate, disable and delete access keys
     AccessKey(access_key::AccessKeyArgs),
-    /// Manage policies and attach them to users
+    /// Manage policies and attach them to users and groups
     Policy(policy::PolicyArgs),
+    /// Manage OpenID Connect and LDAP identity providers
+    Idp(idp::IdpArgs),
+    /// Sign in through an identity provider, and print credentials as shell variables
+    #[command(
+        after_help = "Examples:\n  eval \"$(minikv login)\"\n  eval \"$(minikv login dir --user alice)\""
+    )]
+    Login(login::LoginArgs),
+    /// List and revoke the sessions of users of identity providers
+    Session(session::SessionArgs),
     /// Read the audit trail of changes and denied requests
     Audit(audit::AuditArgs),
     /// Explain a request: who sent it, why it was rejected, and how long each step took
@@ -227,6 +242,10 @@ pub fn main() -> ExitCode {
         Some(Command::User(args)) => on_client_runtime(user::run(args, output)),
         Some(Command::AccessKey(args)) => on_client_runtime(access_key::run(args, output)),
         Some(Command::Policy(args)) => on_client_runtime(policy::run(args, output)),
+        Some(Command::Group(args)) => on_client_runtime(group::run(args, output)),
+        Some(Command::Idp(args)) => on_client_runtime(idp::run(args, output)),
+        Some(Command::Login(args)) => on_client_runtime(login::run(args, output)),
+        Some(Command::Session(args)) => on_client_runtime(session::run(args, output)),
         Some(Command::Audit(args)) => on_client_runtime(audit::run(args, output)),
         Some(Command::Explain(args)) => on_client_runtime(explain::run(args, output)),
         Some(Command::Target(args)) => on_client_runtime(notify_target::run(args, output)),

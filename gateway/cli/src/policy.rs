@@ -53,10 +53,10 @@ enum PolicyCommand {
         #[command(flatten)]
         place: TenantScopeArgs,
     },
-    /// Attach a policy to a user
+    /// Attach a policy to a user or group
     #[command(after_help = "Examples:\n  minikv policy attach readonly --user alice")]
     Attach(PolicyAttachmentArgs),
-    /// Detach a policy from a user
+    /// Detach a policy from a user or group
     #[command(after_help = "Examples:\n  minikv policy detach readonly --user alice")]
     Detach(PolicyAttachmentArgs),
     /// Show whether a request would be allowed, and why
@@ -69,7 +69,7 @@ Examples:
 
 The request is evaluated as if it were sent now from this machine, or from the --source-ip address. No data is read or changed.")]
     Explain(Explain),
-    /// Delete a policy that is not attached to any user
+    /// Delete a policy that is not in use
     #[command(after_help = "Examples:\n  minikv policy delete only-photos")]
     Delete(PolicyNameArgs),
 }
@@ -87,8 +87,11 @@ struct PolicyAttachmentArgs {
     /// Policy name
     name: String,
     /// User name
-    #[arg(long, value_name = "NAME")]
-    user: String,
+    #[arg(long, value_name = "NAME", required_unless_present = "group")]
+    user: Option<String>,
+    /// Group name
+    #[arg(long, value_name = "NAME", conflicts_with = "user")]
+    group: Option<String>,
     #[command(flatten)]
     place: TenantScopeArgs,
 }
@@ -222,8 +225,20 @@ async fn change(
     word: &str,
     output: Output,
 ) -> Result<(), Failure> {
-    let PolicyAttachmentArgs { name, user, place } = of;
+    let PolicyAttachmentArgs {
+        name,
+        user,
+        group,
+        place,
+    } = of;
+    let (kind, holder) = match group {
+        Some(group) => ("group", group.as_str()),
+        None => ("user", user.as_deref().unwrap_or_default()),
+    };
     let call = place.call(Method::POST, &["policies", name, what]);
-    let answer: Value = place.change(call.query("user", user)).await?;
-    output.answer(|| format!("{done} {name} {word} user {user}"), || answer)
+    let answer: Value = place.change(call.query(kind, holder)).await?;
+    output.answer(
+        || format!("{done} {name} {word} {kind} {holder}"),
+        || answer,
+    )
 }

@@ -24,7 +24,7 @@ enum UserCommand {
         after_help = "Examples:\n  minikv user create alice --policy readwrite\n  minikv access-key create --user alice          create the user's first access key\n  minikv user create bob --tenant acme --policy tenant-admin\n\nA user without a policy has no permissions. The built-in policies are readonly, readwrite, writeonly, tenant-admin, operator and admin; `minikv policy ls` shows what each allows."
     )]
     Create {
-        /// User name: 1 to 128 letters, digits or any of `-_.@+`
+        /// User name: 1 to 128 letters, digits or any of `-_.@+`; PROVIDER:SUBJECT for a user of an identity provider
         name: String,
         /// Policy to attach to the user; can be repeated
         #[arg(long = "policy", value_name = "NAME")]
@@ -44,6 +44,15 @@ enum UserCommand {
     /// Enable a disabled user
     #[command(after_help = "Examples:\n  minikv user enable alice")]
     Enable(UserNameArgs),
+    /// Enable or disable self-service access keys for a user
+    #[command(after_help = "Examples:\n  minikv user self-service alice off")]
+    SelfService {
+        #[command(flatten)]
+        user: UserNameArgs,
+        /// Whether it is allowed
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
+    },
     /// Delete a user and all of the user's access keys. Buckets are kept.
     #[command(after_help = "Examples:\n  minikv user delete alice")]
     Delete(UserNameArgs),
@@ -68,14 +77,18 @@ pub async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
             let Users { users } = place.read(place.call(Method::GET, &["users"])).await?;
             let header = ["user", "tenant", "policies", "keys", "created", ""];
             print(output, header, &users, |user| {
-                let notes = if user.enabled { "" } else { "disabled" };
+                let notes = [
+                    (!user.enabled).then_some("disabled"),
+                    user.removed.then_some("removed by the provider"),
+                    user.display_name.as_deref(),
+                ];
                 [
                     user.name.clone(),
                     user.tenant.clone(),
                     user.policies.join(", "),
                     user.access_keys.to_string(),
                     to_the_second(&user.created),
-                    notes.to_owned(),
+                    notes.into_iter().flatten().collect::<Vec<_>>().join(", "),
                 ]
             })
         }
@@ -84,6 +97,17 @@ pub async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
         }
         UserCommand::Enable(user) => {
             change(&user, Method::POST, &["enable"], "enabled", output).await
+        }
+        UserCommand::SelfService { user, state } => {
+            let what = if state == "on" { "enable" } else { "disable" };
+            change(
+                &user,
+                Method::POST,
+                &["self-service", what],
+                &format!("{what}d self-service for"),
+                output,
+            )
+            .await
         }
         UserCommand::Delete(user) => change(&user, Method::DELETE, &[], "deleted", output).await,
     }

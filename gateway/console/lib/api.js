@@ -9,6 +9,9 @@
  * @property {string} user
  * @property {string} account of the user's tenant
  * @property {boolean} root
+ * @property {string | null} display_name the name that the user's identity provider reports
+ * @property {boolean} single_sign_on
+ * @property {boolean} own_keys whether the user may manage its own access keys
  * @property {number} ends Unix time in seconds
  * @property {string[]} can the allowed server-level actions
  * @property {string} region
@@ -155,9 +158,27 @@ export async function readSession() {
  * @param {string} access_key
  * @param {string} secret_key
  */
-export async function signIn(access_key, secret_key) {
+export function signIn(access_key, secret_key) {
+  return startSession("/console/v1/session", { access_key, secret_key });
+}
+
+/**
+ * Like `ask`, for a request that needs no session.
+ *
+ * @param {string} method
+ * @param {string} path
+ */
+export async function askAnonymously(method, path) {
+  return json(await send(method, path));
+}
+
+/**
+ * @param {string} path
+ * @param {unknown} credentials
+ */
+export async function startSession(path, credentials) {
   /** @type {Place} */
-  const place = await json(await send("POST", "/console/v1/session", { access_key, secret_key }));
+  const place = await json(await send("POST", path, credentials));
   localStorage.setItem(PROOF, place.proof ?? "");
   enter(place);
 }

@@ -15,7 +15,7 @@ export function Page({ route, session }) {
   const { data, error, reload } = useLoad(() => ask("GET", "/console/v1/clients"), []);
   const clients = /** @type {Client[]} */ (data?.clients ?? []);
   const open = clients.find(({ name }) => name === route.rest) ?? clients[0];
-  const key = route.query.key || session.access_key;
+  const key = route.query.key || (session.single_sign_on ? "ACCESS-KEY" : session.access_key);
   const text = open?.text.replaceAll(session.access_key, () => key);
   return html`<${Head} title="Connect" about="To use an S3 client or SDK, point it at this endpoint." />
     <dl class="facts card">

@@ -91,7 +91,7 @@ const DAY = 86400;
 
 /** @param {{ bucket: string, name: string, version: string | undefined, session: import("../lib/api.js").Session, close: () => void }} props */
 function Share({ bucket, name, version, session, close }) {
-  const [seconds, setSeconds] = useState(DAY);
+  const [seconds, setSeconds] = useState(session.single_sign_on ? 3600 : DAY);
   const [download, setDownload] = useState(false);
   const { data, error } = useLoad(() => shareLink(bucket, name, { seconds, version, download }), [seconds, download]);
   return html`<${Dialog} title="Share with a presigned URL" close=${close}>
@@ -107,7 +107,7 @@ function Share({ bucket, name, version, session, close }) {
       <${Switch} on=${download} label="Download as an attachment" change=${setDownload} />
     </div>
     ${error && html`<${Failure} error=${error} />`} ${data ? html`<${Code} text=${data} />` : !error && html`<${Loading} />`}
-    <p class="soft">The URL stops working if access key ${session.access_key} is disabled.</p>
+    <p class="soft">${session.single_sign_on ? "The URL stops working when your session ends or you sign out." : `The URL stops working if access key ${session.access_key} is disabled.`}</p>
   <//>`;
 }
 

@@ -36,6 +36,7 @@ pub mod logging;
 pub mod measure;
 pub mod node_options;
 pub mod offline;
+mod providers;
 pub mod reload;
 pub mod s3_port;
 pub mod service_manager;
@@ -74,6 +75,7 @@ use minikv_admin::http::{HttpState, router};
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::Credentials;
 use minikv_model::auth::principal::Principal;
+use minikv_model::config::provider::ProviderDefinition;
 use minikv_model::config::users::DEMO_TENANT;
 use minikv_model::config::{
     Config, ListenAddr, LoadedConfig, Secret, ServerRole, Telemetry, TlsMode, check,
@@ -182,7 +184,9 @@ fn start_and_serve(
             started,
             ready,
             telemetry: loaded.telemetry.clone(),
+            providers: loaded.providers.clone(),
         };
+        providers::check(&loaded.providers)?;
         keyring::check(config.keyring.as_deref())?;
         // Read before anything is started, so that a wrong path is reported immediately.
         let files = match (&config.tls_cert, &config.tls_key) {
@@ -293,6 +297,7 @@ struct Process {
     started: Instant,
     ready: Ready,
     telemetry: Telemetry,
+    providers: Vec<ProviderDefinition>,
 }
 
 #[derive(Default)]
@@ -421,6 +426,10 @@ async fn serve(
     let mut users = Users::new(node.kv(), operations.clone(), None, &root.access_key)
         .with_data_dir(data_dir.cloned());
     users.replace(config).await?;
+    if config.role == ServerRole::Node {
+        providers::store(&operations, &process.providers, cluster.is_none()).await?;
+        operations.federation().start_jobs();
+    }
     let reload = Reload {
         hangups: process.hangups,
         read_again: process.read_again,
@@ -469,6 +478,7 @@ async fn serve(
         cluster: cluster.map(ClusterNode::view),
         console: config.console.then(|| Console {
             s3: Address::new(config.s3_url.as_deref(), tls.is_some(), s3_addr.0.port()),
+            url: config.console_url.clone(),
             ca: ca_cert.as_ref().map(|path| path.display().to_string()),
         }),
     };

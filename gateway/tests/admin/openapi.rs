@@ -185,6 +185,39 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("POST", "/admin/v1/access-keys/ALICE/disable", ""),
     ("POST", "/admin/v1/access-keys/ALICE/forget", ""),
     ("DELETE", "/admin/v1/access-keys/ALICE", ""),
+    (
+        "POST",
+        "/admin/v1/groups",
+        r#"{"name":"staff","tenant":"acme"}"#,
+    ),
+    (
+        "PUT",
+        "/admin/v1/groups/staff/members/alice?tenant=acme",
+        "",
+    ),
+    ("GET", "/admin/v1/groups", ""),
+    ("POST", "/admin/v1/groups/staff/disable?tenant=acme", ""),
+    (
+        "DELETE",
+        "/admin/v1/groups/staff/members/alice?tenant=acme",
+        "",
+    ),
+    ("DELETE", "/admin/v1/groups/staff?tenant=acme", ""),
+    (
+        "POST",
+        "/admin/v1/users/alice/self-service/disable?tenant=acme",
+        "",
+    ),
+    (
+        "PUT",
+        "/admin/v1/identity-providers/corp",
+        r#"{"settings":{"protocol":{"oidc":{"url":"https://127.0.0.1:1","client_id":"a"}}}}"#,
+    ),
+    ("GET", "/admin/v1/identity-providers", ""),
+    ("DELETE", "/admin/v1/identity-providers/corp", ""),
+    ("POST", "/admin/v1/identity-providers/corp/test", ""),
+    ("GET", "/admin/v1/sessions", ""),
+    ("DELETE", "/admin/v1/sessions/none", ""),
     ("POST", "/admin/v1/users/alice/disable?tenant=acme", ""),
     ("DELETE", "/admin/v1/users/alice?tenant=acme", ""),
     ("DELETE", "/admin/v1/policies/photos", ""),
@@ -253,8 +286,8 @@ fn every_response_matches_the_document() {
         for method in methods.as_object().unwrap().keys() {
             let asked = (route.clone(), method.clone());
             assert!(seen.contains(&asked), "add {method} {route} to this test");
-            // They need a second node, a webhook, another store, protobuf.
-            let others = ["/recover", "/test", "/resync", "/read"];
+            // They need a second node, a webhook, another store, protobuf, or a sign-in.
+            let others = ["/recover", "/test", "/resync", "/read", "/sessions/{key}"];
             let cannot = others.iter().any(|end| route.ends_with(end));
             assert!(
                 cannot || done.contains(&asked),

@@ -8,7 +8,7 @@ Running `minikv` without a command starts a server. `minikv COMMAND --help` desc
 errors as JSON.
 ";
 
-const TOPICS: [(&str, &[&str]); 17] = [
+const TOPICS: [(&str, &[&str]); 18] = [
     ("Server", &["server", "config example", "config show"]),
     (
         "Objects",
@@ -54,7 +54,15 @@ const TOPICS: [(&str, &[&str]); 17] = [
             "user ls",
             "user disable",
             "user enable",
+            "user self-service",
             "user delete",
+            "group create",
+            "group ls",
+            "group add",
+            "group remove",
+            "group disable",
+            "group enable",
+            "group delete",
             "access-key create",
             "access-key ls",
             "access-key rotate",
@@ -69,6 +77,18 @@ const TOPICS: [(&str, &[&str]); 17] = [
             "policy attach",
             "policy detach",
             "policy delete",
+        ],
+    ),
+    (
+        "Single sign-on",
+        &[
+            "login",
+            "idp add",
+            "idp ls",
+            "idp test",
+            "idp delete",
+            "session ls",
+            "session revoke",
         ],
     ),
     ("Import and export", &["import", "export"]),

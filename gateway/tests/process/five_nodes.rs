@@ -48,7 +48,7 @@ pub fn skips(reason: &str) -> bool {
 }
 
 /// Starts a gateway with `args`, and first its cluster if `dir` has none yet. Every process gets `variables`.
-pub(super) fn start_gateway(
+pub fn start_gateway(
     dir: &Path,
     args: &[&str],
     variables: Variables<'_>,

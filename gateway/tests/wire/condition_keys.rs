@@ -208,6 +208,7 @@ fn attach(world: &World, statements: &Value) {
             policy: Arc::new(policy),
         }],
         narrowed_by: None,
+        profile: Default::default(),
         expires_ms: None,
         secret: "".into(),
         revision: u64::MAX,

@@ -36,8 +36,10 @@ use minikv_base::ids::{BucketId, TenantId};
 use minikv_base::jobs::Jobs;
 pub use minikv_base::types::*;
 pub use minikv_state::cluster_version::{
-    BLOCKED_ENCRYPTION, ClusterVersion, ORIGINS, POLICY_DIALECTS, TENANT_DESTINATIONS,
+    BLOCKED_ENCRYPTION, ClusterVersion, GROUPS_AND_PROVIDERS, ORIGINS, POLICY_DIALECTS,
+    TENANT_DESTINATIONS,
 };
+pub use minikv_state::identity::{EXTERNAL_USER_ROWS, SESSION_ROWS};
 use minikv_state::read;
 pub use minikv_storage::engine::EngineError;
 pub use stage::StageWriter;

@@ -31,8 +31,9 @@ use minikv_model::auth::caller::{self as auth, ClientAddress, RequestFacts, Tran
 use minikv_model::auth::canonical;
 use minikv_model::auth::claim;
 use minikv_model::auth::condition_values::ObjectContext;
-use minikv_model::auth::permit::{AccessTarget, permit};
+use minikv_model::auth::permit::{AccessTarget, Decision, Reason, decide, permit};
 use minikv_model::auth::principal::{Principal, PrincipalRole};
+use minikv_service::tenancy::identity::access_keys::KeyScope;
 use minikv_service::tenancy::identity::rights::Rights;
 use minikv_service::tenancy::identity::{Identities, NotConfirmed};
 use sha2::{Digest, Sha256};
@@ -64,14 +65,16 @@ pub struct Administrator {
     pub who: Arc<Principal>,
     /// Whether the caller may perform this action on all tenants.
     all_tenants: bool,
+    pub(super) key_scope: KeyScope,
 }
 
 impl Administrator {
-    /// Identifies the caller of a non-admin request, for the audit trail.
+    /// A caller without administrative permissions.
     pub(super) fn named(who: Arc<Principal>) -> Administrator {
         Administrator {
             who,
             all_tenants: false,
+            key_scope: KeyScope::SelfService,
         }
     }
 
@@ -170,6 +173,14 @@ impl Gate {
             Some(action) => may(action),
             None => permission == Some(Permission::AnyKey) || who.role == PrincipalRole::Root,
         };
+        if !is_allowed && permission == Some(Permission::AccessKeys) && who.member.is_some() {
+            return match self_service(&caller) {
+                Ok(()) => Ok(Administrator::named(who)),
+                Err(why) => Err(denied(&format!(
+                    "your policies do not allow minikv:ManageUsers, and {why}"
+                ))),
+            };
+        }
         if !is_allowed {
             return Err(match action {
                 Some(action) if who.role == PrincipalRole::Member => denied(&format!(
@@ -179,7 +190,11 @@ impl Gate {
                 _ => denied("only the root key may do this"),
             });
         }
-        Ok(Administrator { who, all_tenants })
+        Ok(Administrator {
+            who,
+            all_tenants,
+            key_scope: KeyScope::Managed,
+        })
     }
 
     /// Returns the current state of an authenticated principal.
@@ -309,6 +324,36 @@ pub(super) fn may(caller: &auth::Caller, action: Action) -> bool {
             permit(caller, action, &target, ObjectContext::default()).is_ok()
         }
         _ => false,
+    }
+}
+
+/// Whether the caller may manage its own access keys. The error says why not.
+pub(super) fn self_service(caller: &auth::Caller) -> Result<(), &'static str> {
+    if !caller
+        .member
+        .as_ref()
+        .is_some_and(|member| member.profile.self_service_keys)
+    {
+        return Err("self-service for access keys is turned off for you");
+    }
+    let rights = Rights {
+        who: caller,
+        all_tenants: false,
+    };
+    if !rights.is_whole() {
+        return Err("a key or token that expires or is restricted cannot manage other keys");
+    }
+    let target = AccessTarget::Service { bucket: None };
+    match decide(
+        caller,
+        Action::ManageUsers,
+        &target,
+        ObjectContext::default(),
+    ) {
+        Decision::Denied(Reason::UserPolicy(..)) => {
+            Err("an explicit Deny of it also disables self-service access keys")
+        }
+        _ => Ok(()),
     }
 }
 

@@ -23,6 +23,8 @@ pub enum Permission {
     AnyKey,
     /// A caller whose policies allow the action.
     Policy(Action),
+    /// A caller who may manage users, or a user who may manage only its own access keys.
+    AccessKeys,
     /// The root key, or a token for it. Backup routes reject tokens (`access`).
     Root,
     /// The root key, but not a token: the route adds a machine whose access would outlive the token.
@@ -41,6 +43,7 @@ impl Permission {
     pub(super) fn action(self) -> Option<Action> {
         match self {
             Permission::Policy(action) => Some(action),
+            Permission::AccessKeys => Some(Action::ManageUsers),
             _ => None,
         }
     }

@@ -18,11 +18,12 @@ use minikv_model::auth::access_key::beginning;
 use minikv_model::auth::canonical;
 use minikv_service::tenancy::audit::record::{Affected, cut};
 use minikv_service::tenancy::identity::Identities;
+use minikv_service::tenancy::identity::rows::ROOT_USER;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::access::{Administrator, MAX_BODY_BYTES};
-use super::routes::{DRIVES, KEYS, POLICIES, TENANTS, USERS};
+use super::routes::{DRIVES, GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
 use super::{HttpState, refusal};
 
 /// The longest valid name. Longer ones are truncated, so that a request cannot inflate its record.
@@ -53,6 +54,7 @@ impl AuditTarget {
             match parameter.as_str() {
                 "tenant" => affected.tenant = name(&value),
                 "user" => affected.user = name(&value),
+                "group" => affected.group = name(&value),
                 "node" if route == DRIVES => affected.node = name(&value),
                 "path" if route.starts_with(DRIVES) => affected.drive_path = cut(&value).to_owned(),
                 _ => {}
@@ -71,6 +73,8 @@ impl AuditTarget {
                 "{user}" => affected.user = name(&value),
                 "{key}" => affected.access_key = name(&value),
                 "{policy}" => affected.policies = vec![name(&value)],
+                "{group}" => affected.group = name(&value),
+                "{provider}" => affected.provider = name(&value),
                 "{site}" => affected.site = name(&value),
                 "{target}" => affected.target = name(&value),
                 "{node}" => affected.node = name(&value),
@@ -80,8 +84,8 @@ impl AuditTarget {
         target
     }
 
-    /// Extracts the target of a call that creates a tenant, user or key. These calls take their
-    /// names only from the body.
+    /// Extracts the target of a call that creates a tenant, user, group or key. These calls take
+    /// their names only from the body.
     fn of_body(route: &str, body: &[u8]) -> AuditTarget {
         // The handler rejects a body that is not JSON.
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
@@ -90,10 +94,15 @@ impl AuditTarget {
             tenant: field(if route == TENANTS { "name" } else { "tenant" }),
             ..Affected::default()
         };
-        if route == USERS {
+        if route == USERS || route == GROUPS {
             let policies = body["policies"].as_array().into_iter().flatten();
             let policies = policies.filter_map(Value::as_str).take(MAX_POLICIES);
-            affected.user = field("name");
+            let created = if route == USERS {
+                &mut affected.user
+            } else {
+                &mut affected.group
+            };
+            *created = field("name");
             affected.policies = policies.map(name).collect();
         } else if route == KEYS {
             affected.user = field("user");
@@ -114,7 +123,8 @@ impl AuditTarget {
         let route = route_of(&request);
         let (mut parts, mut body) = request.into_parts();
         let mut target = AuditTarget::of_uri(&route, &parts.uri);
-        if parts.method == Method::POST && [TENANTS, USERS, KEYS].contains(&route.as_str()) {
+        if parts.method == Method::POST && [TENANTS, USERS, GROUPS, KEYS].contains(&route.as_str())
+        {
             body = match to_bytes(body, MAX_BODY_BYTES).await {
                 Ok(bytes) => {
                     target = AuditTarget::of_body(&route, &bytes);
@@ -168,20 +178,24 @@ async fn complete(
     who: &Administrator,
     directory: &Identities,
 ) -> Result<(), KvError> {
-    if route.starts_with(KEYS) && route != KEYS {
+    if (route.starts_with(KEYS) && route != KEYS) || route.starts_with(SESSIONS) {
         let owner = directory.key_owner(who.rights(), &affected.access_key);
         (affected.user, affected.tenant) = owner.await?.unwrap_or_default();
         return Ok(());
     }
-    if let Some(member) = who.who.member.as_ref()
-        && route == KEYS
-        && affected.user.is_empty()
-    {
-        affected.user = member.user.to_string();
+    if route == KEYS && affected.user.is_empty() {
+        let own = who
+            .who
+            .member
+            .as_ref()
+            .map_or(ROOT_USER, |member| &member.user);
+        own.clone_into(&mut affected.user);
     }
     // A policy that a global administrator writes without naming a tenant belongs to all tenants.
     let is_tenant_policy = route.starts_with(POLICIES) && who.only().is_some();
-    if affected.tenant.is_empty() && (is_tenant_policy || !affected.user.is_empty()) {
+    if affected.tenant.is_empty()
+        && (is_tenant_policy || !affected.user.is_empty() || !affected.group.is_empty())
+    {
         let tenant = directory.tenant_name(who.who.tenant).await?;
         affected.tenant = tenant.unwrap_or_default();
     }

@@ -110,6 +110,7 @@ async fn find(
     match (&question.user, &question.key, question.anyone) {
         (Some(name), None, false) => {
             let tenant = question.tenant.as_deref();
+            let name = &directory.canonical_name(name).await?;
             directory
                 .subject(by.rights(), UserRef { tenant, name })
                 .await

@@ -22,12 +22,14 @@ use bytes::Bytes;
 use minikv_model::auth::caller::Transport;
 use minikv_model::auth::policy::Dialect;
 use minikv_service::tenancy::identity::Identities;
-use minikv_service::tenancy::identity::access_keys::{CreatedKey, KeyChange, NewKey};
+use minikv_service::tenancy::identity::access_keys::{CreatedKey, KeyChange, KeyScope, NewKey};
 use minikv_service::tenancy::identity::change::{ChangeError, StatusChange, UserRef};
+use minikv_service::tenancy::identity::groups::GroupRef;
 use minikv_service::tenancy::identity::list::{
     KeyLine, PolicyDocument, PolicyLine, TenantLine, UserLine,
 };
 use minikv_service::tenancy::identity::rights::Rights;
+use minikv_service::tenancy::identity::rows::{Claims, ROOT_USER};
 use minikv_service::tenancy::identity::users::NewUser;
 use minikv_service::tenancy::tenant::TenantSettings;
 use schemars::JsonSchema;
@@ -44,7 +46,7 @@ use super::{HttpState, refusal};
 #[serde(deny_unknown_fields)]
 pub struct OfTenant {
     /// Defaults to the caller's tenant.
-    tenant: Option<String>,
+    pub(super) tenant: Option<String>,
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -63,6 +65,9 @@ pub struct OfUser {
     /// Defaults to the caller's tenant.
     tenant: Option<String>,
     user: Option<String>,
+    /// Selects the caller instead.
+    #[serde(default)]
+    own: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -70,7 +75,9 @@ pub struct OfUser {
 pub struct ToUser {
     /// Defaults to the caller's tenant.
     tenant: Option<String>,
-    user: String,
+    /// Specify either a user or a group.
+    user: Option<String>,
+    group: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -86,7 +93,8 @@ pub struct TenantRequest {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserRequest {
-    #[schemars(regex(pattern = WORD))]
+    /// `PROVIDER:SUBJECT` names a user of an identity provider.
+    #[schemars(regex(pattern = PRINCIPAL_NAME))]
     pub name: String,
     /// Defaults to the caller's tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,7 +108,7 @@ pub struct UserRequest {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeyRequest {
-    /// Defaults to the caller.
+    /// Defaults to the caller. For a key of its own, root must specify `(root)`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// Defaults to the caller's tenant.
@@ -123,6 +131,15 @@ pub struct KeyRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 8))]
     pub secret_key: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub name: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 256))]
+    pub description: Option<String>,
+    /// For importing the key of an OpenID Connect user: claims that apply instead of the user's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claims: Option<Claims>,
 }
 
 /// Changes to an access key. All fields are optional.
@@ -138,9 +155,15 @@ pub struct KeyEdit {
     policy: Option<String>,
     /// The dialect of `policy`. Defaults to `aws`, or to the dialect of the policy being replaced.
     policy_dialect: Option<Dialect>,
+    #[schemars(length(max = 64))]
+    name: Option<String>,
+    #[schemars(length(max = 256))]
+    description: Option<String>,
 }
 
-/// The pattern for tenant, user and policy names.
+/// The pattern for user and group names.
+pub(super) const PRINCIPAL_NAME: &str = "^[A-Za-z0-9_.@+-]{1,128}(:.+)?$";
+/// The pattern for tenant and policy names.
 const WORD: &str = "^[A-Za-z0-9_.@+-]{1,128}$";
 
 /// The last path segment, for users and access keys.
@@ -219,10 +242,14 @@ pub struct Done {
     access_key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     policy: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    provider: Option<String>,
 }
 
 impl Done {
-    fn new(done: &'static str) -> Done {
+    pub(super) fn new(done: &'static str) -> Done {
         Done {
             done,
             ..Done::default()
@@ -234,14 +261,24 @@ impl Done {
         Ok(Json(Done { tenant, ..self }))
     }
 
-    fn with_user(self, name: String) -> Answer<Done> {
+    pub(super) fn with_user(self, name: String) -> Answer<Done> {
         let user = Some(name);
         Ok(Json(Done { user, ..self }))
     }
 
-    fn with_key(self, access_key: String) -> Answer<Done> {
+    pub(super) fn with_key(self, access_key: String) -> Answer<Done> {
         let access_key = Some(access_key);
         Ok(Json(Done { access_key, ..self }))
+    }
+
+    pub(super) fn with_group(self, name: String) -> Answer<Done> {
+        let group = Some(name);
+        Ok(Json(Done { group, ..self }))
+    }
+
+    pub(super) fn with_provider(self, name: String) -> Answer<Done> {
+        let provider = Some(name);
+        Ok(Json(Done { provider, ..self }))
     }
 
     fn with_policy(self, name: String) -> Answer<Done> {
@@ -250,7 +287,7 @@ impl Done {
     }
 }
 
-type Answer<T> = Result<Json<T>, ChangeError>;
+pub(super) type Answer<T> = Result<Json<T>, ChangeError>;
 
 /// The authenticated caller, with access to the directory.
 pub struct AdminContext {
@@ -268,6 +305,34 @@ impl AdminContext {
 
     pub(super) fn rights(&self) -> Rights<'_> {
         self.who.rights()
+    }
+
+    fn own_name(&self) -> &str {
+        self.who
+            .who
+            .member
+            .as_ref()
+            .map_or(ROOT_USER, |member| &member.user)
+    }
+
+    /// The tenant and the user that a listing is limited to.
+    pub(super) async fn selected(
+        &self,
+        of: OfUser,
+    ) -> Result<(Option<String>, Option<String>), ChangeError> {
+        if of.own {
+            let tenant = self.directory().tenant_name(self.who.who.tenant).await?;
+            return Ok((tenant, Some(self.own_name().to_owned())));
+        }
+        Ok((of.tenant, self.canonical(of.user.as_deref()).await?))
+    }
+
+    /// The stored form of an optional user or group name.
+    async fn canonical(&self, name: Option<&str>) -> Result<Option<String>, ChangeError> {
+        Ok(match name {
+            Some(name) => Some(self.directory().canonical_name(name).await?),
+            None => None,
+        })
     }
 }
 
@@ -324,7 +389,8 @@ pub async fn users(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<Users
     }))
 }
 
-pub async fn create_user(by: AdminContext, Json(new): Json<UserRequest>) -> Answer<Done> {
+pub async fn create_user(by: AdminContext, Json(mut new): Json<UserRequest>) -> Answer<Done> {
+    new.name = by.directory().canonical_name(&new.name).await?;
     let user = NewUser {
         tenant: new.tenant.as_deref(),
         name: &new.name,
@@ -340,6 +406,7 @@ async fn change_user_status(
     name: String,
     life: StatusChange,
 ) -> Answer<Done> {
+    let name = by.directory().canonical_name(&name).await?;
     let who = UserRef {
         tenant: of.tenant.as_deref(),
         name: &name,
@@ -364,11 +431,39 @@ pub async fn change_user(
     change_user_status(by, of, name, turn.into()).await
 }
 
+pub async fn change_self_service(
+    by: AdminContext,
+    Path((name, turn)): Path<(String, Turn)>,
+    Query(of): Query<OfTenant>,
+) -> Answer<Done> {
+    let (name, change) = (
+        by.directory().canonical_name(&name).await?,
+        StatusChange::from(turn),
+    );
+    let who = UserRef {
+        tenant: of.tenant.as_deref(),
+        name: &name,
+    };
+    by.directory()
+        .set_self_service(by.rights(), who, change == StatusChange::Enable)
+        .await?;
+    Done::new(change.word()).with_user(name)
+}
+
 // ---- access keys ----
 
 pub async fn access_keys(by: AdminContext, Query(of): Query<OfUser>) -> Answer<AccessKeys> {
-    let (tenant, user) = (of.tenant.as_deref(), of.user.as_deref());
-    let listed = by.directory().access_keys(by.rights(), tenant, user);
+    let is_self_service = by.who.key_scope == KeyScope::SelfService;
+    let own = of.own || (is_self_service && of.user.is_none());
+    let (tenant, user) = by.selected(OfUser { own, ..of }).await?;
+    if is_self_service && user.as_deref() != Some(by.own_name()) {
+        return Err(ChangeError::Denied(
+            "you can list only your own access keys".to_owned(),
+        ));
+    }
+    let listed = by
+        .directory()
+        .access_keys(by.rights(), tenant.as_deref(), user.as_deref());
     let mut access_keys = listed.await?;
     let mut days = by.state.last_used.days().await;
     for key in &mut access_keys {
@@ -378,11 +473,13 @@ pub async fn access_keys(by: AdminContext, Query(of): Query<OfUser>) -> Answer<A
 }
 
 pub async fn create_access_key(by: AdminContext, Json(new): Json<KeyRequest>) -> Answer<KeyAnswer> {
-    let own = by.who.who.member.as_ref().map(|member| &*member.user);
-    let Some(name) = new.user.as_deref().or(own) else {
-        let words = "specify the user for the new key: minikv access-key create --user NAME (minikv user create adds a user)";
+    // Forgetting the user must not produce a key with full access.
+    if new.user.is_none() && by.own_name() == ROOT_USER {
+        let words = "specify the user for the new key: minikv access-key create --user NAME (minikv user create adds a user), or --root for a key with full access";
         return Err(ChangeError::Invalid(words.to_owned()));
-    };
+    }
+    let named = by.canonical(new.user.as_deref()).await?;
+    let name = named.as_deref().unwrap_or(by.own_name());
     let expires = new.expires_seconds;
     let key = NewKey {
         access_key: new.access_key.as_deref(),
@@ -390,6 +487,10 @@ pub async fn create_access_key(by: AdminContext, Json(new): Json<KeyRequest>) ->
         expires_ms: expires.map(|seconds| by.directory().in_seconds(seconds)),
         policy: new.policy.as_deref(),
         policy_dialect: new.policy_dialect,
+        name: new.name.as_deref(),
+        description: new.description.as_deref(),
+        scope: by.who.key_scope,
+        claims: new.claims,
     };
     let who = UserRef {
         tenant: new.tenant.as_deref(),
@@ -404,7 +505,9 @@ async fn change_key_status(
     access_key: String,
     life: StatusChange,
 ) -> Answer<Done> {
-    let done = by.directory().change_key(by.rights(), &access_key, life);
+    let done = by
+        .directory()
+        .change_key_in(by.rights(), by.who.key_scope, &access_key, life);
     done.await?;
     Done::new(life.word()).with_key(access_key)
 }
@@ -421,7 +524,10 @@ pub async fn change_access_key(
 }
 
 pub async fn rotate_access_key(by: AdminContext, Path(key): Path<String>) -> Answer<KeyAnswer> {
-    let made = by.directory().rotate_key(by.rights(), &key).await?;
+    let made = by
+        .directory()
+        .rotate_key_in(by.rights(), by.who.key_scope, &key)
+        .await?;
     Ok(Json(made.into()))
 }
 
@@ -436,6 +542,9 @@ pub async fn edit_access_key(
         expires_ms: expires.map(|seconds| by.directory().in_seconds(seconds)),
         policy: edit.policy.as_deref(),
         policy_dialect: edit.policy_dialect,
+        name: edit.name.as_deref(),
+        description: edit.description.as_deref(),
+        scope: by.who.key_scope,
     };
     by.directory().edit_key(by.rights(), &key, change).await?;
     Done::new("edited").with_key(key)
@@ -494,16 +603,29 @@ pub async fn change_policy(
         Give::Attach => (true, "attached"),
         Give::Detach => (false, "detached"),
     };
-    let who = UserRef {
-        tenant: of.tenant.as_deref(),
-        name: &of.user,
-    };
-    let given = by
-        .directory()
-        .attach_policy(by.rights(), who, &name, attach);
-    given.await?;
+    let user = by.canonical(of.user.as_deref()).await?;
+    let group = by.canonical(of.group.as_deref()).await?;
+    let (directory, tenant, policy) = (by.directory(), of.tenant.as_deref(), &name);
+    match (&user, &group) {
+        (Some(name), None) => {
+            directory
+                .attach_policy(by.rights(), UserRef { tenant, name }, policy, attach)
+                .await?
+        }
+        (None, Some(name)) => {
+            directory
+                .attach_group_policy(by.rights(), GroupRef { tenant, name }, policy, attach)
+                .await?
+        }
+        _ => {
+            return Err(ChangeError::Invalid(
+                "specify either `user` or `group`".to_owned(),
+            ));
+        }
+    }
     Done {
-        user: Some(of.user),
+        user,
+        group,
         ..Done::new(word)
     }
     .with_policy(name)

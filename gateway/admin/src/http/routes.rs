@@ -18,13 +18,15 @@ use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::identity::list::PolicyDocument;
 use serde_json::{Map, Value};
 
-use super::actions::Permission::{self, AnyKey, Bucket, Invite, Metrics, Policy, Public, Root};
+use super::actions::Permission::{
+    self, AccessKeys, AnyKey, Bucket, Invite, Metrics, Policy, Public, Root,
+};
 use super::openapi::headers::{OF_READS, OF_WRITES};
 use super::openapi::{Operation, operation};
 use super::{
-    HttpState, audit, backups, buckets, cluster, drives, explain, gateways, health, identity, kv,
-    maintenance, metrics, openapi, quotas, rebalance, recover, replication, requests, sites,
-    status, targets,
+    HttpState, audit, backups, buckets, cluster, drives, explain, gateways, groups, health,
+    identity, kv, maintenance, metrics, openapi, providers, quotas, rebalance, recover,
+    replication, requests, sites, status, targets,
 };
 
 /// The processes that serve a route.
@@ -63,6 +65,8 @@ macro_rules! routes {
 pub(super) const DRIVES: &str = "/admin/v1/drives";
 pub(super) const TENANTS: &str = "/admin/v1/tenants";
 pub(super) const USERS: &str = "/admin/v1/users";
+pub(super) const GROUPS: &str = "/admin/v1/groups";
+pub(super) const SESSIONS: &str = "/admin/v1/sessions";
 pub(super) const KEYS: &str = "/admin/v1/access-keys";
 pub(super) const POLICIES: &str = "/admin/v1/policies";
 
@@ -315,27 +319,74 @@ pub static ROUTES: &[Route] = routes! {
         operation("changeUser", "Disable or enable a user and all of its keys")
             .place::<identity::Turn>("what").query::<identity::OfTenant>()
             .answers::<identity::Done>().or(&[404, 409]);
+    POST "/admin/v1/users/{user}/self-service/{what}" => identity::change_self_service,
+        Policy(ManageUsers), Nodes,
+        operation("changeSelfService", "Enable or disable self-service access keys")
+            .place::<identity::Turn>("what").query::<identity::OfTenant>()
+            .answers::<identity::Done>().or(&[404, 409]);
 
-    GET KEYS => identity::access_keys, Policy(ManageUsers), All,
+    GET GROUPS => groups::list, Policy(ManageUsers), All,
+        operation("groups", "List groups of users, with their members and policies")
+            .query::<identity::OfTenant>().answers::<groups::UserGroups>().or(&[404]);
+    POST GROUPS => groups::create, Policy(ManageUsers), Nodes,
+        operation("createGroup", "Create a group")
+            .body::<groups::GroupRequest>().answers::<identity::Done>().or(&[404, 409]);
+    DELETE "/admin/v1/groups/{group}" => groups::delete, Policy(ManageUsers), Nodes,
+        operation("deleteGroup", "Delete a group that has no members")
+            .query::<identity::OfTenant>().answers::<identity::Done>().or(&[404, 409]);
+    POST "/admin/v1/groups/{group}/{what}" => groups::change, Policy(ManageUsers), Nodes,
+        operation("changeGroup", "Disable or enable the policies of a group")
+            .place::<identity::Turn>("what").query::<identity::OfTenant>()
+            .answers::<identity::Done>().or(&[404, 409]);
+    PUT "/admin/v1/groups/{group}/members/{user}" => groups::add_member, Policy(ManageUsers), Nodes,
+        operation("addGroupMember", "Add a user to a group")
+            .query::<identity::OfTenant>().answers::<identity::Done>().or(&[404, 409]);
+    DELETE "/admin/v1/groups/{group}/members/{user}" => groups::remove_member,
+        Policy(ManageUsers), Nodes,
+        operation("removeGroupMember", "Remove a user from a group")
+            .query::<identity::OfTenant>().answers::<identity::Done>().or(&[404, 409]);
+
+    // Defining a provider makes the server connect to an address, and trust what it says.
+    GET "/admin/v1/identity-providers" => providers::list, Root, All,
+        operation("identityProviders", "List identity providers, without secrets")
+            .answers::<providers::IdentityProviders>();
+    PUT "/admin/v1/identity-providers/{provider}" => providers::define, Root, Nodes,
+        operation("putIdentityProvider", "Create or replace an identity provider")
+            .body::<providers::ProviderRequest>().answers::<identity::Done>().or(&[404, 409]);
+    DELETE "/admin/v1/identity-providers/{provider}" => providers::delete, Root, Nodes,
+        operation("deleteIdentityProvider", "Delete a provider with its users, groups and keys")
+            .answers::<identity::Done>().or(&[404, 409]);
+    POST "/admin/v1/identity-providers/{provider}/test" => providers::test, Root, All,
+        operation("testIdentityProvider", "Check that this server can use a provider")
+            .query::<providers::ProviderTestQuery>().answers::<providers::ProviderFindings>()
+            .or(&[404, 409]);
+    GET SESSIONS => providers::sessions, Policy(ManageUsers), All,
+        operation("sessions", "List the sessions of users of identity providers")
+            .query::<identity::OfUser>().answers::<providers::SignInSessions>().or(&[404]);
+    DELETE "/admin/v1/sessions/{key}" => providers::revoke_session, Policy(ManageUsers), All,
+        operation("revokeSession", "End a session, and the temporary credentials derived from it")
+            .answers::<identity::Done>().or(&[404, 409]);
+
+    GET KEYS => identity::access_keys, AccessKeys, All,
         operation("accessKeys", "List access keys, without secrets")
             .query::<identity::OfUser>().answers::<identity::AccessKeys>().or(&[404]);
-    POST KEYS => identity::create_access_key, Policy(ManageUsers), Nodes,
+    POST KEYS => identity::create_access_key, AccessKeys, Nodes,
         operation("createAccessKey", "Create an access key")
             .body::<identity::KeyRequest>().answers::<identity::KeyAnswer>().or(&[404, 409]);
-    DELETE "/admin/v1/access-keys/{key}" => identity::delete_access_key, Policy(ManageUsers), Nodes,
+    DELETE "/admin/v1/access-keys/{key}" => identity::delete_access_key, AccessKeys, Nodes,
         operation("deleteAccessKey", "Delete an access key")
             .answers::<identity::Done>().or(&[404, 409]);
     POST "/admin/v1/access-keys/{key}/rotate" => identity::rotate_access_key,
-        Policy(ManageUsers), Nodes,
+        AccessKeys, Nodes,
         operation("rotateAccessKey",
             "Rotate a key's secret. The old secret stops working immediately")
             .answers::<identity::KeyAnswer>().or(&[404, 409]);
     POST "/admin/v1/access-keys/{key}/edit" => identity::edit_access_key,
-        Policy(ManageUsers), Nodes,
+        AccessKeys, Nodes,
         operation("editAccessKey", "Change a key's secret, expiration or restricting policy")
             .body::<identity::KeyEdit>().answers::<identity::Done>().or(&[404, 409]);
     POST "/admin/v1/access-keys/{key}/{what}" => identity::change_access_key,
-        Policy(ManageUsers), Nodes,
+        AccessKeys, Nodes,
         operation("changeAccessKey", "Disable or enable an access key")
             .place::<identity::Turn>("what").answers::<identity::Done>().or(&[404, 409]);
 
@@ -355,11 +406,11 @@ pub static ROUTES: &[Route] = routes! {
             .query::<identity::PolicyOptions>().body::<Map<String, Value>>()
             .answers::<identity::Done>().or(&[404, 409]);
     DELETE "/admin/v1/policies/{policy}" => identity::delete_policy, Policy(ManagePolicies), Nodes,
-        operation("deletePolicy", "Delete a policy that is not attached to any user")
+        operation("deletePolicy", "Delete a policy that is not in use")
             .query::<identity::OfTenant>().answers::<identity::Done>().or(&[404, 409]);
     POST "/admin/v1/policies/{policy}/{what}" => identity::change_policy,
         Policy(ManagePolicies), Nodes,
-        operation("changePolicy", "Attach a policy to a user, or detach it")
+        operation("changePolicy", "Attach a policy to a user or group, or detach it")
             .place::<identity::Give>("what").query::<identity::ToUser>()
             .answers::<identity::Done>().or(&[404, 409]);
 };

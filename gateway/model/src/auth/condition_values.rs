@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use super::caller::{Caller, SignatureInfo};
 use super::canonical;
 use super::claim::Version;
-use super::policy::ConditionValues;
+use super::policy::{ConditionValues, keys};
 use super::signature_v4::UNSIGNED_PAYLOAD;
 use crate::object::acl::ObjectAcl;
 use crate::object::dates;
@@ -219,6 +219,10 @@ impl ConditionValues for CallFacts<'_> {
             "s3:tlsversion" => one(request.tls.then(|| request.tls_version.unwrap_or("1.2"))?),
             "s3:x-amz-copy-source" => self.copy_source(),
             "s3:x-amz-content-sha256" => self.payload_hash(),
+            key if key == "aws:groups" || keys::is_claim(key) => {
+                let values = self.caller.member.as_ref()?.profile.attributes.get(key)?;
+                Some(values.iter().map(Cow::from).collect())
+            }
             key => self
                 .header(
                     key.strip_prefix("s3:")

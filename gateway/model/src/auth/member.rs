@@ -11,6 +11,7 @@
 //! Always true: these values are immutable. When users, keys or policies change, requests get a new
 //! `DirectoryUser` (`tenancy::identity`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::acl::{self, Granted};
@@ -18,7 +19,7 @@ use super::action::Action;
 use super::caller::Caller;
 use super::condition_values::{CallFacts, ObjectContext};
 use super::permit::{AccessTarget, Decision, Reason};
-use super::policy::{Policy, PolicyCaller, PolicyQuery, PolicyVerdict, Resource};
+use super::policy::{Evaluation, Policy, PolicyCaller, PolicyQuery, PolicyVerdict, Resource};
 use super::principal::account_number;
 
 /// See the module documentation.
@@ -36,6 +37,24 @@ pub struct DirectoryUser {
     pub secret: Arc<str>,
     /// The identity revision at which this was read.
     pub revision: u64,
+    pub profile: UserProfile,
+}
+
+/// What a user's groups and identity provider add to it.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct UserProfile {
+    /// Values of condition keys such as `jwt:sub`, by the key in lowercase.
+    pub attributes: BTreeMap<String, Vec<String>>,
+    /// The source, such as `the group staff`, of each policy that is not attached to the user itself.
+    pub inherited: BTreeMap<String, String>,
+    /// The name that the identity provider reports. It is not unique.
+    pub display_name: Option<String>,
+    /// Whether the user may manage its own access keys.
+    pub self_service_keys: bool,
+    /// Whether the key is a session that began with a sign-in through an identity provider.
+    pub is_sign_in: bool,
+    /// Whether the key has its own claims, which may grant less than the user's.
+    pub has_own_claims: bool,
 }
 
 /// A policy under the name with which it was attached.
@@ -48,15 +67,19 @@ pub struct AttachedPolicy {
 impl DirectoryUser {
     /// The combined decision of the user's policies and the key's policy.
     pub fn says(&self, question: &PolicyQuery<'_>) -> Option<Decision> {
-        let narrowed = self.narrowed_by.as_ref();
-        match narrowed.map(|policy| policy.says(question)) {
+        let mut evaluation = Evaluation::new(question);
+        match self
+            .narrowed_by
+            .as_ref()
+            .map(|policy| evaluation.of(policy))
+        {
             None | Some(PolicyVerdict::Allow(_)) => {}
             Some(_) => return Some(Decision::Denied(Reason::KeyPolicy)),
         }
         let mut allowed = None;
         for AttachedPolicy { name, policy } in &self.policies {
             let reason = |statement| Reason::UserPolicy(name.clone(), statement);
-            match policy.says(question) {
+            match evaluation.of(policy) {
                 PolicyVerdict::Deny(statement) => return Some(Decision::Denied(reason(statement))),
                 PolicyVerdict::Allow(statement) if allowed.is_none() => {
                     allowed = Some(Decision::Allowed(reason(statement)));
@@ -168,6 +191,7 @@ mod tests {
         let member = DirectoryUser {
             user: "alice".into(),
             policies: attached.collect(),
+            profile: UserProfile::default(),
             narrowed_by: narrowed_by.map(policy),
             expires_ms: None,
             secret: "".into(),

@@ -162,14 +162,24 @@ impl Principal {
     }
 
     /// The latest expiry allowed for keys that this principal creates. Temporary credentials must
-    /// not create anything that outlasts them. Console sessions are exempt, because they belong to
-    /// the key's holder.
+    /// not create anything that outlasts them. Console and sign-in sessions are exempt, because they
+    /// belong to the user.
     pub fn grants_until_ms(&self) -> Option<u64> {
-        let session = self.session.as_ref();
-        match session.is_some_and(|session| session.of_console) {
-            true => self.key_ends_ms(),
-            false => self.ends_ms(),
+        if self
+            .session
+            .as_ref()
+            .is_some_and(|session| !session.of_console)
+        {
+            return self.ends_ms();
         }
+        self.key_ends_ms().filter(|_| !self.is_sign_in())
+    }
+
+    /// Whether its key is a session that began with a sign-in through an identity provider.
+    pub fn is_sign_in(&self) -> bool {
+        self.member
+            .as_ref()
+            .is_some_and(|member| member.profile.is_sign_in)
     }
 
     fn key_ends_ms(&self) -> Option<u64> {

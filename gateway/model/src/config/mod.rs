@@ -24,6 +24,7 @@ pub mod home;
 pub mod kubernetes;
 pub mod minio;
 pub mod network;
+pub mod provider;
 pub mod role;
 pub mod settings;
 pub mod sources;

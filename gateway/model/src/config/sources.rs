@@ -19,6 +19,7 @@ use super::drives::{self, DriveSettings};
 use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
 use super::nearest::nearest;
+use super::provider::ProviderDefinition;
 use super::settings::{SECTIONS, Setting, settings};
 use super::telemetry::{self, Telemetry};
 use super::{Config, ServerRole, check, home, kubernetes, minio, role, text_file, users};
@@ -56,6 +57,8 @@ pub struct LoadedConfig {
     pub config: Config,
     pub telemetry: Telemetry,
     pub drives: DriveSettings,
+    /// The identity providers that MinIO's variables define.
+    pub providers: Vec<ProviderDefinition>,
     /// The origin of every setting that does not use its default.
     pub origins: BTreeMap<&'static str, SettingOrigin>,
     /// Warnings, for example about variables that look like typos.
@@ -156,7 +159,13 @@ pub fn load(
         .unwrap_or(&SettingOrigin::Default);
     let endpoint = config.otlp_endpoint.as_deref();
     let telemetry = telemetry::read(endpoint, origin, environment, &mut warnings)?;
+    let providers = if ours.in_file.contains("users") {
+        Vec::new()
+    } else {
+        minio::identity::providers(environment, given.certs_dir.as_deref())?
+    };
     Ok(LoadedConfig {
+        providers,
         config,
         telemetry,
         drives,

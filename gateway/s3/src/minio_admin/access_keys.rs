@@ -5,6 +5,7 @@ use http::{Method, StatusCode};
 use minikv_model::auth::policy::Dialect;
 use minikv_model::object::dates;
 use minikv_service::tenancy::identity::list::KeyLine;
+use minikv_service::tenancy::identity::rows::ROOT_USER;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -38,19 +39,20 @@ struct AccessKeyFields {
 impl AccessKeyFields {
     /// The fields that `/admin/v1/` accepts.
     fn fields(&self, now: u64) -> Result<Map<String, Value>, MinioAdminError> {
-        if !self.name.is_empty() || !self.description.is_empty() {
-            return Err(MinioAdminError::not_implemented(
-                "minikv does not store a name or description for an access key: omit --name and --description. Use a descriptive key instead: --access-key backup-laptop",
-            ));
-        }
         let mut fields = Map::new();
-        if !self.secret_key.is_empty() {
-            fields.insert("secret_key".to_owned(), json!(self.secret_key));
+        for (field, text) in [
+            ("secret_key", &self.secret_key),
+            ("name", &self.name),
+            ("description", &self.description),
+        ] {
+            if !text.is_empty() {
+                fields.insert(field.to_owned(), json!(text));
+            }
         }
         if let Some(policy) = &self.policy {
             fields.insert("policy".to_owned(), json!(policy.to_string()));
         }
-        if let Some(expires) = &self.expiration {
+        if let Some(expires) = self.expiration.as_ref().filter(|at| !is_never(at)) {
             let at = dates::parse_rfc3339(expires).map(|ms| ms / 1_000);
             let seconds = at
                 .and_then(|at| at.checked_sub(now))
@@ -64,6 +66,10 @@ impl AccessKeyFields {
         }
         Ok(fields)
     }
+}
+
+fn is_never(expiration: &str) -> bool {
+    dates::parse_rfc3339(expiration) == Some(0)
 }
 
 async fn all(admin: &Admin) -> Result<Vec<KeyLine>, MinioAdminError> {
@@ -122,14 +128,8 @@ pub async fn add(
     if !new.access_key.is_empty() {
         fields.insert("access_key".to_owned(), json!(new.access_key));
     }
-    if !new.target_user.is_empty() {
-        fields.insert("user".to_owned(), json!(new.target_user));
-        fields.insert("tenant".to_owned(), json!(admin.tenant));
-    } else if admin.key.principal().member.is_none() {
-        return Err(MinioAdminError::invalid(
-            "only users can have additional access keys: specify one, as in mc admin accesskey create ALIAS USER",
-        ));
-    }
+    fields.insert("user".to_owned(), json!(owner(admin, &new.target_user)));
+    fields.insert("tenant".to_owned(), json!(admin.tenant));
     let path = Path::of(&["access-keys"]);
     let made = admin
         .change(Method::POST, &path, &Value::Object(fields))
@@ -157,6 +157,13 @@ pub async fn edit(
     let mut fields = change.fields(admin.now)?;
     if fields.contains_key("policy") && find(admin, access_key).await?.policy.is_none() {
         fields.insert("policy_dialect".to_owned(), json!(dialect));
+    }
+    if change.expiration.as_deref().is_some_and(is_never)
+        && find(admin, access_key).await?.expires.is_some()
+    {
+        return Err(MinioAdminError::not_implemented(
+            "the expiration of an access key cannot be removed; set a later one, or create a new key",
+        ));
     }
     let status = match &*change.new_status {
         "" => None,
@@ -194,6 +201,8 @@ fn described(key: &KeyLine) -> Value {
     json!({
         "accessKey": key.access_key,
         "parentUser": key.user,
+        "name": key.name,
+        "description": key.description,
         "accountStatus": if key.enabled { "on" } else { "off" },
         "impliedPolicy": key.policy.is_none(),
         "expiration": key.expires.as_deref().unwrap_or(NEVER),
@@ -211,20 +220,21 @@ pub async fn info(admin: &Admin, access_key: &str) -> Result<AdminReply, MinioAd
     Ok(AdminReply::Sealed(described))
 }
 
-/// The caller, if it has keys that can be listed.
-fn caller(admin: &Admin) -> Option<&str> {
-    let member = admin.key.principal().member.as_ref();
-    member.map(|member| &*member.user)
+/// The user that a call refers to. It defaults to the caller, and root's name is its access key.
+fn owner<'a>(admin: &'a Admin, named: &'a str) -> &'a str {
+    let caller = admin.key.principal();
+    match &caller.member {
+        Some(member) if named.is_empty() => &member.user,
+        None if named.is_empty() || *named == *caller.access_key => ROOT_USER,
+        _ => named,
+    }
 }
 
 /// Lists the keys of one user, by default the caller.
 pub async fn list(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
-    let user = match asked.get("user") {
-        "" => caller(admin),
-        user => Some(user),
-    };
+    let user = owner(admin, asked.get("user"));
     let keys = all(admin).await?;
-    let keys = keys.iter().filter(|key| Some(&*key.user) == user);
+    let keys = keys.iter().filter(|key| key.user == user);
     let keys: Vec<Value> = keys.map(described).collect();
     Ok(AdminReply::Sealed(json!({ "accounts": keys })))
 }
@@ -234,25 +244,32 @@ pub async fn list_by_user(
     admin: &Admin,
     asked: &AdminQuery,
 ) -> Result<AdminReply, MinioAdminError> {
-    let known = users::all(admin).await?;
-    let known = known.iter().map(|user| &*user.name);
-    let named = asked.all("users");
-    let wanted: Vec<&str> = if asked.get("all") == "true" {
-        known.collect()
-    } else if named.is_empty() {
-        caller(admin).into_iter().collect()
+    let (own, wants_all) = (owner(admin, ""), asked.get("all") == "true");
+    let mut wanted: Vec<&str> = asked
+        .all("users")
+        .into_iter()
+        .map(|name| owner(admin, name))
+        .collect();
+    // A user who may manage only its own keys cannot list users.
+    let known = if wants_all || wanted.iter().any(|name| *name != own) {
+        users::all(admin)
+            .await
+            .map_err(MinioAdminError::with_minio_denial)?
     } else {
-        let known: Vec<&str> = known.collect();
-        if let Some(unknown) = named.iter().find(|name| !known.contains(name)) {
-            let words = format!("there is no user {unknown}; list users with mc admin user ls");
-            return Err(MinioAdminError::new(
-                StatusCode::NOT_FOUND,
-                users::NO_SUCH_USER,
-                words,
-            ));
-        }
-        named
+        Vec::new()
     };
+    if wants_all {
+        wanted = known.iter().map(|user| &*user.name).collect();
+    }
+    if let Some(unknown) = wanted
+        .iter()
+        .find(|name| **name != own && known.iter().all(|user| user.name != **name))
+    {
+        return Err(users::not_found(unknown));
+    }
+    if wants_all || wanted.is_empty() {
+        wanted.push(own);
+    }
     // Temporary keys are not in the directory.
     let with_keys = !["users-only", "sts-only"].contains(&asked.get("listType"));
     let keys = if with_keys {

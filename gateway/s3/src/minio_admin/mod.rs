@@ -13,6 +13,7 @@
 
 mod access_keys;
 pub mod encrypted_body;
+mod groups;
 mod info;
 mod policies;
 mod port;
@@ -46,10 +47,12 @@ enum Call {
     AssociatePolicies { attach: bool },
     EditKey,
     GetQuota,
+    GroupInfo,
     Info,
     KeyInfo,
     KeysByUser,
     KeysOfUser,
+    ListGroups,
     ListPolicies,
     ListUsers,
     NewKey,
@@ -59,9 +62,11 @@ enum Call {
     RemoveKey,
     RemovePolicy,
     RemoveUser,
+    SetGroupStatus,
     SetPolicies,
     SetQuota,
     SetUserStatus,
+    UpdateGroup,
     UserInfo,
 }
 
@@ -73,6 +78,10 @@ fn find(method: &Method, name: &str) -> Option<Call> {
         ("GET", "list-users") => Call::ListUsers,
         ("GET", "user-info") => Call::UserInfo,
         ("PUT", "set-user-status") => Call::SetUserStatus,
+        ("GET", "groups") => Call::ListGroups,
+        ("GET", "group") => Call::GroupInfo,
+        ("PUT", "update-group-members") => Call::UpdateGroup,
+        ("PUT", "set-group-status") => Call::SetGroupStatus,
         ("PUT", "add-canned-policy") => Call::PutPolicy,
         ("GET", "info-canned-policy") => Call::PolicyInfo,
         ("GET", "list-canned-policies") => Call::ListPolicies,
@@ -319,6 +328,12 @@ async fn run(
         Call::SetUserStatus => {
             users::set_status(admin, asked.need("accessKey")?, asked.need("status")?).await
         }
+        Call::ListGroups => groups::list(admin).await,
+        Call::GroupInfo => groups::info(admin, asked.need("group")?).await,
+        Call::UpdateGroup => groups::update(admin, &body).await,
+        Call::SetGroupStatus => {
+            groups::set_status(admin, asked.need("group")?, asked.need("status")?).await
+        }
         Call::PutPolicy => policies::put(admin, asked.need("name")?, body, dialect().await?).await,
         Call::PolicyInfo => policies::info(admin, asked).await,
         Call::ListPolicies => policies::list(admin).await,
@@ -328,12 +343,14 @@ async fn run(
             policies::associate(admin, &opened("policies").await?, attach).await
         }
         Call::PolicyEntities => policies::entities(admin, asked).await,
-        Call::NewKey => access_keys::add(admin, &opened("users").await?, dialect().await?).await,
+        Call::NewKey => {
+            access_keys::add(admin, &opened("access-keys").await?, dialect().await?).await
+        }
         Call::EditKey => {
             access_keys::edit(
                 admin,
                 asked.need("accessKey")?,
-                &opened("users").await?,
+                &opened("access-keys").await?,
                 dialect().await?,
             )
             .await

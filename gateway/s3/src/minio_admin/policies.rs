@@ -3,6 +3,8 @@
 //! As with `minikv policy put`, a policy created by mc applies to all tenants if its creator may
 //! manage all tenants.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use minikv_model::auth::policy::Dialect;
@@ -12,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::port::{Admin, MinioAdminError, Path};
-use super::{AdminQuery, AdminReply, read, users};
+use super::{AdminQuery, AdminReply, groups, read, users};
 
 const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
 
@@ -27,10 +29,27 @@ struct Association {
     group: String,
 }
 
-fn no_groups() -> MinioAdminError {
-    MinioAdminError::not_implemented(
-        "minikv has no groups: attach the policy to each user, as in mc admin policy attach ALIAS POLICY --user USER",
-    )
+/// What policies are attached to.
+#[derive(Clone, Copy)]
+pub enum PolicyTarget<'a> {
+    User(&'a str),
+    Group(&'a str),
+}
+
+impl PolicyTarget<'_> {
+    fn kind_and_name(&self) -> (&'static str, &str) {
+        match self {
+            PolicyTarget::User(name) => ("user", name),
+            PolicyTarget::Group(name) => ("group", name),
+        }
+    }
+
+    async fn policies(self, admin: &Admin) -> Result<Vec<String>, MinioAdminError> {
+        Ok(match self {
+            PolicyTarget::User(name) => users::find(admin, name).await?.policies,
+            PolicyTarget::Group(name) => groups::find(admin, name).await?.policies,
+        })
+    }
 }
 
 /// The policies available to users of the caller's tenant.
@@ -107,16 +126,17 @@ pub async fn remove(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminE
     Ok(AdminReply::Nothing(StatusCode::OK))
 }
 
-/// Attaches or detaches policies of an existing user. If one fails, the message lists those that
+/// Attaches or detaches policies of a user or group. If one fails, the message lists those that
 /// were already changed.
 async fn change(
     admin: &Admin,
-    user: &str,
+    holder: PolicyTarget<'_>,
     policies: &[&str],
     what: &str,
 ) -> Result<(), MinioAdminError> {
+    let (kind, name) = holder.kind_and_name();
     for (at, policy) in policies.iter().enumerate() {
-        let path = admin.path(&["policies", policy, what]).and("user", user);
+        let path = admin.path(&["policies", policy, what]).and(kind, name);
         let done = admin.ask(Method::POST, &path, Bytes::new()).await;
         done.map_err(|refusal| {
             let mut refusal = refusal.missing(NO_SUCH_POLICY);
@@ -138,18 +158,19 @@ pub async fn associate(
     attach: bool,
 ) -> Result<AdminReply, MinioAdminError> {
     let wanted: Association = read(text)?;
-    if !wanted.group.is_empty() {
-        return Err(no_groups());
-    }
-    let has = users::find(admin, &wanted.user).await?.policies;
+    let holder = match (&*wanted.user, &*wanted.group) {
+        (user, "") => PolicyTarget::User(user),
+        ("", group) => PolicyTarget::Group(group),
+        _ => return Err(MinioAdminError::invalid("specify either a user or a group")),
+    };
+    let has = holder.policies(admin).await?;
     let policies = wanted.policies.iter();
     let changed = policies.filter(|name| has.contains(name) != attach);
     let changed: Vec<&str> = changed.map(String::as_str).collect();
     if changed.is_empty() {
-        let words = format!(
-            "nothing to do: this policy change is already in effect for user {}",
-            wanted.user
-        );
+        let (kind, name) = holder.kind_and_name();
+        let words =
+            format!("nothing to do: this policy change is already in effect for {kind} {name}");
         return Err(MinioAdminError::new(
             StatusCode::BAD_REQUEST,
             NOTHING_TO_DO,
@@ -160,70 +181,81 @@ pub async fn associate(
         true => ("attach", "policiesAttached"),
         false => ("detach", "policiesDetached"),
     };
-    change(admin, &wanted.user, &changed, what).await?;
+    change(admin, holder, &changed, what).await?;
     let now = dates::rfc3339(admin.now * 1_000);
     Ok(AdminReply::Sealed(
         json!({ field: changed, "updatedAt": now }),
     ))
 }
 
-/// Gives a user exactly these policies. New policies are attached before old ones are detached, so
+/// Sets exactly these policies. New policies are attached before old ones are detached, so
 /// that no restriction is temporarily missing.
-pub async fn replace(admin: &Admin, user: &str, policies: &[&str]) -> Result<(), MinioAdminError> {
-    let has = users::find(admin, user).await?.policies;
+pub async fn replace(
+    admin: &Admin,
+    holder: PolicyTarget<'_>,
+    policies: &[&str],
+) -> Result<(), MinioAdminError> {
+    let has = holder.policies(admin).await?;
     let has: Vec<&str> = has.iter().map(String::as_str).collect();
     let new = policies.iter().copied().filter(|name| !has.contains(name));
     let old = has.iter().copied().filter(|name| !policies.contains(name));
-    change(admin, user, &new.collect::<Vec<_>>(), "attach").await?;
-    change(admin, user, &old.collect::<Vec<_>>(), "detach").await
+    change(admin, holder, &new.collect::<Vec<_>>(), "attach").await?;
+    change(admin, holder, &old.collect::<Vec<_>>(), "detach").await
 }
 
 /// `mc admin policy set`, which clients used until 2023.
 pub async fn set(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
-    if asked.get("isGroup") == "true" {
-        return Err(no_groups());
-    }
+    let name = asked.need("userOrGroup")?;
+    let holder = if asked.get("isGroup") == "true" {
+        PolicyTarget::Group(name)
+    } else {
+        PolicyTarget::User(name)
+    };
     let names = asked.get("policyName").split(',');
     let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
-    replace(admin, asked.need("userOrGroup")?, &names).await?;
+    replace(admin, holder, &names).await?;
     Ok(AdminReply::Nothing(StatusCode::OK))
 }
 
-/// Which users have which policies.
+/// Which users and groups have which policies.
 pub async fn entities(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
-    if !asked.all("group").is_empty() {
-        return Err(no_groups());
-    }
-    let (users, policies) = (asked.all("user"), asked.all("policy"));
-    let known = users::all(admin).await?;
-    let of_user = |name: &&str| {
-        let user = known.iter().find(|user| user.name == **name)?;
-        Some(json!({ "user": name, "policies": user.policies }))
+    let (users, groups) = (users::all(admin).await?, groups::all(admin).await?);
+    let of_group = |name: &str| {
+        let group = groups.iter().find(|group| group.name == name)?;
+        Some(json!({ "group": name, "policies": group.policies }))
     };
-    let of_policy = |name: &str| {
-        let having = known
+    let of_user = |name: &str| {
+        let user = users.iter().find(|user| user.name == name)?;
+        let inherited: Vec<Value> = user
+            .groups
             .iter()
-            .filter(|user| user.policies.iter().any(|has| has == name));
-        let having: Vec<&str> = having.map(|user| &*user.name).collect();
-        (!having.is_empty()).then(|| json!({ "policy": name, "users": having, "groups": [] }))
+            .filter_map(|name| of_group(name))
+            .collect();
+        Some(json!({ "user": name, "policies": user.policies, "memberOfMappings": inherited }))
     };
-    let all: Vec<String>;
-    let policies = match users.is_empty() && policies.is_empty() {
-        true => {
-            let mut names: Vec<String> = known
-                .iter()
-                .flat_map(|user| user.policies.clone())
-                .collect();
-            names.sort_unstable();
-            names.dedup();
-            all = names;
-            all.iter().map(String::as_str).collect()
+    let mut holders: BTreeMap<&str, (Vec<&str>, Vec<&str>)> = BTreeMap::new();
+    for user in &users {
+        for policy in &user.policies {
+            holders.entry(policy).or_default().0.push(&user.name);
         }
-        false => policies,
-    };
+    }
+    for group in &groups {
+        for policy in &group.policies {
+            holders.entry(policy).or_default().1.push(&group.name);
+        }
+    }
+    if ["user", "group", "policy"]
+        .iter()
+        .any(|kind| !asked.get(kind).is_empty())
+    {
+        holders.retain(|policy, _| asked.all("policy").contains(policy));
+    }
+    let of_policy =
+        |(policy, (users, groups))| json!({ "policy": policy, "users": users, "groups": groups });
     Ok(AdminReply::Sealed(json!({
         "timestamp": dates::rfc3339(admin.now * 1_000),
-        "userMappings": users.iter().filter_map(of_user).collect::<Vec<Value>>(),
-        "policyMappings": policies.into_iter().filter_map(of_policy).collect::<Vec<Value>>(),
+        "userMappings": asked.all("user").into_iter().filter_map(of_user).collect::<Value>(),
+        "groupMappings": asked.all("group").into_iter().filter_map(of_group).collect::<Value>(),
+        "policyMappings": holders.into_iter().map(of_policy).collect::<Value>(),
     })))
 }

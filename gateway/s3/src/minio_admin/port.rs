@@ -64,6 +64,14 @@ impl MinioAdminError {
         MinioAdminError::new(StatusCode::NOT_IMPLEMENTED, "NotImplemented", message)
     }
 
+    /// mc lists the caller's own keys only if listing all keys fails with exactly this message.
+    pub fn with_minio_denial(mut self) -> MinioAdminError {
+        if self.code == "AccessDenied" {
+            "Access Denied.".clone_into(&mut self.message);
+        }
+        self
+    }
+
     /// Replaces a not-found code with MinIO's, which its tools check for.
     pub fn missing(self, code: &'static str) -> MinioAdminError {
         match &*self.code {

@@ -22,11 +22,11 @@ const INSTEAD: &[(&[&str], &str)] = &[
             "set-group-status",
             "update-group-members",
         ],
-        "There are no groups: attach the policies to each user, with `minikv policy attach` or `mc admin policy attach`",
+        "`minikv group` creates groups and changes their members",
     ),
     (
         &["idp/ldap", "idp/openid", "idp-config"],
-        "There is no LDAP and no OpenID: use `minikv user` and `minikv access-key` to create users and their keys",
+        "`minikv idp` configures identity providers, and `minikv group` gives their groups policies",
     ),
     (
         &[
@@ -170,9 +170,9 @@ mod tests {
         for (call, instead) in [
             ("info", "minikv status"),
             ("add-user", "minikv user"),
-            ("idp/ldap/policy/attach", "no LDAP"),
+            ("idp/ldap/policy/attach", "minikv idp"),
             ("idp/builtin/policy/attach", "minikv policy"),
-            ("groups", "no groups"),
+            ("groups", "minikv group"),
             ("list-access-keys-bulk", "minikv access-key"),
             ("set-bucket-quota", "minikv quota"),
             ("site-replication/add", "minikv import"),

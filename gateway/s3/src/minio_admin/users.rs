@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use minikv_model::auth::external_name::provider_of;
 use minikv_model::config::users::is_access_key;
 use minikv_service::tenancy::identity::list::UserLine;
 use serde::Deserialize;
@@ -27,10 +28,25 @@ pub async fn all(admin: &Admin) -> Result<Vec<UserLine>, MinioAdminError> {
 
 pub async fn find(admin: &Admin, name: &str) -> Result<UserLine, MinioAdminError> {
     let mut users = all(admin).await?.into_iter();
-    users.find(|user| user.name == name).ok_or_else(|| {
-        let words = format!("there is no user {name}; list users with mc admin user ls");
-        MinioAdminError::new(StatusCode::NOT_FOUND, NO_SUCH_USER, words)
-    })
+    users
+        .find(|user| user.name == name)
+        .ok_or_else(|| not_found(name))
+}
+
+pub fn not_found(name: &str) -> MinioAdminError {
+    let words = format!("there is no user {name}; list users with mc admin user ls");
+    MinioAdminError::new(StatusCode::NOT_FOUND, NO_SUCH_USER, words)
+}
+
+/// The last path segment of the request that gives a user or group this status.
+pub fn status_change(status: &str) -> Result<&'static str, MinioAdminError> {
+    match status {
+        "enabled" => Ok("enable"),
+        "disabled" => Ok("disable"),
+        _ => Err(MinioAdminError::invalid(format!(
+            "the status must be enabled or disabled, not `{status}`"
+        ))),
+    }
 }
 
 fn status_of(user: &UserLine) -> &'static str {
@@ -38,7 +54,17 @@ fn status_of(user: &UserLine) -> &'static str {
 }
 
 fn described(user: &UserLine) -> Value {
-    json!({ "policyName": user.policies.join(","), "status": status_of(user) })
+    let mut described = json!({ "policyName": user.policies.join(","), "status": status_of(user) });
+    // mc looks up each of these groups, and those of an identity provider need not exist.
+    let groups: Vec<_> = user
+        .groups
+        .iter()
+        .filter(|group| provider_of(group).is_none())
+        .collect();
+    if !groups.is_empty() {
+        described["memberOf"] = json!(groups);
+    }
+    described
 }
 
 pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
@@ -69,7 +95,7 @@ pub async fn add(admin: &Admin, name: &str, text: &[u8]) -> Result<AdminReply, M
         Some(user) => {
             access_keys::set_secret(admin, name, &new.secret_key).await?;
             if !policies.is_empty() {
-                policies::replace(admin, name, &policies).await?;
+                policies::replace(admin, policies::PolicyTarget::User(name), &policies).await?;
             }
             user.enabled
         }
@@ -116,15 +142,7 @@ pub async fn set_status(
     name: &str,
     status: &str,
 ) -> Result<AdminReply, MinioAdminError> {
-    let what = match status {
-        "enabled" => "enable",
-        "disabled" => "disable",
-        _ => {
-            let words = format!("the status of a user must be enabled or disabled, not `{status}`");
-            return Err(MinioAdminError::invalid(words));
-        }
-    };
-    let path = admin.path(&["users", name, what]);
+    let path = admin.path(&["users", name, status_change(status)?]);
     let done = admin.ask(Method::POST, &path, Bytes::new()).await;
     done.map_err(|refusal| refusal.missing(NO_SUCH_USER))?;
     Ok(AdminReply::Nothing(StatusCode::OK))

@@ -4,6 +4,7 @@
 //!   POST /     Action=GetCallerIdentity&Version=2011-06-15
 //!              Action=GetSessionToken&DurationSeconds=3600
 //!              Action=AssumeRole&RoleArn=...&RoleSessionName=...&Policy={...}
+//!              Action=AssumeRoleWithWebIdentity, AssumeRoleWithLDAPIdentity (`federated`)
 //! ```
 //! Terraform uses this API to get the account number that it sends to S3 Control.
 //! `aws sts get-caller-identity` shows the same number to users.
@@ -11,6 +12,7 @@
 //! Always true: only an authenticated caller gets a result, and issued credentials never exceed the
 //! caller's own permissions.
 
+mod federated;
 mod request;
 
 use std::sync::Arc;
@@ -35,15 +37,15 @@ use secrecy::ExposeSecret;
 
 use super::audited::AuditedCaller;
 use super::control::{document, refused};
-use super::error::WireError;
+use super::error::{ErrorCode, WireError};
 use super::host::Hosts;
 use super::reply_body::ReplyBody;
 use super::request_body::{Leftover, RequestBody};
 use super::request_id::RequestId;
 use super::xml::element;
 
-/// The longest field is a policy of 2,048 characters.
-const MAX_BODY_BYTES: usize = 16 << 10;
+/// The longest field is a web identity token.
+const MAX_BODY_BYTES: usize = 64 << 10;
 
 /// Whether this is an STS request. S3 has no POST without a bucket, so the two cannot be confused.
 pub fn is_sts(parts: &Parts, hosts: &Hosts) -> bool {
@@ -56,7 +58,9 @@ pub fn is_sts(parts: &Parts, hosts: &Hosts) -> bool {
     let is_form = |kind: &str| kind.starts_with("application/x-www-form-urlencoded");
     parts.method == Method::POST
         && parts.uri.path() == "/"
-        && header(CONTENT_TYPE).is_some_and(is_form)
+        && (header(CONTENT_TYPE).is_some_and(is_form)
+            // Some of MinIO's SDKs send the fields in the URL.
+            || parts.uri.query().is_some_and(|query| query.contains("Action=AssumeRoleWith")))
         && hosts.bucket(header(HOST).unwrap_or_default()).is_none()
 }
 
@@ -68,20 +72,28 @@ pub async fn answer(
     now: u64,
     id: RequestId,
 ) -> (Response<ReplyBody>, &'static str) {
-    let (who, form) = match verify(parts, leftover, ctx, now).await {
-        Ok(verified) => verified,
+    let received = match StsRequest::read(parts, leftover).await {
+        Ok(received) => received,
         Err(error) => return (failed(&error, id), "Unknown"),
     };
-    let form = StsForm(&form);
-    let operation = match form.action() {
-        "GetCallerIdentity" => "GetCallerIdentity",
-        "GetSessionToken" => "GetSessionToken",
-        "AssumeRole" => "AssumeRole",
-        _ => "Unknown",
-    };
-    let done = match form.read(&who) {
-        Ok(request) => run(ctx, &who, request).await,
-        Err(error) => Err(error),
+    let form = StsForm(&received.fields);
+    let operation = ["GetCallerIdentity", "GetSessionToken", "AssumeRole"]
+        .into_iter()
+        .chain(federated::ACTIONS)
+        .find(|action| *action == form.action())
+        .unwrap_or("Unknown");
+    let (who, done) = if federated::ACTIONS.contains(&operation) {
+        match federated::assume_role(ctx, &form).await {
+            Ok((who, result)) => (who, Ok(result)),
+            Err(error) => return (failed(&error, id), operation),
+        }
+    } else {
+        let who = match verify(parts, &received, ctx, now).await {
+            Ok(who) => who,
+            Err(error) => return (failed(&error, id), "Unknown"),
+        };
+        let done = async { run(ctx, &who, form.read(&who)?).await }.await;
+        (who, done)
     };
     let mut answer = match done {
         Ok(result) => {
@@ -108,6 +120,7 @@ pub async fn answer(
 
 fn failed(error: &WireError, id: RequestId) -> Response<ReplyBody> {
     let mut answer = document(error.status, refused(error, id), id);
+    answer.extensions_mut().insert(ErrorCode(error.code));
     for (name, value) in &error.headers {
         if let Ok(value) = HeaderValue::try_from(value) {
             answer.headers_mut().insert(name, value);
@@ -116,28 +129,54 @@ fn failed(error: &WireError, id: RequestId) -> Response<ReplyBody> {
     answer
 }
 
-/// Returns the authenticated caller and the form fields. As in AWS, fields may also be in the URL.
+struct StsRequest {
+    body: Bytes,
+    query: Vec<(String, String)>,
+    /// As in AWS, fields may be in the body or in the URL.
+    fields: Vec<(String, String)>,
+}
+
+impl StsRequest {
+    async fn read(parts: &Parts, leftover: &Leftover) -> Result<StsRequest, WireError> {
+        let too_large =
+            || WireError::bad("MaxMessageLengthExceeded", "Your request was too large.");
+        let body = match leftover.take_body() {
+            Some(client) => {
+                let body = RequestBody::new(client, None, None, leftover.clone());
+                let collected = body.collect(MAX_BODY_BYTES).await?;
+                collected.ok_or_else(too_large)?.0
+            }
+            None => Bytes::new(),
+        };
+        let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
+        let query = canonical::query_pairs(parts.uri.query().unwrap_or("")).map_err(bad_uri)?;
+        let mut fields =
+            canonical::query_pairs(&String::from_utf8_lossy(&body)).map_err(bad_uri)?;
+        fields.extend(
+            query
+                .iter()
+                .filter(|(name, _)| !name.to_ascii_lowercase().starts_with("x-amz-"))
+                .cloned(),
+        );
+        Ok(StsRequest {
+            body,
+            query,
+            fields,
+        })
+    }
+}
+
+/// Returns the caller of a signed request.
 async fn verify(
     parts: &Parts,
-    leftover: &Leftover,
+    request: &StsRequest,
     ctx: &OpContext,
     now: u64,
-) -> Result<(Arc<Principal>, Vec<(String, String)>), WireError> {
-    let too_large = || WireError::bad("MaxMessageLengthExceeded", "Your request was too large.");
-    let body = match leftover.take_body() {
-        Some(client) => {
-            let body = RequestBody::new(client, None, None, leftover.clone());
-            let collected = body.collect(MAX_BODY_BYTES).await?;
-            collected.ok_or_else(too_large)?.0
-        }
-        None => Bytes::new(),
-    };
-    let bad_uri = |_| WireError::bad("InvalidURI", "Couldn't parse the specified URI.");
-    let mut query = canonical::query_pairs(parts.uri.query().unwrap_or("")).map_err(bad_uri)?;
+) -> Result<Arc<Principal>, WireError> {
     let head = RequestHead {
         method: &parts.method,
         path: parts.uri.path(),
-        query: &query,
+        query: &request.query,
         headers: &parts.headers,
     };
     // Clients sign for their configured region or for us-east-1, regardless of the buckets' region.
@@ -146,15 +185,13 @@ async fn verify(
         region: None,
     };
     let identities = ctx.identities();
-    let check = |keys: &dyn KeyLookup| authenticate_with_body(head, &body, keys, expected, now);
+    let check =
+        |keys: &dyn KeyLookup| authenticate_with_body(head, &request.body, keys, expected, now);
     let who = identities.verify_with_sessions(check).await?;
     let who = identities.confirm_now(&who).await;
     let who = who.map_err(AuthError::from)?;
     ctx.rates().take(&who)?;
-    let mut form = canonical::query_pairs(&String::from_utf8_lossy(&body)).map_err(bad_uri)?;
-    query.retain(|(name, _)| !name.to_ascii_lowercase().starts_with("x-amz-"));
-    form.append(&mut query);
-    Ok((who, form))
+    Ok(who)
 }
 
 /// Returns the content of the response's result element.

@@ -11,7 +11,7 @@ use crate::error::WireError;
 
 /// The maximum length of a session policy, in characters.
 const LONGEST_POLICY: usize = 2_048;
-const HOUR: u64 = 3_600;
+pub const HOUR: u64 = 3_600;
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
@@ -46,7 +46,7 @@ fn denied(message: impl Into<String>) -> WireError {
 
 impl StsForm<'_> {
     /// Treats empty fields as absent, because templates send them when they have no value.
-    fn get(&self, wanted: &str) -> Option<&str> {
+    pub fn get(&self, wanted: &str) -> Option<&str> {
         let mut fields = self.0.iter();
         let found = fields.find(|(name, value)| name == wanted && !value.is_empty());
         found.map(|(_, value)| value.as_str())
@@ -57,7 +57,7 @@ impl StsForm<'_> {
     }
 
     /// Rejects unknown and repeated fields.
-    fn check_fields(&self, known: &[&str]) -> Result<(), WireError> {
+    pub fn check_fields(&self, known: &[&str]) -> Result<(), WireError> {
         let said = |(_, value): &&(String, String)| !value.is_empty();
         for (number, (name, _)) in self.0.iter().enumerate().filter(|(_, pair)| said(pair)) {
             if self.0[..number].iter().any(|(other, _)| other == name) {
@@ -75,7 +75,7 @@ impl StsForm<'_> {
         Ok(())
     }
 
-    fn seconds(&self, default: u64, most: u64) -> Result<u64, WireError> {
+    pub fn seconds(&self, default: u64, most: u64) -> Result<u64, WireError> {
         const LEAST: u64 = 900;
         let Some(text) = self.get("DurationSeconds") else {
             return Ok(default);
@@ -134,8 +134,7 @@ impl StsForm<'_> {
     /// caller's own permissions. MinIO clients do not name a role.
     fn role(&self, who: &Principal) -> Result<String, WireError> {
         let arn = self.get("RoleArn").unwrap_or_default();
-        let mut parts = arn.splitn(6, ':').skip(4);
-        let account = parts.next().unwrap_or_default();
+        let account = arn.split(':').nth(4).unwrap_or_default();
         let own = account_number(who.tenant);
         if account.len() == own.len()
             && account.bytes().all(|byte| byte.is_ascii_digit())
@@ -146,7 +145,19 @@ impl StsForm<'_> {
                 super::arn(who)
             )));
         }
-        let role = parts.next().unwrap_or_default();
+        let (role, name) = self.role_and_session()?;
+        Ok(format!(
+            "{}/{name}",
+            if role.is_empty() { "self" } else { role }
+        ))
+    }
+
+    /// The name in the role's ARN, which may be empty, and the session's name.
+    pub fn role_and_session(&self) -> Result<(&str, &str), WireError> {
+        let role = self
+            .get("RoleArn")
+            .and_then(|arn| arn.splitn(6, ':').nth(5))
+            .unwrap_or_default();
         let role = role.rsplit('/').next().unwrap_or_default();
         let name = self.get("RoleSessionName");
         for (text, parameter) in [
@@ -174,18 +185,10 @@ impl StsForm<'_> {
                 constraint,
             ));
         }
-        let or = |text: &str, default: &str| match text {
-            "" => default.to_owned(),
-            text => text.to_owned(),
-        };
-        Ok(format!(
-            "{}/{}",
-            or(role, "self"),
-            or(name.unwrap_or_default(), "session")
-        ))
+        Ok((role, name.unwrap_or("session")))
     }
 
-    fn policy(&self) -> Result<Option<Policy>, WireError> {
+    pub fn policy(&self) -> Result<Option<Policy>, WireError> {
         let Some(text) = self.get("Policy") else {
             return Ok(None);
         };

@@ -179,20 +179,23 @@ fn in_words(
             let mut policies = member.flat_map(|member| &member.policies);
             let policy = policies.find(|attached| attached.name == name);
             let statement = policy.map_or(String::new(), |attached| attached.policy.describe(number));
-            let words = format!("{statement} of the policy {name} {says} it");
+            let source = caller.member.as_ref().and_then(|member| member.profile.inherited.get(&*name));
+            let from = source.map(|source| format!(", from {source},")).unwrap_or_default();
+            let words = format!("{statement} of the policy {name}{from} {says} it");
             let mut explained = new(Ground::UserPolicy, &words);
             if let Some(attached) = policy {
                 explained = explained.by_statement(&attached.policy, number);
                 explained.dialect = Some(attached.policy.dialect());
             }
             explained.policy = Some(name.to_string());
-            match allowed {
-                true => explained,
-                false => explained.instead(format!(
-                    "a Deny overrides every Allow: change that statement, or run minikv policy detach {name} {}",
-                    asked.named
-                )),
+            if allowed {
+                return explained;
             }
+            let fix = match source {
+                Some(source) => format!("remove the policy from {source}"),
+                None => format!("run minikv policy detach {name} {}", asked.named),
+            };
+            explained.instead(format!("a Deny overrides every Allow: change that statement, or {fix}"))
         }
         Reason::BucketPolicy(number) => {
             let explained = match of_bucket {

@@ -141,6 +141,7 @@ pub use watch_objects::{
     Changes, ObjectChange, ObjectWatch, UnboundedResponse, WatchObjects, WatchToken, watch_objects,
 };
 
+use crate::federation::Federation;
 use crate::outbound::Outbound;
 use crate::store::{Credentials, GatewayStore};
 use crate::tenancy::identity::{Identities, SharedRing};
@@ -166,6 +167,7 @@ struct Inner {
     tokens: TokenKey,
     ring: SharedRing,
     identities: Identities,
+    federation: Federation,
     rules: lifecycle::LifecycleCache,
     logs: access_logs::AccessLogs,
     outbound: Outbound,
@@ -187,6 +189,7 @@ impl OpContext {
         let outbound = Outbound::new(store.kv().clone(), ring.clone());
         OpContext {
             inner: Arc::new(Inner {
+                federation: Federation::new(store.kv().clone(), identities.clone()),
                 vault: GuardedStore::new(store),
                 keys,
                 tokens,
@@ -265,6 +268,11 @@ impl OpContext {
     /// Users, access keys and policies of the directory.
     pub fn identities(&self) -> &Identities {
         &self.inner.identities
+    }
+
+    /// Sign-in through identity providers.
+    pub fn federation(&self) -> &Federation {
+        &self.inner.federation
     }
 
     /// The targets that this server sends events to.

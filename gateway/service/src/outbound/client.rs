@@ -281,7 +281,7 @@ impl OutboundClient {
     pub fn connect(&self) -> BoxFuture<'_, Result<SendRequest<Outgoing>, SendError>> {
         Box::pin(async move {
             let Some(proxy) = self.proxy()? else {
-                let stream = self.connect_tcp(&self.url).await?;
+                let stream = connect_tcp(&self.url, self.connector.is_guarded).await?;
                 return self.secure(stream).await;
             };
             if self.connector.is_guarded {
@@ -290,7 +290,8 @@ impl OutboundClient {
                 let found = resolve(&self.url).await.unwrap_or_default();
                 found.into_iter().try_for_each(address::check)?;
             }
-            let to_proxy = handshake(self.connect_tcp(&proxy.url).await?).await?;
+            let to_proxy =
+                handshake(connect_tcp(&proxy.url, self.connector.is_guarded).await?).await?;
             if !self.url.is_https() {
                 return Ok(to_proxy);
             }
@@ -339,34 +340,33 @@ impl OutboundClient {
             Err(_) => Err(failed(io::ErrorKind::TimedOut.into())),
         }
     }
+}
 
-    async fn connect_tcp(&self, url: &TargetUrl) -> Result<TcpStream, SendError> {
-        let connecting = |address: SocketAddr| async move {
-            let failed = |cause| SendError::Connect(address.to_string(), cause);
-            let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-            let stream = connected
-                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-                .map_err(failed)?;
-            // Disable Nagle's algorithm so that a small request does not wait for the previous one
-            // to be acknowledged.
-            stream.set_nodelay(true).map_err(failed)?;
-            Ok(stream)
-        };
-        let mut failed = None;
-        for address in socket_addresses(url).await? {
-            match address::check(address.ip()) {
-                Err(refused) if self.connector.is_guarded => {
-                    failed = failed.or(Some(refused.into()))
-                }
-                _ => match connecting(address).await {
-                    Ok(stream) => return Ok(stream),
-                    Err(error) => failed = Some(error),
-                },
-            }
+/// Connects to the first of a host's addresses that accepts.
+pub(crate) async fn connect_tcp(url: &TargetUrl, is_guarded: bool) -> Result<TcpStream, SendError> {
+    let connecting = |address: SocketAddr| async move {
+        let failed = |cause| SendError::Connect(address.to_string(), cause);
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let stream = connected
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            .map_err(failed)?;
+        // Disable Nagle's algorithm so that a small request does not wait for the previous one
+        // to be acknowledged.
+        stream.set_nodelay(true).map_err(failed)?;
+        Ok(stream)
+    };
+    let mut failed = None;
+    for address in socket_addresses(url).await? {
+        match address::check(address.ip()) {
+            Err(refused) if is_guarded => failed = failed.or(Some(refused.into())),
+            _ => match connecting(address).await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failed = Some(error),
+            },
         }
-        let nothing = || io::Error::other("it has no address");
-        Err(failed.unwrap_or_else(|| SendError::Name(url.host().to_owned(), nothing())))
     }
+    let nothing = || io::Error::other("it has no address");
+    Err(failed.unwrap_or_else(|| SendError::Name(url.host().to_owned(), nothing())))
 }
 
 /// Resolves a target's current addresses, without checking them.

@@ -16,8 +16,6 @@ use minikv_model::object::dates::rfc3339;
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::notification::is_target_name;
 use minikv_model::object::replication::{Destination, Replication};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use schemars::JsonSchema;
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
@@ -94,15 +92,7 @@ fn holder(name: &str, endpoint: &str, access_key: &str) -> String {
 }
 
 fn trusted(pem: &str) -> Result<Trusted, String> {
-    let listed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    let listed = listed.map_err(|cause| format!("the --ca-cert file is not valid PEM: {cause}"))?;
-    if listed.is_empty() {
-        return Err("the --ca-cert file has no certificate in PEM format".to_owned());
-    }
-    Ok(Trusted {
-        listed,
-        ..Trusted::default()
-    })
+    Trusted::of_pem(pem, "--ca-cert")
 }
 
 impl Site {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -34,6 +35,20 @@ impl Trusted {
             system: true,
             ..Trusted::default()
         }
+    }
+
+    /// Trusts only the certificates in a PEM file. Errors name the file by its `flag`.
+    pub fn of_pem(pem: &str, flag: &str) -> Result<Trusted, String> {
+        let listed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+        let listed =
+            listed.map_err(|cause| format!("the {flag} file is not valid PEM: {cause}"))?;
+        if listed.is_empty() {
+            return Err(format!("the {flag} file has no certificate in PEM format"));
+        }
+        Ok(Trusted {
+            listed,
+            ..Trusted::default()
+        })
     }
 
     pub fn connector(self) -> Result<TlsConnector, Error> {

@@ -4,6 +4,7 @@
 //!   GET /                                     the page                                        public (`files`)
 //!   GET /console/FILE                         its assets
 //!   GET POST DELETE /console/v1/session       current session; sign in, sign out              (`session`)
+//!   /console/v1/providers/…, /oauth_callback  sign-in through an identity provider            (`single_sign_on`)
 //!   POST /console/v1/sign                     signs a request that the page sends to the S3 port
 //!   POST /console/v1/links/BUCKET/KEY         a link to share                                 (`sign`)
 //!   GET /console/v1/rights                    what the session may do with a bucket           (`rights`)
@@ -23,6 +24,7 @@ mod public_access;
 mod rights;
 pub mod session;
 mod sign;
+pub mod single_sign_on;
 
 use std::sync::Arc;
 
@@ -40,6 +42,8 @@ pub struct Console {
     pub s3: Address,
     /// The CA that clients must trust, if it is not in the system trust store.
     pub ca: Option<String>,
+    /// The setting `console-url`.
+    pub url: Option<String>,
 }
 
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -53,6 +57,14 @@ pub fn routes(state: &Arc<HttpState>) -> Router<Arc<HttpState>> {
                 .delete(session::sign_out),
         )
         .route("/console/v1/links/{bucket}/{*key}", post(sign::link))
+        .route(
+            "/console/v1/providers/{provider}/session",
+            post(single_sign_on::console_session),
+        )
+        .route(
+            "/console/v1/providers/{provider}/credentials",
+            post(single_sign_on::credentials),
+        )
         .layer(from_fn_with_state(state.clone(), audit::record));
     Router::new()
         .route("/", get(files::page))
@@ -65,6 +77,12 @@ pub fn routes(state: &Arc<HttpState>) -> Router<Arc<HttpState>> {
             get(public_access::of_bucket),
         )
         .route("/console/v1/clients", get(clients::clients))
+        .route("/console/v1/providers", get(single_sign_on::choices))
+        .route(
+            "/console/v1/providers/{provider}/authorize",
+            post(single_sign_on::authorize),
+        )
+        .route(single_sign_on::CALLBACK, get(single_sign_on::callback))
         .merge(recorded)
         .method_not_allowed_fallback(other_methods)
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))

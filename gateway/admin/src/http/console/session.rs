@@ -27,7 +27,7 @@ use minikv_model::auth::authenticate::AuthError;
 use minikv_model::auth::bearer::{self, Audience};
 use minikv_model::auth::caller::{Caller, Transport};
 use minikv_model::auth::permit::{AccessTarget, Action, permit};
-use minikv_model::auth::principal::{PrincipalRole, account_number};
+use minikv_model::auth::principal::{Principal, PrincipalRole, account_number};
 use minikv_model::auth::{basic, canonical};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
@@ -100,7 +100,7 @@ pub fn claimed_key(headers: &HeaderMap) -> Option<String> {
 pub struct ClaimedAccessKey(pub String);
 
 /// Rejects requests that a page from another origin could have caused.
-fn own_page(parts: &Parts) -> Result<(), AccessError> {
+pub(super) fn own_page(parts: &Parts) -> Result<(), AccessError> {
     // Browsers send Origin with all requests except reads.
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
     let is_named = is_read || parts.headers.contains_key(ORIGIN);
@@ -152,6 +152,12 @@ struct Session {
     /// The tenant's account number. Users in different tenants can have the same name.
     account: String,
     root: bool,
+    /// The name that the user's identity provider reports.
+    display_name: Option<String>,
+    /// Whether the user signed in through an identity provider.
+    single_sign_on: bool,
+    /// Whether the user may manage its own access keys.
+    own_keys: bool,
     /// When the session ends, in seconds since 1970.
     ends: u64,
     /// The actions in `ACTIONS` that the session is allowed to perform.
@@ -192,6 +198,12 @@ impl Session {
             user: caller.user_name().to_owned(),
             account: account_number(caller.tenant),
             root: caller.role == PrincipalRole::Root,
+            display_name: caller
+                .member
+                .as_ref()
+                .and_then(|member| member.profile.display_name.clone()),
+            single_sign_on: caller.is_sign_in(),
+            own_keys: may(&Action::ManageUsers) || access::self_service(caller).is_ok(),
             ends,
             can: ACTIONS
                 .iter()
@@ -206,11 +218,17 @@ impl Session {
     }
 }
 
+pub(super) fn s3_url(state: &HttpState, parts: &Parts) -> Option<String> {
+    state
+        .console
+        .as_ref()?
+        .s3
+        .beside(parts.headers.get(HOST)?.to_str().ok()?)
+}
+
 fn shown(state: &HttpState, parts: &Parts, session: Option<Session>) -> SessionResponse {
-    let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
-    let console = state.console.as_ref();
     SessionResponse {
-        s3: host.and_then(|host| console?.s3.beside(host)),
+        s3: s3_url(state, parts),
         private: state.gate.is_private(parts),
         session,
         proof: None,
@@ -281,13 +299,22 @@ async fn authenticate_user(
         ),
         cause => access::refused(&cause),
     })?;
-    let who = state.gate.confirm(&who).await?;
+    start(state, parts, state.gate.confirm(&who).await?, secret)
+}
+
+/// Starts a session for the holder of an access key.
+pub(super) fn start(
+    state: &HttpState,
+    parts: &Parts,
+    who: Arc<Principal>,
+    secret: &str,
+) -> Result<Response, AccessError> {
     let now = access::now();
     let ends = now + SECONDS;
     let ends = who.ends_ms().map_or(ends, |key| ends.min(key / 1000));
     let token = Zeroizing::new(bearer::make(
         Audience::Console,
-        access_key,
+        &who.access_key,
         secret,
         now,
         ends,
@@ -323,7 +350,7 @@ fn set_cookie(
 }
 
 /// Clears the cookie; the page discards its own half of the token. A client that kept both halves
-/// can still use the token until it expires.
+/// can still use the token until it expires, unless the session came from an identity provider.
 pub async fn sign_out(State(state): State<Arc<HttpState>>, parts: Parts) -> Response {
     let cookie = own_page(&parts).and_then(|()| set_cookie(&state, &parts, "", 0));
     let mut response = match cookie {
@@ -332,6 +359,14 @@ pub async fn sign_out(State(state): State<Arc<HttpState>>, parts: Parts) -> Resp
     };
     if let Ok(caller) = caller(&state, &parts).await {
         let who = Administrator::named(caller.principal().clone());
+        if caller.is_sign_in()
+            && let Err(error) = state
+                .identities()
+                .revoke_session(who.rights(), &caller.access_key)
+                .await
+        {
+            response = error.into_response();
+        }
         response.extensions_mut().insert(who);
     }
     response

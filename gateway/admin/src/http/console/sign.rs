@@ -92,6 +92,13 @@ pub async fn link(
     if !(1..=MAX_EXPIRES).contains(&lasting.seconds) {
         return invalid("a link must be valid for between 1 second and 7 days (604800 seconds)");
     }
+    let left = (caller.ends_ms().unwrap_or_default() / 1_000).saturating_sub(caller.request().now);
+    if caller.is_sign_in() && lasting.seconds > left {
+        return invalid(&format!(
+            "a link cannot outlast your session, which expires in {} minutes; choose a shorter time, or sign in with an access key",
+            left / 60
+        ));
+    }
     let mut query = BTreeMap::new();
     query.extend(lasting.version.map(|id| ("versionId".to_owned(), id)));
     if lasting.download {

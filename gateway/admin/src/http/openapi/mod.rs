@@ -194,6 +194,7 @@ impl Operation {
                 actions::of_all_tenants(Some(action)).name(),
             ),
             Permission::Policy(action) => format!("Requires `{}`.", action.name()),
+            Permission::AccessKeys => "Requires `minikv:ManageUsers`. Users with self-service enabled can manage their own keys without it.".to_owned(),
             Permission::Root | Permission::Invite => "Requires the root key.".to_owned(),
         };
         described["description"] = who.into();

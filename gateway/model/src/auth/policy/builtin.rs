@@ -110,3 +110,17 @@ pub fn find(name: &str) -> Option<&'static Builtin> {
     };
     ALL.iter().find(|builtin| builtin.name == name)
 }
+
+/// The names that are built into MinIO too, although not all with the same permissions.
+pub const ALSO_IN_MINIO: [&str; 5] = [
+    "consoleAdmin",
+    "diagnostics",
+    "readonly",
+    "readwrite",
+    "writeonly",
+];
+
+/// The name under which a policy from MinIO is stored.
+pub fn imported_name(name: &str) -> String {
+    find(name).map_or_else(|| name.to_owned(), |_| format!("minio-{name}"))
+}

@@ -136,8 +136,13 @@ pub const KEYS: &[(&str, ConditionKeySource)] = &[
     ("s3:isReplicationPauseRequest", Nobody),
 ];
 
-/// Prefixes of MinIO's keys for identity providers, groups and STS. No request has a value for them.
-const OF_MINIO: [&str; 5] = ["jwt:", "ldap:", "sts:", "svc:", "aws:groups"];
+/// Prefixes of keys that only MinIO's dialect has. Of these, only `aws:groups` ever has a value.
+const OF_MINIO: [&str; 4] = ["ldap:", "sts:", "svc:", "aws:groups"];
+
+/// Whether a key, in lowercase, takes its value from an identity provider.
+pub fn is_claim(key: &str) -> bool {
+    key.starts_with("jwt:") || ["ldap:user", "ldap:username", "ldap:groups"].contains(&key)
+}
 
 /// Returns the key in lowercase, the form used for lookups. The error suggests a correction.
 pub(super) fn read(written: &str, syntax: Syntax) -> Result<String, String> {
@@ -158,7 +163,7 @@ pub(super) fn read(written: &str, syntax: Syntax) -> Result<String, String> {
             false => key == name,
         }
     });
-    if is_known {
+    if is_known || is_claim(&key) {
         return Ok(key);
     }
     let names = KEYS.iter().map(|(name, _)| *name);

@@ -39,10 +39,12 @@ pub use error::PolicyError;
 use error::{PolicySyntaxError, refusal};
 use json::JsonContent;
 use principals::Reach;
+pub(super) use request::Evaluation;
 use request::Request;
 pub use request::{ConditionValues, NoConditionValues, PolicyCaller, PolicyQuery, Resource};
 use statement::{Effect, Statement, unknown_field};
 
+use crate::auth::action::Action;
 use crate::object::text;
 
 /// Maximum size of a policy in bytes, as in S3.
@@ -113,7 +115,14 @@ impl Policy {
             return Err(refusal(0, message, advice).in_text(""));
         }
         let text = text::read(bytes, text::Syntax::Json)?;
-        read(&text, kind, dialect).map_err(|refusal| refusal.in_text(&text))
+        let policy = read(&text, kind, dialect).map_err(|refusal| refusal.in_text(&text))?;
+        // A bucket policy also applies to other tenants, whose providers can issue any claim.
+        if kind != PolicyKind::User && policy.uses_claims() {
+            let advice =
+                "jwt: and ldap: keys are available only in the policies of users and groups";
+            return Err(refusal(0, "Policy has an invalid condition key", advice).in_text(&text));
+        }
+        Ok(policy)
     }
 
     pub fn dialect(&self) -> Dialect {
@@ -135,10 +144,18 @@ impl Policy {
     }
 
     pub fn says(&self, question: &PolicyQuery<'_>) -> PolicyVerdict {
-        let request = Request::new(question, self.dialect);
+        self.verdict(question.action, &Request::new(question, self.dialect))
+    }
+
+    /// Whether the policy refers to the claims of an identity provider.
+    pub fn uses_claims(&self) -> bool {
+        self.uses_key(keys::is_claim)
+    }
+
+    fn verdict(&self, action: Action, request: &Request<'_>) -> PolicyVerdict {
         let mut verdict = PolicyVerdict::Nothing;
         for (number, statement) in self.statements.iter().enumerate() {
-            let reach = statement.reach(question.action, &request);
+            let reach = statement.reach(action, request);
             match (statement.effect, reach, verdict) {
                 (_, Reach::No, _) => {}
                 (Effect::Deny, ..) => return PolicyVerdict::Deny(number),

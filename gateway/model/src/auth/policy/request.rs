@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::Dialect;
+use super::{Dialect, Policy, PolicyVerdict};
 use crate::auth::action::Action;
 
 pub struct PolicyQuery<'a> {
@@ -59,6 +59,27 @@ pub struct NoConditionValues;
 impl ConditionValues for NoConditionValues {
     fn get(&self, _: &str) -> Option<Vec<Cow<'_, str>>> {
         None
+    }
+}
+
+/// Evaluates one request against many policies, and prepares it only once per dialect.
+pub struct Evaluation<'a> {
+    query: &'a PolicyQuery<'a>,
+    prepared: [Option<Request<'a>>; 2],
+}
+
+impl<'a> Evaluation<'a> {
+    pub fn new(query: &'a PolicyQuery<'a>) -> Evaluation<'a> {
+        Evaluation {
+            query,
+            prepared: [None, None],
+        }
+    }
+
+    pub fn of(&mut self, policy: &Policy) -> PolicyVerdict {
+        let request = self.prepared[usize::from(policy.dialect == Dialect::Minio)]
+            .get_or_insert_with(|| Request::new(self.query, policy.dialect));
+        policy.verdict(self.query.action, request)
     }
 }
 

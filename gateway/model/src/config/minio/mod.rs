@@ -18,6 +18,7 @@ mod assignment;
 mod distributed;
 pub mod drives;
 pub mod files;
+pub mod identity;
 pub mod options;
 pub mod table;
 
@@ -136,6 +137,13 @@ fn without_effect(
         };
         match row.meaning {
             _ if !(row.asks)(value) => {}
+            // Released versions ignore these variables beside [[users]]. An upgrade must not let
+            // more people sign in.
+            Meaning::Read if name.starts_with("MINIO_IDENTITY_") && is_ours("users") => {
+                let instead =
+                    "the config file has [[users]]; add the provider with `minikv idp add`";
+                unused.entry(instead).or_default().push(name);
+            }
             Meaning::Setting(_) | Meaning::Read | Meaning::Nothing => {}
             Meaning::Unused(instead) => unused.entry(instead).or_default().push(name),
             Meaning::Refused { unless, .. } if unless.is_some_and(is_ours) => {

@@ -15,7 +15,7 @@ pub struct MinioVariable {
 pub enum Meaning {
     /// Holds the value of this setting.
     Setting(&'static str),
-    /// Read by `drives`, `options` or `files`.
+    /// Read by `drives`, `identity`, `options` or `files`.
     Read,
     /// Irrelevant to the server, and silently ignored.
     Nothing,
@@ -35,7 +35,7 @@ pub const OLD_KEYS: [&str; 2] = ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"];
 const USERS: Option<&str> = Some("users");
 const KEYRING: Option<&str> = Some("keyring");
 
-const IDENTITY: &str = "minikv does not use external identity providers. Define each user and its keys under [[users]] in the config file; this variable is then ignored";
+const IDENTITY: &str = "minikv supports only OpenID Connect and LDAP as external sources of identity. Unset this variable, or define users under [[users]] in the config file, which makes minikv ignore it";
 const KMS: &str = "minikv reads its master keys from a key ring. Create one with `minikv key add NAME --keyring FILE` and set MINIKV_KEYRING to its path; this variable is then ignored";
 const NODES: &str = "list the nodes and their drives in MINIO_VOLUMES (http://host{1...4}:9000/mnt/d{1...4}), and unset this variable";
 const SETS: &str = "minikv has no erasure sets. Choose the width of a stripe with `minikv erasure set K+M`, and unset this variable";
@@ -96,6 +96,8 @@ pub const TABLE: &[MinioVariable] = &[
         is_on,
     ),
     // Who can read the data.
+    asks(read("MINIO_IDENTITY_OPENID_*"), is_on),
+    asks(read("MINIO_IDENTITY_LDAP_*"), is_on),
     asks(refused("MINIO_IDENTITY_*", IDENTITY, USERS), is_on),
     asks(refused("MINIO_POLICY_*", IDENTITY, USERS), is_on),
     asks(refused("MINIO_IAM_*", IDENTITY, USERS), is_on),
@@ -214,7 +216,7 @@ const fn asks(row: MinioVariable, asks: fn(&str) -> bool) -> MinioVariable {
 }
 
 /// Parses a boolean the way MinIO does.
-fn is_on(value: &str) -> bool {
+pub(super) fn is_on(value: &str) -> bool {
     let off = ["off", "false", "no", "0", "disabled"];
     !off.contains(&value.trim().to_ascii_lowercase().as_str())
 }

@@ -130,11 +130,14 @@ pub struct Affected {
     pub node: String,
     /// The directory of a new drive.
     pub drive_path: String,
+    pub group: String,
+    /// An identity provider.
+    pub provider: String,
 }
 
 impl Affected {
     /// The corresponding fields of `requestParameters`, and their labels in `minikv audit`.
-    pub const FIELDS: [(&'static str, &'static str); 8] = [
+    pub const FIELDS: [(&'static str, &'static str); 10] = [
         ("userName", "user"),
         ("accessKeyId", "key"),
         ("policyNames", "policy"),
@@ -143,6 +146,8 @@ impl Affected {
         ("targetName", "target"),
         ("nodeId", "node"),
         ("drivePath", "drive"),
+        ("groupName", "group"),
+        ("providerName", "provider"),
     ];
 
     /// The names in one of these fields of a record.
@@ -166,6 +171,8 @@ impl Affected {
         field(out, ",\"targetName\":", &self.target);
         field(out, ",\"nodeId\":", &self.node);
         field(out, ",\"drivePath\":", &self.drive_path);
+        field(out, ",\"groupName\":", &self.group);
+        field(out, ",\"providerName\":", &self.provider);
     }
 }
 

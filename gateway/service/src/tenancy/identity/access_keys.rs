@@ -1,24 +1,37 @@
 //! Creates and changes access keys.
 //!
 //! Always true: a secret is returned once, to the caller that created it. No key outlives the key
-//! or borrowed session that created it.
+//! or token that created it, unless that is a console or sign-in session.
 
 use minikv_base::env::random;
-use minikv_cluster::kv::{IdentityChange, IdentityView, KvError};
+use minikv_cluster::kv::{GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError};
+use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::config::users::is_access_key;
 use secrecy::{ExposeSecret, SecretString};
 
 use super::change::{
-    ChangeError, Planned, StatusChange, UserRef, bad_name, dialect_for, managed_key, managed_user,
-    parse,
+    ChangeError, Planned, StatusChange, UserRef, bad_name, dialect_for, is_own, managed_key,
+    managed_key_owner, parse,
 };
+use super::list::Listed;
 use super::rights::Rights;
 use super::sealed::Sealed;
 use super::{Identities, rows};
 use crate::tenancy::tenant::TenantSettings;
 
 const LONGEST_MS: u64 = 100 * 366 * 86_400_000;
+const MAX_SELF_SERVICE_KEYS: usize = 100;
+
+/// Whose keys a caller may manage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum KeyScope {
+    /// Those of every user that it may manage.
+    #[default]
+    Managed,
+    /// Only its own.
+    SelfService,
+}
 
 #[derive(Default)]
 pub struct NewKey<'a> {
@@ -30,6 +43,11 @@ pub struct NewKey<'a> {
     pub policy: Option<&'a str>,
     /// The dialect of `policy`. Defaults to AWS, or to that of the policy it replaces.
     pub policy_dialect: Option<Dialect>,
+    pub name: Option<&'a str>,
+    pub description: Option<&'a str>,
+    pub scope: KeyScope,
+    /// Used instead of the claims of the key's user, who must belong to an OpenID Connect provider.
+    pub claims: Option<rows::Claims>,
 }
 
 /// Changes to a key. A field that is `None` is left unchanged.
@@ -40,6 +58,9 @@ pub struct KeyChange<'a> {
     pub policy: Option<&'a str>,
     /// The dialect of `policy`. Defaults to AWS, or to that of the policy it replaces.
     pub policy_dialect: Option<Dialect>,
+    pub name: Option<&'a str>,
+    pub description: Option<&'a str>,
+    pub scope: KeyScope,
 }
 
 /// A new key. This is the only time its secret is returned.
@@ -95,28 +116,63 @@ impl Identities {
             (Some(wanted), Some(ends)) => Some(wanted.min(ends)),
             (wanted, ends) => wanted.or(ends),
         };
+        self.check_labels(new.name, new.description).await?;
+        if who.name == rows::ROOT_USER {
+            self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
+        }
         let sealed = self.seal(&access_key, &secret_key)?;
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
-            let (tenant, user) = settled!(managed_user(view, by, who)?);
+            let is_self_service = new.scope == KeyScope::SelfService;
+            if is_self_service && who.name != by.who.user_name() {
+                refuse!(Denied, "you can create access keys only for yourself");
+            }
+            let (tenant, user) = settled!(managed_key_owner(view, by, who)?);
+            if is_self_service {
+                if !is_own(by, &user) || !user.self_service_keys {
+                    refuse!(Denied, "you may no longer manage your own access keys");
+                }
+                if rows::keys(view)?
+                    .iter()
+                    .filter(|(_, key)| key.user_id == user.id)
+                    .count()
+                    >= MAX_SELF_SERVICE_KEYS
+                {
+                    refuse!(
+                        InUse,
+                        "you already have {MAX_SELF_SERVICE_KEYS} access keys, which is the limit; delete one first"
+                    );
+                }
+            }
+            if new.claims.is_some() {
+                let provider = rows::provider(
+                    view,
+                    external_name::provider_of(who.name).unwrap_or_default(),
+                )?;
+                if provider.is_none_or(|row| row.settings.oidc().is_none()) {
+                    refuse!(
+                        Invalid,
+                        "only the keys of OpenID Connect users can have claims"
+                    );
+                }
+            }
             if rows::key_of(view, &access_key)?.is_some() {
                 return Ok(Err(taken(&access_key)));
             }
             let key = rows::Key {
-                tenant: tenant.id.0,
-                user: who.name.to_owned(),
-                user_id: user.id,
-                secret: sealed.clone(),
-                enabled: true,
-                created_ms: now_ms,
                 expires_ms,
                 policy: policy.clone(),
                 policy_dialect,
                 own_names: TenantSettings::decode(&tenant.settings).own_names,
+                name: new.name.unwrap_or_default().to_owned(),
+                description: new.description.unwrap_or_default().to_owned(),
+                claims: new.claims.clone(),
+                ..rows::Key::new(tenant.id, who.name, &user, sealed.clone(), now_ms)
             };
+            settled!(may_know_secret(by, &key));
             let change = IdentityChange::Put(rows::access_key(&access_key), rows::encode(&key));
             Ok(Ok((change, ())))
         };
-        self.kv.change_identity(plan).await?;
+        self.change(&plan).await?;
         Ok(CreatedKey {
             access_key,
             secret_key,
@@ -129,8 +185,28 @@ impl Identities {
         access_key: &str,
         life: StatusChange,
     ) -> Result<(), ChangeError> {
+        self.change_key_in(by, KeyScope::Managed, access_key, life)
+            .await
+    }
+
+    pub async fn change_key_in(
+        &self,
+        by: Rights<'_>,
+        scope: KeyScope,
+        access_key: &str,
+        life: StatusChange,
+    ) -> Result<(), ChangeError> {
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
-            let mut key = settled!(managed_key(view, by, access_key)?);
+            let mut key = settled!(changeable_key(view, by, scope, access_key)?);
+            let is_self_service = scope == KeyScope::SelfService;
+            let is_locked = !key.enabled && !key.disabled_by_owner;
+            if is_self_service && is_locked && life == StatusChange::Enable {
+                refuse!(
+                    Denied,
+                    "an administrator disabled {access_key}, so only an administrator can enable it"
+                );
+            }
+            key.disabled_by_owner = is_self_service && !is_locked && life == StatusChange::Disable;
             key.enabled = life == StatusChange::Enable;
             let at = rows::access_key(access_key);
             let change = match life {
@@ -141,7 +217,7 @@ impl Identities {
             };
             Ok(Ok((change, ())))
         };
-        self.kv.change_identity(plan).await
+        self.change(&plan).await
     }
 
     /// Replaces a key's secret. The old secret is rejected from then on.
@@ -150,8 +226,18 @@ impl Identities {
         by: Rights<'_>,
         access_key: &str,
     ) -> Result<CreatedKey, ChangeError> {
+        self.rotate_key_in(by, KeyScope::Managed, access_key).await
+    }
+
+    pub async fn rotate_key_in(
+        &self,
+        by: Rights<'_>,
+        scope: KeyScope,
+        access_key: &str,
+    ) -> Result<CreatedKey, ChangeError> {
         let secret_key = draw_secret();
         let change = KeyChange {
+            scope,
             secret_key: Some(secret_key.clone()),
             ..KeyChange::default()
         };
@@ -168,16 +254,27 @@ impl Identities {
         access_key: &str,
         new: KeyChange<'_>,
     ) -> Result<(), ChangeError> {
+        self.check_labels(new.name, new.description).await?;
         let sealed = match new.secret_key {
             Some(secret) => Some(self.seal(access_key, &long_enough(secret)?)?),
             None => None,
         };
         if let Some(text) = new.policy {
-            self.require_version_for(text.as_bytes(), new.policy_dialect)
+            let old = self
+                .kv
+                .identities(|view| rows::key_of(view, access_key))
                 .await?;
+            self.require_version_for(
+                text.as_bytes(),
+                new.policy_dialect.or(old.map(|key| key.policy_dialect)),
+            )
+            .await?;
         }
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
-            let mut key = settled!(managed_key(view, by, access_key)?);
+            let mut key = settled!(changeable_key(view, by, new.scope, access_key)?);
+            settled!(may_know_secret(by, &key));
+            key.name = new.name.map_or(key.name, str::to_owned);
+            key.description = new.description.map_or(key.description, str::to_owned);
             key.expires_ms = new.expires_ms.or(key.expires_ms);
             let ends = by.who.grants_until_ms();
             if ends.is_some_and(|ends| key.expires_ms.is_none_or(|at| at > ends)) {
@@ -196,14 +293,78 @@ impl Identities {
             let change = IdentityChange::Put(rows::access_key(access_key), rows::encode(&key));
             Ok(Ok((change, ())))
         };
-        self.kv.change_identity(plan).await
+        self.change(&plan).await
     }
 
-    fn seal(&self, access_key: &str, secret: &SecretString) -> Result<Sealed, ChangeError> {
+    async fn check_labels(
+        &self,
+        name: Option<&str>,
+        description: Option<&str>,
+    ) -> Result<(), ChangeError> {
+        let (name, description) = (name.unwrap_or_default(), description.unwrap_or_default());
+        check_key_labels(name, description).map_err(ChangeError::Invalid)?;
+        if !name.is_empty() || !description.is_empty() {
+            self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn seal(
+        &self,
+        access_key: &str,
+        secret: &SecretString,
+    ) -> Result<Sealed, ChangeError> {
         let ring = self.ring.read().clone();
         let sealed = Sealed::new(access_key, secret, &ring);
         sealed.map_err(|error| KvError::Unavailable(error.to_string()).into())
     }
+}
+
+pub fn check_key_labels(name: &str, description: &str) -> Result<(), String> {
+    for (what, text, limit) in [("name", name, 64), ("description", description, 256)] {
+        if text.chars().count() > limit {
+            return Err(format!(
+                "the {what} of an access key can have at most {limit} characters"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn changeable_key(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    scope: KeyScope,
+    access_key: &str,
+) -> Listed<rows::Key> {
+    if rows::is_session(access_key) {
+        refuse!(
+            Invalid,
+            "{access_key} is a sign-in session; end it with minikv session revoke"
+        );
+    }
+    if scope == KeyScope::SelfService
+        && rows::key_of(view, access_key)?.is_none_or(|key| !by.who.is_owner(&key.user_id))
+    {
+        refuse!(
+            NotFound,
+            "you have no access key {access_key}; list your keys with minikv access-key ls"
+        );
+    }
+    managed_key(view, by, access_key)
+}
+
+/// Whether the caller may know the key's secret. An identity provider can give its users any
+/// permission later, so their present permissions say nothing about what the key will allow.
+fn may_know_secret(by: Rights<'_>, key: &rows::Key) -> Result<(), ChangeError> {
+    let is_own = by.who.is_owner(&key.user_id) && by.is_whole() && key.claims.is_none();
+    if external_name::provider_of(&key.user).is_none() || is_own || by.is_unrestricted() {
+        return Ok(());
+    }
+    Err(ChangeError::Denied(format!(
+        "only an administrator with full access can create or edit this access key, because {} gets its permissions from an identity provider",
+        key.user
+    )))
 }
 
 fn long_enough(secret: SecretString) -> Result<SecretString, ChangeError> {
@@ -226,7 +387,7 @@ fn draw(alphabet: &[u8], len: usize) -> String {
 
 /// Generates a secret. The alphabet omits `-`, because command lines would treat a secret that
 /// starts with it as an option.
-fn draw_secret() -> SecretString {
+pub(super) fn draw_secret() -> SecretString {
     const SECRET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._";
     draw(SECRET, 40).into()
 }

@@ -7,13 +7,21 @@
 //! * each change is a single entry, so it is atomic across a crash;
 //! * a caller can manage only users and policies whose permissions it has itself (`rights`).
 
+use std::collections::BTreeMap;
+
+use futures::future::BoxFuture;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, KvError, Tenant};
+use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
 use minikv_model::auth::policy::{Dialect, Policy};
+use minikv_model::auth::principal::DEFAULT_TENANT;
+use minikv_model::config::users::is_word;
 
+use super::list::Listed;
+use super::permissions::StoredUser;
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
-use super::{PolicyText, policy_text};
+use super::{Identities, PolicyText, policy_text};
 use crate::tenancy::tenant::is_system;
 
 /// Why nothing was changed. The message says what to do.
@@ -62,7 +70,108 @@ impl StatusChange {
     }
 }
 
+impl Identities {
+    /// Commits the change that `plan` returns, and plans again if the rows have changed meanwhile.
+    pub(super) fn change<'a, T: Send + 'a>(
+        &'a self,
+        plan: &'a (dyn Fn(&IdentityView<'_>) -> Planned<T> + Sync),
+    ) -> BoxFuture<'a, Result<T, ChangeError>> {
+        Box::pin(self.kv.change_identity(plan))
+    }
+}
+
 // ---- helpers shared by the plans ----
+
+/// Checks which policies a caller may grant and which users it may manage. It parses each policy
+/// once, because many users share a few policies.
+pub(super) struct Delegation<'a> {
+    view: &'a IdentityView<'a>,
+    by: Rights<'a>,
+    checked: BTreeMap<(TenantId, String), Result<(), ChangeError>>,
+}
+
+impl<'a> Delegation<'a> {
+    pub fn new(view: &'a IdentityView<'a>, by: Rights<'a>) -> Delegation<'a> {
+        Delegation {
+            view,
+            by,
+            checked: BTreeMap::new(),
+        }
+    }
+
+    pub fn policy(&mut self, tenant: TenantId, name: &str) -> Listed<()> {
+        let key = (tenant, name.to_owned());
+        if let Some(result) = self.checked.get(&key) {
+            return Ok(result.clone());
+        }
+        let result = may_pass_on(self.view, self.by, tenant, name)?;
+        self.checked.insert(key, result.clone());
+        Ok(result)
+    }
+
+    pub fn policies(&mut self, tenant: TenantId, names: &[String]) -> Listed<()> {
+        for name in names {
+            settled!(self.policy(tenant, name)?);
+        }
+        Ok(Ok(()))
+    }
+
+    /// A caller may manage itself if its key is unrestricted, and any user whose permissions it
+    /// also has.
+    pub fn user(&mut self, user: StoredUser<'_>) -> Listed<()> {
+        if !is_own(self.by, user.row) && !self.by.is_unrestricted() {
+            let mut names = user.policy_names(self.view, None)?;
+            if user.row.external.is_some() {
+                for claims in rows::sessions_of(self.view, user.row)?
+                    .into_iter()
+                    .filter_map(|session| session.claims)
+                {
+                    names.extend(user.policy_names(self.view, Some(&claims))?);
+                }
+            }
+            for (name, _) in names {
+                settled!(self.policy(user.tenant, &name)?);
+            }
+        }
+        Ok(Ok(()))
+    }
+}
+
+/// Checks the name of a new user or group. `what` is one of these two words, with its article.
+pub(super) fn check_new_name(
+    view: &IdentityView<'_>,
+    tenant: &Tenant,
+    what: &str,
+    name: &str,
+) -> Listed<()> {
+    if is_word(name) {
+        return Ok(Ok(()));
+    }
+    let is_subject = name.len() <= MAX_NAME_BYTES && !external_name::subject_of(name).is_empty();
+    let Some(provider) =
+        external_name::provider_of(name).filter(|provider| is_subject && is_word(provider))
+    else {
+        return Ok(Err(bad_name((what, 1), name)));
+    };
+    if rows::provider(view, provider)?.is_none_or(|row| row.tenant != tenant.id.0) {
+        refuse!(
+            Invalid,
+            "a name with a colon refers to {what} of an identity provider, but tenant {} has no provider {provider}; list providers with minikv idp ls",
+            tenant.name
+        );
+    }
+    Ok(Ok(()))
+}
+
+pub(super) fn without_duplicates(names: &[String]) -> Vec<String> {
+    let mut once: Vec<String> = Vec::with_capacity(names.len());
+    for name in names {
+        if !once.contains(name) {
+            once.push(name.clone());
+        }
+    }
+    once
+}
 
 /// The tenant that a caller names, or its own.
 pub(super) fn tenant(
@@ -100,8 +209,7 @@ pub(super) fn scope(
     }
 }
 
-/// Looks up a user that the caller may manage. A caller may manage itself if its key is
-/// unrestricted, and any user whose permissions it also has.
+/// Looks up a user that the caller may manage.
 pub(super) fn managed_user(
     view: &IdentityView<'_>,
     by: Rights<'_>,
@@ -120,12 +228,35 @@ pub(super) fn managed_user(
         };
         return Ok(Err(ChangeError::NotFound(words)));
     };
-    if !is_own(by, &user) {
-        for policy in &user.policies {
-            settled!(may_pass_on(view, by, tenant.id, policy)?);
-        }
-    }
+    settled!(Delegation::new(view, by).user(StoredUser {
+        tenant: tenant.id,
+        name: who.name,
+        row: &user
+    })?);
     Ok(Ok((tenant, user)))
+}
+
+/// Like `managed_user`, but also finds the owner of root's additional keys.
+pub(super) fn managed_key_owner(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    who: UserRef<'_>,
+) -> Listed<(Tenant, rows::User)> {
+    if who.name != rows::ROOT_USER {
+        return managed_user(view, by, who);
+    }
+    let (tenant, root) = (settled!(tenant(view, by, who.tenant)?), rows::User::root());
+    if !by.who.is_owner(&root.id) || !by.is_unrestricted() {
+        refuse!(Denied, "only root can manage root's access keys");
+    }
+    if tenant.id != DEFAULT_TENANT {
+        refuse!(
+            Invalid,
+            "root's access keys belong to the tenant default; specify a user of {} with --user NAME",
+            tenant.name
+        );
+    }
+    Ok(Ok((tenant, root)))
 }
 
 /// Whether `user` is the caller, and the caller's key has all of the user's permissions.
@@ -155,7 +286,7 @@ pub(super) fn managed_key(
         tenant: Some(&of_tenant.name),
         name: &key.user,
     };
-    let (_, user) = settled!(managed_user(view, by, who)?);
+    let (_, user) = settled!(managed_key_owner(view, by, who)?);
     match user.id == key.user_id {
         true => Ok(Ok(key)),
         false => none(),

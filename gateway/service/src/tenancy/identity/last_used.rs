@@ -143,7 +143,7 @@ impl LastUsed {
         written.retain(|_, day| *day >= today);
         let mut seen = self.seen.lock();
         for key in self.keys.take_used() {
-            if !written.contains_key(&key) {
+            if !written.contains_key(&key) && !rows::is_session(&key) {
                 seen.insert(key, today);
             }
         }

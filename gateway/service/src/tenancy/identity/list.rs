@@ -2,17 +2,18 @@
 //!
 //! Always true: fields are added, and never renamed or removed.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView};
 use minikv_model::auth::policy::{Dialect, builtin};
+use minikv_model::auth::principal::DEFAULT_TENANT;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::change::{ChangeError, is_own, may_pass_on, parse, scope, tenant};
+use super::change::{ChangeError, Delegation, parse, scope, tenant};
+use super::permissions::StoredUser;
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
 use super::{Identities, PolicyText, policy_text};
@@ -43,6 +44,18 @@ pub struct UserLine {
     /// more permissions.
     #[serde(default)]
     pub may_manage: bool,
+    /// The groups that the user was added to, and those that its identity provider reports.
+    #[serde(default)]
+    pub groups: Vec<String>,
+    /// Whether the user may manage its own access keys. Its identity provider must also allow it.
+    #[serde(default)]
+    pub self_service_keys: bool,
+    /// The name that the user's identity provider reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub display_name: Option<String>,
+    /// Whether the user was removed from its LDAP directory, or disabled there.
+    #[serde(default)]
+    pub removed: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -64,6 +77,10 @@ pub struct KeyLine {
     /// The dialect of `policy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy_dialect: Option<Dialect>,
+    #[serde(default)]
+    pub name: String,
+    #[serde(default)]
+    pub description: String,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -94,19 +111,19 @@ pub struct PolicyDocument {
     pub policy: String,
 }
 
-type Listed<T> = Result<Result<T, ChangeError>, EngineError>;
+pub(super) type Listed<T> = Result<Result<T, ChangeError>, EngineError>;
 
 /// Names of the tenants that the caller sees.
-struct Names(Vec<(TenantId, String)>);
+pub(super) struct Names(Vec<(TenantId, String)>);
 
 impl Names {
-    fn read(view: &IdentityView<'_>, by: Rights<'_>) -> Result<Names, EngineError> {
+    pub(super) fn read(view: &IdentityView<'_>, by: Rights<'_>) -> Result<Names, EngineError> {
         let seen = view.tenants()?.into_iter();
         let seen = seen.filter(|tenant| by.reaches(tenant.id) && !is_system(&tenant.name));
         Ok(Names(seen.map(|tenant| (tenant.id, tenant.name)).collect()))
     }
 
-    fn get(&self, id: TenantId) -> Option<String> {
+    pub(super) fn get(&self, id: TenantId) -> Option<String> {
         let mut names = self.0.iter();
         let (_, name) = names.find(|(tenant, _)| *tenant == id)?;
         Some(name.clone())
@@ -114,7 +131,11 @@ impl Names {
 }
 
 /// The tenant to list. `None`: all tenants that the caller can see.
-fn only(view: &IdentityView<'_>, by: Rights<'_>, name: Option<&str>) -> Listed<Option<TenantId>> {
+pub(super) fn only(
+    view: &IdentityView<'_>,
+    by: Rights<'_>,
+    name: Option<&str>,
+) -> Listed<Option<TenantId>> {
     Ok(match name {
         None if by.all_tenants => Ok(None),
         name => tenant(view, by, name)?.map(|tenant| Some(tenant.id)),
@@ -122,7 +143,7 @@ fn only(view: &IdentityView<'_>, by: Rights<'_>, name: Option<&str>) -> Listed<O
 }
 
 impl Identities {
-    async fn list<T>(
+    pub(super) async fn list<T>(
         &self,
         look: impl Fn(&IdentityView<'_>) -> Listed<T>,
     ) -> Result<T, ChangeError> {
@@ -154,36 +175,40 @@ impl Identities {
     ) -> Result<Vec<UserLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Listed<Vec<UserLine>> {
             let of = settled!(only(view, by, of)?);
-            let (names, keys) = (Names::read(view, by)?, rows::keys(view)?);
-            let users = rows::users(view, of)?;
-            // Check each policy only once, because many users share a few policies.
-            let mut given = BTreeMap::new();
-            for (tenant, _, user) in &users {
-                for policy in &user.policies {
-                    if let Entry::Vacant(new) = given.entry((*tenant, policy.clone())) {
-                        new.insert(may_pass_on(view, by, *tenant, policy)?.is_ok());
-                    }
-                }
+            let (names, mut delegation) = (Names::read(view, by)?, Delegation::new(view, by));
+            let mut keys: BTreeMap<String, usize> = BTreeMap::new();
+            for (_, key) in rows::keys(view)? {
+                *keys.entry(key.user_id).or_default() += 1;
             }
-            let is_given =
-                |tenant, policy: &String| given.get(&(tenant, policy.clone())) == Some(&true);
-            let line = users.into_iter().filter_map(|(tenant, name, user)| {
-                Some(UserLine {
+            let mut lines = Vec::new();
+            for (id, name, row) in rows::users(view, of)? {
+                let Some(tenant) = names.get(id) else {
+                    continue;
+                };
+                let user = StoredUser {
+                    tenant: id,
+                    name: &name,
+                    row: &row,
+                };
+                lines.push(UserLine {
+                    may_manage: delegation.user(user)?.is_ok(),
+                    groups: user.groups(None),
                     name,
-                    tenant: names.get(tenant)?,
-                    may_manage: is_own(by, &user)
-                        || user.policies.iter().all(|policy| is_given(tenant, policy)),
-                    enabled: user.enabled,
-                    access_keys: keys
-                        .iter()
-                        .filter(|(_, key)| key.user_id == user.id)
-                        .count(),
-                    policies: user.policies,
-                    created: dates::rfc3339(user.created_ms),
-                    canonical_id: user.id,
-                })
-            });
-            Ok(Ok(line.collect()))
+                    tenant,
+                    enabled: row.enabled,
+                    access_keys: keys.get(&row.id).copied().unwrap_or(0),
+                    policies: row.policies,
+                    created: dates::rfc3339(row.created_ms),
+                    canonical_id: row.id,
+                    self_service_keys: row.self_service_keys,
+                    removed: row
+                        .external
+                        .as_ref()
+                        .is_some_and(|external| external.removed),
+                    display_name: row.external.and_then(|external| external.display_name),
+                });
+            }
+            Ok(Ok(lines))
         };
         self.list(look).await
     }
@@ -197,7 +222,11 @@ impl Identities {
     ) -> Result<Vec<KeyLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Listed<Vec<KeyLine>> {
             let of = settled!(only(view, by, of)?);
-            let (names, users) = (Names::read(view, by)?, rows::users(view, of)?);
+            let (names, mut users) = (Names::read(view, by)?, rows::users(view, of)?);
+            let root = rows::User::root();
+            if of.is_none_or(|of| of == DEFAULT_TENANT) && by.who.is_owner(&root.id) {
+                users.push((DEFAULT_TENANT, rows::ROOT_USER.to_owned(), root));
+            }
             if let Some(name) = user
                 && !users
                     .iter()
@@ -207,10 +236,11 @@ impl Identities {
                 return Ok(Err(ChangeError::NotFound(words)));
             }
             // The rows of a deleted user's keys may still exist.
-            let lives = |key: &rows::Key| users.iter().any(|(_, _, user)| user.id == key.user_id);
+            let ids: BTreeSet<&String> = users.iter().map(|(_, _, user)| &user.id).collect();
             let keys = rows::keys(view)?.into_iter();
-            let keys =
-                keys.filter(|(_, key)| lives(key) && user.is_none_or(|user| user == key.user));
+            let keys = keys.filter(|(_, key)| {
+                ids.contains(&key.user_id) && user.is_none_or(|user| user == key.user)
+            });
             let line = keys.filter_map(|(access_key, key)| {
                 Some(KeyLine {
                     access_key,
@@ -222,6 +252,8 @@ impl Identities {
                     last_used: None,
                     policy_dialect: key.policy.is_some().then_some(key.policy_dialect),
                     policy: key.policy,
+                    name: key.name,
+                    description: key.description,
                 })
             });
             Ok(Ok(line.collect()))

@@ -33,14 +33,18 @@ macro_rules! refuse {
 
 pub mod access_keys;
 pub mod change;
+pub mod groups;
 pub mod last_used;
 pub mod list;
 mod names;
+mod permissions;
 mod policies;
+pub mod providers;
 pub mod rights;
 pub mod rows;
 pub mod sealed;
 pub mod sessions;
+pub mod sign_in;
 pub mod subject;
 #[cfg(test)]
 mod tests;
@@ -58,6 +62,7 @@ use minikv_model::auth::policy::{Dialect, Policy, builtin};
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::encryption::ring::KeyRing;
 use parking_lot::RwLock;
+use permissions::{Permissions, StoredUser};
 use rows::ALL_TENANTS;
 
 use crate::tenancy::tenant::TenantSettings;
@@ -94,7 +99,7 @@ pub struct Identities {
 /// An access key and its related rows, read from one view. Its policies are not parsed yet.
 struct KeyRows {
     key: rows::Key,
-    policies: Vec<(String, PolicyText)>,
+    permissions: Permissions,
     /// The name of its tenant, if the tenant has its own bucket namespace.
     own_names: Option<String>,
     revision: u64,
@@ -258,7 +263,8 @@ impl Identities {
         let known = known.filter(has_secret);
         let member = DirectoryUser {
             user: found.key.user.as_str().into(),
-            policies: parse_all(found.policies)?,
+            policies: parse_all(found.permissions.policies)?,
+            profile: found.permissions.profile,
             narrowed_by: match &found.key.policy {
                 Some(text) => Some(Arc::new(parse(
                     "of the access key",
@@ -274,7 +280,9 @@ impl Identities {
         let (tenant, id) = (TenantId(found.key.tenant), &found.key.user_id);
         let principal = Principal::member(access_key, tenant, id, member)
             .with_own_names(found.own_names.as_deref());
-        self.keys.name(id, &found.key.user);
+        if found.key.user != rows::ROOT_USER {
+            self.keys.name(id, &found.key.user);
+        }
         if let Some(known) = known {
             return Ok(known.with_principal(principal));
         }
@@ -292,37 +300,29 @@ fn look_up(view: &IdentityView<'_>, access_key: &str) -> Result<Option<KeyRows>,
         return Ok(None);
     };
     let tenant = TenantId(key.tenant);
-    let user = rows::user(view, tenant, &key.user)?;
-    let user = user.filter(|user| user.enabled && user.id == key.user_id);
-    let (Some(user), Some(of_tenant)) = (user, view.tenant(tenant)?) else {
+    let is_sign_in = rows::is_session(access_key);
+    // Gateways can write sessions, and must not gain a local user's identity that way.
+    let user = rows::owner_of(view, &key)?.filter(|user| !is_sign_in || user.external.is_some());
+    let (Some(row), Some(of_tenant)) = (&user, view.tenant(tenant)?) else {
         return Ok(None);
     };
+    let user = StoredUser {
+        tenant,
+        name: &key.user,
+        row,
+    };
+    let Ok(mut permissions) = user.permissions(view, key.claims.as_ref())? else {
+        return Ok(None);
+    };
+    permissions.profile.is_sign_in = is_sign_in;
     let has_own_names = TenantSettings::decode(&of_tenant.settings).own_names;
     let own_names = has_own_names.then_some(of_tenant.name);
     Ok(Some(KeyRows {
-        policies: policies_of(view, tenant, &key.user, &user)?,
+        permissions,
         key,
         own_names,
         revision,
     }))
-}
-
-fn policies_of(
-    view: &IdentityView<'_>,
-    tenant: TenantId,
-    name: &str,
-    user: &rows::User,
-) -> Result<Vec<(String, PolicyText)>, EngineError> {
-    let policies = user.policies.iter().map(|policy| {
-        // A policy is never deleted while it is attached. A missing one cannot be skipped, because
-        // it could deny something.
-        let text = policy_text(view, tenant, policy)?.ok_or_else(|| EngineError::Damaged {
-            file: format!("the policy {policy}"),
-            what: format!("it is missing, but is attached to user {name}"),
-        })?;
-        Ok((policy.clone(), text))
-    });
-    policies.collect()
 }
 
 /// Resolves a policy name for a user of this tenant: a built-in policy, else the tenant's own, else

@@ -1,12 +1,30 @@
-//! Looks up the names that the audit trail records for an admin call.
+//! Resolves the names in an admin call.
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView, KvError};
+use minikv_model::auth::external_name;
 
 use super::rights::Rights;
 use super::{Identities, rows};
 
 impl Identities {
+    /// The stored form of a user's or group's name. It differs only for names of an identity
+    /// provider, in their escaping and in the spelling of a DN.
+    pub async fn canonical_name(&self, name: &str) -> Result<String, KvError> {
+        let Some(provider) = external_name::provider_of(name) else {
+            return Ok(name.to_owned());
+        };
+        let mut subject = external_name::subject_of(name);
+        let row = self
+            .kv
+            .identities(|view| rows::provider(view, provider))
+            .await?;
+        if row.is_some_and(|row| row.settings.ldap().is_some()) {
+            subject = external_name::normalize_dn(&subject);
+        }
+        Ok(external_name::join(provider, &subject))
+    }
+
     pub async fn tenant_name(&self, id: TenantId) -> Result<Option<String>, KvError> {
         let tenant = self.kv.identities(|view| view.tenant(id)).await?;
         Ok(tenant.map(|tenant| tenant.name))

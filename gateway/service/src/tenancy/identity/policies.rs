@@ -2,7 +2,9 @@
 //!
 //! Always true: an attached policy cannot be deleted, because it could deny something.
 
-use minikv_cluster::kv::{IdentityChange, IdentityView, KvError, POLICY_DIALECTS};
+use minikv_cluster::kv::{
+    GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError, POLICY_DIALECTS,
+};
 use minikv_model::auth::policy::{Dialect, builtin};
 use minikv_model::config::users::is_word;
 
@@ -35,8 +37,12 @@ impl Identities {
         text: &[u8],
         requested: Option<Dialect>,
     ) -> Result<(), KvError> {
-        let policy = parse(text, requested.unwrap_or_default());
-        if policy.is_ok_and(|policy| policy.uses_minio_features()) {
+        let Ok(policy) = parse(text, requested.unwrap_or_default()) else {
+            return Ok(());
+        };
+        if policy.uses_claims() && policy.dialect() == Dialect::Aws {
+            self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
+        } else if policy.uses_minio_features() {
             self.kv.require_version(POLICY_DIALECTS).await?;
         }
         Ok(())
@@ -58,7 +64,11 @@ impl Identities {
         if builtin::find(name).is_some() {
             return Err(built_in(name));
         }
-        self.require_version_for(text, dialect).await?;
+        let old = self
+            .list(|view| rows::policy(view, settled!(scope(view, by, of)?), name).map(Ok))
+            .await?;
+        self.require_version_for(text, dialect.or(old.map(|row| row.dialect)))
+            .await?;
         let changed_ms = self.kv.now_ms();
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let of = settled!(scope(view, by, of)?);
@@ -84,7 +94,7 @@ impl Identities {
             let change = IdentityChange::Put(rows::policy_key(of, name), row);
             Ok(Ok((change, ())))
         };
-        self.kv.change_identity(plan).await
+        self.change(&plan).await
     }
 
     pub async fn delete_policy(
@@ -114,10 +124,32 @@ impl Identities {
                     "user {user} of tenant {tenant} has the policy {name}; detach it first: minikv policy detach {name} --user {user} --tenant {tenant}"
                 );
             }
+            for (tenant, group, row) in rows::groups(view, (of != ALL_TENANTS).then_some(of))? {
+                if row.policies.iter().any(|has| has == name) {
+                    let tenant = view
+                        .tenant(tenant)?
+                        .map(|tenant| tenant.name)
+                        .unwrap_or_default();
+                    refuse!(
+                        InUse,
+                        "group {group} of tenant {tenant} has the policy {name}; detach it first: minikv policy detach {name} --group {group} --tenant {tenant}"
+                    );
+                }
+            }
+            for (provider, row) in rows::providers(view)? {
+                if (of == ALL_TENANTS || of.0 == row.tenant)
+                    && row.settings.policies.iter().any(|has| has == name)
+                {
+                    refuse!(
+                        InUse,
+                        "identity provider {provider} grants the policy {name}; change or delete the provider first"
+                    );
+                }
+            }
             let change = IdentityChange::Delete(rows::policy_key(of, name));
             Ok(Ok((change, ())))
         };
-        self.kv.change_identity(plan).await
+        self.change(&plan).await
     }
 
     /// Attaches a policy to a user, or detaches it.
@@ -148,7 +180,7 @@ impl Identities {
             let key = rows::user_key(tenant.id, who.name);
             Ok(Ok((IdentityChange::Put(key, rows::encode(&user)), ())))
         };
-        self.kv.change_identity(plan).await
+        self.change(&plan).await
     }
 }
 

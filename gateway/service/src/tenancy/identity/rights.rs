@@ -53,7 +53,14 @@ impl Rights<'_> {
     pub fn is_whole(&self) -> bool {
         let member = self.who.member.as_ref();
         self.who.grants_until_ms().is_none()
-            && member.is_some_and(|member| member.narrowed_by.is_none())
+            && member.is_some_and(|member| {
+                member.narrowed_by.is_none() && !member.profile.has_own_claims
+            })
+    }
+
+    /// Whether the caller could grant any policy.
+    pub(super) fn is_unrestricted(&self) -> bool {
+        Action::ALL.iter().all(|action| self.has_always(*action))
     }
 }
 
@@ -126,6 +133,7 @@ mod tests {
             user: "alice".into(),
             policies: attached.collect(),
             narrowed_by,
+            profile: Default::default(),
             expires_ms: None,
             secret: "".into(),
             revision: 1,

@@ -1,17 +1,29 @@
-//! Users, access keys and policies as rows of group 0.
+//! Users, groups, access keys, policies and identity providers as rows of group 0.
 //!
 //! ```text
 //!   u TENANT NAME     user                 TENANT: 8 bytes; 0 for policies of all tenants
+//!   x TENANT NAME     user of an identity provider
+//!   g TENANT NAME     group
 //!   k ACCESS-KEY      access key
+//!   s ACCESS-KEY      sign-in session
 //!   p TENANT NAME     policy
+//!   i NAME            identity provider
 //! ```
 //! Rows are JSON. Always true: a row with a field that this build does not know is unreadable, and
 //! the caller it describes is rejected, because the field could be a restriction.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use minikv_base::env::random;
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{EngineError, IdentityView};
+use minikv_cluster::kv::{EXTERNAL_USER_ROWS, EngineError, IdentityView, SESSION_ROWS};
+use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
+use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
+use minikv_model::config::provider::ProviderSettings;
+use minikv_model::object::etag::hex;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +31,10 @@ use super::sealed::Sealed;
 
 /// The tenant ID that owns the policies that apply to all tenants. No real tenant has this ID.
 pub const ALL_TENANTS: TenantId = TenantId(0);
+/// The user name of root's additional access keys. No other user can have it.
+pub const ROOT_USER: &str = "(root)";
+/// The start of a sign-in session's access key. No other access key contains a tilde.
+pub const SESSION_PREFIX: &str = "sso~";
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,6 +46,86 @@ pub struct User {
     /// Names of policies: of the tenant, of all tenants, or built in.
     pub policies: Vec<String>,
     pub created_ms: u64,
+    /// This field and the following ones require cluster version 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub self_service_keys: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<External>,
+}
+
+impl User {
+    /// An enabled user with a new ID and no permissions.
+    pub(super) fn new(created_ms: u64) -> User {
+        let mut id = [0; 32];
+        random::fill(&mut id);
+        // Set the top bit, because IDs with many leading zeros belong to tenants.
+        id[0] |= 0x80;
+        User {
+            id: hex(&id),
+            enabled: true,
+            policies: Vec::new(),
+            created_ms,
+            groups: Vec::new(),
+            self_service_keys: false,
+            external: None,
+        }
+    }
+
+    /// The owner of root's additional keys. It is not stored.
+    pub(super) fn root() -> User {
+        User {
+            id: owner_id(DEFAULT_TENANT),
+            policies: vec!["admin".to_owned()],
+            ..User::new(0)
+        }
+    }
+}
+
+/// What an identity provider last reported about a user.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct External {
+    /// The issuer, or the unique ID of the directory entry. Empty until the provider has reported one.
+    pub origin: String,
+    pub display_name: Option<String>,
+    pub claims: Claims,
+    /// Whether the user was removed from the LDAP directory, or disabled there.
+    pub removed: bool,
+}
+
+/// The statements of an identity provider that affect permissions.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Claims {
+    /// Names that match no policy have no effect.
+    pub policies: Vec<String>,
+    /// The provider's names for the user's groups.
+    pub groups: Vec<String>,
+    /// Values of condition keys such as `jwt:sub`, by the key in lowercase.
+    pub attributes: BTreeMap<String, Vec<String>>,
+    /// If set, the claims are valid only while the provider's settings have this fingerprint.
+    pub fingerprint: String,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Group {
+    pub enabled: bool,
+    pub policies: Vec<String>,
+    pub created_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Provider {
+    pub tenant: u64,
+    pub enabled: bool,
+    pub settings: ProviderSettings,
+    pub secret: Option<Sealed>,
+    /// Whether a server's `MINIO_IDENTITY_*` variables defined it.
+    pub from_environment: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -55,6 +151,45 @@ pub struct Key {
     /// read this row, and reject the key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own_names: bool,
+    /// This field and the following ones require cluster version 10.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// Used instead of the user's claims.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claims: Option<Claims>,
+    /// Whether the key was disabled through self-service, which may then enable it again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disabled_by_owner: bool,
+}
+
+impl Key {
+    /// An enabled key without restrictions.
+    pub(super) fn new(
+        tenant: TenantId,
+        user: &str,
+        owner: &User,
+        secret: Sealed,
+        created_ms: u64,
+    ) -> Key {
+        Key {
+            tenant: tenant.0,
+            user: user.to_owned(),
+            user_id: owner.id.clone(),
+            secret,
+            enabled: true,
+            created_ms,
+            expires_ms: None,
+            policy: None,
+            policy_dialect: Dialect::Aws,
+            own_names: false,
+            name: String::new(),
+            description: String::new(),
+            claims: None,
+            disabled_by_owner: false,
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -74,7 +209,23 @@ fn key(kind: u8, tenant: TenantId, name: &str) -> Bytes {
 }
 
 pub fn user_key(tenant: TenantId, name: &str) -> Bytes {
-    key(b'u', tenant, name)
+    key(
+        external_name::provider_of(name).map_or(b'u', |_| EXTERNAL_USER_ROWS),
+        tenant,
+        name,
+    )
+}
+
+pub fn group_key(tenant: TenantId, name: &str) -> Bytes {
+    key(b'g', tenant, name)
+}
+
+pub fn provider_key(name: &str) -> Bytes {
+    [b"i", name.as_bytes()].concat().into()
+}
+
+pub fn is_session(access_key: &str) -> bool {
+    access_key.starts_with(SESSION_PREFIX)
 }
 
 pub fn policy_key(tenant: TenantId, name: &str) -> Bytes {
@@ -82,7 +233,12 @@ pub fn policy_key(tenant: TenantId, name: &str) -> Bytes {
 }
 
 pub fn access_key(access_key: &str) -> Bytes {
-    [b"k", access_key.as_bytes()].concat().into()
+    let kind = if is_session(access_key) {
+        SESSION_ROWS
+    } else {
+        b'k'
+    };
+    [&[kind], access_key.as_bytes()].concat().into()
 }
 
 pub fn encode(row: &impl Serialize) -> Bytes {
@@ -128,6 +284,30 @@ pub fn key_of(view: &IdentityView<'_>, id: &str) -> Result<Option<Key>, EngineEr
     get(view, &access_key(id), || format!("access key {id}"))
 }
 
+/// The user that a key belongs to. `None` if it was deleted.
+pub fn owner_of(view: &IdentityView<'_>, key: &Key) -> Result<Option<User>, EngineError> {
+    let owner = if key.user == ROOT_USER {
+        Some(User::root())
+    } else {
+        user(view, TenantId(key.tenant), &key.user)?
+    };
+    Ok(owner.filter(|owner| owner.id == key.user_id))
+}
+
+pub fn group(
+    view: &IdentityView<'_>,
+    tenant: TenantId,
+    name: &str,
+) -> Result<Option<Group>, EngineError> {
+    get(view, &group_key(tenant, name), || format!("group {name}"))
+}
+
+pub fn provider(view: &IdentityView<'_>, name: &str) -> Result<Option<Provider>, EngineError> {
+    get(view, &provider_key(name), || {
+        format!("identity provider {name}")
+    })
+}
+
 /// Looks only at this tenant's own policies.
 pub fn policy(
     view: &IdentityView<'_>,
@@ -168,7 +348,18 @@ pub fn users(
     view: &IdentityView<'_>,
     of: Option<TenantId>,
 ) -> Result<Vec<(TenantId, String, User)>, EngineError> {
-    all(view, b'u', of, "user")
+    let mut users = all(view, b'u', of, "user")?;
+    users.extend(all(view, EXTERNAL_USER_ROWS, of, "user")?);
+    users.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+    Ok(users)
+}
+
+/// The groups of a tenant, or of all.
+pub fn groups(
+    view: &IdentityView<'_>,
+    of: Option<TenantId>,
+) -> Result<Vec<(TenantId, String, Group)>, EngineError> {
+    all(view, b'g', of, "group")
 }
 
 /// The policies of a tenant, or of all.
@@ -179,13 +370,64 @@ pub fn policies(
     all(view, b'p', of, "policy")
 }
 
-/// All access keys.
-pub fn keys(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {
-    let rows = view.all(b"k")?.into_iter();
-    let row = |(id, row): (Bytes, Bytes)| {
-        let id = String::from_utf8_lossy(&id).into_owned();
-        let key = decode(&format!("access key {id}"), &row)?;
-        Ok((id, key))
+/// The rows of a kind whose keys have no tenant.
+fn all_named<T: DeserializeOwned>(
+    view: &IdentityView<'_>,
+    kind: u8,
+    what: &str,
+) -> Result<Vec<(String, T)>, EngineError> {
+    let row = |(name, row): (Bytes, Bytes)| {
+        let name = String::from_utf8_lossy(&name).into_owned();
+        let row = decode(&format!("{what} {name}"), &row)?;
+        Ok((name, row))
     };
-    rows.map(row).collect()
+    view.all(&[kind])?.into_iter().map(row).collect()
+}
+
+/// All access keys, except sign-in sessions.
+pub fn keys(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {
+    all_named(view, b'k', "access key")
+}
+
+pub fn sessions(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {
+    all_named(view, SESSION_ROWS, "session")
+}
+
+/// The start of the IDs of a user's sessions.
+pub(super) fn session_prefix(user: &User) -> String {
+    format!("{SESSION_PREFIX}{:.16}", user.id)
+}
+
+pub(super) fn sessions_of(view: &IdentityView<'_>, user: &User) -> Result<Vec<Key>, EngineError> {
+    let rows = view.all(&access_key(&session_prefix(user)))?;
+    rows.iter()
+        .map(|(_, row)| decode("a session", row))
+        .collect()
+}
+
+pub fn providers(view: &IdentityView<'_>) -> Result<Vec<(String, Provider)>, EngineError> {
+    all_named(view, b'i', "identity provider")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A row of an earlier version must also be written unchanged, so that older nodes can read it.
+    #[test]
+    fn golden_rows_are_read_and_written_unchanged() {
+        fn again<T: Serialize + DeserializeOwned>(row: &str) -> Bytes {
+            encode(&decode::<T>(row, row.as_bytes()).unwrap())
+        }
+        for line in include_str!("golden/rows.txt").lines() {
+            let (kind, row) = line.split_once(' ').unwrap();
+            let written = match kind {
+                "u" | "x" => again::<User>(row),
+                "k" | "s" => again::<Key>(row),
+                "g" => again::<Group>(row),
+                _ => again::<Provider>(row),
+            };
+            assert_eq!(written, row);
+        }
+    }
 }

@@ -11,8 +11,9 @@ use minikv_model::auth::member::DirectoryUser;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
 
 use super::change::{ChangeError, UserRef, managed_key, managed_user};
+use super::permissions::{Permissions, StoredUser};
 use super::rights::Rights;
-use super::{Identities, PolicyText, parse_all, policies_of, rows};
+use super::{Identities, parse_all, rows};
 use crate::tenancy::tenant::TenantSettings;
 
 pub struct ExplainSubject {
@@ -30,7 +31,7 @@ struct Read {
     tenant: TenantId,
     named: String,
     user: rows::User,
-    policies: Vec<(String, PolicyText)>,
+    permissions: Result<Permissions, String>,
     /// The name of its tenant, if the tenant has its own bucket namespace.
     own_names: Option<String>,
     revision: u64,
@@ -49,7 +50,12 @@ impl Identities {
             Ok(Ok(Read {
                 tenant: tenant.id,
                 named: named(who.name, &tenant.name),
-                policies: policies_of(view, tenant.id, who.name, &user)?,
+                permissions: StoredUser {
+                    tenant: tenant.id,
+                    name: who.name,
+                    row: &user,
+                }
+                .permissions(view, None)?,
                 user,
                 own_names: has_own_names.then_some(tenant.name),
                 revision: view.revision()?,
@@ -63,9 +69,11 @@ impl Identities {
             );
             return Ok(Err(words));
         }
+        let Permissions { policies, profile } = settled!(read.permissions);
         let member = DirectoryUser {
+            profile,
             user: who.name.into(),
-            policies: parse_all(read.policies).map_err(minikv_cluster::kv::KvError::Damaged)?,
+            policies: parse_all(policies).map_err(minikv_cluster::kv::KvError::Damaged)?,
             narrowed_by: None,
             expires_ms: None,
             secret: "".into(),
@@ -95,7 +103,7 @@ impl Identities {
         let look = |view: &IdentityView<'_>| -> Result<Result<_, ChangeError>, EngineError> {
             let key = settled!(managed_key(view, by, access_key)?);
             let tenant = TenantId(key.tenant);
-            let user = rows::user(view, tenant, &key.user)?;
+            let user = rows::owner_of(view, &key)?;
             let tenant = view.tenant(tenant)?;
             let named = named(
                 &key.user,
@@ -115,7 +123,9 @@ impl Identities {
                     let who = key.principal().clone();
                     return Ok(Ok(ExplainSubject { who, named }));
                 }
-                None => "the key was just revoked",
+                None => {
+                    "the key was just revoked, or its user no longer meets the identity provider's requirements"
+                }
             },
         };
         Ok(Err(refused.to_owned()))

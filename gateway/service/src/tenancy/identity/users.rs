@@ -3,16 +3,15 @@
 //! Always true: deleting a user invalidates its keys in the same entry, because they refer to the
 //! user's ID, which is never reused. Their rows are removed later.
 
-use minikv_base::env::random;
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, KvError};
+use minikv_cluster::kv::{EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView};
+use minikv_model::auth::external_name;
 use minikv_model::auth::principal::DEFAULT_TENANT;
 use minikv_model::config::users::{DEMO_TENANT, is_word};
-use minikv_model::object::etag::hex;
 
 use super::change::{
-    ChangeError, Planned, StatusChange, UserRef, bad_name, managed_user, may_pass_on,
-    only_own_tenant, tenant,
+    ChangeError, Planned, StatusChange, UserRef, bad_name, check_new_name, managed_user,
+    may_pass_on, only_own_tenant, tenant, without_duplicates,
 };
 use super::rights::Rights;
 use super::{Identities, rows};
@@ -72,23 +71,37 @@ impl Identities {
                      minikv bucket ls, minikv user ls --tenant {name}, minikv policy ls --tenant {name}"
                 );
             }
+            if let Some((_, group, _)) = rows::groups(view, Some(tenant.id))?.first() {
+                refuse!(
+                    InUse,
+                    "tenant {name} still has the group {group}; delete it first with minikv group delete"
+                );
+            }
+            if let Some((provider, _)) = rows::providers(view)?
+                .iter()
+                .find(|(_, row)| row.tenant == tenant.id.0)
+            {
+                refuse!(
+                    InUse,
+                    "tenant {name} still has an identity provider; delete it first: minikv idp delete {provider}"
+                );
+            }
             Ok(Ok((IdentityChange::DeleteTenant(tenant.id), ())))
         };
-        self.kv.change_identity(plan).await
+        self.change(&plan).await
     }
 
     pub async fn create_user(&self, by: Rights<'_>, new: NewUser<'_>) -> Result<(), ChangeError> {
         let name = new.name;
-        if !is_word(name) {
-            return Err(bad_name(("a user", 1), name));
-        }
-        let mut id = [0; 32];
-        random::fill(&mut id);
-        // Set the top bit, because IDs with many leading zeros belong to tenants.
-        id[0] |= 0x80;
-        let (id, now_ms) = (hex(&id), self.kv.now_ms());
+        let user = rows::User {
+            policies: without_duplicates(new.policies),
+            self_service_keys: self.kv.cluster_version() >= GROUPS_AND_PROVIDERS,
+            external: external_name::provider_of(name).map(|_| rows::External::default()),
+            ..rows::User::new(self.kv.now_ms())
+        };
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let tenant = settled!(tenant(view, by, new.tenant)?);
+            settled!(check_new_name(view, &tenant, "a user", name)?);
             if rows::user(view, tenant.id, name)?.is_some() {
                 refuse!(
                     Exists,
@@ -99,16 +112,10 @@ impl Identities {
             for policy in new.policies {
                 settled!(may_pass_on(view, by, tenant.id, policy)?);
             }
-            let user = rows::User {
-                id: id.clone(),
-                enabled: true,
-                policies: without_doubles(new.policies),
-                created_ms: now_ms,
-            };
             let key = rows::user_key(tenant.id, name);
             Ok(Ok((IdentityChange::Put(key, rows::encode(&user)), ())))
         };
-        self.kv.change_identity(plan).await
+        self.change(&plan).await
     }
 
     pub async fn change_user(
@@ -120,6 +127,14 @@ impl Identities {
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let (tenant, mut user) = settled!(managed_user(view, by, who)?);
             let key = rows::user_key(tenant.id, who.name);
+            // The next sign-in would create the user again, without its restrictions.
+            if life == StatusChange::Delete && user.external.is_some() && by.who.is_owner(&user.id)
+            {
+                refuse!(
+                    Denied,
+                    "a user of an identity provider cannot delete itself"
+                );
+            }
             user.enabled = life == StatusChange::Enable;
             let change = match life {
                 StatusChange::Delete => IdentityChange::Delete(key),
@@ -129,7 +144,7 @@ impl Identities {
             };
             Ok(Ok((change, ())))
         };
-        self.kv.change_identity(plan).await?;
+        self.change(&plan).await?;
         if life == StatusChange::Delete {
             // The keys are already invalid. Any rows left now are removed when the next user is
             // deleted.
@@ -140,31 +155,48 @@ impl Identities {
         Ok(())
     }
 
-    async fn remove_dead_keys(&self) -> Result<(), KvError> {
-        loop {
-            let plan = |view: &IdentityView<'_>| -> Result<Result<_, KvError>, EngineError> {
-                for (id, key) in rows::keys(view)? {
-                    let user = rows::user(view, TenantId(key.tenant), &key.user)?;
-                    if user.is_none_or(|user| user.id != key.user_id) {
-                        let change = IdentityChange::Delete(rows::access_key(&id));
-                        return Ok(Ok((change, true)));
-                    }
-                }
-                Ok(Ok((IdentityChange::Nothing, false)))
-            };
-            if !self.kv.change_identity(plan).await? {
-                return Ok(());
-            }
+    /// Enables or disables self-service access keys. Existing keys are not affected.
+    pub async fn set_self_service(
+        &self,
+        by: Rights<'_>,
+        who: UserRef<'_>,
+        is_on: bool,
+    ) -> Result<(), ChangeError> {
+        if is_on {
+            self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
         }
+        self.change(&|view| {
+            let (tenant, mut user) = settled!(managed_user(view, by, who)?);
+            user.self_service_keys = is_on;
+            Ok(Ok((
+                IdentityChange::Put(rows::user_key(tenant.id, who.name), rows::encode(&user)),
+                (),
+            )))
+        })
+        .await
     }
-}
 
-fn without_doubles(names: &[String]) -> Vec<String> {
-    let mut once: Vec<String> = Vec::with_capacity(names.len());
-    for name in names {
-        if !once.contains(name) {
-            once.push(name.clone());
+    pub(super) async fn remove_dead_keys(&self) -> Result<(), ChangeError> {
+        let find = |view: &IdentityView<'_>| -> Result<_, EngineError> {
+            let mut dead = Vec::new();
+            for (id, key) in rows::keys(view)? {
+                if rows::owner_of(view, &key)?.is_none() {
+                    dead.push((id, key));
+                }
+            }
+            Ok(dead)
+        };
+        for (id, key) in self.kv.identities(find).await? {
+            self.change(&|view| {
+                let change = if rows::key_of(view, &id)?.as_ref() == Some(&key) {
+                    IdentityChange::Delete(rows::access_key(&id))
+                } else {
+                    IdentityChange::Nothing
+                };
+                Ok(Ok((change, ())))
+            })
+            .await?;
         }
+        Ok(())
     }
-    once
 }

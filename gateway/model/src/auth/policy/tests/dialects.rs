@@ -149,7 +149,7 @@ fn minios_dialect_accepts_what_minio_stores() {
         "{'Effect':'Allow','Action':['kms:*'],'Resource':['arn:minio:kms:::key*']}",
         "{'Effect':'Allow','Principal':{'AWS':['*']},'Action':'s3:*','Resource':'*'}",
         "{'Sid':null,'Effect':'Allow','Action':'s3:*','Resource':'*','NotResource':null}",
-        &statement("Allow", "s3:*", "${jwt:preferred_username}/*"),
+        &statement("Allow", "s3:*", "${aws:groups}/*"),
     ] {
         assert!(parse(of_minio, Dialect::Minio).uses_minio_features());
         assert!(Policy::parse(document(of_minio).as_bytes(), PolicyKind::User).is_err());

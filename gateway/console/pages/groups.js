@@ -1,0 +1,131 @@
+// Groups, their members and their permissions.
+
+import { html, useState } from "../vendor/htm-preact.js";
+import { ask, path } from "../lib/api.js";
+import { Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
+import { go, link } from "../lib/route.js";
+import { Confirm, Empty, Failure, Field, Form, Head, Icon, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
+
+/** @typedef {{ name: string, tenant: string, enabled: boolean, policies: string[], members: string[] }} Group */
+/** @typedef {import("../lib/permissions.js").Policy} Policy */
+
+/** @param {{ tenants: string[], policies: Policy[], close: () => void, reload: () => Promise<void> }} props */
+function Create({ tenants, policies, close, reload }) {
+  const [tenant, setTenant] = useState(tenants[0]);
+  const given = givenIn(policies, tenant);
+  const send = async (/** @type {Record<string, string>} */ fields) => {
+    const { group } = await ask("POST", "/admin/v1/groups", { name: fields.name, tenant, policies: policiesOf(fields) });
+    await reload();
+    close();
+    go(link("groups", "", { group, tenant }));
+  };
+  return html`<${Form} title="Create group" action="Create" close=${close} send=${send}>
+    <${Field} label="Group name" hint="For a group of an identity provider, enter PROVIDER:GROUP."><input name="name" required autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" /><//>
+    ${tenants.length > 1 && html`<${Field} label="Tenant"><select onChange=${(/** @type {any} */ event) => setTenant(event.target.value)}>${tenants.map((name) => html`<option key=${name}>${name}</option>`)}</select><//>`}
+    ${given.length > 0 && html`<${Policies} all=${given} chosen=${[]} />`}
+  <//>`;
+}
+
+/** @param {{ group: Group, users: import("../lib/permissions.js").User[], policies: Policy[], reload: () => Promise<void> }} props */
+function GroupPanel({ group, users, policies, reload }) {
+  const { name, tenant, members } = group;
+  const given = givenIn(policies, tenant);
+  const isLocal = !name.includes(":");
+  const candidates = users.filter((user) => user.tenant === tenant && user.may_manage && !user.groups.includes(name));
+  const [dialog, setDialog] = useState("");
+  const [busy, run] = useWork();
+  const closeDialog = () => setDialog("");
+  const change = async (/** @type {string} */ method, /** @type {string} */ rest) => {
+    await ask(method, `${path`/admin/v1/groups/${name}`}${rest}${path`?tenant=${tenant}`}`);
+    closeDialog();
+    await reload();
+  };
+  const save = async (/** @type {Record<string, string>} */ fields) => {
+    await savePolicies(path`group=${name}&tenant=${tenant}`, given, group.policies, fields).finally(reload);
+    closeDialog();
+  };
+  const remove = async () => {
+    await change("DELETE", "");
+    tell(`Deleted group "${name}".`);
+    go(link("groups"));
+  };
+  return html`<aside class="panel" aria-label=${name}>
+    <header>
+      <h2>${name}</h2>
+      <button class="quiet" aria-label="Close" onClick=${() => go(link("groups"))}><${Icon} name="close" /></button>
+    </header>
+    <${Switch} on=${group.enabled} disabled=${busy} label="Apply the group's policies" change=${(/** @type {boolean} */ on) => run(() => change("POST", on ? "/enable" : "/disable"))} />
+    <section>
+      <h3>Permissions</h3>
+      <p class="wrap">${group.policies.map((policy) => html`<${Tag} key=${policy} text=${policy} />`)}${group.policies.length === 0 && "No policies attached."}</p>
+      ${given.length > 0 && html`<button class="button" onClick=${() => setDialog("policies")}>Edit permissions</button>`}
+    </section>
+    <section>
+      <h3>Members</h3>
+      ${!isLocal && html`<p class="soft">The identity provider determines the members. Only those who have signed in are shown.</p>`}
+      <ul class="keys members">
+        ${members.map(
+          (user) =>
+            html`<li key=${user}>
+              <a href=${link("users", "", { user, tenant })}>${user}</a>
+              ${isLocal && html`<button class="button" disabled=${busy} aria-label=${`Remove ${user}`} onClick=${() => run(() => change("DELETE", path`/members/${user}`))}>Remove</button>`}
+            </li>`,
+        )}
+      </ul>
+      ${isLocal && html`<button class="button" disabled=${candidates.length === 0} onClick=${() => setDialog("member")}><${Icon} name="plus" />Add member</button>`}
+    </section>
+    <section>
+      ${isLocal && members.length > 0
+        ? html`<p class="soft">To delete the group, remove its members first.</p>`
+        : html`<button class="button danger" onClick=${() => setDialog("remove")}><${Icon} name="trash" />Delete group</button>`}
+    </section>
+    ${dialog === "policies" && html`<${Form} title=${`Permissions for ${name}`} action="Save" close=${closeDialog} send=${save}><${Policies} all=${given} chosen=${group.policies} /><//>`}
+    ${dialog === "member" &&
+    html`<${Form} title=${`Add a member to ${name}`} action="Add" close=${closeDialog} send=${(/** @type {Record<string, string>} */ { user }) => change("PUT", path`/members/${user}`)}>
+      <${Field} label="User"><select name="user" autofocus>${candidates.map((user) => html`<option key=${user.name} value=${user.name}>${user.name}${user.display_name && ` (${user.display_name})`}</option>`)}</select><//>
+    <//>`}
+    ${dialog === "remove" && html`<${Confirm} title=${`Delete group "${name}"?`} action="Delete" close=${closeDialog} work=${remove}><p>Users and policies are not deleted.</p><//>`}
+  </aside>`;
+}
+
+/** @param {import("../app.js").PageProps} props */
+export function Page({ route, session }) {
+  const { data, error, reload } = useLoad(async () => {
+    const [directory, { groups }] = await Promise.all([load(session), ask("GET", "/admin/v1/groups")]);
+    return { ...directory, groups: /** @type {Group[]} */ (groups) };
+  }, []);
+  const [creates, setCreates] = useState(false);
+  const open = data?.groups.find(({ name, tenant }) => name === route.query.group && tenant === route.query.tenant);
+  const hasTenants = data !== undefined && data.tenants.length > 1;
+  return html`<div class=${open ? "beside" : ""}>
+    <${Head} title="Groups" about="The members of a group get the permissions of its policies.">
+      <button class="button primary" onClick=${() => setCreates(true)}><${Icon} name="plus" />Create group</button>
+    <//>
+    ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!data && !error && html`<${Loading} />`}
+    ${data?.groups.length === 0 && html`<${Empty} title="No groups yet" icon="group"><p>Use a group to give several users the same permissions.</p><//>`}
+    ${data &&
+    data.groups.length > 0 &&
+    html`<table class="list">
+      <thead>
+        <tr><th>Name</th>${hasTenants && html`<th class="wide">Tenant</th>`}<th class="wide">Policies</th><th class="number">Members</th></tr>
+      </thead>
+      <tbody>
+        ${data.groups.map(
+          (group) =>
+            html`<tr key=${`${group.tenant}/${group.name}`} class=${group === open ? "open" : ""}>
+              <th scope="row">
+                <a class="row" href=${link("groups", "", { group: group.name, tenant: group.tenant })}>
+                  <${Icon} name="group" /><span class="name">${group.name}</span>${!group.enabled && html`<${Tag} text="Disabled" kind="bad" />`}
+                </a>
+              </th>
+              ${hasTenants && html`<td class="wide soft">${group.tenant}</td>`}
+              <td class="wide soft">${group.policies.join(", ")}</td>
+              <td class="number">${group.members.length}</td>
+            </tr>`,
+        )}
+      </tbody>
+    </table>`}
+    ${open && data && html`<${GroupPanel} key=${`${open.tenant}/${open.name}`} group=${open} users=${data.users} policies=${data.policies} reload=${reload} />`}
+    ${creates && data && html`<${Create} tenants=${data.tenants} policies=${data.policies} close=${() => setCreates(false)} reload=${reload} />`}
+  </div>`;
+}

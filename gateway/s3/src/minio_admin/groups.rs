@@ -1,0 +1,105 @@
+//! `mc admin group`.
+
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use minikv_service::tenancy::identity::groups::GroupLine;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::port::{Admin, MinioAdminError, Path};
+use super::{AdminReply, read, users};
+
+const NO_SUCH_GROUP: &str = "XMinioAdminNoSuchGroup";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct MembershipChange {
+    group: String,
+    members: Vec<String>,
+    is_remove: bool,
+}
+
+pub async fn all(admin: &Admin) -> Result<Vec<GroupLine>, MinioAdminError> {
+    admin.list(&admin.path(&["groups"]), "groups").await
+}
+
+pub async fn find(admin: &Admin, name: &str) -> Result<GroupLine, MinioAdminError> {
+    all(admin)
+        .await?
+        .into_iter()
+        .find(|group| group.name == name)
+        .ok_or_else(|| {
+            let words =
+                format!("the group {name} does not exist; list groups with mc admin group ls");
+            MinioAdminError::new(StatusCode::NOT_FOUND, NO_SUCH_GROUP, words)
+        })
+}
+
+pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
+    let names: Vec<String> = all(admin)
+        .await?
+        .into_iter()
+        .map(|group| group.name)
+        .collect();
+    Ok(AdminReply::Json(json!(names).to_string()))
+}
+
+pub async fn info(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminError> {
+    let group = find(admin, name).await?;
+    let status = if group.enabled { "enabled" } else { "disabled" };
+    let described = json!({ "name": name, "status": status, "members": group.members, "policy": group.policies.join(",") });
+    Ok(AdminReply::Json(described.to_string()))
+}
+
+async fn send(admin: &Admin, method: Method, path: &[&str]) -> Result<AdminReply, MinioAdminError> {
+    let done = admin.ask(method, &admin.path(path), Bytes::new()).await;
+    done.map_err(|refusal| refusal.missing(NO_SUCH_GROUP))?;
+    Ok(AdminReply::Nothing(StatusCode::OK))
+}
+
+/// As in MinIO, adding members creates the group, and removing no members deletes it.
+pub async fn update(admin: &Admin, text: &[u8]) -> Result<AdminReply, MinioAdminError> {
+    let MembershipChange {
+        group,
+        members,
+        is_remove,
+    } = read(text)?;
+    if is_remove && members.is_empty() {
+        return send(admin, Method::DELETE, &["groups", &group]).await;
+    }
+    let known = users::all(admin).await?;
+    if let Some(unknown) = members
+        .iter()
+        .find(|name| known.iter().all(|user| user.name != **name))
+    {
+        return Err(users::not_found(unknown));
+    }
+    if !is_remove && all(admin).await?.iter().all(|known| known.name != group) {
+        let new = json!({ "name": group, "tenant": admin.tenant });
+        admin
+            .change(Method::POST, &Path::of(&["groups"]), &new)
+            .await?;
+    }
+    for member in &members {
+        let method = if is_remove {
+            Method::DELETE
+        } else {
+            Method::PUT
+        };
+        send(admin, method, &["groups", &group, "members", member]).await?;
+    }
+    Ok(AdminReply::Nothing(StatusCode::OK))
+}
+
+pub async fn set_status(
+    admin: &Admin,
+    name: &str,
+    status: &str,
+) -> Result<AdminReply, MinioAdminError> {
+    send(
+        admin,
+        Method::POST,
+        &["groups", name, users::status_change(status)?],
+    )
+    .await
+}

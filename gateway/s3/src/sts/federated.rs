@@ -1,0 +1,111 @@
+//! AssumeRoleWithWebIdentity and AssumeRoleWithLDAPIdentity. These requests are not signed: the token
+//! or password authenticates them.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use minikv_model::auth::authenticate::AuthError;
+use minikv_model::auth::principal::Principal;
+use minikv_service::federation::{SignInError, SignInProof};
+use minikv_service::ops::OpContext;
+use minikv_service::tenancy::identity::sign_in::SignInPurpose;
+
+use super::request::{HOUR, Request, StsForm};
+use crate::error::WireError;
+use crate::xml::element;
+
+const WEB_IDENTITY: &str = "AssumeRoleWithWebIdentity";
+pub const ACTIONS: [&str; 2] = [WEB_IDENTITY, "AssumeRoleWithLDAPIdentity"];
+
+/// AWS rejects more than 12 hours, and MinIO accepts a year. A longer request is shortened, so that
+/// MinIO's clients work; they renew credentials by the returned expiration.
+const MAX_SECONDS: u64 = 12 * HOUR;
+const MAX_REQUESTED_SECONDS: u64 = 365 * 24 * HOUR;
+
+fn wire_error(error: SignInError, is_web: bool) -> WireError {
+    let (code, status) = match &error {
+        SignInError::Invalid(_) if is_web => ("InvalidIdentityToken", StatusCode::BAD_REQUEST),
+        SignInError::Expired => ("ExpiredTokenException", StatusCode::BAD_REQUEST),
+        SignInError::Invalid(_) | SignInError::Denied(_) => ("AccessDenied", StatusCode::FORBIDDEN),
+        SignInError::Provider(_) => ("IDPCommunicationError", StatusCode::BAD_REQUEST),
+        SignInError::Busy => ("Throttling", StatusCode::SERVICE_UNAVAILABLE),
+        SignInError::Kv(error) => return AuthError::Unavailable(error.to_string()).into(),
+    };
+    WireError::new(code, status, error.to_string())
+}
+
+/// Returns the caller and the content of the response's result element.
+pub async fn assume_role(
+    ctx: &OpContext,
+    form: &StsForm<'_>,
+) -> Result<(Arc<Principal>, String), WireError> {
+    let required = |name| {
+        form.get(name).ok_or_else(|| {
+            WireError::bad(
+                "MissingParameter",
+                format!("The parameter {name} is missing or empty."),
+            )
+        })
+    };
+    let (role, session_name) = form.role_and_session()?;
+    let is_web = form.action() == WEB_IDENTITY;
+    let proof = if is_web {
+        form.check_fields(&[
+            "DurationSeconds",
+            "Policy",
+            "RoleArn",
+            "RoleSessionName",
+            "WebIdentityAccessToken",
+            "WebIdentityToken",
+        ])?;
+        // A token file often ends with a newline.
+        SignInProof::Token {
+            token: required("WebIdentityToken")?.trim(),
+            access_token: form.get("WebIdentityAccessToken"),
+            role,
+        }
+    } else {
+        form.check_fields(&[
+            "DurationSeconds",
+            "LDAPPassword",
+            "LDAPUsername",
+            "Policy",
+            "ProviderName",
+        ])?;
+        SignInProof::Password {
+            provider: form.get("ProviderName"),
+            user: required("LDAPUsername")?,
+            password: required("LDAPPassword")?,
+        }
+    };
+    let (seconds, policy) = (
+        form.seconds(HOUR, MAX_REQUESTED_SECONDS)?.min(MAX_SECONDS),
+        form.policy()?,
+    );
+    let signed_in = ctx
+        .federation()
+        .sign_in(proof, SignInPurpose::Program(seconds))
+        .await;
+    let signed_in = signed_in.map_err(|error| wire_error(error, is_web))?;
+    let role = format!("{}/{session_name}", signed_in.provider.name);
+    let mut xml = super::run(
+        ctx,
+        &signed_in.principal,
+        Request::AssumeRole {
+            seconds,
+            role,
+            policy,
+        },
+    )
+    .await?;
+    if let Some(oidc) = signed_in.provider.row.settings.oidc() {
+        element(
+            &mut xml,
+            "SubjectFromWebIdentityToken",
+            &signed_in.identity.subject,
+        );
+        element(&mut xml, "Provider", &signed_in.identity.origin);
+        element(&mut xml, "Audience", &oidc.client_id);
+    }
+    Ok((signed_in.principal, xml))
+}

@@ -1,0 +1,154 @@
+//! Validates tokens with the `jsonwebtoken` library, whose signatures ring verifies.
+//!
+//! Always true: a token is verified only with a public key from the provider's key set. `none`,
+//! shared secrets, and keys or key URLs in the token's own header are never used.
+
+use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
+use jsonwebtoken::errors::{Error, ErrorKind};
+use jsonwebtoken::{
+    Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation, signature,
+};
+use ring::signature::{self as algorithms, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde_json::{Map, Value};
+
+use super::SignInError;
+
+pub(super) type TokenClaims = Map<String, Value>;
+
+/// The tolerated difference between the provider's clock and ours.
+const LEEWAY_SECONDS: u64 = 60;
+
+struct RingVerifier(Algorithm, DecodingKey);
+
+impl signature::Verifier<Vec<u8>> for RingVerifier {
+    fn verify(&self, message: &[u8], tag: &Vec<u8>) -> Result<(), signature::Error> {
+        let rsa = |parameters| match self.1.kind() {
+            DecodingKeyKind::RsaModulusExponent { n, e } => {
+                // Some providers keep the sign byte of the modulus.
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                RsaPublicKeyComponents { n, e }
+                    .verify(parameters, message, tag)
+                    .is_ok()
+            }
+            DecodingKeyKind::SecretOrDer(_) => false,
+        };
+        let curve = |algorithm: &'static dyn algorithms::VerificationAlgorithm| {
+            self.1.try_get_as_bytes().is_ok_and(|key| {
+                UnparsedPublicKey::new(algorithm, key)
+                    .verify(message, tag)
+                    .is_ok()
+            })
+        };
+        let is_valid = match self.0 {
+            Algorithm::RS256 => rsa(&algorithms::RSA_PKCS1_2048_8192_SHA256),
+            Algorithm::RS384 => rsa(&algorithms::RSA_PKCS1_2048_8192_SHA384),
+            Algorithm::RS512 => rsa(&algorithms::RSA_PKCS1_2048_8192_SHA512),
+            Algorithm::PS256 => rsa(&algorithms::RSA_PSS_2048_8192_SHA256),
+            Algorithm::PS384 => rsa(&algorithms::RSA_PSS_2048_8192_SHA384),
+            Algorithm::PS512 => rsa(&algorithms::RSA_PSS_2048_8192_SHA512),
+            Algorithm::ES256 => curve(&algorithms::ECDSA_P256_SHA256_FIXED),
+            Algorithm::ES384 => curve(&algorithms::ECDSA_P384_SHA384_FIXED),
+            Algorithm::EdDSA => curve(&algorithms::ED25519),
+            _ => false,
+        };
+        is_valid.then_some(()).ok_or_else(signature::Error::new)
+    }
+}
+
+impl JwtVerifier for RingVerifier {
+    fn algorithm(&self) -> Algorithm {
+        self.0
+    }
+}
+
+static RING: CryptoProvider = CryptoProvider {
+    signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
+    verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.clone()))),
+    key_utils: KeyUtils::new_unimplemented(),
+};
+
+pub(super) struct VerifyingKey {
+    id: Option<String>,
+    /// The only algorithm that the key may be used with, if the provider names one.
+    algorithm: Option<Algorithm>,
+    key: DecodingKey,
+}
+
+/// The signing keys of a JWK set. A set may also hold encryption keys and unknown types.
+pub(super) fn signing_keys(set: &Value) -> Vec<VerifyingKey> {
+    let read = |jwk: &Value| {
+        let key = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
+        let is_usable = key.family() != AlgorithmFamily::Hmac
+            && jwk.get("use").is_none_or(|usage| usage == "sig");
+        is_usable.then_some(VerifyingKey {
+            id: jwk["kid"].as_str().map(str::to_owned),
+            algorithm: jwk["alg"].as_str().map(str::parse).transpose().ok()?,
+            key,
+        })
+    };
+    set["keys"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(read)
+        .collect()
+}
+
+/// The library's messages can quote the token.
+fn rejected(error: Error) -> SignInError {
+    SignInError::Invalid(match error.kind() {
+        ErrorKind::ExpiredSignature => return SignInError::Expired,
+        ErrorKind::ImmatureSignature => "the token is not valid yet".to_owned(),
+        ErrorKind::InvalidIssuer => {
+            "the token's iss claim does not match the provider's issuer".to_owned()
+        }
+        ErrorKind::InvalidAudience => {
+            "the token's aud claim does not match the client ID".to_owned()
+        }
+        ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
+            format!("the token has no valid {claim} claim")
+        }
+        _ => "the token is not a JWT with an RSA, ECDSA or EdDSA signature".to_owned(),
+    })
+}
+
+/// Only for choosing the provider that must verify the token.
+pub(super) fn unverified_claims(token: &str) -> Result<TokenClaims, SignInError> {
+    jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(rejected)
+}
+
+/// Returns `None` if none of the keys signed the token. Without `audience`, the caller must check it.
+pub(super) fn validate(
+    token: &str,
+    keys: &[VerifyingKey],
+    issuer: &str,
+    audience: Option<&str>,
+) -> Result<Option<TokenClaims>, SignInError> {
+    // This fails only if a provider is already installed.
+    let _ = RING.install_default();
+    let header = jsonwebtoken::decode_header(token).map_err(rejected)?;
+    if header.alg.family() == AlgorithmFamily::Hmac {
+        return Err(rejected(ErrorKind::InvalidAlgorithm.into()));
+    }
+    let mut validation = Validation::new(header.alg);
+    (validation.leeway, validation.validate_nbf) = (LEEWAY_SECONDS, true);
+    validation.set_issuer(&[issuer]);
+    validation.set_required_spec_claims(&["exp", "iss", "sub"]);
+    validation.validate_aud = audience.is_some();
+    if let Some(audience) = audience {
+        validation.set_audience(&[audience]);
+        validation.required_spec_claims.insert("aud".to_owned());
+    }
+    let candidates = keys.iter().filter(|key| {
+        key.key.family() == header.alg.family()
+            && key.algorithm.is_none_or(|only| only == header.alg)
+            && (header.kid.is_none() || key.id == header.kid)
+    });
+    for key in candidates {
+        match jsonwebtoken::decode(token, &key.key, &validation) {
+            Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
+            result => return Ok(Some(result.map_err(rejected)?.claims)),
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,521 @@
+//! The client of an OpenID Connect provider: discovery, signing keys and the authorization code flow.
+//!
+//! The server keeps no state during a flow. The page or command that begins it holds a random
+//! secret, from which the state, the nonce and the PKCE verifier are derived, so any node can finish
+//! the flow, and only for that holder.
+//!
+//! Always true: a key that the provider has withdrawn is trusted for at most `METADATA_LIFETIME`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD as BASE64URL};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::random;
+use minikv_model::auth::canonical::encode;
+use minikv_model::config::Environment;
+use minikv_model::config::provider::{OidcSettings, ProviderSettings};
+use parking_lot::Mutex;
+use secrecy::{ExposeSecret, SecretString};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+
+use super::jwt::{self, TokenClaims, VerifyingKey};
+use super::settings::{http_url, trusted};
+use super::{MAX_WAITING_SIGN_INS, SignInError, TIMEOUT, claims};
+use crate::outbound::client::{Connector, OutboundClient, whole};
+use crate::outbound::proxy::Proxies;
+use crate::tenancy::identity::rows;
+use crate::tenancy::identity::sign_in::VerifiedIdentity;
+
+const METADATA_LIFETIME: Duration = Duration::from_secs(600);
+/// Forged tokens cause at most one refresh in this time.
+const REFRESH_PAUSE: Duration = Duration::from_secs(2);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+/// What a client keeps between the two steps of a sign-in. Deliberately does not implement `Debug`.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AuthorizationFlow {
+    pub provider: String,
+    /// Used unless the provider's settings have one.
+    redirect_uri: String,
+    /// The loopback port on which `minikv login` waits.
+    port: Option<u16>,
+    secret: String,
+}
+
+/// The query with which the provider redirects the browser back.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AuthorizationResponse {
+    pub state: String,
+    pub code: String,
+    pub iss: Option<String>,
+    pub error: Option<String>,
+    pub error_description: Option<String>,
+}
+
+impl AuthorizationFlow {
+    pub fn new(provider: String, redirect_uri: String, port: Option<u16>) -> AuthorizationFlow {
+        let mut secret = [0; 32];
+        random::fill(&mut secret);
+        AuthorizationFlow {
+            provider,
+            redirect_uri,
+            port,
+            secret: BASE64URL.encode(secret),
+        }
+    }
+
+    fn derive(&self, purpose: &str) -> String {
+        BASE64URL.encode(Sha256::digest(rows::encode(&(purpose, self))))
+    }
+
+    pub fn state(&self) -> String {
+        let port = self.port.map(|port| format!(".{port}"));
+        self.derive("state") + &port.unwrap_or_default()
+    }
+
+    /// The port of `minikv login`, if that command began the flow with this state.
+    pub fn port_in(state: &str) -> Option<u16> {
+        state.split_once('.')?.1.parse().ok()
+    }
+}
+
+#[derive(Deserialize)]
+struct Discovery {
+    issuer: String,
+    jwks_uri: String,
+    authorization_endpoint: Option<String>,
+    token_endpoint: Option<String>,
+    userinfo_endpoint: Option<String>,
+    scopes_supported: Option<Vec<String>>,
+    token_endpoint_auth_methods_supported: Option<Vec<String>>,
+    authorization_response_iss_parameter_supported: Option<bool>,
+}
+
+struct ProviderMetadata {
+    discovery: Discovery,
+    keys: Vec<VerifyingKey>,
+    fetched: Instant,
+}
+
+type Fetched = Result<Arc<ProviderMetadata>, SignInError>;
+
+pub(super) struct OidcClient {
+    settings: OidcSettings,
+    allow_plaintext: bool,
+    secret: Option<SecretString>,
+    connector: Connector,
+    slots: Semaphore,
+    metadata: Mutex<Option<Arc<ProviderMetadata>>>,
+    /// Locked during a refresh, so that concurrent sign-ins share it.
+    last_refresh: tokio::sync::Mutex<Option<(Instant, Fetched)>>,
+}
+
+/// `None` if the settings have the URL of the discovery document. The provider may then be reached
+/// under another name than its issuer has.
+pub(super) fn configured_issuer(settings: &OidcSettings) -> Option<&str> {
+    (!settings.url.contains("/.well-known/")).then(|| settings.url.trim_end_matches('/'))
+}
+
+fn form(fields: &[(&str, &str)]) -> String {
+    let pairs: Vec<String> = fields
+        .iter()
+        .map(|(name, value)| format!("{name}={}", encode(value, false)))
+        .collect();
+    pairs.join("&")
+}
+
+fn endpoint<'a>(url: &'a Option<String>, name: &str) -> Result<&'a str, SignInError> {
+    url.as_deref()
+        .ok_or_else(|| SignInError::Provider(format!("the discovery document has no {name}")))
+}
+
+fn invalid(why: &str) -> SignInError {
+    SignInError::Invalid(why.to_owned())
+}
+
+impl OidcClient {
+    pub fn new(
+        provider: &ProviderSettings,
+        settings: &OidcSettings,
+        secret: Option<SecretString>,
+    ) -> Result<OidcClient, String> {
+        Ok(OidcClient {
+            settings: settings.clone(),
+            allow_plaintext: provider.allow_plaintext,
+            secret,
+            connector: Connector {
+                proxies: Proxies::of(&Environment::of_process()),
+                ..Connector::trusting(trusted(provider)?)
+            },
+            slots: Semaphore::new(MAX_WAITING_SIGN_INS),
+            metadata: Mutex::default(),
+            last_refresh: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Sends a GET, or a POST if there is a form. The body is `Null` if it is not JSON.
+    async fn request(
+        &self,
+        url: &str,
+        authorization: Option<String>,
+        form: Option<String>,
+    ) -> Result<(StatusCode, Value), SignInError> {
+        let client = OutboundClient::with(
+            http_url(url, self.allow_plaintext).map_err(SignInError::Provider)?,
+            self.connector.clone(),
+        );
+        let exchange = async {
+            let mut request = Request::get(client.url().path())
+                .header(ACCEPT, "application/json, application/jwk-set+json");
+            if form.is_some() {
+                request = request
+                    .method(Method::POST)
+                    .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+            }
+            if let Some(authorization) = authorization {
+                request = request.header(AUTHORIZATION, authorization);
+            }
+            let mut request = request
+                .body(whole(form.unwrap_or_default().into()))
+                .map_err(|error| error.to_string())?;
+            client
+                .identify(request.headers_mut())
+                .map_err(|error| error.to_string())?;
+            let (head, body) = client
+                .send(request)
+                .await
+                .map_err(|error| error.to_string())?
+                .into_parts();
+            let body = Limited::new(body, MAX_RESPONSE_BYTES)
+                .collect()
+                .await
+                .map_err(|error| error.to_string())?;
+            Ok((
+                head.status,
+                serde_json::from_slice(&body.to_bytes()).unwrap_or_default(),
+            ))
+        };
+        clock::timeout(TIMEOUT, exchange)
+            .await
+            .unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())))
+            .map_err(|cause| SignInError::Provider(format!("{url}: {cause}")))
+    }
+
+    async fn document(&self, url: &str) -> Result<Value, SignInError> {
+        match self.request(url, None, None).await? {
+            (StatusCode::OK, body) if body.is_object() => Ok(body),
+            (StatusCode::OK, _) => Err(SignInError::Provider(format!(
+                "{url} did not return a JSON object"
+            ))),
+            (status, _) => Err(SignInError::Provider(format!(
+                "{url} responded with {status}"
+            ))),
+        }
+    }
+
+    async fn fetch_metadata(&self) -> Fetched {
+        let issuer = configured_issuer(&self.settings);
+        let url = issuer.map_or(self.settings.url.clone(), |issuer| {
+            format!("{issuer}/.well-known/openid-configuration")
+        });
+        let discovery: Discovery =
+            serde_json::from_value(self.document(&url).await?).map_err(|error| {
+                SignInError::Provider(format!("{url} is not a discovery document: {error}"))
+            })?;
+        if discovery.issuer.is_empty()
+            || issuer.is_some_and(|issuer| issuer != discovery.issuer.trim_end_matches('/'))
+        {
+            return Err(SignInError::Provider(format!(
+                "the provider reports the issuer `{}`; configure that issuer, or the full URL {url}",
+                discovery.issuer
+            )));
+        }
+        let keys = jwt::signing_keys(&self.document(&discovery.jwks_uri).await?);
+        if keys.is_empty() {
+            return Err(SignInError::Provider(format!(
+                "{} has no RSA, ECDSA or EdDSA signing key",
+                discovery.jwks_uri
+            )));
+        }
+        let metadata = Arc::new(ProviderMetadata {
+            discovery,
+            keys,
+            fetched: clock::now(),
+        });
+        *self.metadata.lock() = Some(metadata.clone());
+        Ok(metadata)
+    }
+
+    async fn refresh(&self) -> Fetched {
+        let _slot = self.slots.try_acquire().map_err(|_| SignInError::Busy)?;
+        let mut last = self.last_refresh.lock().await;
+        if let Some((_, result)) = last.as_ref().filter(|(at, _)| at.elapsed() < REFRESH_PAUSE) {
+            return result.clone();
+        }
+        let result = self.fetch_metadata().await;
+        *last = Some((clock::now(), result.clone()));
+        result
+    }
+
+    async fn metadata(&self) -> Fetched {
+        let cached = self.metadata.lock().clone();
+        match cached.filter(|metadata| metadata.fetched.elapsed() < METADATA_LIFETIME) {
+            // One sign-in refreshes early, so that the others never queue up for it.
+            Some(metadata)
+                if metadata.fetched.elapsed() > METADATA_LIFETIME / 2
+                    && self.last_refresh.try_lock().is_ok() =>
+            {
+                Ok(self.refresh().await.unwrap_or(metadata))
+            }
+            Some(metadata) => Ok(metadata),
+            None => self.refresh().await,
+        }
+    }
+
+    pub async fn test(&self) -> Result<Vec<String>, SignInError> {
+        let metadata = self.fetch_metadata().await?;
+        let discovery = &metadata.discovery;
+        let mut findings = vec![
+            format!("issuer: {}", discovery.issuer),
+            format!("signing keys: {}", metadata.keys.len()),
+        ];
+        if !self.settings.programs_only {
+            let hint =
+                "token_endpoint; use --programs-only for a provider without interactive sign-in";
+            endpoint(&discovery.token_endpoint, hint)?;
+            findings.push(format!("scopes: {}", self.scopes(discovery)));
+        }
+        Ok(findings)
+    }
+
+    fn scopes(&self, discovery: &Discovery) -> String {
+        let advertised = discovery
+            .scopes_supported
+            .iter()
+            .flatten()
+            .map(String::as_str);
+        let mut scopes: Vec<&str> = match &self.settings.scopes[..] {
+            [] => advertised
+                .filter(|scope| ["profile", "email", "groups"].contains(scope))
+                .collect(),
+            [all] if all == "*" => advertised
+                .filter(|scope| *scope != "offline_access")
+                .collect(),
+            listed => listed.iter().map(String::as_str).collect(),
+        };
+        if !scopes.contains(&"openid") {
+            scopes.insert(0, "openid");
+        }
+        scopes.join(" ")
+    }
+
+    fn redirect_uri<'a>(&'a self, flow: &'a AuthorizationFlow) -> &'a str {
+        self.settings
+            .redirect_uri
+            .as_ref()
+            .unwrap_or(&flow.redirect_uri)
+    }
+
+    pub async fn authorization_url(&self, flow: &AuthorizationFlow) -> Result<String, SignInError> {
+        let metadata = self.metadata().await?;
+        let url = endpoint(
+            &metadata.discovery.authorization_endpoint,
+            "authorization_endpoint",
+        )?;
+        let url = http_url(url, self.allow_plaintext).map_err(SignInError::Provider)?;
+        let query = form(&[
+            ("response_type", "code"),
+            ("client_id", &self.settings.client_id),
+            ("redirect_uri", self.redirect_uri(flow)),
+            ("scope", &self.scopes(&metadata.discovery)),
+            ("state", &flow.state()),
+            ("nonce", &flow.derive("nonce")),
+            (
+                "code_challenge",
+                &BASE64URL.encode(Sha256::digest(flow.derive("verifier"))),
+            ),
+            ("code_challenge_method", "S256"),
+        ]);
+        let separator = if url.path().contains('?') { '&' } else { '?' };
+        Ok(format!("{url}{separator}{query}"))
+    }
+
+    /// Exchanges the authorization code for a token, and verifies that.
+    pub async fn redeem(
+        &self,
+        flow: &AuthorizationFlow,
+        response: &AuthorizationResponse,
+    ) -> Result<VerifiedIdentity, SignInError> {
+        if response.state != flow.state() {
+            return Err(invalid(
+                "the response belongs to another sign-in; sign in again",
+            ));
+        }
+        if let Some(error) = &response.error {
+            let why = response.error_description.as_ref().unwrap_or(error);
+            return Err(SignInError::Denied(format!(
+                "the identity provider rejected the sign-in: {why:.300}"
+            )));
+        }
+        let metadata = self.metadata().await?;
+        let discovery = &metadata.discovery;
+        // RFC 9207: never send one provider's code to another.
+        let names_issuer = response.iss.is_some()
+            || discovery.authorization_response_iss_parameter_supported == Some(true);
+        if names_issuer && response.iss.as_ref() != Some(&discovery.issuer) {
+            return Err(invalid("the response is from another issuer"));
+        }
+        let tokens = self.request_tokens(discovery, flow, &response.code).await?;
+        let token = tokens["id_token"].as_str().ok_or_else(|| {
+            SignInError::Provider("the token endpoint returned no ID token".to_owned())
+        })?;
+        self.verify(
+            token,
+            tokens["access_token"].as_str(),
+            Some(&flow.derive("nonce")),
+        )
+        .await
+    }
+
+    async fn request_tokens(
+        &self,
+        discovery: &Discovery,
+        flow: &AuthorizationFlow,
+        code: &str,
+    ) -> Result<Value, SignInError> {
+        let _slot = self.slots.try_acquire().map_err(|_| SignInError::Busy)?;
+        let (client, verifier) = (&*self.settings.client_id, flow.derive("verifier"));
+        let mut fields = vec![
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", self.redirect_uri(flow)),
+            ("code_verifier", &verifier),
+        ];
+        let methods = discovery.token_endpoint_auth_methods_supported.as_ref();
+        let has_basic = methods
+            .is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+        let mut authorization = None;
+        match self.secret.as_ref().map(ExposeSecret::expose_secret) {
+            Some(secret) if has_basic => {
+                let pair = format!("{}:{}", encode(client, false), encode(secret, false));
+                authorization = Some(format!("Basic {}", BASE64.encode(pair)));
+            }
+            Some(secret) => fields.extend([("client_id", client), ("client_secret", secret)]),
+            None => fields.push(("client_id", client)),
+        }
+        let url = endpoint(&discovery.token_endpoint, "token_endpoint")?;
+        let (status, body) = self
+            .request(url, authorization, Some(form(&fields)))
+            .await?;
+        match body["error"].as_str() {
+            None if status == StatusCode::OK => Ok(body),
+            Some("invalid_grant") => Err(invalid(
+                "the authorization code has expired or was already used; sign in again",
+            )),
+            error => Err(SignInError::Provider(format!(
+                "{url} responded with {status} {:.64}; check the client ID and secret",
+                error.unwrap_or_default()
+            ))),
+        }
+    }
+
+    /// `nonce` is set for the ID token of an authorization code flow.
+    pub async fn verify(
+        &self,
+        token: &str,
+        access_token: Option<&str>,
+        nonce: Option<&str>,
+    ) -> Result<VerifiedIdentity, SignInError> {
+        let accepts_party = self.settings.accept_authorized_party && nonce.is_none();
+        let audience = (!accepts_party).then_some(&*self.settings.client_id);
+        let validate = |metadata: &ProviderMetadata| {
+            jwt::validate(token, &metadata.keys, &metadata.discovery.issuer, audience)
+        };
+        let mut metadata = self.metadata().await?;
+        let mut claims = match validate(&metadata)? {
+            Some(claims) => claims,
+            None => {
+                // The provider may have rotated its keys.
+                metadata = self.refresh().await?;
+                validate(&metadata)?.ok_or_else(|| {
+                    invalid("the token's signature matches none of the provider's keys")
+                })?
+            }
+        };
+        let text = |claim| claims.get(claim).and_then(Value::as_str);
+        if !claims::is_for_client(&self.settings, &claims) {
+            return Err(invalid(
+                "the token's aud claim does not match the client ID",
+            ));
+        }
+        if nonce.is_some()
+            && (text("nonce") != nonce
+                || text("azp").is_some_and(|party| party != self.settings.client_id))
+        {
+            return Err(invalid("the token belongs to another sign-in"));
+        }
+        // The library also accepts a list of issuers.
+        claims.insert("iss".to_owned(), metadata.discovery.issuer.clone().into());
+        if self.settings.userinfo {
+            self.add_userinfo(
+                &metadata.discovery,
+                access_token.unwrap_or(token),
+                &mut claims,
+            )
+            .await?;
+        }
+        // Microsoft Entra omits long lists of groups. A missing group could be one that denies access.
+        let omitted = claims.get("_claim_names").and_then(Value::as_object);
+        let mut used = self
+            .settings
+            .groups_claim
+            .iter()
+            .chain(&self.settings.policy_claim);
+        if let Some(claim) =
+            used.find(|claim| omitted.is_some_and(|omitted| omitted.contains_key(*claim)))
+        {
+            return Err(SignInError::Denied(format!(
+                "the identity provider left the claim {claim} out of the token; configure it to send fewer groups"
+            )));
+        }
+        Ok(claims::identity_of(&self.settings, &claims))
+    }
+
+    async fn add_userinfo(
+        &self,
+        discovery: &Discovery,
+        access_token: &str,
+        claims: &mut TokenClaims,
+    ) -> Result<(), SignInError> {
+        let _slot = self.slots.try_acquire().map_err(|_| SignInError::Busy)?;
+        let url = endpoint(&discovery.userinfo_endpoint, "userinfo_endpoint")?;
+        match self
+            .request(url, Some(format!("Bearer {access_token}")), None)
+            .await?
+        {
+            (StatusCode::OK, Value::Object(more)) if more.get("sub") == claims.get("sub") => {
+                for (claim, value) in more {
+                    claims.entry(claim).or_insert(value);
+                }
+                Ok(())
+            }
+            (StatusCode::OK, Value::Object(_))
+            | (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => Err(invalid(
+                "the UserInfo endpoint did not accept the access token for this subject; programs send it as WebIdentityAccessToken",
+            )),
+            (status, _) => Err(SignInError::Provider(format!(
+                "{url} responded with {status} and no claims in JSON"
+            ))),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The authorization code flow, with responses that a real provider would not send.
+
+use std::collections::BTreeMap;
+
+use minikv::auth::canonical::query_pairs;
+use serde_json::{Value, json};
+
+use super::assert_error;
+use super::issuer::Issuer;
+use crate::groups::{cli, create_key, may_write};
+use crate::process::signed::Key;
+use crate::process::{Server, http};
+
+pub fn post(server: &Server, path: &str, body: Value) -> Result<Value, String> {
+    match http(
+        &server.http,
+        "POST",
+        &format!("/console/v1/providers/{path}"),
+        &[],
+        body.to_string().as_bytes(),
+    ) {
+        (200, body) => Ok(serde_json::from_str(&body).unwrap()),
+        (_, body) => Err(body),
+    }
+}
+
+/// Signs in with these changes to the ID token and to the provider's redirect.
+fn sign_in(
+    server: &Server,
+    issuer: &Issuer,
+    mut claims: Value,
+    mut response: Value,
+) -> Result<Key, String> {
+    let begun = post(server, "corp/authorize", json!({}))?;
+    let query = begun["url"].as_str().unwrap().split_once('?').unwrap().1;
+    let query: BTreeMap<_, _> = query_pairs(query).unwrap().into_iter().collect();
+    claims
+        .as_object_mut()
+        .unwrap()
+        .entry("nonce")
+        .or_insert(json!(query["nonce"]));
+    response
+        .as_object_mut()
+        .unwrap()
+        .entry("state")
+        .or_insert(json!(query["state"]));
+    response["code"] = json!("code-4711");
+    issuer.serve(
+        "/token",
+        json!({ "id_token": issuer.token(claims), "access_token": "access-4711" }),
+    );
+    let request = json!({ "oidc": { "flow": begun["flow"], "response": response } });
+    Ok(Key::of(&post(server, "corp/credentials", request)?))
+}
+
+#[test]
+fn response_for_another_sign_in_is_rejected_and_no_secret_is_logged() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let (server, issuer) = (
+        Server::start(dir, &["--log", "debug,minikv=trace"]),
+        Issuer::start(),
+    );
+    std::fs::write(dir.join("secret"), "\u{feff}secret-4711\r\n").unwrap();
+    issuer.add(
+        dir,
+        "corp --policy-claim policy --secret-file secret --userinfo",
+    );
+    for (response, message) in [
+        (json!({ "state": "other" }), "another sign-in"),
+        (json!({ "iss": "https://other.example" }), "another issuer"),
+        (json!({ "error": "access_denied" }), "access_denied"),
+    ] {
+        assert_error(sign_in(&server, &issuer, json!({}), response), message);
+    }
+    assert!(!issuer.requests.lock().concat().contains("code-4711"));
+    for claims in [
+        json!({ "nonce": "other" }),
+        json!({ "nonce": null }),
+        json!({ "azp": "other" }),
+    ] {
+        assert_error(
+            sign_in(&server, &issuer, claims, json!({})),
+            "another sign-in",
+        );
+    }
+    let with_userinfo = |subject| {
+        issuer.serve(
+            "/userinfo",
+            json!({ "sub": subject, "policy": "readwrite" }),
+        );
+        sign_in(&server, &issuer, json!({ "policy": null }), json!({}))
+    };
+    assert_error(with_userinfo("bob"), "for this subject");
+    let key = with_userinfo("ann").unwrap();
+    assert!(may_write(&server, &key, "a"));
+
+    let output =
+        cli(dir, "idp ls --json") + &std::fs::read_to_string(dir.join("server.log")).unwrap();
+    for secret in ["secret-4711", "code-4711", "access-4711", &key.secret_key] {
+        assert!(!output.contains(secret), "{secret}");
+    }
+}
+
+#[test]
+fn own_keys_follow_the_latest_sign_in() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let (server, issuer) = (Server::start(dir, &[]), Issuer::start());
+    let with = |claims| sign_in(&server, &issuer, claims, json!({}));
+    issuer.add(dir, "corp --policy-claim policy");
+    let session = with(json!({})).unwrap();
+    assert_eq!(create_key(&server, &session, json!({})).err(), Some(403));
+    issuer.add(dir, "corp --policy-claim policy --self-service-keys");
+    let key = create_key(&server, &session, json!({})).unwrap();
+    assert!(!cli(dir, "access-key ls --json").contains("expires"));
+
+    assert_eq!(
+        create_key(
+            &server,
+            &session,
+            json!({ "claims": { "policies": ["admin"] } })
+        )
+        .err(),
+        Some(403)
+    );
+    let extend = format!("/admin/v1/access-keys/{}/edit", session.access_key);
+    assert_eq!(
+        session
+            .ask(&server, "POST", &extend, r#"{"expires_seconds":999999}"#)
+            .0,
+        400
+    );
+    let manager = Key::of_new_user(dir, "manager", "tenant-admin");
+    assert_eq!(
+        create_key(&server, &manager, json!({ "user": "corp:ann" })).err(),
+        Some(403)
+    );
+
+    with(json!({ "policy": "tenant-admin" })).unwrap();
+    assert_eq!(
+        session
+            .ask(&server, "DELETE", "/admin/v1/users/corp%3Aann", "")
+            .0,
+        403
+    );
+
+    assert!(may_write(&server, &key, "a"));
+    assert_error(with(json!({ "policy": null })), "no policy applies");
+    assert!(!may_write(&server, &key, "a") && !may_write(&server, &session, "a"));
+}

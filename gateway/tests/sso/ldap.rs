@@ -1,0 +1,236 @@
+//! LDAP, against OpenLDAP's `slapd`.
+
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use minikv_tests::server::free_port;
+use serde_json::json;
+
+use super::code_flow::post;
+use super::{TemporaryKey, assert_error, eventually, sts};
+use crate::groups::{cli, create_key, may_write, put_policy, rejected};
+use crate::process::signed::Key;
+use crate::process::{Server, all_metrics};
+
+const SLAPD: &str = "/usr/sbin/slapd";
+const SEARCH: &str =
+    "--bind-dn cn=admin,dc=corp --secret-file bind --user-base dc=corp --group-base dc=corp";
+const ANN: &str = r"cn=Lee\, Ann (HR),dc=corp";
+
+fn person(dn: &str, uid: &str) -> String {
+    format!(
+        "dn: {dn}\nobjectClass: inetOrgPerson\nsn: x\nuid: {uid}\nuserPassword: pässword-4711\n\n"
+    )
+}
+
+/// Killed when dropped.
+struct Slapd {
+    child: Child,
+    dir: PathBuf,
+    plain: u16,
+    secure: u16,
+}
+
+impl Slapd {
+    /// Ann and Bob are in the group Staff.
+    fn start(dir: &Path, has_tls: bool) -> Option<Slapd> {
+        if !Path::new(SLAPD).exists() || Command::new("ldapmodify").arg("-VV").output().is_err() {
+            minikv_base::skipped::report("slapd and ldap-utils are not installed");
+            return None;
+        }
+        let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let schemas = ["core", "cosine", "inetorgperson"]
+            .map(|name| format!("include /etc/ldap/schema/{name}.schema\n"))
+            .concat();
+        let tls = if has_tls {
+            "TLSCertificateFile ca.pem\nTLSCertificateKeyFile key.pem"
+        } else {
+            ""
+        };
+        // Like Active Directory, it accepts a bind with an empty password.
+        let config = format!(
+            "{schemas}{tls}\nallow bind_anon_dn\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\ndatabase mdb\nsuffix dc=corp\nrootdn cn=admin,dc=corp\nrootpw bind-4711\ndirectory .\n"
+        );
+        for (name, text) in [
+            ("slapd.conf", config),
+            ("ca.pem", certified.cert.pem()),
+            ("key.pem", certified.signing_key.serialize_pem()),
+            ("bind", "bind-4711\n".to_owned()),
+        ] {
+            std::fs::write(dir.join(name), text).unwrap();
+        }
+        let (plain, secure) = (free_port(), free_port());
+        let urls = format!("ldap://127.0.0.1:{plain} ldaps://127.0.0.1:{secure}");
+        let child = Command::new(SLAPD)
+            .args(["-d", "0", "-f", "slapd.conf", "-h", &urls])
+            .current_dir(dir)
+            .spawn()
+            .unwrap();
+        let slapd = Slapd {
+            child,
+            dir: dir.to_owned(),
+            plain,
+            secure,
+        };
+        eventually("slapd listens", || {
+            TcpStream::connect(("127.0.0.1", plain)).is_ok()
+        });
+        slapd.modify(&format!(
+            "dn: dc=corp\nobjectClass: domain\n\n{}{}dn: cn=Staff,dc=corp\nobjectClass: groupOfNames\nmember: {ANN}\nmember: cn=bob,dc=corp\n",
+            person(ANN, "ann"),
+            person("cn=bob,dc=corp", "bob")
+        ));
+        Some(slapd)
+    }
+
+    fn modify(&self, ldif: &str) {
+        std::fs::write(self.dir.join("ldif"), ldif).unwrap();
+        let status = Command::new("ldapmodify")
+            .args([
+                "-a",
+                "-x",
+                "-D",
+                "cn=admin,dc=corp",
+                "-w",
+                "bind-4711",
+                "-f",
+                "ldif",
+                "-H",
+            ])
+            .arg(format!("ldap://127.0.0.1:{}", self.plain))
+            .current_dir(&self.dir)
+            .stdout(Stdio::null())
+            .status();
+        assert!(status.unwrap().success(), "{ldif}");
+    }
+}
+
+impl Drop for Slapd {
+    fn drop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+}
+
+fn assume(server: &Server, user: &str) -> Result<TemporaryKey, String> {
+    sts(
+        server,
+        "AssumeRoleWithLDAPIdentity",
+        &[("LDAPUsername", user), ("LDAPPassword", "pässword-4711")],
+    )
+}
+
+#[test]
+fn sign_in_needs_a_trusted_certificate_the_exact_user_and_a_password() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let Some(slapd) = Slapd::start(dir, true) else {
+        return;
+    };
+    let server = Server::start(dir, &["--log", "debug,minikv=trace,ldap3=trace"]);
+    for url in [
+        format!("ldap://127.0.0.1:{}", slapd.plain),
+        format!("ldaps://127.0.0.1:{}", slapd.secure),
+    ] {
+        cli(dir, &format!("idp add dir --ldap {url} {SEARCH}"));
+        rejected(dir, "idp test dir", "certificate");
+        cli(
+            dir,
+            &format!("idp add dir --ldap {url} {SEARCH} --provider-ca-cert ca.pem"),
+        );
+        assert!(cli(dir, "idp test dir --user ann").contains("group: dir:cn=staff,dc=corp"));
+    }
+    assert_error(assume(&server, "ann"), "no policy applies");
+    put_policy(
+        dir,
+        "home",
+        "Allow",
+        "s3:PutObject",
+        "arn:aws:s3:::demo/${ldap:username}/*",
+    );
+    cli(dir, "group create dir:CN=Staff,DC=corp --policy home");
+    cli(dir, "user create dir:CN=Bob,DC=corp --policy readwrite");
+    let ann = assume(&server, "ANN").unwrap();
+    assert!(ann.may_write(&server, "ann/a") && !ann.may_write(&server, "bob/a"));
+    assert!(assume(&server, "bob").unwrap().may_write(&server, "ann/a"));
+
+    for user in ["a*", "*", "ann)(uid=*", r"\61nn", "ann%d", "nobody"] {
+        assert_error(assume(&server, user), "Incorrect user name or password");
+    }
+    for password in ["", "\0", "wrong"] {
+        let request = json!({ "ldap": { "user": "ann", "password": password } });
+        assert_error(
+            post(&server, "dir/credentials", request),
+            "Incorrect user name or password",
+        );
+    }
+    slapd.modify("dn: cn=bob,dc=corp\nchangetype: modrdn\nnewrdn: cn=rob\ndeleteoldrdn: 1\n");
+    assert_error(assume(&server, "bob"), "its earlier name");
+
+    slapd.modify(&person("cn=twin,dc=corp", "zed\nuid: ann"));
+    cli(dir, "user create dir:cn=twin,dc=corp --policy home");
+    let twin = assume(&server, "zed").unwrap();
+    assert!(twin.may_write(&server, "zed/a") && !twin.may_write(&server, "ann/a"));
+    assert_error(assume(&server, "ann"), "IDPCommunicationError");
+    let log = std::fs::read_to_string(dir.join("server.log")).unwrap();
+    assert!(log.contains("matches 2 entries") && !log.contains("d-4711"));
+}
+
+#[test]
+fn removal_from_the_directory_or_a_group_ends_access_but_an_outage_does_not() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let Some(slapd) = Slapd::start(dir, false) else {
+        return;
+    };
+    let server = Server::start(dir, &[]);
+    let add = format!(
+        "idp add dir --ldap ldap://127.0.0.1:{} {SEARCH} --self-service-keys --sync-interval 5s",
+        slapd.plain
+    );
+    cli(dir, &add);
+    rejected(dir, "idp test dir", "connecting to");
+    cli(dir, &format!("{add} --allow-plaintext"));
+    cli(dir, "group create dir:cn=staff,dc=corp --policy readwrite");
+    for name in ["cat", "dan"] {
+        slapd.modify(&person(&format!("cn={name},dc=corp"), name));
+        cli(
+            dir,
+            &format!("user create dir:cn={name},dc=corp --policy readwrite"),
+        );
+    }
+    std::fs::write(dir.join("password"), "pässword-4711\n").unwrap();
+    let [ann, bob, cat, dan] = ["ann", "bob", "cat", "dan"].map(|user| {
+        let variables: serde_json::Value = serde_json::from_str(&cli(dir, &format!("login --user {user} --password-file password --json"))).unwrap();
+        let session = Key::of(&json!({ "access_key": variables["AWS_ACCESS_KEY_ID"], "secret_key": variables["AWS_SECRET_ACCESS_KEY"] }));
+        let key = create_key(&server, &session, json!({})).unwrap();
+        assert!(may_write(&server, &key, "a"));
+        key
+    });
+    let temporary = assume(&server, "ann").unwrap();
+    // Ann leaves the group, Bob leaves the directory, and another person gets Cat's DN.
+    slapd.modify(&format!(
+        "dn: cn=Staff,dc=corp\nchangetype: modify\ndelete: member\nmember: {ANN}\n\ndn: cn=bob,dc=corp\nchangetype: delete\n\ndn: cn=cat,dc=corp\nchangetype: delete\n\n{}",
+        person("cn=cat,dc=corp", "cat")
+    ));
+    for key in [&ann, &bob, &cat] {
+        eventually("the key loses access", || !may_write(&server, key, "a"));
+    }
+    assert!(!temporary.may_write(&server, "a"));
+    assert_error(assume(&server, "cat"), "earlier issuer or directory entry");
+
+    let errors = || {
+        let metrics = all_metrics(dir, &server);
+        metrics
+            .lines()
+            .find(|line| line.starts_with("minikv_job_errors_total") && line.contains("ldap-sync"))
+            .unwrap()
+            .to_owned()
+    };
+    let before = errors();
+    drop(slapd);
+    eventually("a sync fails", || errors() != before);
+    assert_error(assume(&server, "dan"), "IDPCommunicationError");
+    assert!(may_write(&server, &dan, "a"));
+}
