@@ -51,6 +51,17 @@ stop() {
 }
 down() { "${compose[@]}" down -v >/dev/null 2>&1; }
 
+project app compose.yaml compose.app.yaml
+export APP_SECRET_KEY=secret-of-the-app
+up
+soon "${compose[@]}" exec -T minikv minikv env >env
+(
+  . ./env
+  AWS_ACCESS_KEY_ID=APPKEY AWS_SECRET_ACCESS_KEY=$APP_SECRET_KEY soon s3 cp file s3://uploads/file
+)
+say "compose.app.yaml: the declared key writes to the declared bucket"
+down
+
 project one compose.yaml
 started=$(now)
 up

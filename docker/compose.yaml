@@ -19,6 +19,7 @@ services:
     # environment:
     #   MINIKV_ROOT_ACCESS_KEY: admin
     #   MINIKV_ROOT_SECRET_KEY: ${MINIKV_ROOT_SECRET_KEY:?at least 8 characters}
+    #   MINIKV_CREATE_BUCKETS: photos,backups # for users and keys too, see compose.app.yaml
     #   MINIKV_PUBLIC_METRICS: "true" # for Prometheus in another container
     read_only: true
     cap_drop: [ALL]

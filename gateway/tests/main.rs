@@ -10,6 +10,7 @@
 )]
 
 mod admin;
+mod apply;
 mod audit;
 mod backup;
 mod changed_requests;
@@ -27,6 +28,7 @@ mod groups;
 mod grpc;
 mod identity;
 mod import;
+mod import_iam;
 mod kill;
 mod kv;
 mod lifecycle_kill;

@@ -275,6 +275,8 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("GET", "/admin/v1/identity-providers"),
         ("DELETE", "/admin/v1/identity-providers/corp"),
         ("POST", "/admin/v1/identity-providers/corp/test"),
+        ("GET", "/admin/v1/state"),
+        ("POST", "/admin/v1/state"),
         ("GET", "/admin/v1/sessions"),
         ("DELETE", "/admin/v1/sessions/none"),
         ("GET", "/console/v1/providers"),

@@ -7,6 +7,8 @@ storage: { size: 1Ti, className: fast }
 drives: { count: 3, size: 8Ti, className: large }
 tls: { existingSecret: certificate, hasCa: true }
 buckets: [photos, backups.2026]
+state: { users: [{ name: app }], keys: [{ access-key: APPKEY, user: app, secret-file: /secrets/app }] }
+stateSecret: keys
 users: [{ accessKey: ALICESKEY, secretKey: 'with "quotes" and \', tenant: photos }]
 config: |
   region = "eu-central-1"

@@ -1,5 +1,6 @@
 """Checks rendered resources: each against its schema, the server's settings as TOML, and what the schemas cannot express."""
 
+import json
 import re
 import sys
 import tomllib
@@ -24,6 +25,8 @@ def check_schema(resource: Resource) -> None:
     for name, text in resource.get("stringData", {}).items():
         if name.endswith(".toml"):
             tomllib.loads(text)
+        if name.endswith(".json"):
+            json.loads(text)
 
 
 def container(resources: list[Resource]) -> Resource:

@@ -17,6 +17,7 @@ pub mod exit;
 pub mod output;
 
 mod access_key;
+mod apply;
 mod audit;
 mod backup;
 mod bucket;
@@ -149,6 +150,8 @@ enum Command {
     Login(login::LoginArgs),
     /// List and revoke the sessions of users of identity providers
     Session(session::SessionArgs),
+    /// Create and update buckets, users, policies and keys from a file
+    Apply(Box<apply::ApplyArgs>),
     /// Read the audit trail of changes and denied requests
     Audit(audit::AuditArgs),
     /// Explain a request: who sent it, why it was rejected, and how long each step took
@@ -242,6 +245,7 @@ pub fn main() -> ExitCode {
         Some(Command::User(args)) => on_client_runtime(user::run(args, output)),
         Some(Command::AccessKey(args)) => on_client_runtime(access_key::run(args, output)),
         Some(Command::Policy(args)) => on_client_runtime(policy::run(args, output)),
+        Some(Command::Apply(args)) => on_client_runtime(apply::run(*args, output)),
         Some(Command::Group(args)) => on_client_runtime(group::run(args, output)),
         Some(Command::Idp(args)) => on_client_runtime(idp::run(args, output)),
         Some(Command::Login(args)) => on_client_runtime(login::run(args, output)),

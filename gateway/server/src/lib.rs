@@ -22,6 +22,7 @@ pub mod connection;
 mod connection_rejection;
 pub mod credentials;
 pub mod data_dir;
+mod declared;
 pub mod descriptors;
 pub mod drives;
 pub mod error;
@@ -74,6 +75,7 @@ use minikv_admin::http::metrics::Metrics;
 use minikv_admin::http::{HttpState, router};
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::Credentials;
+use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::provider::ProviderDefinition;
 use minikv_model::config::users::DEMO_TENANT;
@@ -185,6 +187,7 @@ fn start_and_serve(
             ready,
             telemetry: loaded.telemetry.clone(),
             providers: loaded.providers.clone(),
+            declared: declared::StartupState::read(config)?,
         };
         providers::check(&loaded.providers)?;
         keyring::check(config.keyring.as_deref())?;
@@ -298,6 +301,7 @@ struct Process {
     ready: Ready,
     telemetry: Telemetry,
     providers: Vec<ProviderDefinition>,
+    declared: Option<declared::StartupState>,
 }
 
 #[derive(Default)]
@@ -429,6 +433,10 @@ async fn serve(
     if config.role == ServerRole::Node {
         providers::store(&operations, &process.providers, cluster.is_none()).await?;
         operations.federation().start_jobs();
+    }
+    if let Some(state) = process.declared {
+        let root = Caller::alone(Principal::root(&root.access_key));
+        Box::pin(state.apply(node.kv(), operations.clone(), root, audit.clone())).await;
     }
     let reload = Reload {
         hangups: process.hangups,

@@ -216,6 +216,12 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("GET", "/admin/v1/identity-providers", ""),
     ("DELETE", "/admin/v1/identity-providers/corp", ""),
     ("POST", "/admin/v1/identity-providers/corp/test", ""),
+    ("GET", "/admin/v1/state", ""),
+    (
+        "POST",
+        "/admin/v1/state?dry_run=true",
+        r#"{"users":[{"name":"bob","policies":["readonly"]}]}"#,
+    ),
     ("GET", "/admin/v1/sessions", ""),
     ("DELETE", "/admin/v1/sessions/none", ""),
     ("POST", "/admin/v1/users/alice/disable?tenant=acme", ""),

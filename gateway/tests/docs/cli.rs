@@ -91,7 +91,7 @@ const TOPICS: [(&str, &[&str]); 18] = [
             "session revoke",
         ],
     ),
-    ("Import and export", &["import", "export"]),
+    ("Import and export", &["import", "export", "apply"]),
     ("Backups", &["backup", "restore"]),
     ("Health", &["status", "health", "doctor"]),
     (

@@ -29,7 +29,7 @@ struct Topic {
     example: &'static str,
 }
 
-const TOPICS: [Topic; 15] = [
+const TOPICS: [Topic; 16] = [
     Topic {
         title: "Data",
         keys: &["data-dir", "engine", "fsync", "fsync-interval-ms"],
@@ -59,6 +59,11 @@ const TOPICS: [Topic; 15] = [
         example: "s3-addr = \":9000\"                # all interfaces\n\
                   http-addr = \"127.0.0.1:9001\"     # localhost only\n\
                   domains = [\"s3.example.org\"]     # photos.s3.example.org addresses bucket photos",
+    },
+    Topic {
+        title: "Declared state",
+        keys: &["apply", "create-buckets"],
+        example: "create-buckets = [\"backups\", \"assets:download\"]",
     },
     Topic {
         title: "Console",

@@ -9,7 +9,9 @@ use serde_json::json;
 
 use super::code_flow::post;
 use super::{TemporaryKey, assert_error, eventually, sts};
+use crate::apply::key;
 use crate::groups::{cli, create_key, may_write, put_policy, rejected};
+use crate::import_iam::{account, policy, write_archive};
 use crate::process::signed::Key;
 use crate::process::{Server, all_metrics};
 
@@ -233,4 +235,36 @@ fn removal_from_the_directory_or_a_group_ends_access_but_an_outage_does_not() {
     eventually("a sync fails", || errors() != before);
     assert_error(assume(&server, "dan"), "IDPCommunicationError");
     assert!(may_write(&server, &dan, "a"));
+}
+
+#[test]
+fn imported_key_gets_the_policies_of_its_directory_groups() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let Some(slapd) = Slapd::start(dir, false) else {
+        return;
+    };
+    let server = Server::start(dir, &[]);
+    cli(
+        dir,
+        &format!(
+            "idp add dir --ldap ldap://127.0.0.1:{} {SEARCH} --allow-plaintext",
+            slapd.plain
+        ),
+    );
+    let [ann, gone] = [ANN, "cn=aaron,dc=corp"].map(|dn| account(dn, json!({ "ldapUser": dn })));
+    write_archive(
+        dir,
+        &json!({
+            "policies": { "write": policy("Allow", "s3:PutObject") },
+            "group_mappings": { "CN=Staff,DC=corp": { "policy": "write" } },
+            "stsuser_mappings": { "cn=aaron,dc=corp": { "policy": "write" } },
+            "svcaccts": { "of-ann": ann, "of-aaron": gone },
+        }),
+    );
+    cli(dir, "import --iam iam.zip");
+    eventually("the directory confirms Ann", || {
+        may_write(&server, &key("of-ann"), "a")
+    });
+    assert!(!may_write(&server, &key("of-aaron"), "a"));
 }

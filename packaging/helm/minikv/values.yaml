@@ -32,8 +32,16 @@ tls:
   # Whether that Secret also contains the CA, as `ca.crt`.
   hasCa: false
 
-# Buckets to create during installation.
+# Buckets that each node creates at startup if they do not exist.
 buckets: []
+
+# Tenants, buckets, policies, groups, users and keys that each node creates or updates at startup. See docs/apply.md.
+state: {}
+#  buckets: [{ name: photos, versioning: enabled }]
+#  users: [{ name: app, policies: [readwrite] }]
+#  keys: [{ access-key: APPKEY, user: app, secret-file: /secrets/app }]
+# A Secret to mount at /secrets, for secret-file. After you change its contents, restart the nodes.
+stateSecret: ""
 
 # Users with their own buckets. To add more at runtime, use minikv user create and minikv access-key create.
 users: []

@@ -27,6 +27,7 @@ pub mod cluster;
 pub mod cluster_status;
 pub mod cluster_version;
 pub mod console;
+pub mod declared;
 pub mod demo;
 pub mod drives;
 pub mod explain;

@@ -12,7 +12,9 @@ use minikv_model::auth::action::Action::{
     ManageCluster, ManagePolicies, ManageQuotas, ManageTenants, ManageUsers, ReadAudit, ReadStatus,
     ReadUsage,
 };
+use minikv_service::declared::DeclaredState;
 use minikv_service::ops::Explained;
+use minikv_service::ops::apply::ApplyOptions;
 use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::identity::list::PolicyDocument;
@@ -24,8 +26,8 @@ use super::actions::Permission::{
 use super::openapi::headers::{OF_READS, OF_WRITES};
 use super::openapi::{Operation, operation};
 use super::{
-    HttpState, audit, backups, buckets, cluster, drives, explain, gateways, groups, health,
-    identity, kv, maintenance, metrics, openapi, providers, quotas, rebalance, recover,
+    HttpState, audit, backups, buckets, cluster, declared, drives, explain, gateways, groups,
+    health, identity, kv, maintenance, metrics, openapi, providers, quotas, rebalance, recover,
     replication, requests, sites, status, targets,
 };
 
@@ -345,6 +347,14 @@ pub static ROUTES: &[Route] = routes! {
         Policy(ManageUsers), Nodes,
         operation("removeGroupMember", "Remove a user from a group")
             .query::<identity::OfTenant>().answers::<identity::Done>().or(&[404, 409]);
+
+    GET "/admin/v1/state" => declared::export, Root, All,
+        operation("exportState", "Export tenants, buckets, policies, groups, users and keys")
+            .answers::<DeclaredState>();
+    POST "/admin/v1/state" => declared::apply, Root, Nodes,
+        operation("applyState", "Create or update the items of a declared state")
+            .query::<ApplyOptions>().body::<DeclaredState>()
+            .answers::<declared::AppliedChanges>().or(&[409]);
 
     // Defining a provider makes the server connect to an address, and trust what it says.
     GET "/admin/v1/identity-providers" => providers::list, Root, All,

@@ -153,8 +153,20 @@ impl CliClient {
     }
 
     pub async fn send_json<T: DeserializeOwned>(&self, call: ClientCall) -> Result<T, Failure> {
-        let (_, bytes) = self.send(call).await?;
-        serde_json::from_slice(&bytes).map_err(|cause| {
+        CliClient::parse_json(&self.send(call).await?.1)
+    }
+
+    /// Like `send_json`, for a response of up to `limit` bytes.
+    pub async fn download_json<T: DeserializeOwned>(
+        &self,
+        call: ClientCall,
+        limit: usize,
+    ) -> Result<T, Failure> {
+        CliClient::parse_json(&self.download(call, limit).await?)
+    }
+
+    fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
+        serde_json::from_slice(bytes).map_err(|cause| {
             Failure::new(
                 Exit::Failure,
                 format!("cannot parse the server's response: {cause}"),

@@ -12,11 +12,12 @@
 //!   `--overwrite` is given.
 //!
 //! Elsewhere: which versions are missing (`plan`), how one is copied and checked (`transfer`, `parts`), changes under the same ETag
-//! (`refresh`), buckets (`settings`).
+//! (`refresh`), buckets (`settings`), users (`iam`).
 
 mod attributes;
 mod changes;
 mod headers;
+mod iam;
 mod layout;
 mod listing;
 mod parts;
@@ -28,10 +29,13 @@ mod settings;
 mod source;
 mod transfer;
 
+use std::path::PathBuf;
+
 use attributes::{Attribute, SourceAttributes};
 use clap::Args;
 use futures::stream::{self, TryStreamExt};
 use http::Method;
+use iam::IamImport;
 use listing::{BucketListing, Key, Version, VersionLookup};
 use minikv_model::config::Environment;
 use minikv_service::outbound::retry::Transient;
@@ -45,7 +49,7 @@ use tokio::sync::Semaphore;
 use transfer::{Copied, Current, Transfer, at_source, expect, is_transient};
 
 use super::client::{CliClient, ClientCall};
-use super::connection::ConnectionArgs;
+use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::interrupt::until_stopped;
 use super::output::Output;
@@ -61,7 +65,9 @@ Examples:
   minikv import --from https://minio.example.org:9000 --from-profile minio
   minikv import --from http://old:9000 --dry-run            show what would be copied
   minikv import --from http://old:9000 --bucket photos --prefix 2026/
-  minikv import --from http://old:9000 --bucket photos --into archive")]
+  minikv import --from http://old:9000 --bucket photos --into archive
+  minikv import --from http://old:9000 --iam
+  minikv import --iam minio-iam-info.zip")]
 pub struct ImportArgs {
     #[command(flatten)]
     source: SourceArgs,
@@ -74,6 +80,9 @@ pub struct ImportArgs {
     /// Name of the destination bucket, if different from the source bucket
     #[arg(long, value_name = "NAME", requires = "bucket")]
     into: Option<String>,
+    /// Also copy MinIO's users, groups, policies, access keys and quotas; FILE is an archive from `mc admin cluster iam export`
+    #[arg(long, value_name = "FILE")]
+    iam: Option<Option<PathBuf>>,
     /// Show what would be copied without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -83,6 +92,9 @@ pub struct ImportArgs {
     /// Also overwrite objects that were modified at the destination
     #[arg(long)]
     overwrite: bool,
+    /// Also overwrite users, groups, policies, access keys and quotas that differ from MinIO's
+    #[arg(long, requires = "iam")]
+    overwrite_iam: bool,
     /// Number of objects and parts to copy concurrently
     #[arg(long, value_name = "COUNT", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     parallel: u16,
@@ -95,8 +107,31 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
         let what = "--into can be used with only one --bucket";
         return Err(Failure::new(Exit::Usage, what).fix("run one import for each --bucket"));
     }
-    let servers = Servers::find(&args.source, &args.target, &Environment::of_process())?;
+    let (environment, archive) = (Environment::of_process(), args.iam.clone().flatten());
+    let archive = archive.map(|path| iam::read_archive(&path)).transpose()?;
+    if let (Some(archive), None) = (&archive, &args.source.from) {
+        let ours = ServerConnection::find(&args.target, &environment, Prefer::Environment)?;
+        let mut iam = IamImport::new(ours, &args, output)?;
+        iam.identities(archive, None).await?;
+        return iam.finish();
+    }
+    let servers = Servers::find(&args.source, &args.target, &environment)?;
+    let (ours, source_key) = (
+        servers.ours.clone(),
+        servers.source.keys()?.access_key.clone(),
+    );
     let (source, here) = servers.connect()?;
+    let mut iam = None;
+    if args.iam.is_some() {
+        let iam = iam.insert(IamImport::new(ours, &args, output)?);
+        match archive {
+            Some(archive) => iam.identities(&archive, None).await?,
+            None => {
+                iam.identities(&iam::download_archive(&source).await?, Some(&source_key))
+                    .await?
+            }
+        }
+    }
     let uploads = OpenUploads::default();
     let import = Import {
         source: &source,
@@ -107,7 +142,7 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
         output,
     };
     let again = "run the same command again to copy what is missing";
-    let done = until_stopped(import.all(), again).await;
+    let done = until_stopped(import.all(iam), again).await;
     uploads.abort(&here).await;
     done
 }
@@ -122,7 +157,7 @@ struct Import<'a> {
 }
 
 impl Import<'_> {
-    async fn all(&self) -> Result<(), Failure> {
+    async fn all(&self, mut iam: Option<IamImport<'_>>) -> Result<(), Failure> {
         let buckets = match self.args.bucket.is_empty() {
             true => self.buckets().await?,
             false => self.args.bucket.clone(),
@@ -144,8 +179,11 @@ impl Import<'_> {
             }
             left.add_all(report.print()?);
         }
+        if let Some(iam) = &mut iam {
+            iam.quotas(self.source, &buckets).await?;
+        }
         match left.failure() {
-            None => Ok(()),
+            None => iam.map_or(Ok(()), IamImport::finish),
             Some(failure) => Err(Failure {
                 exit: refused.unwrap_or(failure.exit),
                 ..failure
@@ -165,7 +203,7 @@ impl Import<'_> {
         expect(&answer, "ListAllMyBucketsResult").map_err(at_source)?;
         let lists = answer.all("Buckets").flat_map(|list| list.all("Bucket"));
         let names: Vec<String> = lists.map(|b| b.text_of("Name").to_owned()).collect();
-        if names.is_empty() {
+        if names.is_empty() && self.args.iam.is_none() {
             let what = "the source lists no buckets for this key";
             return Err(Failure::new(Exit::NotFound, what)
                 .fix("specify the buckets with --bucket NAME, or use another key"));

@@ -27,8 +27,8 @@ const SECRET_KEY: &str = "MINIKV_FROM_SECRET_KEY";
 #[command(next_help_heading = "Source")]
 pub struct SourceArgs {
     /// Endpoint of the source store, such as https://minio.example.org:9000
-    #[arg(long, value_name = "URL")]
-    pub from: String,
+    #[arg(long, value_name = "URL", required_unless_present = "iam")]
+    pub from: Option<String>,
     /// Access key for the source [env: MINIKV_FROM_ACCESS_KEY, AWS_ACCESS_KEY_ID]
     #[arg(
         long,
@@ -57,6 +57,13 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
+    fn url(&self) -> Result<&str, Failure> {
+        self.from.as_deref().ok_or_else(|| {
+            Failure::new(Exit::Usage, "--iam needs a source")
+                .fix("specify an archive, as in --iam FILE, or a server with --from URL")
+        })
+    }
+
     /// Whether the source has its own keys, which cannot be meant for the destination.
     fn has_keys(&self, environment: &Environment) -> bool {
         let is_set = |name: &str| environment.get(name).is_some();
@@ -77,7 +84,7 @@ impl Servers {
         ours: &ConnectionArgs,
         environment: &Environment,
     ) -> Result<Servers, Failure> {
-        let endpoint: Endpoint = args.from.parse()?;
+        let endpoint: Endpoint = args.url()?.parse()?;
         let named = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
         let named = named.iter().find_map(|name| environment.get(name));
         let aws_is_source = named.is_none_or(|url| url.parse().ok().as_ref() == Some(&endpoint));
@@ -170,7 +177,7 @@ fn find_keys(
             return Ok((profile.keys()?, or_first(region.or(profile.region()))));
         }
     }
-    let what = format!("no credentials for the source {}", args.from);
+    let what = format!("no credentials for the source {}", args.url()?);
     Err(Failure::new(Exit::Denied, what).fix(format!(
         "pass an AWS profile with --from-profile NAME, or set {ACCESS_KEY} and {SECRET_KEY}"
     )))
@@ -189,7 +196,7 @@ mod tests {
 
     fn args() -> SourceArgs {
         SourceArgs {
-            from: "http://minio.test:9000".to_owned(),
+            from: Some("http://minio.test:9000".to_owned()),
             ..SourceArgs::default()
         }
     }

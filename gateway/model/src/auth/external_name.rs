@@ -27,6 +27,15 @@ pub fn subject_of(name: &str) -> String {
     String::from_utf8_lossy(&percent::decode(escaped.as_bytes(), false)).into_owned()
 }
 
+/// The stored form of a name. `is_dn`: whether its provider is an LDAP directory.
+pub fn canonical(name: &str, is_dn: bool) -> String {
+    match provider_of(name) {
+        None => name.to_owned(),
+        Some(provider) if is_dn => join(provider, &normalize_dn(&subject_of(name))),
+        Some(provider) => join(provider, &subject_of(name)),
+    }
+}
+
 /// One spelling for all ways to write a distinguished name (RFC 4514): lower case, no spaces around
 /// separators, and special characters escaped in hexadecimal.
 pub fn normalize_dn(dn: &str) -> String {

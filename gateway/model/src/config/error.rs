@@ -139,6 +139,8 @@ pub enum ConfigError {
         second: &'static str,
         addr: String,
     },
+    #[error("cannot apply the declared state: {0}")]
+    DeclaredState(String),
     #[error("the environment contains MinIO settings that minikv does not support. {}", refused.join(". "))]
     MinioVariables {
         /// One sentence per variable, including the fix.

@@ -27,6 +27,7 @@ pub mod network;
 pub mod provider;
 pub mod role;
 pub mod settings;
+pub mod size;
 pub mod sources;
 pub mod telemetry;
 pub mod text_file;
@@ -132,6 +133,12 @@ documented! {
         pub replace: Option<String>,
         /// Addresses of the other nodes, as NODE=HOST:PORT. Use this to restart a cluster after all of its addresses have changed.
         pub peers: Vec<String>,
+        /// File with tenants, buckets, policies, groups, users and access keys to create or update at every start. See docs/apply.md.
+        pub apply: Option<PathBuf>,
+        /// Buckets to create at startup if they do not exist.
+        ///
+        /// NAME:download, NAME:upload and NAME:public also allow anonymous access to a new bucket.
+        pub create_buckets: Vec<String>,
         /// Host names of this server. A request to BUCKET.NAME addresses that bucket (virtual-hosted style).
         pub domains: Vec<String>,
         /// Region of all buckets. Requests must be signed for this region.
@@ -320,6 +327,8 @@ impl Default for Config {
             replicas: 3,
             replace: None,
             peers: Vec::new(),
+            apply: None,
+            create_buckets: Vec::new(),
             domains: vec!["localhost".to_owned()],
             region: None,
             signature_v2: true,

@@ -135,6 +135,7 @@ pub fn load(
     })?;
     for (setting, path) in [
         ("data-dir", Some(&mut config.data_dir)),
+        ("apply", config.apply.as_mut()),
         ("keyring", config.keyring.as_mut()),
         ("tls-cert", config.tls_cert.as_mut()),
         ("tls-key", config.tls_key.as_mut()),

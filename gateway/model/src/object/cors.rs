@@ -7,7 +7,7 @@
 //! Always true: rules only tell a browser what it may show to a page. They grant no permission.
 
 /// Maximum rules per bucket, as in S3.
-const MAX_RULES: usize = 100;
+pub const MAX_RULES: usize = 100;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CorsRule {

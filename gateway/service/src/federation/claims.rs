@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
-use minikv_model::config::provider::{OidcSettings, claim_key};
+use minikv_model::config::provider::{OidcSettings, ProviderSettings, claim_key};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use serde_json::Value;
 
@@ -42,7 +42,7 @@ pub(super) fn is_per_token(claim: &str) -> bool {
 }
 
 /// The end of the role ARN that MinIO derives for a client.
-pub fn role_id_in_minio(client_id: &str) -> String {
+fn role_id_in_minio(client_id: &str) -> String {
     BASE64URL.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, client_id.as_bytes()))
 }
 
@@ -116,9 +116,26 @@ pub fn identity_of(settings: &OidcSettings, token: &TokenClaims) -> VerifiedIden
     }
 }
 
-pub fn is_for_client(settings: &OidcSettings, token: &TokenClaims) -> bool {
+pub(super) fn is_for_client(settings: &OidcSettings, token: &TokenClaims) -> bool {
     let names_client = |claim| texts(token.get(claim)).contains(&settings.client_id);
     names_client("aud") || (settings.accept_authorized_party && names_client("azp"))
+}
+
+/// Whether a token names the provider's issuer and client. A provider with fixed policies matches
+/// only with MinIO's ID of its role, and any other provider only without one. Verifies nothing.
+pub fn is_provider_of_token(
+    settings: &ProviderSettings,
+    token: &TokenClaims,
+    minio_role: Option<&str>,
+) -> bool {
+    let Some(oidc) = settings.oidc() else {
+        return false;
+    };
+    let issuer = token.get("iss").and_then(Value::as_str).unwrap_or_default();
+    let role = (!settings.policies.is_empty()).then(|| role_id_in_minio(&oidc.client_id));
+    role.as_deref() == minio_role
+        && is_for_client(oidc, token)
+        && configured_issuer(oidc).is_none_or(|expected| expected == issuer.trim_end_matches('/'))
 }
 
 /// The provider that `role` names. Otherwise, the only one without fixed policies that matches the
@@ -128,27 +145,15 @@ pub(super) fn provider_for(
     token: &TokenClaims,
     role: &str,
 ) -> Result<StoredProvider, SignInError> {
-    let issuer = token
-        .get("iss")
-        .and_then(Value::as_str)
-        .unwrap_or_default()
-        .trim_end_matches('/');
     let (mut by_minio_role, mut by_token) = (Vec::new(), Vec::new());
     for provider in providers {
-        let Some(oidc) = provider.row.settings.oidc() else {
-            continue;
-        };
-        if provider.name == role {
+        let settings = &provider.row.settings;
+        if provider.name == role && settings.oidc().is_some() {
             return Ok(provider);
         }
-        if !is_for_client(oidc, token)
-            || configured_issuer(oidc).is_some_and(|expected| expected != issuer)
-        {
-            continue;
-        }
-        if provider.row.settings.policies.is_empty() {
+        if is_provider_of_token(settings, token, None) {
             by_token.push(provider);
-        } else if role_id_in_minio(&oidc.client_id) == role {
+        } else if is_provider_of_token(settings, token, Some(role)) {
             by_minio_role.push(provider);
         }
     }

@@ -120,7 +120,24 @@ impl Federation {
         }
     }
 
-    pub(crate) async fn sync(&self, provider: &StoredProvider) -> Result<(), SignInError> {
+    /// Checks the LDAP users once in the background, so that the keys of new ones work before the
+    /// next periodic check.
+    pub(crate) fn sync_soon(&self) {
+        let this = self.clone();
+        task::spawn(async move {
+            let sync_all = async {
+                for provider in this.enabled().await? {
+                    this.sync(&provider).await?;
+                }
+                Ok::<_, SignInError>(())
+            };
+            if let Err(error) = sync_all.await {
+                tracing::warn!(error = %error.cause(), "cannot confirm new LDAP users yet");
+            }
+        });
+    }
+
+    async fn sync(&self, provider: &StoredProvider) -> Result<(), SignInError> {
         let ProviderClient::Ldap(client) = self.client(provider)? else {
             return Ok(());
         };

@@ -19,7 +19,7 @@ pub mod settings;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use claims::{identity_of, is_for_client, role_id_in_minio};
+pub use claims::{identity_of, is_provider_of_token};
 use futures::future::BoxFuture;
 use minikv_cluster::kv::{Kv, KvError};
 use minikv_model::auth::principal::Principal;

@@ -126,8 +126,20 @@ pub async fn get_bucket_encryption(
     })
 }
 
-/// Replaces the encryption configuration. An unknown key is rejected here, because it would make
-/// every later write fail.
+/// Rejects an unknown key, because it would make every later write fail.
+pub(super) fn check_master_key(
+    ctx: &OpContext,
+    default: Option<&BucketDefault>,
+) -> Result<(), OpError> {
+    match default.map(|default| &default.method) {
+        None => {}
+        Some(DefaultMethod::S3) => drop(ctx.ring().current()?),
+        Some(DefaultMethod::Kms(key)) => drop(ctx.ring().kms(key.as_deref())?),
+    }
+    Ok(())
+}
+
+/// Replaces the encryption configuration.
 pub async fn put_bucket_encryption(
     ctx: &OpContext,
     caller: &Caller,
@@ -139,11 +151,7 @@ pub async fn put_bucket_encryption(
     if new.blocks_customer_keys == Some(true) {
         require_version(&bucket, BLOCKED_ENCRYPTION).await?;
     }
-    match new.default.as_ref().map(|default| &default.method) {
-        None => {}
-        Some(DefaultMethod::S3) => drop(ctx.ring().current()?),
-        Some(DefaultMethod::Kms(key)) => drop(ctx.ring().kms(key.as_deref())?),
-    }
+    check_master_key(ctx, new.default.as_ref())?;
     change_settings(&bucket, |settings| {
         settings.encryption = new.default.clone();
         settings.blocks_customer_keys = new.blocks_customer_keys;

@@ -43,16 +43,7 @@ pub async fn get_bucket_lifecycle(
     Ok(settings_of(&bucket)?.lifecycle)
 }
 
-/// Replaces or removes a bucket's rules. After the response, the old rules delete nothing, because
-/// the core rejects entries planned with an older bucket epoch.
-pub async fn put_bucket_lifecycle(
-    ctx: &OpContext,
-    caller: &Caller,
-    asked: &BucketRef,
-    rules: Option<&Lifecycle>,
-) -> Result<(), OpError> {
-    let bucket =
-        authorize::open(ctx, caller, Action::PutLifecycleConfiguration, asked, None).await?;
+pub(super) fn check_rules_size(rules: Option<&Lifecycle>) -> Result<(), OpError> {
     let alone = BucketSettings {
         lifecycle: rules.cloned(),
         ..BucketSettings::default()
@@ -63,6 +54,20 @@ pub async fn put_bucket_lifecycle(
             "The rules take up {bytes} bytes, but the limit is {MAX_BYTES}: use fewer or shorter rules."
         )));
     }
+    Ok(())
+}
+
+/// Replaces or removes a bucket's rules. After the response, the old rules delete nothing, because
+/// the core rejects entries planned with an older bucket epoch.
+pub async fn put_bucket_lifecycle(
+    ctx: &OpContext,
+    caller: &Caller,
+    asked: &BucketRef,
+    rules: Option<&Lifecycle>,
+) -> Result<(), OpError> {
+    let bucket =
+        authorize::open(ctx, caller, Action::PutLifecycleConfiguration, asked, None).await?;
+    check_rules_size(rules)?;
     change_settings(&bucket, |settings| {
         settings.lifecycle = rules.cloned();
     })

@@ -82,10 +82,16 @@ pub async fn list_buckets(
         .map_err(|error| OpError::kv(error, "", ""))?;
     all.retain(|bucket| match shown {
         BucketVisibility::All => true,
-        BucketVisibility::Listable => service.may(Action::ListBucket, bucket),
+        BucketVisibility::Listable | BucketVisibility::ListableByKey => {
+            service.may(Action::ListBucket, bucket)
+        }
         BucketVisibility::Usable => service.may_browse(bucket),
     });
-    if shown == BucketVisibility::Usable && all.is_empty() {
+    if matches!(
+        shown,
+        BucketVisibility::Usable | BucketVisibility::ListableByKey
+    ) && all.is_empty()
+    {
         return Err(OpError::Denied);
     }
     let all = all.into_iter().map(|bucket| Bucket {

@@ -5,6 +5,7 @@
 
 mod abort_multipart_upload;
 pub mod access_logs;
+pub mod apply;
 mod authorize;
 mod batch;
 #[cfg(test)]

@@ -28,7 +28,7 @@ fn failed(error: KvError) -> OpError {
 
 /// Only root may see all tenants. The HTTP port acts as root for callers whose policies allow it
 /// (`http::actions`).
-async fn open<'a>(
+pub(super) async fn open<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     action: Action,

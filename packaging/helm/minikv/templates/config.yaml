@@ -4,6 +4,9 @@ metadata:
   name: {{ include "minikv.name" . }}-config
   labels: {{- include "minikv.labels" . | nindent 4 }}
 stringData:
+  {{- with .Values.state }}
+  state.json: {{ toJson . | quote }}
+  {{- end }}
   minikv.toml: |
     s3-addr = ":9000"
     http-addr = ":9001"

@@ -61,6 +61,12 @@ spec:
             {{- include "minikv.rootEnvironment" . | nindent 12 }}
             - { name: MINIKV_CONFIG, value: /config/minikv.toml }
             - { name: MINIKV_DATA_DIR, value: /data }
+            {{- with .Values.buckets }}
+            - { name: MINIKV_CREATE_BUCKETS, value: {{ join "," . | quote }} }
+            {{- end }}
+            {{- if .Values.state }}
+            - { name: MINIKV_APPLY, value: /config/state.json }
+            {{- end }}
             {{- if $drives }}
             - { name: MINIKV_DRIVES, value: {{ printf "/data{1...%d}" $drives | quote }} }
             {{- end }}
@@ -108,12 +114,19 @@ spec:
             - { name: drive-{{ add1 . }}, mountPath: /data{{ add1 . }} }
             {{- end }}
             - { name: config, mountPath: /config, readOnly: true }
+            {{- if .Values.stateSecret }}
+            - { name: state-secret, mountPath: /secrets, readOnly: true }
+            {{- end }}
             {{- if .Values.tls.existingSecret }}
             - { name: tls, mountPath: /tls, readOnly: true }
             {{- end }}
       volumes:
         - name: config
           secret: { secretName: {{ $name }}-config }
+        {{- with .Values.stateSecret }}
+        - name: state-secret
+          secret: { secretName: {{ . | quote }} }
+        {{- end }}
         {{- if .Values.tls.existingSecret }}
         - name: tls
           secret: { secretName: {{ .Values.tls.existingSecret }} }

@@ -53,6 +53,7 @@ pub const TABLE: &[MinioVariable] = &[
     setting("MINIO_SECRET_KEY", "root-secret-key"),
     setting("MINIO_ADDRESS", "s3-addr"),
     setting("MINIO_CONSOLE_ADDRESS", "http-addr"),
+    setting("MINIO_DEFAULT_BUCKETS", "create-buckets"),
     setting("MINIO_DOMAIN", "domains"),
     setting("MINIO_SITE_REGION", "region"),
     setting("MINIO_REGION", "region"),
@@ -148,7 +149,6 @@ pub const TABLE: &[MinioVariable] = &[
     ),
     unused("MINIO_API_PORT_NUMBER", "use MINIKV_S3_ADDR=:PORT"),
     unused("MINIO_CONSOLE_PORT_NUMBER", "use MINIKV_HTTP_ADDR=:PORT"),
-    unused("MINIO_DEFAULT_BUCKETS", "use `minikv bucket create NAME`"),
     unused(
         "MINIO_ACCESS_KEY_OLD",
         "a new root key replaces the old one at the next start",

@@ -44,6 +44,9 @@ pub(in crate::ops) async fn open_service<'a>(
 pub(in crate::ops) enum BucketVisibility {
     /// The buckets that the caller may list.
     Listable,
+    /// As `Listable`, but the request is denied if there are none. Applies if only the key's policy,
+    /// in MinIO's dialect, withholds the listing.
+    ListableByKey,
     /// All buckets of the caller's tenant, as in MinIO with `s3:ListAllMyBuckets`.
     All,
     /// The buckets that the caller may use, as in MinIO without `s3:ListAllMyBuckets`. If there are
@@ -76,10 +79,24 @@ pub(in crate::ops) async fn open_listing<'a>(
         Ok(()) if of_minio().any(|policy| policy.always_allows(action)) => BucketVisibility::All,
         Ok(()) => BucketVisibility::Listable,
         Err(_) if of_minio().next().is_some() => BucketVisibility::Usable,
+        Err(_)
+            if without_minio_key_policy(&caller).is_some_and(|user| {
+                permit(&user, action, &target, ObjectContext::default()).is_ok()
+            }) =>
+        {
+            BucketVisibility::ListableByKey
+        }
         Err(denied) => return Err(denied.into()),
     };
     let vault = &ctx.inner.vault;
     Ok((Service { vault, caller }, shown))
+}
+
+/// The caller without its key's policy. `None` unless that policy has MinIO's dialect.
+fn without_minio_key_policy(caller: &Caller) -> Option<Cow<'_, Caller>> {
+    let mut who = caller.principal().as_ref().clone();
+    let policy = Arc::make_mut(who.member.as_mut()?).narrowed_by.take()?;
+    (!policy.dialect().is_aws()).then(|| caller.as_now(Arc::new(who)))
 }
 
 impl<'a> Service<'a> {

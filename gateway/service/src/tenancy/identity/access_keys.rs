@@ -21,6 +21,7 @@ use super::{Identities, rows};
 use crate::tenancy::tenant::TenantSettings;
 
 const LONGEST_MS: u64 = 100 * 366 * 86_400_000;
+pub(crate) const MIN_SECRET_BYTES: usize = 8;
 const MAX_SELF_SERVICE_KEYS: usize = 100;
 
 /// Whose keys a caller may manage.
@@ -309,7 +310,7 @@ impl Identities {
         Ok(())
     }
 
-    pub(super) fn seal(
+    pub(crate) fn seal(
         &self,
         access_key: &str,
         secret: &SecretString,
@@ -369,7 +370,7 @@ fn may_know_secret(by: Rights<'_>, key: &rows::Key) -> Result<(), ChangeError> {
 
 fn long_enough(secret: SecretString) -> Result<SecretString, ChangeError> {
     match secret.expose_secret().len() {
-        0..8 => {
+        0..MIN_SECRET_BYTES => {
             let words = "a secret key must have at least 8 characters; omit it to have the server generate one";
             Err(ChangeError::Invalid(words.to_owned()))
         }

@@ -11,7 +11,10 @@ use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{EngineError, IdentityChange, IdentityView, KvError, Tenant};
+use minikv_cluster::kv::{
+    ClusterVersion, EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError,
+    POLICY_DIALECTS, Tenant,
+};
 use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
 use minikv_model::auth::policy::{Dialect, Policy};
 use minikv_model::auth::principal::DEFAULT_TENANT;
@@ -163,7 +166,7 @@ pub(super) fn check_new_name(
     Ok(Ok(()))
 }
 
-pub(super) fn without_duplicates(names: &[String]) -> Vec<String> {
+pub(crate) fn without_duplicates(names: &[String]) -> Vec<String> {
     let mut once: Vec<String> = Vec::with_capacity(names.len());
     for name in names {
         if !once.contains(name) {
@@ -316,7 +319,7 @@ pub(super) fn covers_stored(
 }
 
 /// The dialect of a policy that is being written. `stored`: that of the policy it replaces.
-pub(super) fn dialect_for(
+pub(crate) fn dialect_for(
     requested: Option<Dialect>,
     stored: Option<Dialect>,
 ) -> Result<Dialect, ChangeError> {
@@ -339,9 +342,17 @@ pub(super) fn covers(by: Rights<'_>, name: &str, policy: &Policy) -> Result<(), 
     })
 }
 
-pub(super) fn parse(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeError> {
+pub(crate) fn parse(text: &[u8], dialect: Dialect) -> Result<Policy, ChangeError> {
     let parsed = Policy::parse_user(text, dialect);
     parsed.map_err(|error| ChangeError::Invalid(error.to_string()))
+}
+
+/// The cluster version from which every node interprets this policy the same way.
+pub(crate) fn version_for(policy: &Policy) -> Option<ClusterVersion> {
+    if policy.uses_claims() && policy.dialect() == Dialect::Aws {
+        return Some(GROUPS_AND_PROVIDERS);
+    }
+    policy.uses_minio_features().then_some(POLICY_DIALECTS)
 }
 
 // ---- errors ----
@@ -354,7 +365,7 @@ pub(super) fn only_own_tenant() -> ChangeError {
 
 /// Builds the error for an invalid name. `what` is the kind of thing being named, with its article,
 /// and `least` is the minimum length of the name.
-pub(super) fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError {
+pub(crate) fn bad_name((what, least): (&str, usize), name: &str) -> ChangeError {
     let shown = &name[..name.floor_char_boundary(128)];
     let more = if shown.len() < name.len() { "…" } else { "" };
     ChangeError::Invalid(format!(

@@ -14,15 +14,12 @@ impl Identities {
         let Some(provider) = external_name::provider_of(name) else {
             return Ok(name.to_owned());
         };
-        let mut subject = external_name::subject_of(name);
         let row = self
             .kv
             .identities(|view| rows::provider(view, provider))
             .await?;
-        if row.is_some_and(|row| row.settings.ldap().is_some()) {
-            subject = external_name::normalize_dn(&subject);
-        }
-        Ok(external_name::join(provider, &subject))
+        let is_dn = row.is_some_and(|row| row.settings.ldap().is_some());
+        Ok(external_name::canonical(name, is_dn))
     }
 
     pub async fn tenant_name(&self, id: TenantId) -> Result<Option<String>, KvError> {

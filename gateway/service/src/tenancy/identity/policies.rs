@@ -2,16 +2,14 @@
 //!
 //! Always true: an attached policy cannot be deleted, because it could deny something.
 
-use minikv_cluster::kv::{
-    GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, KvError, POLICY_DIALECTS,
-};
+use minikv_cluster::kv::{IdentityChange, IdentityView, KvError, POLICY_DIALECTS};
 use minikv_model::auth::policy::{Dialect, builtin};
 use minikv_model::config::users::is_word;
 
 use super::Identities;
 use super::change::{
     ChangeError, Planned, UserRef, bad_name, covers, covers_stored, dialect_for, managed_user,
-    may_pass_on, no_policy, parse, scope,
+    may_pass_on, no_policy, parse, scope, version_for,
 };
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
@@ -30,8 +28,7 @@ impl Identities {
         })
     }
 
-    /// Requires the cluster version at which every node interprets this policy the same way. An
-    /// invalid policy is rejected later.
+    /// An invalid policy passes here, and is rejected later.
     pub(super) async fn require_version_for(
         &self,
         text: &[u8],
@@ -40,10 +37,8 @@ impl Identities {
         let Ok(policy) = parse(text, requested.unwrap_or_default()) else {
             return Ok(());
         };
-        if policy.uses_claims() && policy.dialect() == Dialect::Aws {
-            self.kv.require_version(GROUPS_AND_PROVIDERS).await?;
-        } else if policy.uses_minio_features() {
-            self.kv.require_version(POLICY_DIALECTS).await?;
+        if let Some(version) = version_for(&policy) {
+            self.kv.require_version(version).await?;
         }
         Ok(())
     }

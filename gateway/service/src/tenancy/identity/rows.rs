@@ -17,7 +17,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use minikv_base::env::random;
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{EXTERNAL_USER_ROWS, EngineError, IdentityView, SESSION_ROWS};
+use minikv_cluster::kv::{
+    ClusterVersion, EXTERNAL_USER_ROWS, EngineError, GROUPS_AND_PROVIDERS, IdentityView,
+    SESSION_ROWS,
+};
 use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
@@ -73,8 +76,25 @@ impl User {
         }
     }
 
+    /// A new user that does not come from a sign-in.
+    pub(crate) fn created_by_admin(name: &str, version: ClusterVersion, created_ms: u64) -> User {
+        User {
+            self_service_keys: version >= GROUPS_AND_PROVIDERS,
+            external: external_name::provider_of(name).map(|_| External::default()),
+            ..User::new(created_ms)
+        }
+    }
+
+    /// Whether an external user differs from one that a sign-in would create.
+    pub(crate) fn has_settings(&self) -> bool {
+        !(self.enabled
+            && self.self_service_keys
+            && self.policies.is_empty()
+            && self.groups.is_empty())
+    }
+
     /// The owner of root's additional keys. It is not stored.
-    pub(super) fn root() -> User {
+    pub(crate) fn root() -> User {
         User {
             id: owner_id(DEFAULT_TENANT),
             policies: vec!["admin".to_owned()],
@@ -166,7 +186,7 @@ pub struct Key {
 
 impl Key {
     /// An enabled key without restrictions.
-    pub(super) fn new(
+    pub(crate) fn new(
         tenant: TenantId,
         user: &str,
         owner: &User,
@@ -248,7 +268,7 @@ pub fn encode(row: &impl Serialize) -> Bytes {
 }
 
 /// Errors do not quote the row, because it may contain confidential data.
-fn decode<T: DeserializeOwned>(what: &str, row: &[u8]) -> Result<T, EngineError> {
+pub(crate) fn decode<T: DeserializeOwned>(what: &str, row: &[u8]) -> Result<T, EngineError> {
     serde_json::from_slice(row).map_err(|error| EngineError::Damaged {
         file: format!("the record of {what}"),
         what: format!(
@@ -382,6 +402,17 @@ fn all_named<T: DeserializeOwned>(
         Ok((name, row))
     };
     view.all(&[kind])?.into_iter().map(row).collect()
+}
+
+/// The rows of all users, groups, policies, access keys and providers, by key.
+pub(crate) fn all_encoded(view: &IdentityView<'_>) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
+    let mut rows = BTreeMap::new();
+    for kind in [b'u', EXTERNAL_USER_ROWS, b'g', b'p', b'k', b'i'] {
+        for (rest, row) in view.all(&[kind])? {
+            rows.insert([&[kind], &rest[..]].concat().into(), row);
+        }
+    }
+    Ok(rows)
 }
 
 /// All access keys, except sign-in sessions.

@@ -136,13 +136,9 @@ fn check_not_moved(view: &IdentityView<'_>, new: StoredUser<'_>, origin: &str) -
         let is_same = external_name::provider_of(&name) == external_name::provider_of(new.name)
             && old
                 .external
+                .as_ref()
                 .is_some_and(|known| !origin.is_empty() && known.origin == origin);
-        if is_same
-            && !(old.enabled
-                && old.self_service_keys
-                && old.policies.is_empty()
-                && old.groups.is_empty())
-        {
+        if is_same && old.has_settings() {
             refuse!(
                 Denied,
                 "this directory entry has settings under its earlier name {name}; an administrator must create {} or delete that user",

@@ -5,7 +5,6 @@
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView};
-use minikv_model::auth::external_name;
 use minikv_model::auth::principal::DEFAULT_TENANT;
 use minikv_model::config::users::{DEMO_TENANT, is_word};
 
@@ -95,9 +94,7 @@ impl Identities {
         let name = new.name;
         let user = rows::User {
             policies: without_duplicates(new.policies),
-            self_service_keys: self.kv.cluster_version() >= GROUPS_AND_PROVIDERS,
-            external: external_name::provider_of(name).map(|_| rows::External::default()),
-            ..rows::User::new(self.kv.now_ms())
+            ..rows::User::created_by_admin(name, self.kv.cluster_version(), self.kv.now_ms())
         };
         let plan = |view: &IdentityView<'_>| -> Planned<()> {
             let tenant = settled!(tenant(view, by, new.tenant)?);

@@ -1,0 +1,50 @@
+//! `/admin/v1/state`: exports and applies a declared state.
+
+use minikv_model::auth::caller::Caller;
+use minikv_service::declared::DeclaredState;
+use minikv_service::ops::apply::{AppliedChange, ApplyOptions, apply_state, export_state};
+use minikv_service::tenancy::identity::change::ChangeError;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::identity::{AdminContext, Answer};
+use super::wire::{Json, Query};
+
+pub const PATH: &str = "/admin/v1/state";
+/// The maximum size of a declared state, as JSON.
+pub const MAX_BYTES: usize = super::access::MAX_BODY_BYTES;
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AppliedChanges {
+    pub changes: Vec<AppliedChange>,
+}
+
+fn caller(by: &AdminContext) -> Caller {
+    Caller::alone((*by.who.who).clone())
+}
+
+pub async fn export(by: AdminContext) -> Answer<DeclaredState> {
+    Ok(Json(
+        export_state(&by.state.operations, &caller(&by)).await?,
+    ))
+}
+
+pub async fn apply(
+    by: AdminContext,
+    Query(options): Query<ApplyOptions>,
+    Json(state): Json<DeclaredState>,
+) -> Answer<AppliedChanges> {
+    if by.who.who.grants_until_ms().is_some() && !state.keys.is_empty() {
+        let why = "a bearer token cannot declare access keys, which would outlive it; sign this request with the root key";
+        return Err(ChangeError::Denied(why.to_owned()));
+    }
+    let changes = apply_state(
+        &by.state.operations,
+        &caller(&by),
+        &state,
+        options,
+        by.state.audit.as_ref(),
+    )
+    .await?;
+    Ok(Json(AppliedChanges { changes }))
+}

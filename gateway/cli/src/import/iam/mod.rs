@@ -1,0 +1,217 @@
+//! `minikv import --iam`: copies MinIO's users, groups, policies, access keys and bucket quotas.
+
+mod archive;
+mod convert;
+
+use std::io::Read;
+use std::path::Path;
+
+use archive::{IamArchive, MAX_BYTES};
+use http::Method;
+use minikv_admin::http::providers::IdentityProviders;
+use minikv_service::declared::{DeclaredBucket, DeclaredQuota, DeclaredState, TenantName};
+use minikv_service::ops::apply::{ApplyOptions, ExistingItems};
+use serde::Deserialize;
+
+use super::ImportArgs;
+use super::transfer::at_source;
+use crate::apply;
+use crate::client::{CliClient, ClientCall};
+use crate::connection::ServerConnection;
+use crate::exit::{Exit, Failure};
+use crate::output::{Output, visible};
+
+pub struct IamImport<'a> {
+    admin: CliClient,
+    root_access_key: String,
+    args: &'a ImportArgs,
+    output: Output,
+    skipped: usize,
+}
+
+/// Older versions of MinIO use `quota`, and newer ones `size`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct MinioQuota {
+    quota: u64,
+    size: u64,
+}
+
+fn minio_call(name: &str) -> ClientCall {
+    ClientCall::new(Method::GET).path(&format!("/minio/admin/v3/{name}"))
+}
+
+pub fn read_archive(path: &Path) -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|cause| Failure::io(format!("cannot read {}", path.display()), &cause))?;
+    Ok(bytes)
+}
+
+pub async fn download_archive(source: &CliClient) -> Result<Vec<u8>, Failure> {
+    let archive = source.download(minio_call("export-iam"), MAX_BYTES).await;
+    archive
+        .map(Vec::from)
+        .map_err(|failure| match at_source(failure) {
+            failure if failure.fix.is_some() => failure,
+            failure => failure
+                .fix("--iam requires a MinIO server, and a key that is allowed admin:ExportIAM"),
+        })
+}
+
+impl<'a> IamImport<'a> {
+    pub fn new(
+        ours: ServerConnection,
+        args: &'a ImportArgs,
+        output: Output,
+    ) -> Result<IamImport<'a>, Failure> {
+        Ok(IamImport {
+            root_access_key: ours.keys()?.access_key.clone(),
+            admin: CliClient::admin(ours)?.for_transfers()?,
+            args,
+            output,
+            skipped: 0,
+        })
+    }
+
+    fn skip(&mut self, problem: &str) {
+        self.skipped += 1;
+        self.output.warn(&Failure::new(
+            Exit::Failure,
+            visible(&format!("skipped {problem}")),
+        ));
+    }
+
+    async fn apply(&self, state: &DeclaredState, existing: ExistingItems) -> Result<(), Failure> {
+        let options = ApplyOptions {
+            dry_run: self.args.dry_run,
+            existing,
+        };
+        apply::apply(&self.admin, state, options, self.output).await
+    }
+
+    /// A tenant's own policy takes precedence over an imported one with the same name.
+    async fn check_not_shadowed(&self, imported: &DeclaredState) -> Result<(), Failure> {
+        for own in apply::export(&self.admin).await?.policies {
+            if own.tenant == Some(TenantName::default().0)
+                && imported
+                    .policies
+                    .iter()
+                    .any(|policy| policy.name == own.name)
+            {
+                let what = format!(
+                    "the default tenant has its own policy {}, which imported users would get instead of MinIO's",
+                    own.name
+                );
+                return Err(Failure::new(Exit::Failure, what).fix("rename one of the two policies"));
+            }
+        }
+        Ok(())
+    }
+
+    /// `source_key`: the access key that the archive was downloaded with.
+    pub async fn identities(
+        &mut self,
+        archive: &[u8],
+        source_key: Option<&str>,
+    ) -> Result<(), Failure> {
+        let archive = IamArchive::parse(archive).map_err(|why| {
+            Failure::new(
+                Exit::Usage,
+                format!("not an archive of MinIO's users: {why}"),
+            )
+            .fix("create one with: mc admin cluster iam export ALIAS")
+        })?;
+        let call = ClientCall::new(Method::GET)
+            .path("/admin/v1/identity-providers")
+            .service("minikv");
+        let IdentityProviders { mut providers } = self.admin.send_json(call).await?;
+        providers.retain(|provider| provider.enabled && provider.tenant == TenantName::default().0);
+        let root_names: Vec<_> = source_key
+            .into_iter()
+            .chain([self.root_access_key.as_str()])
+            .collect();
+        let converted = convert::convert(&archive, &providers, &root_names).map_err(|why| {
+            Failure::new(Exit::Failure, visible(&why))
+                .fix("correct this and import again; nothing was imported")
+        })?;
+        self.check_not_shadowed(&converted.state).await?;
+        let existing = if self.args.overwrite_iam {
+            ExistingItems::Update
+        } else {
+            ExistingItems::Reject
+        };
+        self.apply(&converted.state, existing).await.map_err(|failure| match failure.code.as_deref() {
+            Some("Exists") => failure.fix("to take MinIO's values, add --overwrite-iam; add --dry-run too, to list the differences"),
+            _ => failure,
+        })?;
+        for user in &converted.locked_out {
+            self.output.hint(&format!("user {user} is imported as disabled, because MinIO denies all access to members of a disabled group"), &format!("to restore its other permissions, run minikv user enable {user}"));
+        }
+        converted
+            .skipped
+            .iter()
+            .for_each(|problem| self.skip(problem));
+        Ok(())
+    }
+
+    /// Runs after the objects are copied, because MinIO lets a bucket exceed its quota.
+    pub async fn quotas(&mut self, source: &CliClient, buckets: &[String]) -> Result<(), Failure> {
+        let (ours, mut state) = (
+            apply::export(&self.admin).await?.buckets,
+            DeclaredState::default(),
+        );
+        for bucket in buckets {
+            let call = minio_call("get-bucket-quota").query("bucket", bucket);
+            let bytes = match source.send_json(call).await {
+                Ok(MinioQuota { size: 0, quota: 0 }) => continue,
+                Ok(MinioQuota { size: 0, quota }) => quota,
+                Ok(MinioQuota { size, .. }) => size,
+                Err(failure) if failure.exit == Exit::NotFound => continue,
+                Err(failure) => {
+                    self.skip(&format!("the quota of {bucket}: {}", failure.what));
+                    continue;
+                }
+            };
+            let name = self.args.into.as_ref().unwrap_or(bucket);
+            let here = ours
+                .iter()
+                .find(|here| here.name == *name && here.tenant.is_default());
+            match here.map(|here| here.quota) {
+                None if !self.args.dry_run => self.skip(&format!(
+                    "the quota of {name}: the default tenant has no such bucket"
+                )),
+                Some(Some(quota)) if quota.bytes == Some(bytes) => {}
+                Some(Some(_)) if !self.args.overwrite_iam => self.skip(&format!(
+                    "the quota of {name}: the bucket has a different quota; --overwrite-iam replaces it"
+                )),
+                _ => state.buckets.push(DeclaredBucket {
+                    name: name.clone(),
+                    quota: Some(DeclaredQuota {
+                        bytes: Some(bytes),
+                        objects: here.and_then(|here| here.quota?.objects),
+                    }),
+                    ..DeclaredBucket::default()
+                }),
+            }
+        }
+        if state.buckets.is_empty() {
+            return Ok(());
+        }
+        self.apply(&state, ExistingItems::Update).await
+    }
+
+    /// Fails if any item was skipped.
+    pub fn finish(self) -> Result<(), Failure> {
+        match self.skipped {
+            0 => Ok(()),
+            count => Err(Failure::new(
+                Exit::Failure,
+                format!(
+                    "{count} of MinIO's users, groups, policies, keys and quotas could not be imported"
+                ),
+            )),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Reads a declared state from a TOML or JSON file, with the secrets that it refers to.
+//!
+//! Always true: an error never quotes a line of the file, which could contain a secret.
+
+use std::path::Path;
+
+use minikv_model::config::{Environment, text_file};
+use minikv_model::object::text::Syntax;
+
+use super::{DeclaredKey, DeclaredState};
+
+pub fn read(path: &Path, environment: &Environment) -> Result<DeclaredState, String> {
+    let text = text_file::read(path, Syntax::Toml)
+        .map_err(|cause| format!("cannot read {}: {cause}", path.display()))?;
+    let mut state = parse(&text).map_err(|why| format!("{}: {why}", path.display()))?;
+    for key in &mut state.keys {
+        read_secret(key, path, environment)
+            .map_err(|why| format!("{}: access key {}: {why}", path.display(), key.access_key))?;
+    }
+    Ok(state)
+}
+
+fn parse(text: &str) -> Result<DeclaredState, String> {
+    if text.trim_start().starts_with('{') {
+        return serde_json::from_str(text).map_err(|error| without_value(&error.to_string()));
+    }
+    toml::from_str(text).map_err(|error| {
+        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+        let line = before.filter(|byte| *byte == b'\n').count() + 1;
+        format!("line {line}: {}", without_value(error.message()))
+    })
+}
+
+fn without_value(message: &str) -> String {
+    match message.rsplit_once(", expected ") {
+        Some((found, expected)) if found.starts_with("invalid type") => {
+            format!("invalid type, expected {expected}")
+        }
+        _ => message.to_owned(),
+    }
+}
+
+fn read_secret(
+    key: &mut DeclaredKey,
+    document: &Path,
+    environment: &Environment,
+) -> Result<(), String> {
+    key.secret = match (
+        key.secret.take(),
+        key.secret_env.take(),
+        key.secret_file.take(),
+    ) {
+        (secret, None, None) => secret,
+        (None, Some(name), None) => {
+            let found = environment
+                .get_or_file(&name)
+                .map_err(|error| error.to_string())?;
+            Some(
+                found
+                    .ok_or("the variable that secret-env names is not set")?
+                    .0,
+            )
+        }
+        (None, None, Some(file)) => {
+            let path = document.with_file_name(file);
+            let text = text_file::read(&path, Syntax::Plain)
+                .map_err(|cause| format!("cannot read {}: {cause}", path.display()))?;
+            Some(text.trim_end_matches(['\r', '\n']).to_owned())
+        }
+        _ => return Err("specify only one of secret, secret-env and secret-file".to_owned()),
+    };
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! The document that `minikv apply` reads and exports.
+//!
+//! A field that is `None` is left unchanged, or gets its default in a new item.
+//!
+//! Elsewhere: comparing it with the store, and making the changes (`ops::apply`).
+
+mod bucket;
+pub mod file;
+mod values;
+
+pub use bucket::{
+    AnonymousAccess, DeclaredBucket, DeclaredCorsRule, DeclaredLifecycleRule, DeclaredRetention,
+    DeclaredVersioning,
+};
+use minikv_model::auth::policy::Dialect;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+pub use values::{DeclaredQuota, TenantName};
+
+use crate::tenancy::identity::rows::Claims;
+
+// Does not implement `Debug`, because it contains secrets.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct DeclaredState {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<DeclaredTenant>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub policies: Vec<DeclaredPolicy>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<DeclaredGroup>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<DeclaredUser>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<DeclaredKey>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub buckets: Vec<DeclaredBucket>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct DeclaredTenant {
+    pub name: String,
+    /// Gives the tenant its own bucket namespace. Cannot change.
+    pub own_names: Option<bool>,
+    pub quota: Option<DeclaredQuota>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeclaredPolicy {
+    pub name: String,
+    /// Without a tenant, the policy is available to all tenants.
+    pub tenant: Option<String>,
+    /// Cannot change.
+    pub dialect: Option<Dialect>,
+    /// The policy's JSON text.
+    pub document: String,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DeclaredGroup {
+    pub name: String,
+    #[serde(default, skip_serializing_if = "TenantName::is_default")]
+    pub tenant: TenantName,
+    pub enabled: Option<bool>,
+    pub policies: Option<Vec<String>>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct DeclaredUser {
+    pub name: String,
+    #[serde(default, skip_serializing_if = "TenantName::is_default")]
+    pub tenant: TenantName,
+    pub enabled: Option<bool>,
+    pub policies: Option<Vec<String>>,
+    pub groups: Option<Vec<String>>,
+    pub self_service_keys: Option<bool>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct DeclaredKey {
+    pub access_key: String,
+    /// Cannot change. `(root)` stands for root.
+    pub user: String,
+    #[serde(default, skip_serializing_if = "TenantName::is_default")]
+    pub tenant: TenantName,
+    /// Required for a new key. Never exported.
+    #[serde(
+        default,
+        deserialize_with = "values::secret",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub secret: Option<String>,
+    /// Valid only in a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_env: Option<String>,
+    /// Valid only in a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_file: Option<String>,
+    pub enabled: Option<bool>,
+    /// An RFC 3339 time, or `never`.
+    #[serde(default, deserialize_with = "values::time")]
+    pub expires: Option<String>,
+    pub name: Option<String>,
+    pub description: Option<String>,
+    /// The JSON text of a policy that restricts the key. An empty text removes it.
+    pub policy: Option<String>,
+    pub policy_dialect: Option<Dialect>,
+    /// For a user of an OpenID Connect provider: used instead of the user's own claims.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claims: Option<Claims>,
+}

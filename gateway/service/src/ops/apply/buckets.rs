@@ -1,0 +1,228 @@
+//! Plans declared buckets, with the same checks as the S3 operations.
+
+use minikv_cluster::kv::{POLICY_DIALECTS, REPLACES_TAGS};
+use minikv_model::auth::policy::{Policy, PolicyKind};
+use minikv_model::auth::principal::{account_number, owner_id};
+use minikv_model::object::bucket_settings::BucketSettings;
+use minikv_model::object::compression::Codec;
+use minikv_model::object::encryption::{BucketDefault, DefaultMethod};
+use minikv_model::object::name::check_bucket_name;
+use minikv_model::object::tags::{Tagged, Tags};
+use minikv_model::object::{cors, lifecycle};
+
+use super::diff::AppliedChange;
+use super::export::describe_bucket;
+use super::plan::{Checked, Planner, Step, Write, check_size, damaged, invalid};
+use crate::declared::{DeclaredBucket, DeclaredCorsRule, DeclaredQuota, DeclaredVersioning};
+use crate::ops::OpError;
+use crate::ops::bucket_settings::{check_master_key, settings_of};
+use crate::ops::lifecycle::check_rules_size;
+use crate::store::{Bucket, BucketId, Limit, TenantId, Versioning};
+
+impl Planner<'_> {
+    pub fn plan_bucket(&mut self, mut change: AppliedChange, wanted: &DeclaredBucket) -> Checked {
+        check_bucket_name(&wanted.name).map_err(invalid)?;
+        let (tenant, of_tenant) = self.tenant(&wanted.tenant.0)?;
+        let name = if of_tenant.own_names {
+            format!("{}/{}", wanted.tenant.0, wanted.name)
+        } else {
+            wanted.name.clone()
+        };
+        let stored = self.snapshot.buckets.get(&name).cloned();
+        change.created = stored.is_none();
+        let (old, old_limit) =
+            stored.unwrap_or_else(|| (self.new_bucket(&name, tenant), Limit::NONE));
+        if old.tenant != tenant {
+            return Err(invalid("another tenant has a bucket with this name"));
+        }
+        let (mut new, mut settings) = (old.clone(), settings_of(&old).map_err(damaged)?);
+        set_versioning(&mut new, &settings, wanted)?;
+        set_rules(&mut settings, wanted)?;
+        self.set_storage(&mut settings, wanted)?;
+        self.set_policy(&mut settings, wanted, of_tenant.own_names.then_some(tenant))?;
+        new.settings = check_size(settings.encode())?;
+        let limit = wanted.quota.map_or(old_limit, DeclaredQuota::limit);
+        change.compare(
+            &describe_bucket(&old, old_limit)?,
+            &describe_bucket(&new, limit)?,
+        );
+        self.add(Step {
+            change,
+            write: Write::Bucket(new.clone()),
+            quota: (limit != old_limit).then_some(limit),
+        })?;
+        self.snapshot.buckets.insert(name, (new, limit));
+        Ok(())
+    }
+
+    fn new_bucket(&mut self, name: &str, tenant: TenantId) -> Bucket {
+        let ownership = Some(self.ctx.default_ownership()).filter(|ownership| ownership.has_acls());
+        if ownership.is_some() {
+            // ACLs were added in the same cluster version.
+            self.require(REPLACES_TAGS);
+        }
+        Bucket {
+            id: BucketId(0),
+            name: name.to_owned(),
+            tenant,
+            owner: owner_id(tenant),
+            created_ms: 0,
+            versioning: Versioning::Off,
+            lock: None,
+            epoch: 0,
+            settings: BucketSettings {
+                ownership,
+                ..BucketSettings::default()
+            }
+            .encode(),
+        }
+    }
+
+    fn set_storage(&self, settings: &mut BucketSettings, wanted: &DeclaredBucket) -> Checked {
+        settings.compression = match wanted.compression.as_deref() {
+            None => settings.compression,
+            Some("off") => None,
+            Some(codec) => Some(codec.parse::<Codec>().map_err(invalid)?),
+        };
+        let method = match wanted.encryption.as_deref() {
+            None => return Ok(()),
+            Some("off") => None,
+            Some("sse-s3") => Some(DefaultMethod::S3),
+            Some("sse-kms") => Some(DefaultMethod::Kms(None)),
+            Some(other) => {
+                let key = other.strip_prefix("sse-kms:").ok_or_else(|| {
+                    invalid("encryption must be sse-s3, sse-kms, sse-kms:KEY or off")
+                })?;
+                Some(DefaultMethod::Kms(Some(key.to_owned())))
+            }
+        };
+        if settings.encryption.as_ref().map(|old| &old.method) != method.as_ref() {
+            settings.encryption = method.map(|method| BucketDefault {
+                method,
+                bucket_key: None,
+            });
+            check_master_key(self.ctx, settings.encryption.as_ref()).map_err(invalid)?;
+        }
+        Ok(())
+    }
+
+    /// `namespace`: the bucket's tenant, if it has its own bucket namespace.
+    fn set_policy(
+        &mut self,
+        settings: &mut BucketSettings,
+        wanted: &DeclaredBucket,
+        namespace: Option<TenantId>,
+    ) -> Checked {
+        let text = match (&wanted.policy, wanted.anonymous) {
+            (None, None) => return Ok(()),
+            (Some(text), None) => text.clone(),
+            (None, Some(access)) => access.policy(&wanted.name),
+            (Some(_), Some(_)) => return Err(invalid("specify either policy or anonymous")),
+        };
+        if text.is_empty() {
+            settings.policy = None;
+            return Ok(());
+        }
+        let policy =
+            Policy::parse(text.as_bytes(), PolicyKind::Bucket(&wanted.name)).map_err(invalid)?;
+        if settings.policy.as_deref() == Some(policy.text()) {
+            return Ok(());
+        }
+        if settings
+            .public_access_block
+            .is_some_and(|block| block.block_public_policy)
+            && policy.is_public()
+        {
+            return Err(invalid(OpError::PublicPolicyBlocked));
+        }
+        if let Some(tenant) = namespace {
+            policy
+                .stays_within(&account_number(tenant))
+                .map_err(invalid)?;
+        }
+        if policy.uses_minio_features() {
+            self.require(POLICY_DIALECTS);
+        }
+        settings.policy = Some(policy.text().to_owned());
+        Ok(())
+    }
+}
+
+fn set_versioning(
+    bucket: &mut Bucket,
+    settings: &BucketSettings,
+    wanted: &DeclaredBucket,
+) -> Checked {
+    match wanted.object_lock {
+        Some(true) => _ = bucket.lock.get_or_insert_default(),
+        Some(false) if bucket.lock.is_some() => {
+            return Err(invalid("object lock cannot be turned off"));
+        }
+        _ => {}
+    }
+    bucket.versioning = match wanted.versioning {
+        None if bucket.lock.is_some() => Versioning::Enabled,
+        None => bucket.versioning,
+        Some(DeclaredVersioning::Enabled) => Versioning::Enabled,
+        Some(_) if bucket.lock.is_some() || settings.replication.is_some() => {
+            return Err(invalid(
+                "object lock and replication require versioning to be enabled",
+            ));
+        }
+        Some(DeclaredVersioning::Suspended) => Versioning::Suspended,
+        Some(DeclaredVersioning::Off) if bucket.versioning == Versioning::Off => Versioning::Off,
+        Some(DeclaredVersioning::Off) => {
+            return Err(invalid(
+                "versioning cannot be turned off again; use \"suspended\"",
+            ));
+        }
+    };
+    if let Some(retention) = &wanted.retention {
+        match (&mut bucket.lock, retention.stored().map_err(invalid)?) {
+            (Some(lock), retention) => lock.default = retention,
+            (None, Some(_)) => return Err(invalid("retention requires object-lock = true")),
+            (None, None) => {}
+        }
+    }
+    Ok(())
+}
+
+fn set_rules(settings: &mut BucketSettings, wanted: &DeclaredBucket) -> Checked {
+    if let Some(tags) = wanted.tags.clone() {
+        settings.tags = Tags::new(Tagged::Bucket, tags.into_iter().collect()).map_err(invalid)?;
+    }
+    if let Some(rules) = wanted.cors.clone() {
+        if rules.len() > cors::MAX_RULES {
+            return Err(invalid(format!(
+                "a bucket can have at most {} CORS rules",
+                cors::MAX_RULES
+            )));
+        }
+        settings.cors = rules
+            .into_iter()
+            .map(DeclaredCorsRule::stored)
+            .collect::<Result<_, _>>()
+            .map_err(invalid)?;
+        if !settings.cors.is_empty() {
+            cors::check(&settings.cors).map_err(invalid)?;
+        }
+    }
+    if let Some(rules) = wanted.lifecycle.clone() {
+        let drafts = rules
+            .into_iter()
+            .zip(1..)
+            .map(|(rule, number)| rule.draft(number));
+        let drafts = drafts.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
+        let minimum_varies = settings
+            .lifecycle
+            .take()
+            .is_some_and(|old| old.minimum_varies);
+        if !drafts.is_empty() {
+            settings.lifecycle = Some(
+                lifecycle::check::check(drafts, minimum_varies, String::new).map_err(invalid)?,
+            );
+        }
+        check_rules_size(settings.lifecycle.as_ref()).map_err(invalid)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,310 @@
+//! `minikv apply`, and a declared state at startup.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::groups::{cli, may_write, rejected};
+use crate::process::signed::Key;
+use crate::process::{Server, fails, five_nodes, http, minikv, repository};
+
+pub const SECRET: &str = "secret-4711";
+const EVERYTHING: &str = r#"
+tenants = [{ name = "acme", own-names = true, quota = { bytes = "1GiB" } }]
+groups = [{ name = "staff", tenant = "acme", policies = ["readwrite"] }]
+users = [{ name = "app", tenant = "acme", groups = ["staff"] }]
+
+[[keys]]
+access-key = "APPKEY"
+user = "app"
+tenant = "acme"
+secret-file = "secret"
+expires = 2099-01-31
+description = "Büro"
+
+[[buckets]]
+name = "demo"
+tenant = "acme"
+compression = "zstd"
+encryption = "sse-s3"
+quota = { objects = 1 }
+tags = { team = "web" }
+cors = [{ origins = ["https://app.example"], methods = ["GET"] }]
+lifecycle = [
+  { prefix = "tmp/", larger-than = "1KiB", expire-days = 3 },
+  { expire-date = 2099-01-31, noncurrent-days = 5, keep-noncurrent = 2, abort-upload-days = 7 },
+]
+
+[[buckets]]
+name = "vault"
+object-lock = true
+retention = { mode = "governance", days = 9 }
+anonymous = "download"
+
+[[buckets]]
+name = "demo"
+object-lock = true
+"#;
+
+pub fn key(access_key: &str) -> Key {
+    Key::of(&json!({ "access_key": access_key, "secret_key": SECRET }))
+}
+
+fn write(dir: &Path, text: &str) {
+    std::fs::write(dir.join("secret"), format!("{SECRET}\r\n")).unwrap();
+    std::fs::write(dir.join("state"), text).unwrap();
+}
+
+fn apply(dir: &Path, text: &str) -> String {
+    write(dir, text);
+    cli(dir, "apply state")
+}
+
+#[test]
+fn declared_settings_take_effect_and_an_export_reproduces_them() {
+    let [home, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (dir, other) = (home.path(), other.path());
+    let server = Server::start(dir, &[]);
+    write(dir, EVERYTHING);
+    let before = cli(dir, "apply --export");
+    let planned = cli(dir, "apply state --dry-run --json");
+    assert_eq!(cli(dir, "apply --export"), before);
+    assert_eq!(cli(dir, "apply state --json"), planned);
+
+    let (app, root) = (key("APPKEY"), Key::of_root(dir));
+    for (key, path, expected) in [
+        (&app, "/demo?tagging", "<Value>web<"),
+        (&app, "/demo?cors", "https://app.example"),
+        (&app, "/demo?encryption", "AES256"),
+        (&app, "/demo?lifecycle", "<ObjectSizeGreaterThan>1024<"),
+        (&app, "/demo?lifecycle", "<NewerNoncurrentVersions>2<"),
+        (&root, "/vault?object-lock", "<Days>9<"),
+        (&root, "/demo?versioning", "Enabled"),
+    ] {
+        let (_, body) = key.send(&server.s3, "s3", "GET", path, b"");
+        assert!(body.contains(expected), "{path}: {body}");
+    }
+    assert!(may_write(&server, &app, "a"));
+    let (_, body) = app.send(&server.s3, "s3", "PUT", "/demo/b", b"x");
+    assert!(body.contains("Quota"), "{body}");
+
+    let utf16 = format!("\u{feff}{}", EVERYTHING.replace('\n', "\r\n"));
+    let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(dir.join("state"), utf16).unwrap();
+    assert_eq!(cli(dir, "apply state"), "no changes\n");
+    let exported = cli(dir, "apply --export");
+    for text in [&exported, &cli(dir, "apply --export --json")] {
+        assert_eq!(apply(dir, text), "no changes\n");
+        assert!(!text.contains(SECRET) && !planned.contains(SECRET));
+    }
+    let _copy = Server::start(other, &[]);
+    apply(
+        other,
+        &exported.replace("[[keys]]", "[[keys]]\nsecret-file = 'secret'"),
+    );
+    assert_eq!(cli(other, "apply --export"), exported);
+}
+
+#[test]
+fn update_changes_only_the_declared_fields_and_is_audited() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    let with_secret = |secret: &str| {
+        format!("keys = [{{ access-key = 'APPKEY', user = 'app', secret = '{secret}' }}]")
+    };
+    apply(dir, "users = [{ name = 'app', policies = ['readwrite'] }]");
+    for (text, shown, is_allowed) in [
+        (
+            &*with_secret("earlier-secret"),
+            "+ access key APPKEY",
+            false,
+        ),
+        (&with_secret(SECRET), "secret: replaced", true),
+        (
+            "users = [{ name = 'app', enabled = false }]",
+            "enabled: true -> false",
+            false,
+        ),
+        ("users = [{ name = 'app' }]", "no changes", false),
+        (
+            "users = [{ name = 'app', enabled = true }]",
+            "~ user app",
+            true,
+        ),
+        ("", "no changes", true),
+        ("users = [{ name = 'app', policies = [] }]", "-> []", false),
+    ] {
+        let output = apply(dir, text);
+        assert!(output.contains(shown), "{output}");
+        assert_eq!(
+            may_write(&server, &key("APPKEY"), "a"),
+            is_allowed,
+            "{text}"
+        );
+    }
+    crate::sso::eventually("the updates are in the audit trail", || {
+        cli(dir, "audit search --json")
+            .matches("ApplyUpdate")
+            .count()
+            == 4
+    });
+}
+
+#[test]
+fn invalid_file_names_the_cause_and_changes_nothing() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    apply(dir, EVERYTHING);
+    let before = cli(dir, "apply --export");
+    let cases = "\
+        users = [{ name = 'a', polices = [] }] => line 2: unknown field `polices`
+        users = [{ name = 'a', policies = ['b'] }] => user a: there is no policy b
+        users = [{ name = 'a', groups = ['staff'] }] => no group staff
+        users = [{ name = 'a', tenant = 'b' }] => no tenant b
+        users = [{ name = 'a' }, { name = 'a' }] => declared twice
+        users = [{ name = 'corp:a' }] => no identity provider corp
+        policies = [{ name = 'admin', document = '{}' }] => built-in
+        policies = [{ name = 'a', document = '{' }] => policy a:
+        keys = [{ access-key = 'APPKEY', user = '(root)' }] => another user
+        keys = [{ access-key = 'NEW', user = '(root)' }] => needs secret-env
+        keys = [{ access-key = 'NEW', user = '(root)', secret = '4711' }] => at least 8
+        keys = [{ access-key = 'NEW', user = '(root)', secret = 47114711 }] => in quotes
+        keys = [{ access-key = 'NEW', user = '(root)', secret = '47114711 }] => line 2
+        keys = [{ access-key = 'NEW', user = '(root)', secret-env = 'A4711' }] => is not set
+        keys = ['NEW:47114711'] => invalid type
+        buckets = [{ name = 'A' }] => bucket A:
+        buckets = [{ name = 'vault', tenant = 'valid' }] => another tenant
+        buckets = [{ name = 'vault', object-lock = false }] => cannot be turned off
+        buckets = [{ name = 'vault', versioning = 'suspended' }] => require versioning
+        buckets = [{ name = 'new', encryption = 'sse-kms:absent' }] => absent
+        buckets = [{ name = 'new', lifecycle = [{ prefx = 'a', expire-days = 1 }] }] => `prefx`
+        buckets = [{ name = 'new', lifecycle = [{ expire-days = 0 }] }] => positive";
+    for (items, message) in cases.lines().map(|line| line.split_once(" => ").unwrap()) {
+        write(dir, &format!("tenants = [{{ name = 'valid' }}]\n{items}"));
+        let (_, error) = fails(dir, &["apply", "state"]);
+        assert!(
+            error.contains(message) && !error.contains("4711"),
+            "{items}: {error}"
+        );
+    }
+    rejected(dir, "apply absent", "cannot read absent");
+    assert_eq!(cli(dir, "apply --export"), before);
+}
+
+#[test]
+fn api_needs_root_and_never_reads_the_servers_files() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    let admin = Key::of_new_user(dir, "alice", "admin");
+    for method in ["GET", "POST"] {
+        assert_eq!(admin.ask(&server, method, "/admin/v1/state", "").0, 403);
+    }
+    write(dir, "");
+    let state = r#"{"keys":[{"access-key":"NEW","user":"alice","secret-file":"secret"}]}"#;
+    let (status, body) = Key::of_root(dir).ask(&server, "POST", "/admin/v1/state", state);
+    assert!(
+        status == 400 && body.to_string().contains("only in a file"),
+        "{body}"
+    );
+}
+
+#[test]
+fn concurrent_applies_on_five_nodes_create_each_item_once() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let gateway = five_nodes::start_gateway(dir, &[], &[]).unwrap();
+    let nodes = five_nodes::other_nodes(dir);
+    let created: usize = std::thread::scope(|scope| {
+        let runs: Vec<_> = nodes
+            .iter()
+            .map(|node| scope.spawn(|| apply(&node.0, EVERYTHING)))
+            .collect();
+        runs.into_iter()
+            .map(|run| run.join().unwrap().matches("+ ").count())
+            .sum()
+    });
+    assert_eq!(created, 6);
+    assert_eq!(cli(&nodes[0].0, "apply state"), "no changes\n");
+    assert!(may_write(&gateway, &key("APPKEY"), "a"));
+}
+
+#[test]
+fn apply_that_is_interrupted_by_a_kill_can_be_completed() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    let users = (0..300).map(|n| json!({ "name": format!("user{n}"), "enabled": false }));
+    write(
+        dir,
+        &json!({ "users": users.collect::<Value>() }).to_string(),
+    );
+    std::thread::scope(|scope| {
+        scope.spawn(|| minikv(dir, &["apply", "state"]).output().unwrap());
+        crate::sso::eventually("a user exists", || cli(dir, "user ls").contains("user0"));
+        drop(server);
+    });
+    let _server = Server::start_node(dir, &[]);
+    assert!(!cli(dir, "apply state").contains("~ user"));
+    assert_eq!(
+        cli(dir, "apply --export")
+            .matches("enabled = false")
+            .count(),
+        300
+    );
+}
+
+#[test]
+fn start_applies_the_manuals_example_and_minios_default_buckets() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let manual = std::fs::read_to_string(repository().join("docs/apply.md")).unwrap();
+    write(
+        dir,
+        manual
+            .split("```")
+            .nth(1)
+            .unwrap()
+            .strip_prefix("toml")
+            .unwrap(),
+    );
+    let (code, error) = fails(dir, &["server", "--apply", "state"]);
+    assert!(code == 78 && error.contains("is not set"), "{error}");
+    // The second start must not change the access to existing buckets.
+    for buckets in ["closed, open:download;photos Bad", "closed:public,open"] {
+        let variables = [
+            ("APP_SECRET_KEY", SECRET),
+            ("MINIO_DEFAULT_BUCKETS", buckets),
+        ];
+        let args = ["--apply", "state"];
+        let server = Server::spawn(dir, &args, &variables).unwrap();
+        assert_eq!(
+            key("APPKEY")
+                .send(&server.s3, "s3", "PUT", "/photos/a", b"x")
+                .0,
+            200
+        );
+        for (method, path, status) in [
+            ("GET", "/open", 200),
+            ("PUT", "/open/a", 403),
+            ("GET", "/closed", 403),
+        ] {
+            assert_eq!(http(&server.s3, method, path, &[], b"").0, status, "{path}");
+        }
+    }
+}
+
+#[test]
+fn conflict_at_startup_is_retried_while_the_server_runs() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    write(dir, "users = [{ name = 'app', groups = ['later'] }]");
+    let _server = Server::spawn(dir, &["--apply", "state"], &[]).unwrap();
+    assert_eq!(cli(dir, "user ls --json"), "");
+    cli(dir, "group create later");
+    crate::sso::eventually("the user is created", || {
+        !cli(dir, "user ls --json").is_empty()
+    });
+}

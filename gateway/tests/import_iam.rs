@@ -1,0 +1,99 @@
+//! `minikv import --iam` with unusual archives. `compat-tests/migration.py` imports from a real MinIO.
+
+use std::io::Write;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::apply::{SECRET, key};
+use crate::groups::{cli, may_write, rejected};
+use crate::process::Server;
+use crate::process::signed::Key;
+
+pub fn write_archive(dir: &Path, files: &Value) {
+    let mut zip = zip::ZipWriter::new(std::fs::File::create(dir.join("iam.zip")).unwrap());
+    for name in
+        "policies users groups svcaccts user_mappings group_mappings stsuser_mappings".split(' ')
+    {
+        zip.start_file(
+            format!("iam-assets/{name}.json"),
+            zip::write::SimpleFileOptions::default(),
+        )
+        .unwrap();
+        zip.write_all(files[name].to_string().as_bytes()).unwrap();
+    }
+    zip.finish().unwrap();
+}
+
+pub fn policy(effect: &str, action: &str) -> Value {
+    let statement = json!({ "Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"] });
+    json!({ "Version": "2012-10-17", "Statement": [statement] })
+}
+
+pub fn account(parent: &str, claims: Value) -> Value {
+    json!({ "parent": parent, "secretKey": SECRET, "status": "on", "claims": claims })
+}
+
+#[test]
+fn import_never_grants_more_than_minio_did() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start(dir, &[]);
+    let (root, user) = (
+        Key::of_root(dir).access_key,
+        json!({ "secretKey": SECRET, "status": "enabled" }),
+    );
+    let mut files = json!({
+        "policies": {
+            "admin": policy("Allow", "s3:GetObject"),
+            "write": policy("Allow", "s3:PutObject"),
+            "keep": policy("Deny", "s3:DeleteObject"),
+        },
+        "users": { "ann": user, "bob": user, "cat": user },
+        "user_mappings": {
+            "cat": { "policy": "write" },
+            "ann": { "policy": "write" },
+            "bob": { "policy": "admin,tenant-admin" },
+        },
+        "groups": {
+            "odd name": { "status": "enabled", "members": ["ann"] },
+            "former": { "status": "disabled", "members": ["cat"] },
+        },
+        "group_mappings": { "odd name": { "policy": "keep" } },
+        "svcaccts": {
+            "of-root": account(&root, Value::Null),
+            "orphan": account("deleted", Value::Null),
+            "foreign": account(&root, json!({ "sub": "a" })),
+            "expired": account("ann", Value::Null),
+            "narrow": account("ann", Value::Null),
+        },
+    });
+    files["svcaccts"]["expired"]["expiration"] = json!("2020-01-01T01:00:00.5+01:00");
+    files["svcaccts"]["narrow"]["sessionPolicy"] = policy("Allow", "s3:GetObject");
+    write_archive(dir, &files);
+    let before = cli(dir, "apply --export");
+    rejected(dir, "import --iam iam.zip", "because it restricts access");
+    std::fs::write(dir.join("text.zip"), "text").unwrap();
+    rejected(dir, "import --iam text.zip", "not an archive");
+    rejected(dir, "import --iam", "needs a source");
+    assert_eq!(cli(dir, "apply --export"), before);
+
+    files["group_mappings"] = Value::Null;
+    write_archive(dir, &files);
+    std::fs::write(dir.join("all"), policy("Allow", "s3:*").to_string()).unwrap();
+    cli(dir, "policy put write all --tenant default");
+    rejected(dir, "import --iam iam.zip", "has its own policy write");
+    cli(dir, "policy delete write --tenant default");
+    rejected(dir, "import --iam iam.zip", "skipped access key orphan");
+    let mut keys = vec![
+        "ann", "bob", "cat", "of-root", "orphan", "foreign", "expired", "narrow",
+    ];
+    keys.retain(|name| may_write(&server, &key(name), "a"));
+    assert_eq!(keys, ["ann", "of-root"]);
+
+    cli(dir, "user disable ann");
+    rejected(dir, "import --iam iam.zip", "--overwrite-iam");
+    assert!(!may_write(&server, &key("ann"), "a"));
+    rejected(dir, "import --iam iam.zip --overwrite-iam", "3 of MinIO's");
+    assert!(may_write(&server, &key("ann"), "a"));
+}
