@@ -37,8 +37,8 @@ use crate::rng::Rng;
 
 /// The size of most objects. The others are a multiple of it.
 const UNIT: u64 = 1 << 10;
-/// Objects of this size are written in chunks, under a stage that reserves quota while it is open.
-pub const LARGE: u64 = 9 * UNIT;
+/// Objects of this size are written under a stage with any inline limit. An open stage reserves quota.
+const LARGE: u64 = 9 * UNIT;
 /// The number of objects initially written to a new bucket, all of which fit.
 const FIRST_OBJECTS: u64 = 4;
 const GROUPS: u64 = DATA_GROUPS as u64;
@@ -417,10 +417,10 @@ impl Limits {
     }
 
     /// Reports writes that exceeded a limit, or were rejected although they fit.
-    pub fn broken(&self) -> Vec<String> {
+    pub fn broken(&self, inline_bytes: usize) -> Vec<String> {
         let calls = self.calls.lock();
         let broken = |(bucket, calls): (usize, &Vec<LimitCall>)| {
-            let broken = limits::check(calls).into_iter();
+            let broken = limits::check(calls, inline_bytes as u64).into_iter();
             broken.map(move |what| format!("{}: {what}", name_of(bucket)))
         };
         calls.iter().enumerate().flat_map(broken).collect()

@@ -229,6 +229,7 @@ async fn simulation(seed: u64, plan: SimulationPlan) -> SimulationOutcome {
     let versions = Versions::new(clients.clone());
     let buckets = Buckets::new(clients.clone());
     let limits = Limits::new(clients.clone());
+    let inline_bytes = plan.limits.inline_bytes;
     let locks = Locks::new(clients.clone());
     let watchers_of_changes = Watchers::new(clients.clone());
     let faults_ended = Arc::new(AtomicBool::new(false));
@@ -292,7 +293,7 @@ async fn simulation(seed: u64, plan: SimulationPlan) -> SimulationOutcome {
         outcome.broken.extend(broken);
         outcome.undecided += undecided;
     }
-    outcome.broken.extend(limits.broken());
+    outcome.broken.extend(limits.broken(inline_bytes));
     outcome.broken.extend(locks.broken());
     trace.say(format!("the end, {} messages", net.sent()));
     outcome.trace = trace.lines();

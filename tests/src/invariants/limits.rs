@@ -10,7 +10,7 @@
 use minikv_core::kv::{Limit, QuotaAmount};
 
 use crate::cluster::history::NEVER;
-use crate::cluster::limits::{LARGE, LimitCall, LimitOwner, LimitRequest, LimitResponse};
+use crate::cluster::limits::{LimitCall, LimitOwner, LimitRequest, LimitResponse};
 
 const ACCOUNTS: [LimitOwner; 2] = [LimitOwner::Bucket, LimitOwner::Tenant];
 
@@ -33,8 +33,9 @@ struct Limited {
     until: u64,
 }
 
-pub fn check(calls: &[LimitCall]) -> Vec<String> {
-    let objects = objects(calls);
+/// An object larger than `inline_bytes` is written under a stage.
+pub fn check(calls: &[LimitCall], inline_bytes: u64) -> Vec<String> {
+    let objects = objects(calls, inline_bytes);
     let limits = ACCOUNTS.map(|whose| limits(calls, whose));
     let mut broken = Vec::new();
     for object in &objects {
@@ -48,7 +49,7 @@ pub fn check(calls: &[LimitCall]) -> Vec<String> {
     broken
 }
 
-fn objects(calls: &[LimitCall]) -> Vec<Object> {
+fn objects(calls: &[LimitCall], inline_bytes: u64) -> Vec<Object> {
     let puts = calls.iter().filter_map(|call| match call.asked {
         LimitRequest::Put(value, size) => Some((value, size, *call)),
         _ => None,
@@ -68,7 +69,7 @@ fn objects(calls: &[LimitCall]) -> Vec<Object> {
             LimitResponse::Done => deleted.unwrap_or(NEVER),
             LimitResponse::Full => put.returned,
             // Its stage reserves quota until it is abandoned.
-            LimitResponse::NotDone if size >= LARGE => NEVER,
+            LimitResponse::NotDone if size > inline_bytes => NEVER,
             LimitResponse::NotDone => put.returned,
             // It may be written after it was deleted.
             LimitResponse::Nothing => NEVER,
@@ -225,7 +226,19 @@ mod tests {
     }
 
     fn is_sound(calls: &[LimitCall]) -> bool {
-        check(calls).is_empty()
+        check(calls, 8 << 10).is_empty()
+    }
+
+    /// Found by seed 301190, which has a low inline limit.
+    #[test]
+    fn failed_write_reserves_quota_only_if_it_had_a_stage() {
+        let calls = [
+            limit(10, 1, 2),
+            call(LimitRequest::Put(1, 6), 3, 4, LimitResponse::NotDone),
+            call(LimitRequest::Put(2, 5), 5, 6, LimitResponse::Full),
+        ];
+        assert!(check(&calls, 5).is_empty());
+        assert_eq!(check(&calls, 6).len(), 1);
     }
 
     /// Any order of overlapping calls that explains the responses is accepted.
