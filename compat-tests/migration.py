@@ -22,8 +22,9 @@ from pathlib import Path
 from urllib.error import HTTPError
 from xml.etree import ElementTree
 
-import boto3
 from botocore.exceptions import ClientError
+
+import boto3
 
 ROOT = ("root-user", "root-password-4711")
 BUCKETS = ["photos", "homes"]
@@ -46,7 +47,7 @@ def check(what, holds, details=""):
 
 
 def run(*command, data=None, **variables):
-    done = subprocess.run(command, input=data, capture_output=True, env={**os.environ, **variables})
+    done = subprocess.run(command, check=False, input=data, capture_output=True, env={**os.environ, **variables})
     if done.returncode:
         raise RuntimeError(f"{command}: {done.stdout.decode()}{done.stderr.decode()}")
     return done.stdout
