@@ -449,3 +449,50 @@ async fn deleting_a_bucket_never_loses_an_acknowledged_object() {
     drop(kv);
     stop(node).await;
 }
+
+/// Found by seed 301652.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn delayed_write_keeps_an_object_that_was_read_after_versioning_was_enabled() {
+    use minikv_proto::entry::{ChangeBucket, entry::Body};
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(&options(dir.path())).await;
+    let kv = node.kv();
+    let all_versions = ListRequest {
+        versions: true,
+        max: 10,
+        ..ListRequest::default()
+    };
+    for read in ["head", "many", "list"] {
+        let before = make_bucket(&kv, read).await;
+        put(&kv, &before, "key", Bytes::from_static(b"old")).await;
+        // Committed in group 0 only, as if its node had failed before it pushed the change.
+        let enable = Body::ChangeBucket(ChangeBucket {
+            bucket: before.id.0,
+            epoch: before.epoch,
+            versioning: Some(minikv_proto::row::Versioning::Enabled as i32),
+            ..ChangeBucket::default()
+        });
+        let directory = node.router.directory().unwrap();
+        let kind = minikv_storage::log::WriteKind::Ordinary;
+        directory.propose(enable, &[], kind).await.unwrap();
+        let after = kv.bucket(read).await.unwrap().unwrap();
+        match read {
+            "head" => drop(
+                kv.head(&after, b"key", &VersionSelector::Current)
+                    .await
+                    .unwrap(),
+            ),
+            "many" => drop(
+                kv.head_many(&[(&after, "key".into())])
+                    .await
+                    .remove(0)
+                    .unwrap(),
+            ),
+            _ => drop(kv.list(&after, all_versions.clone()).await.unwrap()),
+        }
+        put(&kv, &before, "key", Bytes::from_static(b"new")).await;
+        let versions = kv.list(&after, all_versions.clone()).await.unwrap();
+        assert_eq!(versions.items.len(), 2, "{read}");
+    }
+    stop(node).await;
+}

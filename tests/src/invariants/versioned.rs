@@ -8,7 +8,7 @@
 //!   suspended      on top, as the null version  a null marker on top       (replacing the previous null version)
 //! ```
 //! Always true: for each key, a versioning change takes effect at one moment during its call, and
-//! before every write by a client that had seen the change.
+//! before every read and write by a client that had seen the change.
 //!
 //! Elsewhere: the search for such an order (`order`), the clients (`cluster::versions`).
 

@@ -53,13 +53,13 @@ mod remote_rows;
 pub(crate) mod session;
 pub mod term_requests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use minikv_base::env::clock::Instant;
-use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::ids::{BucketId, GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_storage::log::Log;
 use parking_lot::{Mutex, RwLock};
@@ -116,6 +116,8 @@ pub struct Group {
     /// Views held for nodes that have no replica.
     read_views: Arc<HeldViews>,
     pub(crate) unresponsive: UnresponsivePeers,
+    /// Lower bounds on the epochs of the bucket states that this group has committed.
+    pub(crate) bucket_epochs: RwLock<BTreeMap<BucketId, u64>>,
     /// On the leader: what a membership change is waiting for.
     change_waits_for: Mutex<Option<String>>,
     /// When the disk was first seen to be full. `None` if it had free space at the last check.
@@ -155,6 +157,7 @@ impl Group {
             others: OnceLock::new(),
             read_views: Arc::default(),
             unresponsive: UnresponsivePeers::default(),
+            bucket_epochs: RwLock::default(),
             change_waits_for: Mutex::default(),
             full_since: Mutex::default(),
             floor: AtomicU64::new(0),

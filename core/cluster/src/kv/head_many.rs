@@ -11,6 +11,7 @@ use minikv_state::read::{self, Decisions, Lookup};
 use minikv_storage::engine::unreadable;
 
 use super::Kv;
+use super::read_fence::needs_fence;
 use crate::group::Group;
 use crate::txn::resolver;
 
@@ -51,6 +52,14 @@ impl Kv {
         keys: &[(&Bucket, Bytes)],
         mut pending: Vec<usize>,
     ) -> Vec<(usize, HeadResult)> {
+        for at in &pending {
+            let bucket = keys[*at].0;
+            if needs_fence(bucket, group)
+                && let Err(error) = self.fence_older_writes(bucket, group).await
+            {
+                return pending.iter().map(|at| (*at, Err(error.clone()))).collect();
+            }
+        }
         let (mut results, mut decisions) = (Vec::with_capacity(pending.len()), Decisions::new());
         let error = loop {
             // An error does not end the iteration, so that all remote rows are fetched in one request.

@@ -15,6 +15,7 @@ use minikv_state::{list_uploads, list_versions};
 use minikv_storage::engine::View;
 
 use super::Kv;
+use super::read_fence::needs_fence;
 use crate::group::Group;
 use crate::txn::resolver;
 
@@ -131,6 +132,9 @@ impl Kv {
         bucket: &Bucket,
         request: &ListRequest,
     ) -> Result<ListPage, KvError> {
+        if needs_fence(bucket, group) {
+            self.fence_older_writes(bucket, group).await?;
+        }
         let mut decisions = Decisions::new();
         loop {
             let look = |view: &dyn View| {

@@ -21,6 +21,7 @@ mod listing;
 mod objects;
 mod plan;
 mod quota;
+mod read_fence;
 mod renew;
 mod stage;
 mod transact;

@@ -16,6 +16,7 @@ use minikv_storage::log::WriteKind;
 
 use super::Kv;
 use super::plan::{CommandOutcome, CommandPlan};
+use super::read_fence::needs_fence;
 use crate::chunk::put::abandon;
 use crate::chunk::replicate;
 use crate::txn::resolver;
@@ -82,6 +83,9 @@ impl Kv {
     ) -> Result<Option<Version>, KvError> {
         let key = Bytes::copy_from_slice(key);
         let group = self.router().route(bucket.id, &key)?.group;
+        if needs_fence(bucket, &group) {
+            self.fence_older_writes(bucket, &group).await?;
+        }
         let mut decisions = Decisions::new();
         loop {
             let look = group.query(|view| read::version(view, bucket.id, &key, which, &decisions));
