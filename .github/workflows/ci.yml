@@ -23,3 +23,15 @@ jobs:
             ~/.cache/minikv-compat
           key: minikv-${{ hashFiles('Cargo.lock', 'compat-tests/install.sh') }}
       - run: bash .ci/run
+  platforms:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04-arm, macos-15]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo test --locked --lib -p minikv-base -p minikv-storage -p minikv-state -p minikv-node -p minikv-model
+      - run: cargo build --locked && tests/smoke.sh target/debug/minikv

@@ -16,6 +16,7 @@ pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(stream, DEAD_AFTER / 2)?;
     sockopt::set_tcp_keepintvl(stream, DEAD_AFTER / 4)?;
     sockopt::set_tcp_keepcnt(stream, 2)?;
+    #[cfg(target_os = "linux")]
     sockopt::set_tcp_user_timeout(stream, DEAD_AFTER.as_millis() as u32)?;
     Ok(())
 }

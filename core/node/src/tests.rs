@@ -353,6 +353,7 @@ async fn transaction_across_groups_is_atomic() {
     clippy::disallowed_types,
     reason = "a real directory, seen from outside"
 )]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn node_starts_when_ancestor_directories_cannot_be_fsynced() {
     use std::os::fd::AsRawFd;
     let dir = tempfile::tempdir().unwrap();

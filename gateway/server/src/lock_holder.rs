@@ -5,10 +5,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// `None` if no process holds the lock, or if it cannot be determined, for example inside a
-/// container.
+/// container or on macOS.
 pub fn of(data_dir: &Path) -> Option<u32> {
     let lock = std::fs::metadata(data_dir.join("lock")).ok()?;
-    let (major, minor) = (rustix::fs::major(lock.dev()), rustix::fs::minor(lock.dev()));
+    let device = lock.dev() as rustix::fs::Dev;
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let table = std::fs::read_to_string("/proc/locks").ok()?;
     holder(&table, &format!("{major:02x}:{minor:02x}:{}", lock.ino()))
 }
@@ -30,6 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn lock_identifies_its_process() {
         let table = "1: POSIX  ADVISORY  WRITE 11 fd:01:5678 0 EOF\n\
                      2: FLOCK  ADVISORY  WRITE 22 fd:01:9999 0 EOF\n\

@@ -49,7 +49,14 @@ fn sigterm_completes_in_flight_requests() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let server = Server::start(dir, &["--demo", "--log", "debug"]);
-    ok(dir, &["put", "k", "/proc/self/cmdline"]);
+    ok(
+        dir,
+        &[
+            "put",
+            "k",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"),
+        ],
+    );
     ok(dir, &["bucket", "delete", "demo"]);
     // The signal comes in the middle of this body.
     let mut upload = TcpStream::connect(&server.http).unwrap();

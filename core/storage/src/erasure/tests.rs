@@ -3,6 +3,7 @@
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
+#[cfg(target_arch = "x86_64")]
 use rusty_erasure_accel::x86::{Level, kernels_at};
 
 use super::*;
@@ -133,6 +134,7 @@ fn worked_example_of_the_specification_is_correct() {
 fn every_kernel_of_this_cpu_matches_the_reference_for_every_scheme() {
     let mut kernels = vec![Kernels::scalar()];
     kernels.extend(rusty_erasure_accel::kernels());
+    #[cfg(target_arch = "x86_64")]
     kernels.extend(
         [Level::Ssse3, Level::Avx2]
             .into_iter()

@@ -5,7 +5,6 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{IFlags, ioctl_getflags};
 use rustix::process::{Resource, getrlimit};
 
 use super::Finding;
@@ -144,10 +143,20 @@ fn is_written_in_place(log: &Path) -> bool {
             .filter(move |it| it.starts_with(stream))
             .take(2)
     };
-    newest("meta").chain(newest("blob")).all(|name| {
-        let flags = fs::File::open(log.join(name)).and_then(|file| Ok(ioctl_getflags(file)?));
-        flags.is_ok_and(|flags| flags.contains(IFlags::NOCOW))
-    })
+    newest("meta")
+        .chain(newest("blob"))
+        .all(|name| has_nocow(&log.join(name)))
+}
+
+#[cfg(target_os = "linux")]
+fn has_nocow(path: &Path) -> bool {
+    let flags = fs::File::open(path).and_then(|file| Ok(rustix::fs::ioctl_getflags(file)?));
+    flags.is_ok_and(|flags| flags.contains(rustix::fs::IFlags::NOCOW))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn has_nocow(_: &Path) -> bool {
+    false
 }
 
 fn doubtful_disk(dir: &Path) -> Option<Finding> {
