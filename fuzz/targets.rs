@@ -682,6 +682,7 @@ pub fn xml(data: &[u8]) {
         4 => read_document::<dto::ServerSideEncryptionConfiguration, _>(&plain, |_| false),
         _ => read_document::<dto::CompletedMultipartUpload, _>(&plain, |_| false),
     };
+    let _ = read_document::<dto::WebsiteConfiguration, _>(&plain, |_| false);
     let _ = read_document::<dto::CreateBucketConfiguration, _>(&plain, |_| false);
 }
 

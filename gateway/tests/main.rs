@@ -45,4 +45,5 @@ mod sso;
 mod tls;
 mod traces;
 mod upkeep;
+mod website;
 mod wire;

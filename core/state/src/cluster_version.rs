@@ -15,6 +15,7 @@
 //!   version 8   drives and packs
 //!   version 9   `ExpireBatch`
 //!   version 10  user groups, identity providers, and new fields of users and access keys
+//!   version 11  website configurations of buckets
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -36,7 +37,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(10);
+    pub const NEWEST: ClusterVersion = ClusterVersion(11);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -72,6 +73,9 @@ pub const DRIVES: ClusterVersion = ClusterVersion(8);
 pub const EXPIRE_BATCHES: ClusterVersion = ClusterVersion(9);
 /// User groups, identity providers, self-service and named access keys need this version.
 pub const GROUPS_AND_PROVIDERS: ClusterVersion = ClusterVersion(10);
+/// Website configurations need this version. An older build would drop one when it changed another
+/// setting.
+pub const WEBSITES: ClusterVersion = ClusterVersion(11);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {

@@ -64,8 +64,8 @@ impl AuditedCaller {
         handled.named = self.named.clone().map(Box::new);
     }
 
-    /// Sets the bucket and key of a form upload, whose fields identify the object.
-    pub(super) fn of_form(&mut self, bucket: &str, key: &str) {
+    /// Identifies the object of a form upload or a website request, whose path does not.
+    pub(super) fn set_object(&mut self, bucket: &str, key: &str) {
         self.named = Some((bucket.to_owned(), key.to_owned()));
     }
 

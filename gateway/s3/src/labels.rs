@@ -8,7 +8,7 @@ use super::error::WireError;
 use super::objects::header;
 
 const CLASS: &str = "x-amz-storage-class";
-const REDIRECT: &str = "x-amz-website-redirect-location";
+pub const REDIRECT: &str = "x-amz-website-redirect-location";
 
 impl From<LabelError> for WireError {
     fn from(error: LabelError) -> WireError {

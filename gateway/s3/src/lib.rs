@@ -58,6 +58,8 @@ mod sts;
 mod tagging;
 mod unconfigured;
 mod uploads;
+pub mod website;
+mod website_config;
 mod wire;
 mod xml;
 

@@ -361,7 +361,7 @@ impl From<FormError> for WireError {
 impl FormReply {
     /// Records the form's bucket and key for the audit trail.
     pub fn name(&self, who: &mut AuditedCaller) {
-        who.of_form(&self.bucket, &self.key);
+        who.set_object(&self.bucket, &self.key);
     }
 
     /// Converts the PUT response into the one that the form requests.

@@ -165,7 +165,6 @@ mod tests {
     #[test]
     fn unsupported_operation_is_rejected_and_named() {
         for operation in [
-            "PutBucketWebsite",
             "PostObject",
             "SelectObjectContent",
             "PutBucketInventoryConfiguration",

@@ -325,7 +325,9 @@ pub const SUB_RESOURCES: &[SubResource] = &[
         .on_bucket(&["GET", "PUT", "DELETE"], "WEBSITE", &[
             route("DeleteBucketWebsite", Action::DeleteBucketWebsite),
             route("GetBucketWebsite", Action::GetBucketWebsite),
-        ]),
+            route("PutBucketWebsite", Action::PutBucketWebsite),
+        ])
+        .xml("WebsiteConfiguration", &["IndexDocument", "ErrorDocument", "RedirectAllRequestsTo", "RoutingRules"]),
 ];
 
 /// Other query parameters that select an operation, in S3 or in similar stores.

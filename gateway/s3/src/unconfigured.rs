@@ -45,8 +45,6 @@ macro_rules! not_found {
 }
 
 not_found! {
-    get_bucket_website: GetBucketWebsiteInput -> GetBucketWebsiteOutput =
-        "NoSuchWebsiteConfiguration", "The specified bucket does not have a website configuration";
     get_bucket_analytics_configuration: GetBucketAnalyticsConfigurationInput -> GetBucketAnalyticsConfigurationOutput =
         "NoSuchConfiguration", NO_CONFIGURATION;
     delete_bucket_analytics_configuration: DeleteBucketAnalyticsConfigurationInput -> DeleteBucketAnalyticsConfigurationOutput =
@@ -63,21 +61,6 @@ not_found! {
         "NoSuchConfiguration", NO_CONFIGURATION;
     delete_bucket_metrics_configuration: DeleteBucketMetricsConfigurationInput -> DeleteBucketMetricsConfigurationOutput =
         "NoSuchConfiguration", NO_CONFIGURATION;
-}
-
-macro_rules! nothing_to_delete {
-    ($($method:ident: $input:ident -> $output:ident;)*) => {
-        $(
-            pub async fn $method(ctx: &OpContext, call: &S3Call, input: $input) -> Reply<$output> {
-                facts(ctx, call, input.bucket).await?;
-                Ok(S3Response::new($output::default()))
-            }
-        )*
-    };
-}
-
-nothing_to_delete! {
-    delete_bucket_website: DeleteBucketWebsiteInput -> DeleteBucketWebsiteOutput;
 }
 
 macro_rules! empty_list {

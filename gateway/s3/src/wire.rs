@@ -11,6 +11,7 @@ use super::call::S3Call;
 use super::{
     access_log_config, acl, attributes, bucket_encryption, buckets, cors, lifecycle, listings,
     lock, notification, objects, policy, replication, tagging, unconfigured, uploads,
+    website_config,
 };
 
 pub struct Wire {
@@ -61,7 +62,7 @@ translated! {
     delete_bucket_policy: DeleteBucketPolicyInput -> DeleteBucketPolicyOutput = policy;
     delete_bucket_replication: DeleteBucketReplicationInput -> DeleteBucketReplicationOutput = replication;
     delete_bucket_tagging: DeleteBucketTaggingInput -> DeleteBucketTaggingOutput = tagging;
-    delete_bucket_website: DeleteBucketWebsiteInput -> DeleteBucketWebsiteOutput = unconfigured;
+    delete_bucket_website: DeleteBucketWebsiteInput -> DeleteBucketWebsiteOutput = website_config;
     delete_object: DeleteObjectInput -> DeleteObjectOutput = objects;
     delete_object_tagging: DeleteObjectTaggingInput -> DeleteObjectTaggingOutput = tagging;
     delete_objects: DeleteObjectsInput -> DeleteObjectsOutput = objects;
@@ -85,7 +86,7 @@ translated! {
     get_bucket_request_payment: GetBucketRequestPaymentInput -> GetBucketRequestPaymentOutput = unconfigured;
     get_bucket_tagging: GetBucketTaggingInput -> GetBucketTaggingOutput = tagging;
     get_bucket_versioning: GetBucketVersioningInput -> GetBucketVersioningOutput = buckets;
-    get_bucket_website: GetBucketWebsiteInput -> GetBucketWebsiteOutput = unconfigured;
+    get_bucket_website: GetBucketWebsiteInput -> GetBucketWebsiteOutput = website_config;
     get_object: GetObjectInput -> GetObjectOutput = objects;
     get_object_acl: GetObjectAclInput -> GetObjectAclOutput = acl;
     get_object_attributes: GetObjectAttributesInput -> GetObjectAttributesOutput = attributes;
@@ -119,6 +120,7 @@ translated! {
     put_bucket_request_payment: PutBucketRequestPaymentInput -> PutBucketRequestPaymentOutput = unconfigured;
     put_bucket_tagging: PutBucketTaggingInput -> PutBucketTaggingOutput = tagging;
     put_bucket_versioning: PutBucketVersioningInput -> PutBucketVersioningOutput = buckets;
+    put_bucket_website: PutBucketWebsiteInput -> PutBucketWebsiteOutput = website_config;
     put_object: PutObjectInput -> PutObjectOutput = objects;
     put_object_acl: PutObjectAclInput -> PutObjectAclOutput = acl;
     put_object_legal_hold: PutObjectLegalHoldInput -> PutObjectLegalHoldOutput = lock;

@@ -210,6 +210,10 @@ fn start_and_serve(
             Some(addr) => Some(listen("kv-addr", addr, config).await?),
             None => None,
         };
+        let website = match config.website_addr {
+            Some(addr) => Some(listen("website-addr", addr, config).await?),
+            None => None,
+        };
 
         let data_dir = match opened.take() {
             Some(given) => given,
@@ -269,7 +273,7 @@ fn start_and_serve(
                     (&node, data_dir),
                     cluster.as_ref(),
                     [s3, http],
-                    keys,
+                    [keys, website],
                     secure,
                     process,
                 )
@@ -347,7 +351,7 @@ async fn serve(
     (node, dir): (&Arc<Node>, &DataDir),
     cluster: Option<&ClusterNode>,
     ports: [TcpListener; 2],
-    keys: Option<TcpListener>,
+    [keys, website]: [Option<TcpListener>; 2],
     secure: Secure,
     process: Process,
 ) -> Result<(), ServeError> {
@@ -487,6 +491,7 @@ async fn serve(
         console: config.console.then(|| Console {
             s3: Address::new(config.s3_url.as_deref(), tls.is_some(), s3_addr.0.port()),
             url: config.console_url.clone(),
+            has_website_port: config.website_addr.is_some(),
             ca: ca_cert.as_ref().map(|path| path.display().to_string()),
         }),
     };
@@ -521,6 +526,17 @@ async fn serve(
     let (http_stopper, http_stop) = stopper();
     if let Some(watched) = watched {
         tokio::spawn(watched.keep_fresh_as_job(s3_stop.clone(), jobs));
+    }
+    if let Some((website, addr)) = website.zip(config.website_addr) {
+        tracing::info!(address = %bound(&website, addr), "serving websites");
+        let port = s3_port.for_websites(config.console_url.as_deref());
+        tokio::spawn(listener::serve(
+            website,
+            port,
+            config.limits.clone(),
+            tls.clone(),
+            s3_stop.clone(),
+        ));
     }
     tokio::spawn(listener::serve(
         s3,

@@ -8,6 +8,8 @@
 //!   everything else                            S3, once it has an admission slot; otherwise SlowDown
 //! ```
 //! Always true: probes are served even when S3 requests are rejected.
+//!
+//! The website port shares the admission, metrics and logs of this one, but none of its paths.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -36,6 +38,7 @@ use minikv_s3::host::Hosts;
 use minikv_s3::minio_admin::{AdminPort, Recorded};
 use minikv_s3::reply_body::ReplyBody;
 use minikv_s3::service::{S3Options, S3Service};
+use minikv_s3::website::WebsiteService;
 use minikv_service::ops::{self, CreateBucketCall, OpContext, OpError, UnboundedResponse};
 use minikv_service::store::GatewayStore;
 use minikv_service::tenancy::audit::Audit;
@@ -60,6 +63,8 @@ pub struct S3Port {
     probes: Probes,
     hosts: Hosts,
     http: Option<HttpPort>,
+    /// Set on the website port, where it handles every request.
+    website: Option<Arc<WebsiteService>>,
     /// Whether other machines may use MinIO's admin API.
     minio_admin: bool,
     minio_dialect: Option<Dialect>,
@@ -115,6 +120,7 @@ impl S3Port {
             probes,
             hosts,
             http: None,
+            website: None,
             minio_admin: config.minio_admin,
             minio_dialect: match config.minio_policy_dialect {
                 MinioPolicyDialect::Auto => None,
@@ -151,6 +157,21 @@ impl S3Port {
         S3Port {
             http: Some(http),
             ..self
+        }
+    }
+
+    /// The handler of the website port.
+    pub(crate) fn for_websites(&self, console_url: Option<&str>) -> S3Port {
+        let website = WebsiteService::new(
+            self.service.clone(),
+            self.ops.clone(),
+            self.hosts.clone(),
+            console_url,
+        );
+        S3Port {
+            http: None,
+            website: Some(Arc::new(website)),
+            ..self.clone()
         }
     }
 
@@ -288,7 +309,10 @@ impl Handler for S3Port {
     ) -> Response<Self::Body> {
         let path = request.uri().path();
         let is_forwarded = is_metrics(path) || path == default_bucket::PATH;
-        if (is_forwarded || is_probe(path)) && !self.is_in_a_bucket(&request) {
+        if (is_forwarded || is_probe(path))
+            && self.website.is_none()
+            && !self.is_in_a_bucket(&request)
+        {
             let answer = if is_forwarded {
                 Box::pin(self.forward(request, peer)).await
             } else {
@@ -322,7 +346,10 @@ impl S3Port {
                 request.extensions_mut().insert(port);
             }
             let asked = RequestSummary::of(&request, self.secured);
-            let mut response = self.service.handle(request).await;
+            let mut response = match &self.website {
+                None => self.service.handle(request).await,
+                Some(website) => website.handle(&request.into_parts().0).await,
+            };
             measure.learn(&response);
             if response.extensions().get::<Recorded>().is_none() {
                 audited = self.auditor.ended(asked, &mut response);

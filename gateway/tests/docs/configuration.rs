@@ -51,6 +51,7 @@ const TOPICS: [Topic; 16] = [
             "s3-addr",
             "http-addr",
             "kv-addr",
+            "website-addr",
             "public-metrics",
             "minio-admin",
             "minio-policy-dialect",

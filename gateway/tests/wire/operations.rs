@@ -22,11 +22,12 @@ use ExpectedResponse::{Done, Forbidden, Nothing, Other, Refused};
 
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>k</Key><Value>v</Value></Tag></TagSet></Tagging>";
 const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
+const WEBSITE: &str = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>";
 const SSE: &str = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
 const VERSIONS: &str =
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 const DELETE: &str = "<Delete><Object><Key>none</Key></Object></Delete>";
-const POLICY: &str = r#"{"Version":"2012-10-17","Statement":{"Effect":"Deny","Principal":"*","Action":"s3:PutBucketWebsite","Resource":"arn:aws:s3:::bucket"}}"#;
+const POLICY: &str = r#"{"Version":"2012-10-17","Statement":{"Effect":"Deny","Principal":"*","Action":"s3:PutMetricsConfiguration","Resource":"arn:aws:s3:::bucket"}}"#;
 const BLOCK: &str = "<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls><IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicPolicy>true</BlockPublicPolicy><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
 const OWNER: &str = "<OwnershipControls><Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>";
 const RULES: &str = "<LifecycleConfiguration><Rule><ID>r</ID><Filter/><Status>Enabled</Status><Expiration><Days>9</Days></Expiration></Rule></LifecycleConfiguration>";
@@ -92,7 +93,7 @@ const OPERATIONS: [(&str, &str, &str, ExpectedResponse); 112] = [
     ("PutBucketReplication", "PUT /bucket?replication", X, Other),
     ("DeleteBucketReplication", "DELETE /bucket?replication", "", Done(204)),
     ("GetBucketWebsite", "GET /bucket?website", "", Nothing("NoSuchWebsiteConfiguration")),
-    ("PutBucketWebsite", "PUT /bucket?website", X, Refused),
+    ("PutBucketWebsite", "PUT /bucket?website", WEBSITE, Done(200)),
     ("DeleteBucketWebsite", "DELETE /bucket?website", "", Done(204)),
     ("GetBucketLifecycleConfiguration", "GET /bucket?lifecycle", "", Nothing("NoSuchLifecycleConfiguration")),
     ("PutBucketLifecycleConfiguration", "PUT /bucket?lifecycle", RULES, Done(200)),

@@ -124,7 +124,7 @@ async fn unsupported_feature_is_named_in_the_error() {
     let xml = "<X/>";
     for (call, name) in [
         (world.get("/bucket/key?torrent"), "GetObjectTorrent"),
-        (world.put("/bucket?website").body(xml), "PutBucketWebsite"),
+        (world.put("/bucket?metrics&id=a").body(xml), "PutBucketMetricsConfiguration"),
         (
             world.put("/bucket?notification").body("<NotificationConfiguration><EventBridgeConfiguration/></NotificationConfiguration>"),
             "PutBucketNotificationConfiguration",

@@ -38,7 +38,7 @@ use minikv_base::jobs::Jobs;
 pub use minikv_base::types::*;
 pub use minikv_state::cluster_version::{
     BLOCKED_ENCRYPTION, ClusterVersion, GROUPS_AND_PROVIDERS, ORIGINS, POLICY_DIALECTS,
-    REPLACES_TAGS, TENANT_DESTINATIONS,
+    REPLACES_TAGS, TENANT_DESTINATIONS, WEBSITES,
 };
 pub use minikv_state::identity::{EXTERNAL_USER_ROWS, SESSION_ROWS};
 use minikv_state::read;

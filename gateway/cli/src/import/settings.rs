@@ -1,7 +1,7 @@
 //! Copies a bucket's settings, some before the first object and some after the last.
 //!
 //! ```text
-//!   before   the bucket itself, versions, object lock, tags, CORS rules, default encryption
+//!   before   the bucket itself, versions, object lock, tags, CORS rules, default encryption, website
 //!   after    default retention, lifecycle rules, suspended versions
 //! ```
 //! If applied earlier, default retention would lock objects that are not locked at the source, and
@@ -32,17 +32,18 @@ use crate::exit::{Exit, Failure};
 /// Name, and sub-resource of the bucket.
 type Setting = (&'static str, &'static str);
 
-const BEFORE: [Setting; 3] = [
+const BEFORE: [Setting; 4] = [
     ("tags", "tagging"),
     ("CORS rules", "cors"),
     ("default encryption", "encryption"),
+    ("website", "website"),
 ];
 const LIFECYCLE: Setting = ("lifecycle rules", "lifecycle");
 const LOCK: Setting = ("default retention", "object-lock");
 const POLICY: Setting = ("policy", "policy");
 const ACL: Setting = ("public access", "acl");
 /// Settings that are never copied, each with advice.
-const NEVER: [(Setting, &str); 4] = [
+const NEVER: [(Setting, &str); 3] = [
     (
         ("notifications", "notification"),
         "add their webhooks at the destination (minikv target add), then put the rules again",
@@ -51,7 +52,6 @@ const NEVER: [(Setting, &str); 4] = [
         ("replication", "replication"),
         "add its sites at the destination (minikv site add), then put the rules again",
     ),
-    (("website", "website"), "the import does not copy it"),
     (
         ("access logs", "logging"),
         "choose a log bucket at the destination: aws s3api put-bucket-logging",

@@ -134,8 +134,15 @@ pub fn startable(config: &Config) -> Result<(), ConfigError> {
     }
     let (s3, http) = (("s3-addr", config.s3_addr), ("http-addr", config.http_addr));
     let keys = kv_addr.map(|addr| ("kv-addr", addr));
-    let pairs = [(s3, Some(http)), (s3, keys), (http, keys)];
-    for ((first, addr), other) in pairs {
+    let website = config.website_addr.map(|addr| ("website-addr", addr));
+    let pairs = [
+        (s3, Some(http)),
+        (s3, keys),
+        (http, keys),
+        (s3, website),
+        (http, website),
+    ];
+    for ((first, addr), other) in pairs.into_iter().chain(keys.map(|keys| (keys, website))) {
         if let Some((second, same)) = other
             && same == addr
             && addr.0.port() != 0

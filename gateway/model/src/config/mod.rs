@@ -86,6 +86,10 @@ documented! {
         ///
         /// It must be a loopback address, such as 127.0.0.1:5000. If unset, the port is disabled.
         pub kv_addr: Option<ListenAddr>,
+        /// Listen address of the website port, which serves buckets that have a website configuration to anonymous users.
+        ///
+        /// The host name of a request selects the bucket. If unset, the port is disabled.
+        pub website_addr: Option<ListenAddr>,
         /// Allows anonymous access to /metrics on the HTTP port. Otherwise, only local and signed requests are allowed.
         pub public_metrics: bool,
         /// Accepts `mc admin` and `mc quota` requests from other machines. Otherwise, only local requests are accepted.
@@ -313,6 +317,7 @@ impl Default for Config {
             s3_addr: ListenAddr::loopback(9000),
             http_addr: ListenAddr::loopback(9001),
             kv_addr: None,
+            website_addr: None,
             public_metrics: false,
             minio_admin: false,
             minio_policy_dialect: MinioPolicyDialect::Auto,

@@ -16,6 +16,7 @@ use super::public_access::PublicAccessBlock;
 use super::record::RecordError;
 use super::replication::Replication;
 use super::tags::{self, Tags};
+use super::website::Website;
 
 /// Settings of a bucket; the default is what a new bucket has.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -43,6 +44,7 @@ pub struct BucketSettings {
     pub notifications: Vec<notification::NotificationRule>,
     /// Replication to other stores.
     pub replication: Option<Replication>,
+    pub website: Option<Website>,
 }
 
 /// The settings that control access to a bucket and its logging. The others are not decoded.
@@ -95,6 +97,8 @@ mod wire {
         pub replication: Option<crate::object::replication::wire::Replication>,
         #[prost(bool, optional, tag = "29")]
         pub blocks_customer_keys: Option<bool>,
+        #[prost(message, optional, tag = "30")]
+        pub website: Option<super::Website>,
     }
 
     #[derive(Clone, PartialEq, prost::Message)]
@@ -167,6 +171,7 @@ impl BucketSettings {
             ownership: self.ownership.map_or(0, Ownership::number),
             acl: self.acl.as_ref().map(Acl::to_wire),
             notifications: notification::to_wire(&self.notifications),
+            website: self.website.clone(),
             replication: self.replication.as_ref().map(Replication::to_wire),
         }
         .encode_to_vec()
@@ -189,6 +194,7 @@ impl BucketSettings {
             ownership: Ownership::of_number(stored.ownership)?,
             acl: stored.acl.map(Acl::of_wire).transpose()?,
             notifications: notification::of_wire(stored.notifications)?,
+            website: stored.website,
             replication: stored.replication.map(Replication::of_wire).transpose()?,
         })
     }

@@ -1,4 +1,4 @@
-//! Attributes that are stored and returned but have no effect: storage class and website redirect.
+//! The storage class, which has no effect, and the redirect that the website port follows.
 //!
 //! Always true: the class is only a label, because all objects are stored the same way. Archive
 //! classes are rejected: clients skip such objects when they sync, since S3 cannot read them

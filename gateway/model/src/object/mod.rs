@@ -41,3 +41,4 @@ pub mod span;
 pub mod tags;
 pub mod text;
 pub mod token;
+pub mod website;

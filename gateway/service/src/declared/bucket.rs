@@ -9,6 +9,7 @@ use minikv_model::object::lifecycle::check::{
 };
 use minikv_model::object::lifecycle::{BucketLifecycleRule, Expiration};
 use minikv_model::object::lock::{default_retention, mode_name, parse_mode};
+use minikv_model::object::website::Website;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -39,6 +40,9 @@ pub struct DeclaredBucket {
     pub tags: Option<BTreeMap<String, String>>,
     pub cors: Option<Vec<DeclaredCorsRule>>,
     pub lifecycle: Option<Vec<DeclaredLifecycleRule>>,
+    /// An empty value removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub website: Option<Website>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

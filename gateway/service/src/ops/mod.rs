@@ -14,6 +14,7 @@ mod bucket_acl;
 mod bucket_logging;
 mod bucket_policy;
 mod bucket_settings;
+mod bucket_website;
 mod complete_multipart_upload;
 #[cfg(test)]
 mod confirmation_tests;
@@ -80,6 +81,9 @@ pub use bucket_settings::{
     get_bucket_encryption, get_bucket_tagging, get_public_access_block, put_bucket_compression,
     put_bucket_cors, put_bucket_encryption, put_bucket_tagging, put_bucket_versioning,
     put_public_access_block,
+};
+pub use bucket_website::{
+    delete_bucket_website, get_bucket_website, published_website, put_bucket_website,
 };
 pub use complete_multipart_upload::{
     CompleteMultipartUpload, CompleteReply, complete_multipart_upload,

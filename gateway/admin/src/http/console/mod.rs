@@ -44,6 +44,7 @@ pub struct Console {
     pub ca: Option<String>,
     /// The setting `console-url`.
     pub url: Option<String>,
+    pub has_website_port: bool,
 }
 
 const MAX_BODY_BYTES: usize = 64 << 10;

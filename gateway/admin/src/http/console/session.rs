@@ -168,6 +168,8 @@ struct Session {
     cluster: bool,
     /// Whether the store has drives.
     drives: bool,
+    /// Whether this server has a website port.
+    website: bool,
 }
 
 /// The actions that console pages depend on, other than those on individual buckets.
@@ -212,6 +214,10 @@ impl Session {
                 .collect(),
             region: state.operations.region().to_owned(),
             version: env!("CARGO_PKG_VERSION"),
+            website: state
+                .console
+                .as_ref()
+                .is_some_and(|console| console.has_website_port),
             cluster: state.cluster.is_some(),
             drives: state.probes.node().drives().has_drives(),
         }

@@ -1,6 +1,6 @@
 //! Plans declared buckets, with the same checks as the S3 operations.
 
-use minikv_cluster::kv::{POLICY_DIALECTS, REPLACES_TAGS};
+use minikv_cluster::kv::{POLICY_DIALECTS, REPLACES_TAGS, WEBSITES};
 use minikv_model::auth::policy::{Policy, PolicyKind};
 use minikv_model::auth::principal::{account_number, owner_id};
 use minikv_model::object::bucket_settings::BucketSettings;
@@ -8,6 +8,7 @@ use minikv_model::object::compression::Codec;
 use minikv_model::object::encryption::{BucketDefault, DefaultMethod};
 use minikv_model::object::name::check_bucket_name;
 use minikv_model::object::tags::{Tagged, Tags};
+use minikv_model::object::website::Website;
 use minikv_model::object::{cors, lifecycle};
 
 use super::diff::AppliedChange;
@@ -16,6 +17,7 @@ use super::plan::{Checked, Planner, Step, Write, check_size, damaged, invalid};
 use crate::declared::{DeclaredBucket, DeclaredCorsRule, DeclaredQuota, DeclaredVersioning};
 use crate::ops::OpError;
 use crate::ops::bucket_settings::{check_master_key, settings_of};
+use crate::ops::bucket_website::check_website;
 use crate::ops::lifecycle::check_rules_size;
 use crate::store::{Bucket, BucketId, Limit, TenantId, Versioning};
 
@@ -40,6 +42,15 @@ impl Planner<'_> {
         set_rules(&mut settings, wanted)?;
         self.set_storage(&mut settings, wanted)?;
         self.set_policy(&mut settings, wanted, of_tenant.own_names.then_some(tenant))?;
+        match &wanted.website {
+            None => {}
+            Some(website) if *website == Website::default() => settings.website = None,
+            Some(website) => {
+                check_website(website, of_tenant.own_names).map_err(invalid)?;
+                self.require(WEBSITES);
+                settings.website = Some(website.clone());
+            }
+        }
         new.settings = check_size(settings.encode())?;
         let limit = wanted.quota.map_or(old_limit, DeclaredQuota::limit);
         change.compare(

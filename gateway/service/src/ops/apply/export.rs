@@ -180,6 +180,7 @@ pub(super) fn describe_bucket(bucket: &Bucket, limit: Limit) -> Checked<Declared
             DefaultMethod::Kms(Some(key)) => format!("sse-kms:{key}"),
         }),
         policy: settings.policy,
+        website: settings.website,
         quota: DeclaredQuota::of(limit),
         tags: (!settings.tags.is_empty()).then(|| tags.collect()),
         cors: (!settings.cors.is_empty()).then(|| {

@@ -1,0 +1,58 @@
+//! Get, Put and DeleteBucketWebsite.
+
+use minikv_cluster::kv::WEBSITES;
+use minikv_model::auth::caller::Caller;
+use minikv_model::auth::permit::Action;
+use minikv_model::auth::principal::Principal;
+use minikv_model::object::website::Website;
+
+use crate::ops::bucket_settings::{change_settings, require_version, settings_of};
+use crate::ops::{OpContext, OpError, authorize};
+use crate::tenancy::bucket::BucketRef;
+
+pub async fn get_bucket_website(
+    ctx: &OpContext,
+    caller: &Caller,
+    bucket: &BucketRef,
+) -> Result<Option<Website>, OpError> {
+    let bucket = authorize::open(ctx, caller, Action::GetBucketWebsite, bucket, None).await?;
+    Ok(settings_of(&bucket)?.website)
+}
+
+pub async fn put_bucket_website(
+    ctx: &OpContext,
+    caller: &Caller,
+    bucket: &BucketRef,
+    website: &Website,
+) -> Result<(), OpError> {
+    let bucket = authorize::open(ctx, caller, Action::PutBucketWebsite, bucket, None).await?;
+    check_website(website, bucket.has_own_name())
+        .map_err(|why| OpError::argument("WebsiteConfiguration", why))?;
+    require_version(&bucket, WEBSITES).await?;
+    change_settings(&bucket, |settings| settings.website = Some(website.clone())).await
+}
+
+pub(super) fn check_website(website: &Website, is_in_tenant_namespace: bool) -> Result<(), String> {
+    if is_in_tenant_namespace {
+        return Err("A bucket in a tenant's own namespace cannot be a website, because anonymous users cannot address it".to_owned());
+    }
+    website.check()
+}
+
+pub async fn delete_bucket_website(
+    ctx: &OpContext,
+    caller: &Caller,
+    bucket: &BucketRef,
+) -> Result<(), OpError> {
+    let bucket = authorize::open(ctx, caller, Action::DeleteBucketWebsite, bucket, None).await?;
+    change_settings(&bucket, |settings| settings.website = None).await
+}
+
+/// The configuration that the website port follows. Needs no permission, and does not reveal whether
+/// a bucket without one exists.
+pub async fn published_website(ctx: &OpContext, bucket: &str) -> Result<Option<Website>, OpError> {
+    match authorize::look_up(ctx, Principal::nobody(), bucket).await {
+        Err(OpError::NoSuchBucket { .. }) => Ok(None),
+        found => Ok(settings_of(&found?)?.website),
+    }
+}
