@@ -118,7 +118,8 @@ pub(super) fn decide(
             )
         }
     };
-    let (account, here) = (account_number(caller.tenant), account_number(tenant));
+    let account = account_number(caller.tenant);
+    let other_account = (tenant != caller.tenant).then(|| account_number(tenant));
     let question = PolicyQuery {
         who: PolicyCaller::Somebody {
             account: &account,
@@ -129,7 +130,7 @@ pub(super) fn decide(
         resource,
         facts: &CallFacts {
             caller,
-            account: &here,
+            account: other_account.as_ref().unwrap_or(&account),
             tags,
         },
     };

@@ -212,5 +212,11 @@ pub fn owner_id(tenant: TenantId) -> String {
 
 /// The account number of a tenant: 12 digits.
 pub fn account_number(tenant: TenantId) -> String {
-    format!("{:012}", tenant.0)
+    // Authorization calls this for every request, and the formatter pads one character at a time.
+    let digits = tenant.0.to_string();
+    [
+        "000000000000".get(digits.len()..).unwrap_or_default(),
+        &digits,
+    ]
+    .concat()
 }

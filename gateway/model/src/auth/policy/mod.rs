@@ -88,6 +88,8 @@ pub struct Policy {
     dialect: Dialect,
     /// Whether the policy spells `Id` as MinIO does.
     has_minio_id: bool,
+    /// Computed once, because every read needs it.
+    uses_object_tags: bool,
 }
 
 impl Policy {
@@ -218,7 +220,7 @@ impl Policy {
 
     /// Whether a verdict can depend on an object's tags, so that they must be read first.
     pub fn asks_object_tags(&self) -> bool {
-        self.uses_key(|key| key.starts_with("s3:existingobjecttag/"))
+        self.uses_object_tags
     }
 
     /// Whether any condition or variable uses a key for which `asks` returns true. Keys are passed
@@ -302,10 +304,13 @@ fn read(text: &str, kind: PolicyKind<'_>, dialect: Dialect) -> Result<Policy, Po
         syntax = Syntax::Minio;
     }
     let read = |one| Statement::read(one, text, kind, syntax);
-    Ok(Policy {
+    let mut policy = Policy {
         text: text.to_owned(),
         statements: all.iter().map(read).collect::<Result<_, _>>()?,
         dialect,
         has_minio_id: members.iter().any(|member| member.name == "ID"),
-    })
+        uses_object_tags: false,
+    };
+    policy.uses_object_tags = policy.uses_key(|key| key.starts_with("s3:existingobjecttag/"));
+    Ok(policy)
 }
