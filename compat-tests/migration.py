@@ -2,7 +2,7 @@
 
   compat-tests/migration.py MINIKV
 
-Requires boto3, and minio, mc and openssl in PATH.
+Requires boto3, and minio, mc and openssl in PATH. If MINIKV_IMAGE names an image, the import from the running MinIO uses a container.
 """
 
 import base64
@@ -27,6 +27,7 @@ from botocore.exceptions import ClientError
 import boto3
 
 ROOT = ("root-user", "root-password-4711")
+IMAGE = os.environ.get("MINIKV_IMAGE")
 BUCKETS = ["photos", "homes"]
 POLICIES = {
     "photos": [("Allow", "s3:*", "photos/*")],
@@ -191,10 +192,16 @@ def main(stack, minikv):
     source = ["--from", old, "--from-access-key", ROOT[0], "--from-secret-key", ROOT[1]]
 
     for name, imports in [("running", [[*source, "--iam"]]), ("archive", [["--iam", "iam.zip"], source])]:
-        new = start(stack, [minikv, "server", name, "--console-address", "127.0.0.1:0"], variables)
+        server, command = [minikv, "server", name], ["env", f"MINIKV_DATA_DIR={name}", minikv]
+        if IMAGE and name == "running":
+            container = f"minikv-migration-{os.getpid()}"
+            server = ["docker", "run", "--name", container, "--network", "host", *(f"--env={name}" for name in variables), IMAGE, "server", "/data"]
+            command = ["docker", "exec", container, "minikv"]
+            stack.callback(run, "docker", "rm", "--force", "--volumes", container)
+        new = start(stack, [*server, "--console-address", "127.0.0.1:0"], variables)
 
-        def cli(*arguments, name=name):
-            return run(minikv, *arguments, "--data-dir", name).decode()
+        def cli(*arguments, command=command):
+            return run(*command, *arguments).decode()
 
         cli("import", *imports[0], "--dry-run")
         check(f"{name}: a dry run changes nothing", cli("user", "ls", "--json") == "")
@@ -220,7 +227,7 @@ def main(stack, minikv):
         check(f"the import stops with `{message}` and changes nothing", message in error and cli("apply", "--export") == before, error)
 
 
-if __name__ == "__main__":
+def in_empty_home(test):
     binary = str(Path(sys.argv[1]).resolve())
     with ExitStack() as resources:
         home = resources.enter_context(tempfile.TemporaryDirectory())
@@ -228,5 +235,9 @@ if __name__ == "__main__":
         for variable in [name for name in os.environ if name.startswith(("AWS_", "MINIO_", "MINIKV_")) or name.upper().endswith("_PROXY")]:
             del os.environ[variable]
         os.environ.update(HOME=home, AWS_DEFAULT_REGION="us-east-1", AWS_EC2_METADATA_DISABLED="true")
-        main(resources, binary)
+        test(resources, binary)
     print(f"{passed} passed, 0 failed")
+
+
+if __name__ == "__main__":
+    in_empty_home(main)

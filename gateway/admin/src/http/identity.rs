@@ -118,6 +118,9 @@ pub struct KeyRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 3_155_760_000u64))]
     pub expires_seconds: Option<u64>,
+    /// When the key expires, in ms since 1970. If `expires_seconds` is also given, the earlier time applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at_ms: Option<u64>,
     /// The text of a policy that restricts the key's permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
@@ -146,11 +149,17 @@ pub struct KeyRequest {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct KeyEdit {
+    /// Makes the key permanent, unless a new expiry is given.
+    remove_expiry: bool,
+    /// Gives the key all of its user's permissions, unless `policy` is given.
+    remove_policy: bool,
     #[schemars(length(min = 8))]
     secret_key: Option<String>,
     /// Seconds from now until the key expires.
     #[schemars(range(min = 1, max = 3_155_760_000u64))]
     expires_seconds: Option<u64>,
+    /// When the key expires, in ms since 1970. If `expires_seconds` is also given, the earlier time applies.
+    expires_at_ms: Option<u64>,
     /// The text of a policy.
     policy: Option<String>,
     /// The dialect of `policy`. Defaults to `aws`, or to the dialect of the policy being replaced.
@@ -305,6 +314,14 @@ impl AdminContext {
 
     pub(super) fn rights(&self) -> Rights<'_> {
         self.who.rights()
+    }
+
+    fn expiry(&self, in_seconds: Option<u64>, at_ms: Option<u64>) -> Option<u64> {
+        in_seconds
+            .map(|seconds| self.directory().in_seconds(seconds))
+            .into_iter()
+            .chain(at_ms)
+            .min()
     }
 
     fn own_name(&self) -> &str {
@@ -480,11 +497,10 @@ pub async fn create_access_key(by: AdminContext, Json(new): Json<KeyRequest>) ->
     }
     let named = by.canonical(new.user.as_deref()).await?;
     let name = named.as_deref().unwrap_or(by.own_name());
-    let expires = new.expires_seconds;
     let key = NewKey {
         access_key: new.access_key.as_deref(),
         secret_key: new.secret_key.map(SecretString::from),
-        expires_ms: expires.map(|seconds| by.directory().in_seconds(seconds)),
+        expires_ms: by.expiry(new.expires_seconds, new.expires_at_ms),
         policy: new.policy.as_deref(),
         policy_dialect: new.policy_dialect,
         name: new.name.as_deref(),
@@ -536,10 +552,11 @@ pub async fn edit_access_key(
     Path(key): Path<String>,
     Json(edit): Json<KeyEdit>,
 ) -> Answer<Done> {
-    let expires = edit.expires_seconds;
     let change = KeyChange {
         secret_key: edit.secret_key.map(SecretString::from),
-        expires_ms: expires.map(|seconds| by.directory().in_seconds(seconds)),
+        expires_ms: by.expiry(edit.expires_seconds, edit.expires_at_ms),
+        remove_expiry: edit.remove_expiry,
+        remove_policy: edit.remove_policy,
         policy: edit.policy.as_deref(),
         policy_dialect: edit.policy_dialect,
         name: edit.name.as_deref(),

@@ -9,10 +9,12 @@ use minikv_service::tenancy::identity::rows::ROOT_USER;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::ldap::{UserSource, create_if_missing};
+use super::policies::PolicyTarget;
 use super::port::{Admin, MinioAdminError, Path};
 use super::{AdminQuery, AdminReply, read, users};
 
-const NO_SUCH_KEY: &str = "XMinioAdminNoSuchAccessKey";
+pub const NO_SUCH_KEY: &str = "XMinioAdminNoSuchAccessKey";
 
 /// The expiration listed for a key that never expires. Some versions of mc crash without one.
 const NEVER: &str = "1970-01-01T00:00:00Z";
@@ -29,7 +31,8 @@ struct AccessKeyFields {
     policy: Option<Value>,
     #[serde(alias = "newExpiration")]
     expiration: Option<String>,
-    new_status: String,
+    #[serde(alias = "newStatus")]
+    status: String,
     #[serde(alias = "newName")]
     name: String,
     #[serde(alias = "newDescription", alias = "comment")]
@@ -37,6 +40,17 @@ struct AccessKeyFields {
 }
 
 impl AccessKeyFields {
+    fn status_change(&self) -> Result<Option<&'static str>, MinioAdminError> {
+        match &*self.status {
+            "" => Ok(None),
+            "on" | "enabled" => Ok(Some("enable")),
+            "off" | "disabled" => Ok(Some("disable")),
+            other => Err(MinioAdminError::invalid(format!(
+                "the status of an access key must be on or off, not `{other}`"
+            ))),
+        }
+    }
+
     /// The fields that `/admin/v1/` accepts.
     fn fields(&self, now: u64) -> Result<Map<String, Value>, MinioAdminError> {
         let mut fields = Map::new();
@@ -49,23 +63,27 @@ impl AccessKeyFields {
                 fields.insert(field.to_owned(), json!(text));
             }
         }
-        if let Some(policy) = &self.policy {
+        if let Some(policy) = self.policy.as_ref().filter(|policy| !is_no_policy(policy)) {
             fields.insert("policy".to_owned(), json!(policy.to_string()));
         }
         if let Some(expires) = self.expiration.as_ref().filter(|at| !is_never(at)) {
-            let at = dates::parse_rfc3339(expires).map(|ms| ms / 1_000);
-            let seconds = at
-                .and_then(|at| at.checked_sub(now))
-                .filter(|left| *left > 0);
-            let seconds = seconds.ok_or_else(|| {
-                MinioAdminError::invalid(format!(
-                    "the expiration time {expires} is not a valid time in the future"
-                ))
-            })?;
-            fields.insert("expires_seconds".to_owned(), json!(seconds));
+            let at = dates::parse_rfc3339(expires)
+                .filter(|ms| ms / 1_000 > now)
+                .ok_or_else(|| {
+                    MinioAdminError::invalid(format!(
+                        "the expiration time {expires} is not a valid time in the future"
+                    ))
+                })?;
+            fields.insert("expires_at_ms".to_owned(), json!(at));
         }
         Ok(fields)
     }
+}
+
+/// Whether this is Go's zero value, which clients send for a key without a policy. Other documents
+/// without statements are rejected, because they could be meant to allow nothing.
+fn is_no_policy(policy: &Value) -> bool {
+    *policy == json!({ "Version": "", "Statement": null })
 }
 
 fn is_never(expiration: &str) -> bool {
@@ -119,16 +137,23 @@ pub async fn add(
     admin: &Admin,
     text: &[u8],
     dialect: Dialect,
+    source: UserSource,
 ) -> Result<AdminReply, MinioAdminError> {
     let new: AccessKeyFields = read(text)?;
     let mut fields = new.fields(admin.now)?;
+    let status = new.status_change()?;
     if fields.contains_key("policy") {
         fields.insert("policy_dialect".to_owned(), json!(dialect));
     }
     if !new.access_key.is_empty() {
         fields.insert("access_key".to_owned(), json!(new.access_key));
     }
-    fields.insert("user".to_owned(), json!(owner(admin, &new.target_user)));
+    let user = owner(admin, &source.resolve(admin, &new.target_user).await?);
+    let is_for_directory_user = UserSource::Ldap.includes(admin, &user) && user != owner(admin, "");
+    if is_for_directory_user {
+        create_if_missing(admin, PolicyTarget::User(&user)).await?;
+    }
+    fields.insert("user".to_owned(), json!(user));
     fields.insert("tenant".to_owned(), json!(admin.tenant));
     let path = Path::of(&["access-keys"]);
     let made = admin
@@ -136,6 +161,18 @@ pub async fn add(
         .await;
     let made = made.map_err(|refusal| refusal.missing(users::NO_SUCH_USER))?;
     let access_key = made["access_key"].as_str().unwrap_or_default();
+    if is_for_directory_user {
+        admin.federation.sync_soon();
+    }
+    if status == Some("disable") {
+        admin
+            .ask(
+                Method::POST,
+                &Path::of(&["access-keys", access_key, "disable"]),
+                Bytes::new(),
+            )
+            .await?;
+    }
     let mut credentials = json!({ "accessKey": access_key, "secretKey": made["secret_key"] });
     // The new key can expire earlier than requested, because it cannot outlive the key that created
     // it.
@@ -158,22 +195,13 @@ pub async fn edit(
     if fields.contains_key("policy") && find(admin, access_key).await?.policy.is_none() {
         fields.insert("policy_dialect".to_owned(), json!(dialect));
     }
-    if change.expiration.as_deref().is_some_and(is_never)
-        && find(admin, access_key).await?.expires.is_some()
-    {
-        return Err(MinioAdminError::not_implemented(
-            "the expiration of an access key cannot be removed; set a later one, or create a new key",
-        ));
+    if change.expiration.as_deref().is_some_and(is_never) {
+        fields.insert("remove_expiry".to_owned(), json!(true));
     }
-    let status = match &*change.new_status {
-        "" => None,
-        "on" | "enabled" => Some("enable"),
-        "off" | "disabled" => Some("disable"),
-        other => {
-            let words = format!("the status of an access key must be on or off, not `{other}`");
-            return Err(MinioAdminError::invalid(words));
-        }
-    };
+    if change.policy.as_ref().is_some_and(is_no_policy) {
+        fields.insert("remove_policy".to_owned(), json!(true));
+    }
+    let status = change.status_change()?;
     let missing = |refusal: MinioAdminError| refusal.missing(NO_SUCH_KEY);
     if !fields.is_empty() {
         let path = Path::of(&["access-keys", access_key, "edit"]);
@@ -197,10 +225,10 @@ pub async fn remove(admin: &Admin, access_key: &str) -> Result<AdminReply, Minio
     Ok(AdminReply::Nothing(StatusCode::NO_CONTENT))
 }
 
-fn described(key: &KeyLine) -> Value {
+fn described(admin: &Admin, key: &KeyLine) -> Value {
     json!({
         "accessKey": key.access_key,
-        "parentUser": key.user,
+        "parentUser": admin.shown_name(&key.user),
         "name": key.name,
         "description": key.description,
         "accountStatus": if key.enabled { "on" } else { "off" },
@@ -211,7 +239,7 @@ fn described(key: &KeyLine) -> Value {
 
 pub async fn info(admin: &Admin, access_key: &str) -> Result<AdminReply, MinioAdminError> {
     let key = find(admin, access_key).await?;
-    let mut described = described(&key);
+    let mut described = described(admin, &key);
     described["expiration"] = json!(key.expires);
     described["policy"] = json!(key.policy.unwrap_or_default());
     // Clients released since 2025 also expect these.
@@ -221,32 +249,39 @@ pub async fn info(admin: &Admin, access_key: &str) -> Result<AdminReply, MinioAd
 }
 
 /// The user that a call refers to. It defaults to the caller, and root's name is its access key.
-fn owner<'a>(admin: &'a Admin, named: &'a str) -> &'a str {
+fn owner(admin: &Admin, named: &str) -> String {
     let caller = admin.key.principal();
     match &caller.member {
-        Some(member) if named.is_empty() => &member.user,
-        None if named.is_empty() || *named == *caller.access_key => ROOT_USER,
-        _ => named,
+        Some(member) if named.is_empty() => member.user.to_string(),
+        None if named.is_empty() || *named == *caller.access_key => ROOT_USER.to_owned(),
+        _ => admin.stored_name(named),
     }
 }
 
-/// Lists the keys of one user, by default the caller.
-pub async fn list(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
-    let user = owner(admin, asked.get("user"));
-    let keys = all(admin).await?;
-    let keys = keys.iter().filter(|key| key.user == user);
-    let keys: Vec<Value> = keys.map(described).collect();
-    Ok(AdminReply::Sealed(json!({ "accounts": keys })))
+/// The keys of one user, by default the caller.
+pub async fn of_user(admin: &Admin, user: &str) -> Result<Vec<Value>, MinioAdminError> {
+    let user = owner(admin, user);
+    Ok(all(admin)
+        .await?
+        .iter()
+        .filter(|key| key.user == user)
+        .map(|key| described(admin, key))
+        .collect())
 }
 
 /// Lists the keys of the specified users, of all users, or of the caller.
 pub async fn list_by_user(
     admin: &Admin,
     asked: &AdminQuery,
+    source: UserSource,
 ) -> Result<AdminReply, MinioAdminError> {
     let (own, wants_all) = (owner(admin, ""), asked.get("all") == "true");
-    let mut wanted: Vec<&str> = asked
-        .all("users")
+    let mut wanted: Vec<String> = asked
+        .all(if source == UserSource::Ldap {
+            "userDNs"
+        } else {
+            "users"
+        })
         .into_iter()
         .map(|name| owner(admin, name))
         .collect();
@@ -259,7 +294,7 @@ pub async fn list_by_user(
         Vec::new()
     };
     if wants_all {
-        wanted = known.iter().map(|user| &*user.name).collect();
+        wanted = known.iter().map(|user| user.name.clone()).collect();
     }
     if let Some(unknown) = wanted
         .iter()
@@ -270,6 +305,7 @@ pub async fn list_by_user(
     if wants_all || wanted.is_empty() {
         wanted.push(own);
     }
+    wanted.retain(|name| source.includes(admin, name));
     // Temporary keys are not in the directory.
     let with_keys = !["users-only", "sts-only"].contains(&asked.get("listType"));
     let keys = if with_keys {
@@ -277,11 +313,11 @@ pub async fn list_by_user(
     } else {
         Vec::new()
     };
-    let of = |user: &str| {
+    let of = |user: String| {
         let keys = keys.iter().filter(|key| key.user == user);
-        let keys: Vec<Value> = keys.map(described).collect();
+        let keys: Vec<Value> = keys.map(|key| described(admin, key)).collect();
         (
-            user.to_owned(),
+            admin.shown_name(&user),
             json!({ "serviceAccounts": keys, "stsKeys": [] }),
         )
     };

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::port::{Admin, MinioAdminError, Path};
 use super::{AdminReply, read, users};
 
-const NO_SUCH_GROUP: &str = "XMinioAdminNoSuchGroup";
+pub const NO_SUCH_GROUP: &str = "XMinioAdminNoSuchGroup";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -6,8 +6,8 @@
 //!     <- the response that MinIO would send, encrypted where MinIO encrypts it
 //! ```
 //! Always true:
-//! * a call only makes requests to `/admin/v1/`, so it grants no additional permissions and
-//!   produces the same audit trail;
+//! * a call only makes requests to `/admin/v1/` or lists buckets as its caller, so it grants no
+//!   additional permissions and produces the same audit trail;
 //! * only clients on this machine are accepted, unless `minio-admin` is set;
 //! * any other call is rejected with an error that names the minikv equivalent.
 
@@ -15,11 +15,13 @@ mod access_keys;
 pub mod encrypted_body;
 mod groups;
 mod info;
+mod ldap;
 mod policies;
 mod port;
 mod quota;
 mod signed;
 mod unsupported;
+mod usage;
 mod users;
 
 use bytes::Bytes;
@@ -27,6 +29,7 @@ use futures::future::BoxFuture;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use ldap::UserSource;
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::identity::rights::Rights;
 pub use port::AdminPort;
@@ -43,14 +46,17 @@ use super::request_id::RequestId;
 
 #[derive(Clone, Copy)]
 enum Call {
+    AccountInfo,
     AddUser,
     AssociatePolicies { attach: bool },
+    DataUsage,
     EditKey,
     GetQuota,
     GroupInfo,
     Info,
     KeyInfo,
     KeysByUser,
+    KeysOfLdapUser,
     KeysOfUser,
     ListGroups,
     ListPolicies,
@@ -87,19 +93,26 @@ fn find(method: &Method, name: &str) -> Option<Call> {
         ("GET", "list-canned-policies") => Call::ListPolicies,
         ("DELETE", "remove-canned-policy") => Call::RemovePolicy,
         ("PUT", "set-user-or-group-policy") => Call::SetPolicies,
-        ("POST", "idp/builtin/policy/attach") => Call::AssociatePolicies { attach: true },
-        ("POST", "idp/builtin/policy/detach") => Call::AssociatePolicies { attach: false },
-        ("GET", "idp/builtin/policy-entities") => Call::PolicyEntities,
-        ("PUT", "add-service-account") => Call::NewKey,
+        ("POST", "idp/builtin/policy/attach" | "idp/ldap/policy/attach") => {
+            Call::AssociatePolicies { attach: true }
+        }
+        ("POST", "idp/builtin/policy/detach" | "idp/ldap/policy/detach") => {
+            Call::AssociatePolicies { attach: false }
+        }
+        ("GET", "idp/builtin/policy-entities" | "idp/ldap/policy-entities") => Call::PolicyEntities,
+        ("PUT", "add-service-account" | "idp/ldap/add-service-account") => Call::NewKey,
         ("POST", "update-service-account") => Call::EditKey,
         ("GET", "info-service-account" | "info-access-key" | "temporary-account-info") => {
             Call::KeyInfo
         }
         ("GET", "list-service-accounts") => Call::KeysOfUser,
-        ("GET", "list-access-keys-bulk") => Call::KeysByUser,
+        ("GET", "list-access-keys-bulk" | "idp/ldap/list-access-keys-bulk") => Call::KeysByUser,
         ("DELETE", "delete-service-account") => Call::RemoveKey,
         ("PUT", "set-bucket-quota") => Call::SetQuota,
         ("GET", "get-bucket-quota") => Call::GetQuota,
+        ("GET", "idp/ldap/list-access-keys") => Call::KeysOfLdapUser,
+        ("GET", "accountinfo") => Call::AccountInfo,
+        ("GET", "datausageinfo") => Call::DataUsage,
         _ => return None,
     })
 }
@@ -193,7 +206,9 @@ pub fn answer<'a>(
     Box::pin(async move {
         let done = match find(&parts.method, name) {
             None => Err(unsupported::refusal(name)),
-            Some(call) => done(call, name, parts, leftover, ctx).await,
+            Some(call) => done(call, name, parts, leftover, ctx)
+                .await
+                .map_err(|error| with_minio_wording(error, name)),
         };
         let mut response = Response::new(ReplyBody::empty());
         let (status, kind, body) = match done {
@@ -218,6 +233,24 @@ pub fn answer<'a>(
         }
         response
     })
+}
+
+/// Go clients expose an error as its message, so tools can recognize a deleted item by this text.
+fn with_minio_wording(mut error: MinioAdminError, call: &str) -> MinioAdminError {
+    let standard = match &*error.code {
+        users::NO_SUCH_USER => "The specified user does not exist",
+        groups::NO_SUCH_GROUP => "The specified group does not exist",
+        policies::NO_SUCH_POLICY => "The canned policy does not exist",
+        access_keys::NO_SUCH_KEY if call.ends_with("-service-account") => {
+            error.code = "XMinioInvalidIAMCredentials".into();
+            "The specified service account is not found (Specified service account does not exist)"
+                .clone_into(&mut error.message);
+            return error;
+        }
+        _ => return error,
+    };
+    error.message = format!("{standard}. ({})", error.message);
+    error
 }
 
 /// Formats an error as JSON, which all versions of MinIO's tools can read.
@@ -273,6 +306,8 @@ async fn done(
         key: key.clone(),
         headers,
         now: ctx.now(),
+        federation: ctx.federation().clone(),
+        ldap_provider: ldap::provider(ctx, key.principal().tenant).await?,
         tenant: own.ok_or_else(|| unavailable("the caller's tenant no longer exists"))?,
     };
     Ok(match run(call, &admin, &asked, body, parts, ctx).await? {
@@ -316,7 +351,14 @@ async fn run(
             .await
             .map_err(unavailable),
     };
+    let source = if parts.uri.path().contains("/idp/ldap/") {
+        UserSource::Ldap
+    } else {
+        UserSource::Any
+    };
     match call {
+        Call::AccountInfo => usage::account(admin, parts, ctx).await,
+        Call::DataUsage => usage::data_usage(admin).await,
         Call::Info => {
             let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok());
             info::info(admin, host.unwrap_or_default(), ctx.region()).await
@@ -340,11 +382,17 @@ async fn run(
         Call::RemovePolicy => policies::remove(admin, asked.need("name")?).await,
         Call::SetPolicies => policies::set(admin, asked).await,
         Call::AssociatePolicies { attach } => {
-            policies::associate(admin, &opened("policies").await?, attach).await
+            policies::associate(admin, &opened("policies").await?, attach, source).await
         }
-        Call::PolicyEntities => policies::entities(admin, asked).await,
+        Call::PolicyEntities => policies::entities(admin, asked, source).await,
         Call::NewKey => {
-            access_keys::add(admin, &opened("access-keys").await?, dialect().await?).await
+            access_keys::add(
+                admin,
+                &opened("access-keys").await?,
+                dialect().await?,
+                source,
+            )
+            .await
         }
         Call::EditKey => {
             access_keys::edit(
@@ -356,8 +404,18 @@ async fn run(
             .await
         }
         Call::KeyInfo => access_keys::info(admin, asked.need("accessKey")?).await,
-        Call::KeysOfUser => access_keys::list(admin, asked).await,
-        Call::KeysByUser => access_keys::list_by_user(admin, asked).await,
+        Call::KeysOfUser => {
+            let keys = access_keys::of_user(admin, asked.get("user")).await?;
+            Ok(AdminReply::Sealed(json!({ "accounts": keys })))
+        }
+        Call::KeysOfLdapUser => {
+            let mut keys = access_keys::of_user(admin, asked.get("userDN")).await?;
+            keys.retain(|_| asked.get("listType") != "sts-only");
+            Ok(AdminReply::Sealed(
+                json!({ "serviceAccounts": keys, "stsKeys": [] }),
+            ))
+        }
+        Call::KeysByUser => access_keys::list_by_user(admin, asked, source).await,
         Call::RemoveKey => access_keys::remove(admin, asked.need("accessKey")?).await,
         Call::SetQuota => quota::set(admin, asked.need("bucket")?, &body).await,
         Call::GetQuota => quota::get(admin, asked.need("bucket")?).await,

@@ -13,10 +13,11 @@ use minikv_service::tenancy::identity::list::{PolicyDocument, PolicyLine};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::ldap::{NEEDS_PROVIDER, UserSource, create_if_missing};
 use super::port::{Admin, MinioAdminError, Path};
 use super::{AdminQuery, AdminReply, groups, read, users};
 
-const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
+pub const NO_SUCH_POLICY: &str = "XMinioAdminNoSuchPolicy";
 
 /// MinIO's tools treat this code as success.
 const NOTHING_TO_DO: &str = "XMinioAdminPolicyChangeAlreadyApplied";
@@ -37,14 +38,14 @@ pub enum PolicyTarget<'a> {
 }
 
 impl PolicyTarget<'_> {
-    fn kind_and_name(&self) -> (&'static str, &str) {
+    pub fn kind_and_name(&self) -> (&'static str, &str) {
         match self {
             PolicyTarget::User(name) => ("user", name),
             PolicyTarget::Group(name) => ("group", name),
         }
     }
 
-    async fn policies(self, admin: &Admin) -> Result<Vec<String>, MinioAdminError> {
+    pub async fn policies(self, admin: &Admin) -> Result<Vec<String>, MinioAdminError> {
         Ok(match self {
             PolicyTarget::User(name) => users::find(admin, name).await?.policies,
             PolicyTarget::Group(name) => groups::find(admin, name).await?.policies,
@@ -156,13 +157,26 @@ pub async fn associate(
     admin: &Admin,
     text: &[u8],
     attach: bool,
+    source: UserSource,
 ) -> Result<AdminReply, MinioAdminError> {
     let wanted: Association = read(text)?;
-    let holder = match (&*wanted.user, &*wanted.group) {
+    let (user, group) = (
+        source.resolve(admin, &wanted.user).await?,
+        admin.stored_name(&wanted.group),
+    );
+    let holder = match (&*user, &*group) {
         (user, "") => PolicyTarget::User(user),
         ("", group) => PolicyTarget::Group(group),
         _ => return Err(MinioAdminError::invalid("specify either a user or a group")),
     };
+    if !source.includes(admin, holder.kind_and_name().1) {
+        return Err(MinioAdminError::invalid(format!(
+            "a group must be given as a full DN, and {NEEDS_PROVIDER}"
+        )));
+    }
+    if attach {
+        create_if_missing(admin, holder).await?;
+    }
     let has = holder.policies(admin).await?;
     let policies = wanted.policies.iter();
     let changed = policies.filter(|name| has.contains(name) != attach);
@@ -205,7 +219,7 @@ pub async fn replace(
 
 /// `mc admin policy set`, which clients used until 2023.
 pub async fn set(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
-    let name = asked.need("userOrGroup")?;
+    let name = &admin.stored_name(asked.need("userOrGroup")?);
     let holder = if asked.get("isGroup") == "true" {
         PolicyTarget::Group(name)
     } else {
@@ -213,35 +227,54 @@ pub async fn set(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioA
     };
     let names = asked.get("policyName").split(',');
     let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
+    create_if_missing(admin, holder).await?;
     replace(admin, holder, &names).await?;
     Ok(AdminReply::Nothing(StatusCode::OK))
 }
 
 /// Which users and groups have which policies.
-pub async fn entities(admin: &Admin, asked: &AdminQuery) -> Result<AdminReply, MinioAdminError> {
-    let (users, groups) = (users::all(admin).await?, groups::all(admin).await?);
+pub async fn entities(
+    admin: &Admin,
+    asked: &AdminQuery,
+    source: UserSource,
+) -> Result<AdminReply, MinioAdminError> {
+    let (mut users, mut groups) = (users::all(admin).await?, groups::all(admin).await?);
+    users.retain(|user| source.includes(admin, &user.name));
+    groups.retain(|group| source.includes(admin, &group.name));
     let of_group = |name: &str| {
+        let name = admin.stored_name(name);
         let group = groups.iter().find(|group| group.name == name)?;
-        Some(json!({ "group": name, "policies": group.policies }))
+        (!group.policies.is_empty() || source == UserSource::Any)
+            .then(|| json!({ "group": admin.shown_name(&name), "policies": group.policies }))
     };
     let of_user = |name: &str| {
+        let name = admin.stored_name(name);
         let user = users.iter().find(|user| user.name == name)?;
         let inherited: Vec<Value> = user
             .groups
             .iter()
             .filter_map(|name| of_group(name))
             .collect();
-        Some(json!({ "user": name, "policies": user.policies, "memberOfMappings": inherited }))
+        let has_any = !user.policies.is_empty() || !inherited.is_empty();
+        (has_any || source == UserSource::Any).then(|| json!({ "user": admin.shown_name(&name), "policies": user.policies, "memberOfMappings": inherited }))
     };
-    let mut holders: BTreeMap<&str, (Vec<&str>, Vec<&str>)> = BTreeMap::new();
+    let mut holders: BTreeMap<&str, (Vec<String>, Vec<String>)> = BTreeMap::new();
     for user in &users {
         for policy in &user.policies {
-            holders.entry(policy).or_default().0.push(&user.name);
+            holders
+                .entry(policy)
+                .or_default()
+                .0
+                .push(admin.shown_name(&user.name));
         }
     }
     for group in &groups {
         for policy in &group.policies {
-            holders.entry(policy).or_default().1.push(&group.name);
+            holders
+                .entry(policy)
+                .or_default()
+                .1
+                .push(admin.shown_name(&group.name));
         }
     }
     if ["user", "group", "policy"]

@@ -14,6 +14,7 @@ use minikv_model::auth::access_key::AccessKey;
 use minikv_model::auth::canonical;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::object::etag::hex;
+use minikv_service::federation::Federation;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -100,6 +101,9 @@ pub struct Admin {
     pub now: u64,
     /// The name of the caller's tenant. MinIO has no concept of other tenants.
     pub tenant: String,
+    /// The provider that DNs refer to.
+    pub ldap_provider: Option<String>,
+    pub federation: Federation,
 }
 
 impl Admin {

@@ -122,7 +122,7 @@ impl Federation {
 
     /// Checks the LDAP users once in the background, so that the keys of new ones work before the
     /// next periodic check.
-    pub(crate) fn sync_soon(&self) {
+    pub fn sync_soon(&self) {
         let this = self.clone();
         task::spawn(async move {
             let sync_all = async {

@@ -267,6 +267,16 @@ impl LdapClient {
         }
         Ok(findings)
     }
+
+    /// The DN of the enabled user with this name.
+    pub async fn dn_of(&self, user: &str) -> Result<Option<String>, SignInError> {
+        Ok(self
+            .connect()
+            .await?
+            .find_user(user)
+            .await?
+            .map(|entry| entry.dn))
+    }
 }
 
 impl LdapConnection<'_> {

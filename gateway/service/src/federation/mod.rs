@@ -205,6 +205,20 @@ impl Federation {
         })
     }
 
+    /// Looks up a user name in an LDAP provider's directory.
+    pub fn dn_of<'a>(
+        &'a self,
+        provider: &'a str,
+        user: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, SignInError>> {
+        Box::pin(async move {
+            match self.client(&directory(self.enabled().await?, Some(provider))?)? {
+                ProviderClient::Ldap(client) => client.dn_of(user).await,
+                ProviderClient::Oidc(_) => Err(unknown(provider)),
+            }
+        })
+    }
+
     /// The provider's page where the user authorizes this flow.
     pub fn authorization_url<'a>(
         &'a self,

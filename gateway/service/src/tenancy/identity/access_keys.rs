@@ -61,6 +61,9 @@ pub struct KeyChange<'a> {
     pub policy_dialect: Option<Dialect>,
     pub name: Option<&'a str>,
     pub description: Option<&'a str>,
+    /// Removes the old expiry, and the old policy, even if there is no new one.
+    pub remove_expiry: bool,
+    pub remove_policy: bool,
     pub scope: KeyScope,
 }
 
@@ -276,13 +279,18 @@ impl Identities {
             settled!(may_know_secret(by, &key));
             key.name = new.name.map_or(key.name, str::to_owned);
             key.description = new.description.map_or(key.description, str::to_owned);
-            key.expires_ms = new.expires_ms.or(key.expires_ms);
+            key.expires_ms = new
+                .expires_ms
+                .or(key.expires_ms.filter(|_| !new.remove_expiry));
             let ends = by.who.grants_until_ms();
             if ends.is_some_and(|ends| key.expires_ms.is_none_or(|at| at > ends)) {
                 refuse!(
                     Denied,
                     "your own access key or token expires before {access_key} does; use one that lasts at least as long"
                 );
+            }
+            if new.remove_policy {
+                (key.policy, key.policy_dialect) = (None, Dialect::default());
             }
             key.secret = sealed.clone().unwrap_or(key.secret);
             if let Some(text) = new.policy {

@@ -1,0 +1,153 @@
+//! The usage of the caller's tenant, and the summary of the caller's account.
+//!
+//! Sizes and counts include all versions, as quotas do.
+
+use std::collections::BTreeMap;
+
+use http::StatusCode;
+use http::request::Parts;
+use minikv_model::auth::action::Action;
+use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts, Transport};
+use minikv_model::object::dates;
+use minikv_service::ops::{self, ListBuckets, OpContext, OpError};
+use minikv_service::store::Versioning;
+use minikv_service::tenancy::bucket::BucketRef;
+use minikv_service::tenancy::tenant::own_name;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::port::{Admin, MinioAdminError, Path};
+use super::{AdminReply, unavailable};
+use crate::error::WireError;
+
+/// The usage of a tenant, or of one of its buckets.
+#[derive(Default, Deserialize)]
+struct UsageLine {
+    name: String,
+    bytes: u64,
+    objects: u64,
+    limit_bytes: Option<u64>,
+    #[serde(default)]
+    buckets: Vec<UsageLine>,
+}
+
+impl UsageLine {
+    async fn of_tenant(admin: &Admin) -> Result<UsageLine, MinioAdminError> {
+        let tenants: Vec<UsageLine> = admin.list(&Path::of(&["usage"]), "tenants").await?;
+        Ok(tenants
+            .into_iter()
+            .find(|tenant| tenant.name == admin.tenant)
+            .unwrap_or_default())
+    }
+
+    fn by_bucket<'a, T>(&'a self, value: impl Fn(&'a UsageLine) -> T) -> BTreeMap<&'a str, T> {
+        self.buckets
+            .iter()
+            .map(|bucket| (own_name(&bucket.name), value(bucket)))
+            .collect()
+    }
+}
+
+pub async fn data_usage(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
+    let tenant = UsageLine::of_tenant(admin).await?;
+    let usage = json!({
+        "lastUpdate": dates::rfc3339(admin.now * 1_000),
+        "objectsCount": tenant.objects,
+        "objectsTotalSize": tenant.bytes,
+        "bucketsCount": tenant.buckets.len(),
+        "bucketsUsageInfo": tenant.by_bucket(|bucket| json!({ "size": bucket.bytes, "objectsCount": bucket.objects })),
+        "bucketsSizes": tenant.by_bucket(|bucket| bucket.bytes),
+    });
+    Ok(AdminReply::Json(usage.to_string()))
+}
+
+/// Omits whatever the caller may not see.
+pub async fn account(
+    admin: &Admin,
+    parts: &Parts,
+    ctx: &OpContext,
+) -> Result<AdminReply, MinioAdminError> {
+    let (_, tls_version) = Transport::of(&parts.extensions, false);
+    let facts = RequestFacts {
+        headers: admin.headers.clone(),
+        address: parts
+            .extensions
+            .get::<ClientAddress>()
+            .map(|client| client.0),
+        tls: Transport::of(&parts.extensions, tls_version.is_some()).0,
+        tls_version,
+        ..RequestFacts::of_server(ctx.region_name(), admin.now)
+    };
+    let who = ctx
+        .identities()
+        .confirm_now(admin.key.principal())
+        .await
+        .map_err(|error| WireError::from(OpError::from(error)))?;
+    let caller = Caller::new(who, facts);
+    let tenant = match UsageLine::of_tenant(admin).await {
+        Err(error) if error.status == StatusCode::FORBIDDEN => UsageLine::default(),
+        found => found?,
+    };
+    let usage = tenant.by_bucket(|bucket| bucket);
+    let listed = if_allowed(ops::list_buckets(ctx, &caller, ListBuckets::default()).await)?;
+    let mut buckets = Vec::new();
+    for bucket in listed.unwrap_or_default().buckets {
+        let name = BucketRef::named(own_name(&bucket.name));
+        let mut allowed = Vec::new();
+        for (action, key) in [
+            (Action::ListBucket, None),
+            (Action::PutObject, Some("object")),
+            (Action::GetBucketVersioning, None),
+        ] {
+            allowed.extend(
+                if_allowed(ops::check(ctx, &caller.again(), action, &name, key).await)?
+                    .map(|()| action),
+            );
+        }
+        let mut line = json!({
+            "name": name.name,
+            "created": dates::rfc3339(bucket.created_ms),
+            "access": { "read": allowed.contains(&Action::ListBucket), "write": allowed.contains(&Action::PutObject) },
+        });
+        if allowed.contains(&Action::GetBucketVersioning) {
+            line["details"] = json!({
+                "versioning": bucket.versioning == Versioning::Enabled,
+                "versioningSuspended": bucket.versioning == Versioning::Suspended,
+                "locking": bucket.lock.is_some(),
+            });
+        }
+        if let Some(used) = usage.get(&*name.name) {
+            let limit = used.limit_bytes.unwrap_or_default();
+            line["size"] = json!(used.bytes);
+            line["objects"] = json!(used.objects);
+            line["details"]["quota"] = json!({ "quota": limit, "size": limit });
+        }
+        buckets.push(line);
+    }
+    let account = json!({ "AccountName": admin.shown_name(caller.user_name()), "Policy": combined_policy(&caller)?, "Buckets": buckets });
+    Ok(AdminReply::Json(account.to_string()))
+}
+
+fn if_allowed<T>(result: Result<T, OpError>) -> Result<Option<T>, WireError> {
+    match result {
+        Err(OpError::Denied | OpError::NoSuchBucket { .. }) => Ok(None),
+        result => Ok(Some(result?)),
+    }
+}
+
+/// The statements of all the user's policies. Null for root, whose access does not come from policies.
+fn combined_policy(caller: &Caller) -> Result<Value, MinioAdminError> {
+    let Some(user) = &caller.member else {
+        return Ok(Value::Null);
+    };
+    let mut statements = Vec::new();
+    for attached in &user.policies {
+        let mut policy: Value =
+            serde_json::from_str(attached.policy.text()).map_err(unavailable)?;
+        match policy["Statement"].take() {
+            Value::Array(several) => statements.extend(several),
+            one => statements.push(one),
+        }
+    }
+    Ok(json!({ "Version": "2012-10-17", "Statement": statements }))
+}
