@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# console.sh BIN: type-checks and lints the console's scripts, then tests its pages in headless Chromium against a dedicated server.
+# console.sh BIN [SUITE...]: type-checks and lints the console's scripts, then tests its pages in headless Chromium against dedicated servers.
 #
 # SCREENSHOTS=DIR saves screenshots of the pages. CHROMIUM overrides the browser found in PATH. Requires slapd.
+# CONSOLE_DIR=gateway/console tests the files on disk instead of those in BIN.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 bin=$(realpath "$1")
+shift
 here=compat-tests/console
 command -v chromium >/dev/null || [ -n "${CHROMIUM:-}" ] || { apt-get update -q && apt-get install -qqy --no-install-recommends chromium; } >/dev/null
 [ -d $here/node_modules/oidc-provider ] || npm ci --silent --no-audit --no-fund --prefix $here
@@ -12,16 +14,13 @@ command -v chromium >/dev/null || [ -n "${CHROMIUM:-}" ] || { apt-get update -q 
 $here/node_modules/.bin/tsc --project $here
 $here/node_modules/.bin/eslint --config $here/eslint.config.js --max-warnings 0 gateway/console $here/*.js
 
-scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-console.XXXXXX")
-server=""
-trap '[ -z "$server" ] || kill "$server" 2>/dev/null; wait; rm -rf "$scratch"' EXIT
-"$bin" server --json --data-dir "$scratch/data" --s3-addr 127.0.0.1:0 --http-addr 127.0.0.1:0 >"$scratch/ready" 2>"$scratch/server.log" &
-server=$!
-for _ in $(seq 300); do
-  [ -s "$scratch/ready" ] && break
-  sleep 0.1
+[ $# -gt 0 ] || set -- walk sso objects transfers history settings administration overview
+for suite in "$@"; do
+  profiles="desktop phone"
+  # These two open their own phone-sized pages.
+  case $suite in walk | sso) profiles=desktop ;; esac
+  for profile in $profiles; do
+    echo "# $suite ($profile)"
+    MINIKV=$bin PROFILE=$profile timeout "${TIME_LIMIT:-600}" node "$here/$suite.js"
+  done
 done
-[ -s "$scratch/ready" ] || { cat "$scratch/server.log" >&2; exit 1; }
-"$bin" credentials show --json --data-dir "$scratch/data" >"$scratch/keys"
-SCRATCH=$scratch timeout "${TIME_LIMIT:-240}" node $here/walk.js
-SCRATCH=$scratch MINIKV=$bin timeout "${TIME_LIMIT:-240}" node $here/sso.js

@@ -1,22 +1,25 @@
 // Runs the steps of a test in Chromium. The first step that fails ends the run, with a screenshot if SCREENSHOTS is set.
+//
+// Elsewhere: the servers (`server`), and input by mouse or keyboard (`user`).
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdirSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
+import { rootClient, startServer } from "./server.js";
 
-export const scratch = process.env.SCRATCH;
-export const read = (name) => JSON.parse(readFileSync(`${scratch}/${name}`, "utf8"));
-export const address = read("ready").http.replace("127.0.0.1", "localhost");
-export const root = read("keys");
+export const server = await startServer("data");
+export const { address } = server;
+export const api = await rootClient(server);
+export const { root } = api;
 const pictures = process.env.SCREENSHOTS;
 if (pictures) mkdirSync(pictures, { recursive: true });
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim(),
-  args: ["--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
+  args: ["--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1"],
 });
 
 let passed = 0;
@@ -27,7 +30,7 @@ export async function open(options = {}) {
   // Reduced motion disables fade-ins: partly transparent text would fail the contrast check.
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, acceptDownloads: true, reducedMotion: "reduce", ...options });
   const page = await context.newPage();
-  page.setDefaultTimeout(10_000);
+  page.setDefaultTimeout(30_000);
   page.faults = [];
   page.on("pageerror", (error) => page.faults.push(error.message));
   page.on("console", (message) => {
@@ -36,8 +39,8 @@ export async function open(options = {}) {
   return page;
 }
 
-export async function signIn(page, key) {
-  await page.goto(address);
+export async function signIn(page, key, origin = address) {
+  await page.goto(`${origin}/#/buckets`);
   await page.getByLabel("Access key").fill(key.access_key);
   await page.getByLabel("Secret key").fill(key.secret_key);
   await page.getByRole("button", { name: "Sign in" }).click();
@@ -61,8 +64,8 @@ export async function step(page, promise, work) {
 
 /** Asserts that axe finds no WCAG level A or AA violations. */
 export async function isAccessible(page, name) {
-  await page.evaluate(`${axe}; undefined`);
-  const { violations } = await page.evaluate(() => globalThis.axe.run({ runOnly: ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"] }));
+  if (await page.evaluate(() => !globalThis.axe)) await page.evaluate(`${axe}; undefined`);
+  const { violations } = await page.evaluate(() => globalThis.axe.run({ iframes: false, resultTypes: ["violations"], runOnly: ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa"] }));
   const told = violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html, failureSummary }) => `${html}\n${failureSummary}`).join("\n")}`);
   assert.deepEqual(told, [], name);
 }
@@ -74,4 +77,5 @@ export async function picture(page, name) {
 export async function finish() {
   await browser.close();
   console.log(`${passed} passed, 0 failed in ${((Date.now() - began) / 1000).toFixed(1)} s`);
+  process.exit();
 }

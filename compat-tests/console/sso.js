@@ -3,22 +3,15 @@
 import assert from "node:assert/strict";
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { generateKeyPairSync } from "node:crypto";
-import { once } from "node:events";
 import { writeFileSync } from "node:fs";
-import { createServer } from "node:http";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import Provider from "oidc-provider";
-import { address, finish, isAccessible, open, picture, root, scratch, signIn, step } from "./browser.js";
+import { address, finish, isAccessible, open, picture, root, signIn, step } from "./browser.js";
+import { freePort, listening, scratch } from "./server.js";
 
 const run = (line, env = {}) => promisify(execFile)(process.env.MINIKV, line.split(" "), { cwd: scratch, env });
 const minikv = async (line) => (await run(`${line} --data-dir data`)).stdout;
-
-async function listening() {
-  const server = createServer().listen(0, "127.0.0.1").unref();
-  await once(server, "listening");
-  return server;
-}
 
 // The provider is on another site than the console, so that the browser applies its cross-site rules.
 const server = await listening();
@@ -138,9 +131,7 @@ await step(terminal, "minikv login gets credentials through the browser, as a pu
 });
 
 await step(eve, "a user signs in with an LDAP password, on a phone", async () => {
-  const probe = await listening();
-  const url = `ldap://127.0.0.1:${probe.address().port}`;
-  await promisify(probe.close.bind(probe))();
+  const url = `ldap://127.0.0.1:${await freePort()}`;
   writeFileSync(`${scratch}/slapd.conf`, "include /etc/ldap/schema/core.schema\nmodulepath /usr/lib/ldap\nmoduleload back_mdb\ndatabase mdb\nsuffix cn=dan\ndirectory .\n");
   execFileSync("/usr/sbin/slapadd", ["-f", "slapd.conf"], { cwd: scratch, input: "dn: cn=dan\nobjectClass: person\nsn: dan\nuserPassword: pass word\n" });
   const slapd = spawn("/usr/sbin/slapd", ["-d", "none", "-f", "slapd.conf", "-h", url], { cwd: scratch });

@@ -1,9 +1,10 @@
-// End-to-end test of the console in Chromium.
+// A first tour of the console: signing in, uploads, policies, lifecycle rules, users and drives.
 
 import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
-import { address, finish, isAccessible, open, picture, read, root, scratch, signIn, step } from "./browser.js";
+import { address, finish, isAccessible, open, picture, root, server, signIn, step } from "./browser.js";
+import { scratch } from "./server.js";
 
 /** Calls the key-value API as root, without the console. */
 async function kv(method, path, body) {
@@ -164,14 +165,15 @@ await step(page, "with versioning, a deleted object can be restored", async () =
   await main.getByRole("link", { name: "green.svg" }).waitFor({ state: "detached" });
   await page.getByRole("switch", { name: "Show deleted" }).click();
   await page.getByRole("button", { name: "Restore" }).click();
+  await page.getByText("No deleted objects").waitFor();
   await page.getByRole("switch", { name: "Show deleted" }).click();
   await main.getByRole("link", { name: "green.svg" }).waitFor();
 });
 
 await step(page, "a bucket is made public and then private again", async () => {
-  const url = `${read("ready").s3}/photos/green.svg`;
+  const url = `${server.ready.s3}/photos/green.svg`;
   assert.equal((await fetch(url)).status, 403);
-  await page.goto(`${address}/#/buckets/photos/?show=settings`);
+  await page.goto(`${address}/#/buckets/photos/?show=settings&tab=permissions`);
   const status = page.getByRole("region", { name: "Public access" });
   await status.getByText("This bucket is not public").waitFor();
   await page.getByLabel("Allow anyone to download objects").check();
@@ -207,14 +209,14 @@ await step(page, "a world-writable bucket has a Public badge in its settings and
   await main.getByRole("row", { name: /photos/ }).getByText("Public: write").waitFor();
   assert.equal(await main.getByText("Public:").count(), 1);
   await picture(page, "public-list");
-  await page.goto(`${address}/#/buckets/photos/?show=settings`);
+  await page.goto(`${address}/#/buckets/photos/?show=settings&tab=permissions`);
   await editor.fill("");
   await page.getByRole("button", { name: "Save" }).click();
   await page.getByText("This bucket is not public").waitFor();
 });
 
 await step(page, "an expiration rule is created with the form", async () => {
-  await page.goto(`${address}/#/buckets/photos/?show=settings`);
+  await page.goto(`${address}/#/buckets/photos/?show=settings&tab=lifecycle`);
   await page.getByRole("button", { name: "Create rule" }).click();
   await page.getByRole("dialog").getByLabel("Prefix").fill("logs/");
   await page.getByLabel("Delete objects after").fill("30");
@@ -444,7 +446,8 @@ await step(other, "a read-only user sees no write actions, on a phone in dark mo
   await other.goto(`${address}/#/buckets/photos/`);
   await other.getByRole("link", { name: "green.svg" }).waitFor();
   await other.waitForLoadState("networkidle");
-  for (const name of ["Upload", "Folder"]) assert.equal(await other.getByRole("button", { name }).count(), 0, name);
+  await other.getByRole("button", { name: "More" }).click();
+  for (const name of ["Upload", "Create folder"]) assert.equal(await other.getByRole("button", { name }).count(), 0, name);
   assert.equal(await other.evaluate(() => document.documentElement.scrollWidth), 320);
   await isAccessible(other, "phone");
   await picture(other, "phone");
@@ -572,6 +575,10 @@ await step(page, "the Drives page appears with the first drive, and shows an off
   await main.getByText("minikv drive replace 2").waitFor();
   await isAccessible(page, "Drives");
   await picture(page, "drives");
+  await link("Overview").click();
+  await page.getByRole("region", { name: "Needs attention" }).getByText("minikv drive replace 2").waitFor();
+  await page.getByRole("meter", { name: "Disk usage: 2 drives" }).waitFor();
+  await link("Drives").click();
 
   // Two drives cannot hold three fragments, so the rebuild is still pending when the page loads.
   await ask(page, "POST", "/admin/v1/drives/2/remove");

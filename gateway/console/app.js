@@ -2,30 +2,36 @@
 
 import { html, render, useEffect, useRef, useState } from "./vendor/htm-preact.js";
 import { goOn, readSession, signOut, whenOthersSignIn, whenSessionChanges } from "./lib/api.js";
-import { go, link, useRoute } from "./lib/route.js";
+import { visible } from "./lib/format.js";
+import { Icon } from "./lib/icons.js";
+import { link, useRoute } from "./lib/route.js";
 import { setAddress } from "./lib/s3.js";
 import { Mark, SignIn, finishSingleSignOn } from "./lib/sign-in.js";
-import { Failure, Icon, Loading, Notices } from "./lib/ui.js";
+import { Failure, Loading, Notices } from "./lib/ui.js";
 import { Uploads } from "./lib/uploads.js";
 
 /** @typedef {import("./lib/api.js").Session} Session */
 /** @typedef {import("./lib/api.js").Place} Place */
-/** @typedef {import("./lib/ui.js").IconName} IconName */
+/** @typedef {import("./lib/icons.js").IconName} IconName */
 /** @typedef {{ route: import("./lib/route.js").Route, session: Session }} PageProps */
 
 /**
  * Pages are loaded on first use. A page is hidden unless the session is allowed the action in `needs`. It is also hidden if the session's property `flag` is false.
  *
- * @type {{ name: string, words: string, icon: IconName, needs?: string, flag?: "drives" | "own_keys", load: () => Promise<{ Page: any }> }[]}
+ * @type {{ name: string, words: string, icon: IconName, needs?: string, flag?: "drives" | "own_keys" | "root", load: () => Promise<{ Page: any }> }[]}
  */
 const PAGES = [
+  { name: "overview", words: "Overview", icon: "gauge", needs: "minikv:ReadStatus", load: () => import("./overview/page.js") },
   { name: "buckets", words: "Buckets", icon: "buckets", load: () => import("./pages/buckets.js") },
   { name: "users", words: "Users", icon: "users", needs: "minikv:ManageUsers", load: () => import("./pages/users.js") },
   { name: "groups", words: "Groups", icon: "group", needs: "minikv:ManageUsers", load: () => import("./pages/groups.js") },
   { name: "policies", words: "Policies", icon: "shield", needs: "minikv:ManagePolicies", load: () => import("./pages/policies.js") },
+  { name: "tenants", words: "Tenants", icon: "building", needs: "minikv:ManageTenants", load: () => import("./pages/tenants.js") },
   { name: "usage", words: "Usage", icon: "chart", needs: "minikv:ReadUsage", load: () => import("./pages/usage.js") },
   { name: "cluster", words: "Cluster", icon: "nodes", needs: "minikv:ReadStatus", load: () => import("./pages/cluster.js") },
   { name: "drives", words: "Drives", icon: "drive", needs: "minikv:ReadStatus", flag: "drives", load: () => import("./pages/drives.js") },
+  { name: "webhooks", words: "Webhooks", icon: "bell", flag: "root", load: () => import("./pages/webhooks.js") },
+  { name: "replication", words: "Replication", icon: "sync", flag: "root", load: () => import("./pages/sites.js") },
   { name: "audit", words: "Audit", icon: "list", needs: "minikv:ReadAudit", load: () => import("./pages/audit.js") },
   { name: "keys", words: "My keys", icon: "key", flag: "own_keys", load: () => import("./pages/keys.js") },
   { name: "connect", words: "Connect", icon: "plug", load: () => import("./pages/connect.js") },
@@ -85,7 +91,7 @@ function Frame({ session }) {
   };
   useEffect(() => {
     if (!Page) load();
-    document.title = `${[route.rest.replace(/\/$/, ""), open.words].filter(Boolean).join(" · ")} · minikv`;
+    document.title = `${[visible(route.rest).replace(/\/$/, ""), open.words].filter(Boolean).join(" · ")} · minikv`;
     setOpen(false);
   }, [open.name, route.rest]);
   const leave = () => signOut().finally(() => location.reload());
@@ -159,5 +165,4 @@ function App({ failure }) {
 }
 
 const failure = await finishSingleSignOn().catch((/** @type {Error} */ error) => error.message);
-if (!location.hash) go(link("buckets"));
 render(html`<${App} failure=${failure} />`, document.body);

@@ -18,6 +18,7 @@
  * @property {string} version
  * @property {boolean} cluster
  * @property {boolean} drives whether the store has drives
+ * @property {boolean} website whether the server serves static websites
  */
 
 /**
@@ -78,7 +79,7 @@ async function signedInAgain(signal) {
 /**
  * @param {string} method
  * @param {string} path
- * @param {unknown} [body] sent as JSON, unless it is a string
+ * @param {unknown} [body] sent as JSON, unless it is a string or a form
  * @param {AbortSignal} [signal]
  * @returns {Promise<Response>}
  */
@@ -91,7 +92,7 @@ async function send(method, path, body, signal) {
       method,
       headers: proof ? { "x-minikv-console": proof } : {},
       signal,
-      body: body === undefined || typeof body === "string" ? body : JSON.stringify(body),
+      body: body === undefined || typeof body === "string" || body instanceof URLSearchParams ? body : JSON.stringify(body),
     });
   } catch (error) {
     if (signal?.aborted) throw error;
@@ -142,6 +143,25 @@ async function json(response) {
  */
 export async function ask(method, path, body, signal) {
   return json(await request(method, path, body, signal));
+}
+
+/**
+ * Downloads the response to a form. The browser streams it to disk, which it cannot do for `fetch`. The request is checked first, so that
+ * an error appears in the page instead of replacing it.
+ *
+ * @param {string} action
+ * @param {Record<string, string>} fields
+ */
+export async function downloadForm(action, fields) {
+  // Renew an ended session before its proof is put into the form.
+  await request("POST", "/console/v1/sign", {});
+  const body = new URLSearchParams({ ...fields, proof: localStorage.getItem(PROOF) ?? "" });
+  await request("POST", `${action}?check=true`, body);
+  const form = Object.assign(document.createElement("form"), { method: "POST", action, hidden: true });
+  for (const [name, value] of body) form.append(Object.assign(document.createElement("input"), { type: "hidden", name, value }));
+  document.body.append(form);
+  form.submit();
+  form.remove();
 }
 
 /** @param {Place} place */

@@ -1,4 +1,4 @@
-// Human-readable numbers, sizes and times.
+// Human-readable names, numbers, sizes and times.
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
@@ -90,4 +90,42 @@ export function duration(seconds) {
   if (seconds < 3600) return `${Math.round(seconds / 60)} min`;
   if (seconds < 172800) return `${Math.round(seconds / 3600)} h`;
   return `${Math.round(seconds / 86400)} days`;
+}
+
+/** The value of a `datetime-local` input. @param {string | number} when */
+export function localInputTime(when) {
+  const date = new Date(when);
+  if (Number.isNaN(date.getTime())) return "";
+  return new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+}
+
+/** The time that has passed since `when`. @param {string} when */
+export function elapsed(when) {
+  return duration((Date.now() - Date.parse(when)) / 1000);
+}
+
+/** Rounds to two significant digits, or to a whole number. @param {number} value */
+export function rounded(value) {
+  return value < 10 ? String(Number(value.toPrecision(2))) : number(Math.round(value));
+}
+
+/**
+ * Spells out characters that are invisible or reorder text, so that a name cannot pose as another. Joiners are kept, because emoji and
+ * several scripts need them.
+ *
+ * @param {string} name
+ */
+export function visible(name) {
+  const hidden = /[\p{Cc}\p{Bidi_Control}\u00ad\u200b\u2028\u2029\u2060-\u2064\ufeff]/gu;
+  return name.replace(hidden, (character) => `[U+${character.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}]`);
+}
+
+/** The last segment of a key, without a folder's trailing slash. @param {string} key */
+export function baseName(key) {
+  return key.slice(parentFolder(key).length).replace(/\/$/, "");
+}
+
+/** The prefix of the folder that contains an object or folder. @param {string} key */
+export function parentFolder(key) {
+  return key.slice(0, key.slice(0, -1).lastIndexOf("/") + 1);
 }

@@ -2,9 +2,11 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path, signIn } from "./api.js";
+import { Confirm, Dialog, Form } from "./dialogs.js";
 import { exactTime, time } from "./format.js";
+import { Icon } from "./icons.js";
 import { link } from "./route.js";
-import { Code, Confirm, Dialog, Field, Form, Icon, Switch, Tag, useWork } from "./ui.js";
+import { Code, Field, Switch, Tag, useWork } from "./ui.js";
 
 /** @typedef {{ access_key: string, enabled: boolean, created: string, expires?: string, last_used?: string, policy?: string, name: string, description: string }} Key */
 /** @typedef {{ access_key: string, secret_key: string }} Made */

@@ -1,6 +1,7 @@
 // Requests to the S3 port. The HTTP port presigns each one and the browser sends it directly, so objects never pass through the console's origin.
 
 import { Refused, ask, path } from "./api.js";
+import { baseName } from "./format.js";
 
 /**
  * @typedef {object} Wanted
@@ -13,6 +14,7 @@ import { Refused, ask, path } from "./api.js";
  * @property {AbortSignal} [signal]
  * @property {(sent: number) => void} [progress] reports the bytes of the body sent so far
  * @property {"document" | "arraybuffer"} [as]
+ * @property {string} [url] the presigned URL, if the request has been signed already
  */
 
 /** @type {string} */
@@ -27,11 +29,32 @@ export function s3Address() {
   return address;
 }
 
+/** @type {Record<number, string>} for responses without an error document */
+const STATUS_MESSAGES = { 403: "Access denied.", 404: "The object does not exist." };
+
+let objectReads = 0;
+
+/** Whether a browser would rewrite the key in a URL. @param {string} key */
+export function hasDotSegment(key) {
+  return /(^|\/)\.\.?(\/|$)/.test(key);
+}
+
+/**
+ * @param {string | undefined} version
+ * @returns {Record<string, string>}
+ */
+export function versionQuery(version) {
+  return version ? { versionId: version } : {};
+}
+
 /**
  * @param {Wanted} wanted
  * @returns {Promise<string>} a presigned URL, valid for a few minutes
  */
 export async function sign({ method = "GET", bucket, key, query, headers = {}, signal }) {
+  if (hasDotSegment(key ?? "")) throw new Error(`Browsers cannot address "${key}", because its path contains "." or "..". Use the minikv command.`);
+  // URLs signed in the same second are equal, so the browser's cache could return an object that has just been replaced.
+  if (key && ["GET", "HEAD"].includes(method)) query = { ...query, "x-id": String(++objectReads) };
   const signed = Object.entries(headers).filter(([name]) => name.startsWith("x-amz-"));
   const wanted = { method, bucket, key, query, headers: Object.fromEntries(signed) };
   return (await ask("POST", "/console/v1/sign", wanted, signal)).url;
@@ -45,7 +68,7 @@ export async function sign({ method = "GET", bucket, key, query, headers = {}, s
  */
 export async function s3(wanted) {
   const { method = "GET", headers = {}, body, signal, progress, as = "document" } = wanted;
-  const url = await sign(wanted);
+  const url = wanted.url ?? (await sign(wanted));
   signal?.throwIfAborted();
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
@@ -53,6 +76,8 @@ export async function s3(wanted) {
     request.responseType = as;
     if (as === "document") request.overrideMimeType("application/xml");
     for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
+    // Browsers add their own Cache-Control to a conditional request that has none, and S3 would store it with the object.
+    if (method === "PUT" && ("if-match" in headers || "if-none-match" in headers) && !("cache-control" in headers)) request.setRequestHeader("cache-control", "");
     const stop = () => request.abort();
     signal?.addEventListener("abort", stop);
     if (progress) request.upload.onprogress = (event) => progress(event.loaded);
@@ -63,7 +88,7 @@ export async function s3(wanted) {
       if (request.status < 400) return resolve(request);
       const xml = as === "document" ? request.responseXML : null;
       const said = (/** @type {string} */ name) => xml?.querySelector(name)?.textContent || undefined;
-      const message = said("Message") ?? `${address} returned HTTP ${request.status}.`;
+      const message = said("Message") ?? STATUS_MESSAGES[request.status] ?? `${address} returned HTTP ${request.status}.`;
       reject(new Refused(said("Code") ?? `Status${request.status}`, message, request.status));
     };
     request.onloadend = () => signal?.removeEventListener("abort", stop);
@@ -83,7 +108,7 @@ export function root(request) {
  * @param {string} name
  */
 function text(element, name) {
-  for (const child of element.children) if (child.localName === name) return child.textContent ?? "";
+  for (let child = element.firstElementChild; child; child = child.nextElementSibling) if (child.localName === name) return child.textContent ?? "";
   return "";
 }
 
@@ -106,12 +131,12 @@ export function escaped(value) {
 }
 
 /**
- * The SHA-256 checksum header that S3 requires for batch and configuration requests.
+ * The SHA-256 checksum header that S3 requires for batch and configuration requests, and for locked objects.
  *
- * @param {string} document
+ * @param {string | Blob} body
  */
-export async function checksum(document) {
-  const hash = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(document));
+export async function checksum(body) {
+  const hash = await crypto.subtle.digest("SHA-256", typeof body === "string" ? new TextEncoder().encode(body) : await body.arrayBuffer());
   return { "x-amz-checksum-sha256": btoa(String.fromCharCode(...new Uint8Array(hash))) };
 }
 
@@ -163,6 +188,7 @@ export async function setVersioning(bucket, on) {
  * @property {boolean} folder
  * @property {number} size
  * @property {string} modified
+ * @property {string} [version] set if the entry is not the current version
  */
 
 /**
@@ -186,7 +212,7 @@ export async function listObjects(bucket, { prefix, after, folders = true, limit
     } else if (element.localName === "Contents") {
       const key = decoded(text(element, "Key"));
       // Skip the placeholder object that other consoles create for an empty folder.
-      if (key === prefix && folders) continue;
+      if (key === prefix && key.endsWith("/") && folders) continue;
       const size = Number(text(element, "Size"));
       entries.push({ key, folder: false, size, modified: text(element, "LastModified") });
     }
@@ -242,7 +268,7 @@ export async function listVersions(bucket, { prefix, after = {}, folders = false
  * @param {string} [version]
  */
 export async function readHead(bucket, key, version) {
-  const query = /** @type {Record<string, string>} */ (version ? { versionId: version } : {});
+  const query = versionQuery(version);
   const request = await s3({ method: "HEAD", bucket, key, query, as: "arraybuffer" });
   const lines = request.getAllResponseHeaders().trim().split("\r\n");
   return Object.fromEntries(
@@ -254,18 +280,18 @@ export async function readHead(bucket, key, version) {
 }
 
 /**
- * The beginning of an object, as text.
+ * The first bytes of an object.
  *
  * @param {string} bucket
  * @param {string} key
  * @param {string | undefined} version
  * @param {number} limit bytes
  */
-export async function readText(bucket, key, version, limit) {
-  const query = /** @type {Record<string, string>} */ (version ? { versionId: version } : {});
+export async function readStart(bucket, key, version, limit) {
+  const query = versionQuery(version);
   const headers = { range: `bytes=0-${limit - 1}` };
   const request = await s3({ bucket, key, query, headers, as: "arraybuffer" });
-  return new TextDecoder().decode(request.response);
+  return new Uint8Array(request.response);
 }
 
 /**
@@ -283,16 +309,16 @@ export async function deleteObjects(bucket, objects) {
 }
 
 /**
- * Restores a version by copying it over the current one.
+ * Saves an object as a file.
  *
  * @param {string} bucket
  * @param {string} key
- * @param {string} version
+ * @param {string} [version]
  */
-export async function restoreVersion(bucket, key, version) {
-  const name = key.split("/").map(encodeURIComponent).join("/");
-  const source = `/${bucket}/${name}?versionId=${encodeURIComponent(version)}`;
-  await s3({ method: "PUT", bucket, key, headers: { "x-amz-copy-source": source } });
+export async function downloadObject(bucket, key, version) {
+  const name = encodeURIComponent(baseName(key)).replaceAll("'", "%27");
+  const query = { ...versionQuery(version), "response-content-disposition": `attachment; filename*=UTF-8''${name}` };
+  location.assign(await sign({ bucket, key, query }));
 }
 
 /**

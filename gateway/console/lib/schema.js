@@ -68,7 +68,7 @@ export function toXml(name, schema, value, path = "") {
   expect(isObject(value), `an object (fields: ${known.join(", ")})`);
   const unknown = Object.keys(value).find((field) => !known.includes(field));
   if (unknown !== undefined) throw new Error(`${subject} has an unknown field ${JSON.stringify(unknown)}. Valid fields: ${known.join(", ")}.`);
-  const present = known.filter((field) => Object.hasOwn(value, field));
+  const present = known.filter((field) => value[field] !== undefined);
   return `<${name}>${present.map((field) => toXml(field, schema.fields[field], value[field], path ? `${path}.${field}` : field)).join("")}</${name}>`;
 }
 

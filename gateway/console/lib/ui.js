@@ -1,55 +1,12 @@
 // Components and hooks shared by all pages.
 
-import { html, useCallback, useEffect, useRef, useState } from "../vendor/htm-preact.js";
+import { html, useCallback, useEffect, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { Refused } from "./api.js";
+import { visible } from "./format.js";
+import { Icon } from "./icons.js";
 import { s3Address } from "./s3.js";
 
 /** @typedef {import("../vendor/htm-preact.js").VNode | string | number | null | undefined | false} Child */
-
-// ---- icons: strokes on a 20 x 20 grid ----
-
-const ICONS = {
-  buckets: "M3.5 6h13M4.2 6l1.2 10.5h9.2L15.8 6M7 6c0-4 6-4 6 0",
-  folder: "M2.5 15.5v-11h5l2 2.5h8v8.5z",
-  file: "M5 2.5h6.5L15.5 6.5v11H5zM11.5 2.5v4h4",
-  users: "M7.5 9.5a3 3 0 1 0 0-6 3 3 0 0 0 0 6zM2 16.5c0-5.5 11-5.5 11 0M13 3.8a3 3 0 0 1 0 5.5M15 12c2 .6 3 2 3 4.5",
-  group: "M10 7.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5zM5 16.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5zM15 16.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5z",
-  key: "M6.5 17a3.5 3.5 0 1 0 0-7 3.5 3.5 0 0 0 0 7zM9 11l7.5-7.5M14 6l2.5 2.5",
-  shield: "M10 2.5 4 5v4.5c0 4 2.5 6.5 6 8 3.5-1.5 6-4 6-8V5z",
-  chart: "M3.5 3v13.5H17M7 13V9.5M10.5 13V6M14 13v-5",
-  nodes: "M10 7V4.5M10 7 5 13M10 7l5 6M10 4.5a1.5 1.5 0 1 0 0-.01zM5 16a1.5 1.5 0 1 0 0-.01zM15 16a1.5 1.5 0 1 0 0-.01z",
-  drive: "M2.5 11.5 5 4.5h10l2.5 7v4h-15zM2.5 11.5h15M14.5 13.5h.01",
-  list: "M7 5h10M7 10h10M7 15h10M3.5 5h.01M3.5 10h.01M3.5 15h.01",
-  plug: "M7 2.5V6M13 2.5V6M5 6h10v3.5a5 5 0 0 1-10 0zM10 14.5v3",
-  upload: "M10 13V3.5M6 7l4-4 4 4M3.5 12.5v4h13v-4",
-  download: "M10 3v9.5M6 9l4 4 4-4M3.5 12.5v4h13v-4",
-  link: "M8.5 11.5l3-3M9 6l2-2a3.5 3.5 0 0 1 5 5l-2 2M11 14l-2 2a3.5 3.5 0 0 1-5-5l2-2",
-  trash: "M3.5 5.5h13M8 5.5V3h4v2.5M5 5.5l.8 11.5h8.4L15 5.5M8.5 9v5M11.5 9v5",
-  plus: "M10 4v12M4 10h12",
-  close: "M5 5l10 10M15 5 5 15",
-  check: "M4 10.5l4 4L16 6",
-  back: "M12 4.5 6.5 10l5.5 5.5",
-  search: "M8.5 14a5.5 5.5 0 1 0 0-11 5.5 5.5 0 0 0 0 11zM12.5 12.5 17 17",
-  copy: "M7 7V3h10v10h-4M3 7h10v10H3z",
-  clock: "M10 17.5a7.5 7.5 0 1 0 0-15 7.5 7.5 0 0 0 0 15zM10 5.5V10l3 2",
-  settings: "M3 6h8M15 6h2M3 14h2M9 14h8M13 6m-2 0a2 2 0 1 0 4 0 2 2 0 1 0-4 0M7 14m-2 0a2 2 0 1 0 4 0 2 2 0 1 0-4 0",
-  menu: "M3 5.5h14M3 10h14M3 14.5h14",
-  more: "M4.5 10h.01M10 10h.01M15.5 10h.01",
-  moon: "M16.5 12A7 7 0 0 1 8 3.5a7 7 0 1 0 8.5 8.5z",
-  sun: "M10 13.5a3.5 3.5 0 1 0 0-7 3.5 3.5 0 0 0 0 7zM10 1.5v2M10 16.5v2M1.5 10h2M16.5 10h2M4 4l1.4 1.4M14.6 14.6 16 16M16 4l-1.4 1.4M5.4 14.6 4 16",
-  leave: "M8 3.5H3.5v13H8M12.5 6.5 16 10l-3.5 3.5M16 10H7.5",
-  warning: "M10 3 2 16.5h16zM10 8v4M10 14.3v.01",
-  eye: "M1.5 10C5 4 15 4 18.5 10 15 16 5 16 1.5 10zM10 12.5a2.5 2.5 0 1 0 0-5 2.5 2.5 0 0 0 0 5z",
-  pause: "M7 4.5v11M13 4.5v11",
-  play: "M6 4l10 6-10 6z",
-};
-
-/** @typedef {keyof typeof ICONS} IconName */
-
-/** @param {{ name: IconName }} props */
-export function Icon({ name }) {
-  return html`<svg class="icon" viewBox="0 0 20 20" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
-}
 
 // ---- loading ----
 
@@ -106,6 +63,19 @@ export function useRepeat(call, milliseconds) {
   }, [call, milliseconds]);
 }
 
+/** Returns a signal that is aborted when the component is removed. */
+export function useUnmountSignal() {
+  const [control] = useState(() => new AbortController());
+  useLayoutEffect(() => () => control.abort(), []);
+  return control.signal;
+}
+
+/** The error or the loading indicator of a `useLoad`. @param {{ of: { data: unknown, error: Error | undefined, reload: () => void } }} props */
+export function LoadStatus({ of: { data, error, reload } }) {
+  if (error) return html`<${Failure} error=${error} retry=${reload} />`;
+  return data === undefined ? html`<${Loading} />` : null;
+}
+
 export function Loading() {
   return html`<p class="loading" role="status"><span>Loading…</span></p>`;
 }
@@ -117,18 +87,18 @@ export function Failure({ error, retry }) {
   return html`<div class="failure" role="alert">
     <${Icon} name="warning" />
     <div>
-      <p>${error.message}</p>
+      <p>${visible(error.message)}</p>
       ${unreachable &&
       html`<p class="soft">
         If the server uses a self-signed certificate, <a href=${`${s3}/minio/health/live`} target="_blank" rel="noopener">open the S3 endpoint</a> once and
         accept the certificate. Behind a proxy, set <code>s3-url</code> and <code>console-url</code> to the public URLs.
       </p>`}
-      ${retry && html`<button class="button" onClick=${retry}>Retry</button>`}
+      ${retry && html`<button type="button" class="button" onClick=${retry}>Retry</button>`}
     </div>
   </div>`;
 }
 
-/** @param {{ title: string, icon?: IconName, children?: Child }} props */
+/** @param {{ title: string, icon?: import("./icons.js").IconName, children?: Child }} props */
 export function Empty({ title, icon, children }) {
   return html`<div class="empty">
     ${icon && html`<${Icon} name=${icon} />`}
@@ -173,15 +143,18 @@ export function Notices() {
   useEffect(() => {
     show = (notice) => {
       setNotices((all) => [...all.slice(-2), notice]);
-      // Errors stay until they are dismissed.
+      // Errors stay until they are dismissed or the user leaves the page.
       if (!notice.bad) setTimeout(() => drop(notice.id), 5000);
     };
+    const dropErrors = () => setNotices((all) => all.filter(({ bad }) => !bad));
+    addEventListener("hashchange", dropErrors);
+    return () => removeEventListener("hashchange", dropErrors);
   }, []);
   return html`<div class="notices" aria-live="polite">
     ${notices.map(
       ({ id, text, bad }) =>
         html`<div key=${id} class=${bad ? "notice bad" : "notice"}>
-          <span>${text}</span>
+          <span>${visible(text)}</span>
           <button class="quiet" aria-label="Close" onClick=${() => drop(id)}><${Icon} name="close" /></button>
         </div>`,
     )}
@@ -208,101 +181,7 @@ export function useWork() {
   return [busy, run];
 }
 
-// ---- dialogs ----
-
-/**
- * A native modal dialog: it traps the focus and closes on Escape.
- *
- * @param {{ title: string, close: () => void, children?: Child, wide?: boolean }} props
- */
-export function Dialog({ title, close, children, wide = false }) {
-  const own = useRef(/** @type {HTMLDialogElement | null} */ (null));
-  useEffect(() => {
-    const before = document.activeElement;
-    own.current?.showModal();
-    return () => {
-      if (before instanceof HTMLElement) before.focus();
-    };
-  }, []);
-  const outside = (/** @type {MouseEvent} */ event) => {
-    if (event.target === own.current) close();
-  };
-  return html`<dialog ref=${own} class=${wide ? "wide" : ""} aria-label=${title} onClose=${close} onMouseDown=${outside}>
-    <div class="inside">
-      <header>
-        <h2>${title}</h2>
-        <button class="quiet" type="button" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
-      </header>
-      ${children}
-    </div>
-  </dialog>`;
-}
-
-/**
- * Asks for confirmation before an irreversible action.
- *
- * @param {{ title: string, children?: Child, action: string, word?: string, close: () => void, work: () => Promise<unknown> }} props
- *   `word`: text that the user must type to confirm
- */
-export function Confirm({ title, children, action, word, close, work }) {
-  const [busy, run] = useWork();
-  const [typed, setTyped] = useState("");
-  const submit = (/** @type {Event} */ event) => {
-    event.preventDefault();
-    run(async () => {
-      await work();
-      close();
-    });
-  };
-  return html`<${Dialog} title=${title} close=${close}>
-    <form onSubmit=${submit}>
-      ${children}
-      ${word &&
-      html`<label class="field">
-        <span>Type <b class="plain">${word}</b> to confirm</span>
-        <input value=${typed} onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} autocomplete="off" spellcheck=${false} />
-      </label>`}
-      <footer>
-        <button type="button" class="button" onClick=${close}>Cancel</button>
-        <button class="button danger" disabled=${busy || (word !== undefined && typed !== word)}>${busy ? "Working…" : action}</button>
-      </footer>
-    </form>
-  <//>`;
-}
-
-/**
- * A dialog with a form. `send` receives the field values by name.
- *
- * @param {{ title: string, action: string, close: () => void, send: (fields: Record<string, string>) => Promise<unknown>, children?: Child, wide?: boolean, aside?: Child }} props `aside`: a secondary button
- */
-export function Form({ title, action, close, send, children, wide, aside }) {
-  const [busy, setBusy] = useState(false);
-  const [error, setError] = useState("");
-  const submit = async (/** @type {SubmitEvent} */ event) => {
-    event.preventDefault();
-    const form = /** @type {HTMLFormElement} */ (event.target);
-    const fields = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
-    setBusy(true);
-    setError("");
-    try {
-      await send(fields);
-    } catch (failed) {
-      setError(/** @type {Error} */ (failed).message);
-      setBusy(false);
-    }
-  };
-  return html`<${Dialog} title=${title} close=${close} wide=${wide}>
-    <form onSubmit=${submit}>
-      ${children}
-      ${error && html`<p class="refused" role="alert">${error}</p>`}
-      <footer>
-        ${aside && html`<span class="aside">${aside}</span>`}
-        <button type="button" class="button" onClick=${close}>Cancel</button>
-        <button class="button primary" disabled=${busy}>${busy ? "Working…" : action}</button>
-      </footer>
-    </form>
-  <//>`;
-}
+// ---- small components ----
 
 /** @param {{ label: string, hint?: Child, children?: Child }} props */
 export function Field({ label, hint, children }) {
@@ -311,8 +190,6 @@ export function Field({ label, hint, children }) {
     ${children} ${hint && html`<small>${hint}</small>`}
   </label>`;
 }
-
-// ---- small components ----
 
 /** @param {{ text: string, label?: string }} props */
 export function Copy({ text, label }) {
@@ -336,7 +213,7 @@ export function Code({ text }) {
   return html`<div class="code"><pre tabindex="0"><code>${text}</code></pre><${Copy} text=${text} /></div>`;
 }
 
-/** @param {{ text: string, kind?: "good" | "bad" | "" }} props */
+/** @param {{ text: string, kind?: "good" | "bad" | "warning" | "" }} props */
 export function Tag({ text, kind = "" }) {
   return html`<span class=${`tag ${kind}`}>${text}</span>`;
 }
@@ -385,5 +262,60 @@ export function Tabs({ label, tabs, open, choose }) {
           ${words}
         </button>`,
     )}
+  </div>`;
+}
+
+/** @param {{ label: string, text: string, change: (text: string) => void }} props */
+export function Search({ label, text, change }) {
+  return html`<label class="search">
+    <${Icon} name="search" />
+    <input type="search" aria-label=${label} placeholder=${label} value=${text} onInput=${(/** @type {any} */ event) => change(event.target.value)} spellcheck=${false} />
+  </label>`;
+}
+
+/** Labeled values. Those without a value are omitted. @param {{ items: [string, Child][] }} props */
+export function Properties({ items }) {
+  return html`<dl>
+    ${items.map(([name, value]) => (value ? html`<div key=${name}><dt>${name}</dt><dd>${typeof value === "string" ? visible(value) : value}</dd></div>` : null))}
+  </dl>`;
+}
+
+/**
+ * A button that reveals a list of actions. Falsy items are omitted.
+ *
+ * @param {{ label: string, items: (false | [string, () => void])[] }} props
+ */
+export function Menu({ label, items }) {
+  const [isOpen, setOpen] = useState(false);
+  const button = useRef(/** @type {HTMLElement | null} */ (null));
+  const close = () => {
+    button.current?.focus();
+    setOpen(false);
+  };
+  const press = (/** @type {KeyboardEvent} */ event) => {
+    const step = { ArrowDown: 1, ArrowUp: -1, Escape: 0 }[event.key];
+    if (!isOpen || step === undefined) return;
+    event.preventDefault();
+    event.stopPropagation();
+    const buttons = [.../** @type {HTMLElement} */ (event.currentTarget).querySelectorAll("button")];
+    if (step === 0) close();
+    else buttons[buttons.findIndex((one) => one === document.activeElement) + step]?.focus();
+  };
+  useLayoutEffect(() => {
+    if (!isOpen) return undefined;
+    const control = new AbortController();
+    const outside = (/** @type {any} */ event) => setOpen(Boolean(button.current?.parentNode?.contains(event.target)));
+    for (const type of ["pointerdown", "focusin"]) document.addEventListener(type, outside, { signal: control.signal });
+    return () => control.abort();
+  }, [isOpen]);
+  const choose = (/** @type {() => void} */ action) => {
+    close();
+    action();
+  };
+  if (!items.some(Boolean)) return null;
+  const opensLeft = isOpen && (button.current?.getBoundingClientRect().right ?? 0) > 230;
+  return html`<div class="menu" onKeyDown=${press}>
+    <button ref=${button} class="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${label}<${Icon} name="expand" /></button>
+    ${isOpen && html`<ul class=${opensLeft ? "left" : ""}>${items.map((item) => item && html`<li key=${item[0]}><button onClick=${() => choose(item[1])}>${item[0]}</button></li>`)}</ul>`}
   </div>`;
 }

@@ -3,13 +3,13 @@
 //   up to 16 MiB     one PUT
 //   larger           a multipart upload with parts of at least 16 MiB
 //
-// At most four requests run at a time across all files. Transient failures are retried, so uploads survive a server restart.
+// Small files are signed in batches and report no progress. Transient failures are retried, so uploads survive a server restart.
 
 import { html, useEffect, useState } from "../vendor/htm-preact.js";
-import { Refused } from "./api.js";
-import { bytes, counted } from "./format.js";
-import { listObjects, s3 } from "./s3.js";
-import { Icon } from "./ui.js";
+import { Refused, request } from "./api.js";
+import { baseName, bytes, counted, visible } from "./format.js";
+import { Icon } from "./icons.js";
+import { checksum, hasDotSegment, listObjects, s3 } from "./s3.js";
 
 /**
  * @typedef {object} Upload
@@ -22,29 +22,42 @@ import { Icon } from "./ui.js";
  * @property {string} why the error message
  * @property {boolean} replace whether to overwrite an existing object
  * @property {AbortController} control
+ * @property {Promise<string | undefined>} [url] presigned in a batch
  */
 
 const PART = 16 << 20;
 const MOST_PARTS = 10000;
-const AT_ONCE = 4;
+/** Twice the six connections that browsers open to a server, so that none of them is idle. */
+const AT_ONCE = 12;
+/** Large files leave two connections free for browsing. */
+const LARGE_AT_ONCE = 4;
+const SMALL = 256 << 10;
+/** The limits of one request to sign URLs. */
+const SIGN_COUNT = 100;
+const SIGN_BYTES = 60_000;
 /** Seconds to wait before each retry. */
 const WAITS = [1, 2, 4, 8, 15, 30];
 
 /** @type {Upload[]} */
 let uploads = [];
 let lastId = 0;
+/** No upload before this index is waiting. */
+let firstWaiting = 0;
+let sending = 0;
+/** @type {Set<string>} buckets with a default retention, which require a checksum */
+const needChecksum = new Set();
 /** @type {Set<() => void>} */
 const watchers = new Set();
 /** @type {Set<(bucket: string, key: string) => void>} */
 const arrivals = new Set();
 
 let timer = 0;
-/** Renders at most ten times a second. */
+/** Renders at most four times a second. */
 function changed() {
   timer ||= setTimeout(() => {
     timer = 0;
     for (const watcher of watchers) watcher();
-  }, 100);
+  }, 250);
 }
 
 /**
@@ -56,7 +69,7 @@ export function whenUploaded(listener) {
   return () => arrivals.delete(listener);
 }
 
-// ---- requests, four at a time ----
+// ---- requests ----
 
 let running = 0;
 /** @type {(() => void)[]} */
@@ -68,7 +81,7 @@ const queue = [];
  * @returns {Promise<T>}
  */
 async function inTurn(work) {
-  if (running >= AT_ONCE) await new Promise((resolve) => queue.push(() => resolve(undefined)));
+  while (running >= LARGE_AT_ONCE) await new Promise((resolve) => queue.push(() => resolve(undefined)));
   running += 1;
   try {
     return await work();
@@ -86,7 +99,7 @@ async function inTurn(work) {
 async function send(wanted) {
   for (let turn = 0; ; turn += 1) {
     try {
-      return await inTurn(() => s3(wanted));
+      return await (wanted.progress ? inTurn(() => s3(wanted)) : s3(wanted));
     } catch (error) {
       const mayPass = error instanceof Refused && (error.status === 0 || error.status >= 500) && error.code !== "NotImplemented";
       if (!mayPass || turn >= WAITS.length) throw error;
@@ -100,20 +113,47 @@ async function send(wanted) {
 // ---- one file ----
 
 /** @param {Upload} upload */
-async function sendWhole(upload) {
+function canSignAhead({ file, bucket, key }) {
+  return file.size <= SMALL && !needChecksum.has(bucket) && !hasDotSegment(key);
+}
+
+/** Signs an upload together with the small files that follow it. @param {Upload} first */
+function signAhead(first) {
+  const following = uploads.slice(firstWaiting, firstWaiting + SIGN_COUNT - 1).filter((one) => one.state === "waiting" && !one.url && canSignAhead(one));
+  const wanted = (/** @type {Upload} */ { bucket, key }) => ({ method: "PUT", bucket, key });
+  let size = 0;
+  const batch = [first, ...following].filter((one) => (size += new TextEncoder().encode(JSON.stringify(wanted(one))).length) <= SIGN_BYTES);
+  const signed = request("POST", "/console/v1/sign", batch.map(wanted)).then((response) => response.json());
+  // If the batch fails, each upload signs its own request, with retries, and reports its own error.
+  for (const [at, one] of batch.entries()) one.url = signed.then((urls) => urls[at].url).catch(() => undefined);
+}
+
+/**
+ * @param {Upload} upload
+ * @param {boolean} [isRetry]
+ * @returns {Promise<void>}
+ */
+async function sendWhole(upload, isRetry = false) {
   const { file, bucket, key, control } = upload;
-  await send({
-    method: "PUT",
-    bucket,
-    key,
-    body: file,
-    signal: control.signal,
-    headers: conditions(upload),
-    progress: (sent) => {
-      upload.sent = sent;
-      changed();
-    },
-  });
+  const isBatched = !isRetry && canSignAhead(upload);
+  if (isBatched && !upload.url) signAhead(upload);
+  const hasChecksum = needChecksum.has(bucket);
+  const url = isBatched ? await upload.url : undefined;
+  const headers = { ...conditions(upload), ...(hasChecksum && (await checksum(file))) };
+  const progress = (/** @type {number} */ sent) => {
+    upload.sent = sent;
+    changed();
+  };
+  try {
+    await send({ method: "PUT", bucket, key, url, headers, body: file, signal: control.signal, progress: file.size > SMALL ? progress : undefined });
+  } catch (error) {
+    if (!(error instanceof Refused)) throw error;
+    const lacksChecksum = !hasChecksum && error.code === "InvalidRequest";
+    const mayHaveExpired = url !== undefined && error.status === 403;
+    if (lacksChecksum) needChecksum.add(bucket);
+    else if (!mayHaveExpired) throw error;
+    await sendWhole(upload, true);
+  }
 }
 
 /** @param {Upload} upload */
@@ -145,7 +185,7 @@ async function sendParts(upload) {
     const worker = async () => {
       while (next < parts.length) {
         const part = parts[next++];
-        const request = await send({
+        const response = await send({
           method: "PUT",
           bucket,
           key,
@@ -158,10 +198,10 @@ async function sendParts(upload) {
             changed();
           },
         });
-        part.etag = request.getResponseHeader("etag") ?? "";
+        part.etag = response.getResponseHeader("etag") ?? "";
       }
     };
-    await Promise.all(Array.from({ length: AT_ONCE }, worker));
+    await Promise.all(Array.from({ length: LARGE_AT_ONCE }, worker));
     const named = parts.map(({ number, etag }) => `<Part><PartNumber>${number}</PartNumber><ETag>${etag}</ETag></Part>`);
     const body = `<CompleteMultipartUpload>${named.join("")}</CompleteMultipartUpload>`;
     const headers = /** @type {Record<string, string>} */ (upload.replace ? {} : { "if-none-match": "*" });
@@ -178,6 +218,7 @@ async function sendParts(upload) {
 /** @param {Upload} upload */
 async function run(upload) {
   upload.state = "sending";
+  sending += 1;
   changed();
   try {
     await (upload.file.size > PART ? sendParts(upload) : sendWhole(upload));
@@ -189,15 +230,23 @@ async function run(upload) {
     upload.state = exists ? "exists" : "failed";
     upload.why = /** @type {Error} */ (error).message;
   }
+  upload.url = undefined;
+  sending -= 1;
   changed();
   start();
+  if (sending === 0) for (const watcher of watchers) watcher();
 }
 
 /** Starts no more files than concurrent requests, so that the browser does not open thousands of files. */
 function start() {
-  const sending = uploads.filter(({ state }) => state === "sending").length;
-  const waiting = uploads.filter(({ state }) => state === "waiting");
-  for (const upload of waiting.slice(0, Math.max(0, AT_ONCE - sending))) run(upload);
+  while (sending < AT_ONCE && firstWaiting < uploads.length) {
+    const next = uploads[firstWaiting++];
+    if (next.state === "waiting") run(next);
+  }
+}
+
+export function isUploading() {
+  return sending > 0;
 }
 
 /**
@@ -219,6 +268,7 @@ export function upload(bucket, files) {
   // Clear the list if all earlier uploads have completed.
   const isOver = uploads.every(({ state }) => state === "done");
   uploads = [...(isOver ? [] : uploads), ...added];
+  firstWaiting = 0;
   changed();
   start();
 }
@@ -261,13 +311,16 @@ function again(some) {
     upload.sent = 0;
     upload.control = new AbortController();
   }
+  firstWaiting = 0;
   changed();
   start();
 }
 
 /** @param {Upload[]} some */
 function forget(some) {
-  uploads = uploads.filter((upload) => !some.includes(upload));
+  const removed = new Set(some);
+  uploads = uploads.filter((upload) => !removed.has(upload));
+  firstWaiting = 0;
   for (const { control } of some) control.abort();
   changed();
   start();
@@ -281,13 +334,13 @@ function Line({ upload }) {
     sending: `${bytes(sent)} of ${bytes(file.size)}`,
     done: bytes(file.size),
     exists: "Already exists",
-    failed: why,
+    failed: visible(why),
   }[state];
   return html`<li>
     <div>
-      <span class="name" title=${key}>${key.split("/").pop()}</span>
+      <span class="name" title=${visible(key)}>${visible(baseName(key))}</span>
       <small class=${state === "failed" ? "bad" : ""}>${said}</small>
-      ${state === "sending" && html`<progress max=${file.size || 1} value=${sent} aria-label=${key}></progress>`}
+      ${state === "sending" && file.size > SMALL && html`<progress max=${file.size || 1} value=${sent} aria-label=${key}></progress>`}
     </div>
     ${state === "exists" && html`<button class="button" onClick=${() => again([upload])}>Replace</button>`}
     ${state === "failed" && html`<button class="button" onClick=${() => again([upload])}>Retry</button>`}
@@ -299,6 +352,8 @@ function Line({ upload }) {
 
 /** The maximum number of rows shown. Uploads that need attention come first. */
 const SHOWN = 100;
+/** Of the other uploads only a few are shown, because rendering them would take longer than sending small files. */
+const SHOWN_ROUTINE = 4;
 const ORDER = ["exists", "failed", "sending", "waiting", "done"];
 
 export function Uploads() {
@@ -307,7 +362,7 @@ export function Uploads() {
     const watcher = () => draw((count) => count + 1);
     watchers.add(watcher);
     const stay = (/** @type {BeforeUnloadEvent} */ event) => {
-      if (uploads.some(({ state }) => state === "sending" || state === "waiting")) event.preventDefault();
+      if (isUploading()) event.preventDefault();
     };
     addEventListener("beforeunload", stay);
     return () => {
@@ -321,7 +376,8 @@ export function Uploads() {
   const [all, sent] = [uploads.reduce((sum, { file }) => sum + file.size, 0), uploads.reduce((sum, one) => sum + one.sent, 0)];
   const exist = of("exists");
   const title = open ? `Uploading ${counted(open, "file")}` : exist.length || of("failed").length ? "Uploads need attention" : `${counted(uploads.length, "file")} uploaded`;
-  const sorted = [...uploads].sort((one, other) => ORDER.indexOf(one.state) - ORDER.indexOf(other.state));
+  const sorted = ORDER.flatMap(of);
+  const shown = Math.min(SHOWN, exist.length + of("failed").length + SHOWN_ROUTINE);
   return html`<section class="uploads" aria-label="Uploads">
     <header>
       <h2 role="status">${title}</h2>
@@ -330,8 +386,8 @@ export function Uploads() {
     </header>
     ${open > 0 && html`<progress max=${all || 1} value=${sent} aria-label="All uploads"></progress>`}
     <ul>
-      ${sorted.slice(0, SHOWN).map((upload) => html`<${Line} key=${upload.id} upload=${upload} />`)}
+      ${sorted.slice(0, shown).map((upload) => html`<${Line} key=${upload.id} upload=${upload} />`)}
     </ul>
-    ${sorted.length > SHOWN && html`<p class="soft">and ${counted(sorted.length - SHOWN, "more file")}</p>`}
+    ${sorted.length > shown && html`<p class="soft">and ${counted(sorted.length - shown, "more file")}</p>`}
   </section>`;
 }

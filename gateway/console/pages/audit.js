@@ -1,37 +1,17 @@
-// A live view of the audit trail: changes and denied requests.
+// The audit trail: a live view, a search and its export.
 
-import { html, useCallback, useEffect, useRef, useState } from "../vendor/htm-preact.js";
+import { html, useCallback, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
-import { exactTime } from "../lib/format.js";
+import { exportRecords, recordResource, recordUser } from "../lib/audit-records.js";
+import { Form } from "../lib/dialogs.js";
+import { SelectField, TextField } from "../lib/fields.js";
+import { counted, exactTime, localInputTime, visible } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
-import { Empty, Failure, Head, Icon, Loading, Tag, useRepeat } from "../lib/ui.js";
+import { Empty, Head, LoadStatus, Tag, tell, tellError, useLoad, useRepeat, useUnmountSignal } from "../lib/ui.js";
 
-/** The maximum number of records kept on the page. */
-const MOST = 500;
-
-/** @param {any} record */
-function who({ userIdentity: of = {} }) {
-  return of.userName ?? (of.type === "Root" ? "root" : of.accessKeyId) ?? "Anonymous";
-}
-
-/** The request parameters that name the target of an admin call, and their labels. */
-const TARGET = {
-  userName: "user",
-  accessKeyId: "key",
-  policyNames: "policy",
-  tenantName: "tenant",
-  siteName: "site",
-  targetName: "target",
-  nodeId: "node",
-  drivePath: "drive",
-};
-
-/** @param {any} record */
-function what({ requestParameters: on = {} }) {
-  const object = on.bucketName ? [`${on.bucketName}${on.key ? `/${on.key}` : ""}`] : [];
-  const named = Object.entries(TARGET).filter(([field]) => on[field]);
-  return [...object, ...named.map(([field, label]) => `${label}=${on[field]}`)].join(" ");
-}
+/** How many records are shown at first, and after each "Show more". */
+const LIMITS = [200, 1000, 5000];
 
 /**
  * The label of a record's action. The console's own routes get readable names.
@@ -46,77 +26,95 @@ function did({ eventName: name }) {
 
 /** @param {any} record */
 function id(record) {
-  return `${record.eventTime} ${record.requestID ?? ""} ${record.eventName} ${what(record)}`;
+  return `${record.eventTime} ${record.requestID ?? ""} ${record.eventName} ${recordResource(record)}`;
 }
 
 /** @param {{ record: any }} props */
 function Line({ record }) {
   const [isOpen, setOpen] = useState(false);
   return html`<tr class=${record.errorCode ? "bad" : ""}>
-      <td class="soft" title=${record.eventTime}>${exactTime(record.eventTime).split(", ").pop()}</td>
-      <th scope="row">${who(record)}</th>
-      <td><button class="plain" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${did(record)}</button> ${record.errorCode && html`<${Tag} text=${record.errorCode} kind="bad" />`}</td>
-      <td class="name wide" title=${what(record)}>${what(record)}</td>
+      <td class="soft" title=${record.eventTime}>${exactTime(record.eventTime)}</td>
+      <th scope="row">${visible(recordUser(record))}</th>
+      <td><button class="plain" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${visible(did(record))}</button> ${record.errorCode && html`<${Tag} text=${record.errorCode} kind="bad" />`}</td>
+      <td>${visible(recordResource(record))}</td>
     </tr>
-    ${isOpen && html`<tr class="whole"><td colspan="4"><pre tabindex="0">${JSON.stringify(record, null, 2)}</pre></td></tr>`}`;
+    ${isOpen && html`<tr class="whole"><td colspan="4"><pre tabindex="0">${JSON.stringify(record, null, 2).split("\n").map(visible).join("\n")}</pre></td></tr>`}`;
+}
+
+/** `since` and `until` are in milliseconds since 1970. @param {{ query: Record<string, string> }} props */
+function Filters({ query }) {
+  const form = useRef(/** @type {HTMLFormElement | null} */ (null));
+  useLayoutEffect(() => form.current?.reset(), [JSON.stringify(query)]);
+  const submit = (/** @type {any} */ event) => {
+    event.preventDefault();
+    const fields = Object.fromEntries([...new FormData(event.target)].map(([name, value]) => [name, String(value).trim()]));
+    // The range includes the whole of its last minute.
+    const [since, until] = [Date.parse(fields.since), Date.parse(fields.until) + 59_999];
+    if (since > until) tellError("The start of the date range is after its end.");
+    else go(link("audit", "", { ...fields, since: fields.since && String(Math.max(0, since)), until: fields.until && String(Math.max(0, until)) }));
+  };
+  const text = (/** @type {string} */ name, /** @type {string} */ label, placeholder = "") => html`<${TextField} name=${name} label=${label} value=${query[name]} placeholder=${placeholder} />`;
+  const date = (/** @type {string} */ name, /** @type {string} */ label) => html`<${TextField} name=${name} label=${label} type="datetime-local" value=${localInputTime(Number(query[name])).slice(0, 16)} />`;
+  return html`<form class="filters" ref=${form} onSubmit=${submit}>
+    ${text("user", "User or key")}${text("bucket", "Bucket")}${text("affected", "Affected", "User, key or policy")}${text("action", "Action", "Delete*")}${date("since", "From")}${date("until", "To")}
+    <${SelectField} name="outcome" label="Outcome" options=${{ "": "All", ok: "Succeeded", refused: "Failed" }} value=${query.outcome} />
+    <div class="actions"><button class="button primary">Search</button>${Object.keys(query).length > 0 && html`<a href=${link("audit")}>Clear</a>`}</div>
+  </form>`;
+}
+
+/** @param {{ query: Record<string, string>, close: () => void }} props */
+function Export({ query, close }) {
+  const [count, setCount] = useState(0);
+  const closed = useUnmountSignal();
+  const send = async (/** @type {{ format: "csv" | "json" }} */ { format }) => {
+    tell(`Exported ${counted(await exportRecords(query, format, setCount, closed), "record")}.`);
+    close();
+  };
+  return html`<${Form} title="Export audit records" action="Export" close=${close} send=${send}>
+    <p>The file contains all records that match the search, including those that are not shown.</p>
+    <${SelectField} name="format" label="Format" options=${{ csv: "CSV (main fields)", json: "JSON (complete records)" }} />
+    ${count > 0 && html`<p role="status">${counted(count, "record")} read so far</p>`}
+  <//>`;
+}
+
+/** @param {{ query: Record<string, string>, isPaused: boolean, pause: () => void }} props */
+function Records({ query, isPaused, pause }) {
+  const limit = useRef(LIMITS[0]);
+  const found = useLoad(async () => /** @type {any[]} */ ((await ask("GET", `/admin/v1/audit?${new URLSearchParams({ ...query, last: String(limit.current) })}`)).records).reverse(), []);
+  const follow = useCallback(async () => {
+    // Records can arrive some seconds after their time.
+    if (isPaused || Number(query.until) < Date.now() - 60_000) return;
+    limit.current = LIMITS[0];
+    await found.reload();
+  }, [isPaused]);
+  useRepeat(follow, 2000);
+  const records = found.data ?? [];
+  const larger = LIMITS.find((one) => one > records.length);
+  const showMore = () => {
+    limit.current = larger ?? limit.current;
+    pause();
+    found.reload();
+  };
+  return html`<${LoadStatus} of=${found} />
+    ${found.data?.length === 0 && html`<${Empty} title="No audit records" icon="list"><p>${Object.keys(query).length ? "No records match the filters." : "Changes appear here as they happen."}</p><//>`}
+    ${records.length > 0 &&
+    html`<table class="list trail audit wrapping">
+      <thead><tr><th>Time</th><th>User</th><th>Action</th><th>Resource</th></tr></thead>
+      <tbody>${records.map((record) => html`<${Line} key=${id(record)} record=${record} />`)}</tbody>
+    </table>`}
+    ${records.length >= limit.current &&
+    html`<p class="tools soft">Showing the newest ${counted(records.length, "record")}. ${larger ? html`<button class="button" onClick=${showMore}>Show more</button>` : "Narrow the date range, or export all of them."}</p>`}`;
 }
 
 /** @param {import("../app.js").PageProps} props */
-export function Page({ route }) {
-  const { query } = route;
-  const asked = JSON.stringify(query);
-  const [records, setRecords] = useState(/** @type {any[] | undefined} */ (undefined));
-  const [error, setError] = useState(/** @type {Error | undefined} */ (undefined));
+export function Page({ route: { query } }) {
   const [isPaused, setPaused] = useState(false);
-  const turn = useRef(0);
-  const look = useCallback(async () => {
-    if (isPaused && records) return;
-    const own = ++turn.current;
-    const wanted = new URLSearchParams({ ...query, last: "200" });
-    try {
-      const found = await ask("GET", `/admin/v1/audit?${wanted}`);
-      if (own !== turn.current) return;
-      setError(undefined);
-      setRecords((known = []) => {
-        const newest = [...found.records].reverse();
-        const there = new Set(newest.map(id));
-        return [...newest, ...known.filter((record) => !there.has(id(record)))].slice(0, MOST);
-      });
-    } catch (failed) {
-      if (own === turn.current) setError(/** @type {Error} */ (failed));
-    }
-  }, [asked, isPaused, records === undefined]);
-  useEffect(() => {
-    setRecords(undefined);
-  }, [asked]);
-  useEffect(() => {
-    if (!records) look();
-  }, [asked, records === undefined]);
-  useRepeat(look, 2000);
-  const send = (/** @type {Event} */ event) => {
-    event.preventDefault();
-    const form = /** @type {HTMLFormElement} */ (event.currentTarget);
-    const fields = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
-    go(link("audit", "", Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, value.trim()]))));
-  };
-  const field = (/** @type {string} */ name, /** @type {string} */ words) =>
-    html`<input name=${name} aria-label=${words} placeholder=${words} defaultValue=${query[name] ?? ""} autocomplete="off" spellcheck=${false} />`;
+  const [exports, setExports] = useState(false);
   return html`<${Head} title="Audit" about="Changes and denied requests, newest first. End a filter with * to match a prefix.">
       <button class="button" aria-pressed=${isPaused} onClick=${() => setPaused(!isPaused)}><${Icon} name=${isPaused ? "play" : "pause"} />${isPaused ? "Resume" : "Pause"}</button>
+      <button class="button" onClick=${() => setExports(true)}><${Icon} name="download" />Export</button>
     <//>
-    <form class="tools filters" onSubmit=${send} onChange=${send} key=${asked}>
-      ${field("user", "User or key")} ${field("bucket", "Bucket")} ${field("affected", "Affected user, key or policy")} ${field("action", "Action, e.g. Delete*")}
-      <select name="outcome" aria-label="Outcome" defaultValue=${query.outcome ?? ""}>
-        ${[["", "All"], ["ok", "Succeeded"], ["refused", "Failed"]].map(([value, words]) => html`<option key=${value} value=${value} selected=${value === (query.outcome ?? "")}>${words}</option>`)}
-      </select>
-      <button class="unseen">Search</button>
-    </form>
-    ${error && html`<${Failure} error=${error} retry=${look} />`} ${!records && !error && html`<${Loading} />`}
-    ${records?.length === 0 && html`<${Empty} title="No audit records" icon="list"><p>${Object.keys(query).length ? "No records match the filters." : "Changes appear here as they happen."}</p><//>`}
-    ${records &&
-    records.length > 0 &&
-    html`<table class="list trail">
-      <thead><tr><th>Time</th><th>User</th><th>Action</th><th class="wide">Resource</th></tr></thead>
-      <tbody>${records.map((record) => html`<${Line} key=${id(record)} record=${record} />`)}</tbody>
-    </table>`}`;
+    <${Filters} query=${query} />
+    <${Records} key=${JSON.stringify(query)} query=${query} isPaused=${isPaused} pause=${() => setPaused(true)} />
+    ${exports && html`<${Export} query=${query} close=${() => setExports(false)} />`}`;
 }

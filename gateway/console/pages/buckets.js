@@ -1,15 +1,18 @@
-// The bucket list. A bucket's objects are shown by `folder`, and its settings by `settings`.
+// The bucket list. A bucket's objects are shown by `objects/`, and its settings by `settings/`.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
-import { bytes, number, time, exactTime } from "../lib/format.js";
+import { Form } from "../lib/dialogs.js";
+import { bytes, exactTime, number, time } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
 import { PublicBadge } from "../lib/public.js";
 import { go, link } from "../lib/route.js";
 import { createBucket, listBuckets } from "../lib/s3.js";
-import { Bar, Empty, Failure, Field, Form, Head, Icon, Loading, tell, useLoad } from "../lib/ui.js";
-import { Folder } from "./folder.js";
-import { Changes } from "./changes.js";
-import { Settings } from "./settings.js";
+import { Bar, Empty, Failure, Field, Head, Loading, Search, tell, useLoad } from "../lib/ui.js";
+import { Changes } from "../objects/changes.js";
+import { Folder } from "../objects/folder.js";
+import { Rewind } from "../objects/rewind.js";
+import { Settings } from "../settings/page.js";
 
 /** @typedef {import("../app.js").PageProps} PageProps */
 
@@ -119,21 +122,14 @@ function Buckets({ session }) {
     ${creates && html`<${Create} close=${() => setCreates(false)} />`}`;
 }
 
-/** @param {{ label: string, text: string, change: (text: string) => void }} props */
-export function Search({ label, text, change }) {
-  return html`<label class="search">
-    <${Icon} name="search" />
-    <input type="search" aria-label=${label} placeholder=${label} value=${text} onInput=${(/** @type {any} */ event) => change(event.target.value)} spellcheck=${false} />
-  </label>`;
-}
-
 /** @param {PageProps} props */
 export function Page({ route, session }) {
   if (!route.rest) return html`<${Buckets} route=${route} session=${session} />`;
   const slash = route.rest.indexOf("/");
   const bucket = slash < 0 ? route.rest : route.rest.slice(0, slash);
   const prefix = slash < 0 ? "" : route.rest.slice(slash + 1);
-  if (route.query.show === "settings") return html`<${Settings} key=${bucket} bucket=${bucket} session=${session} />`;
+  if (route.query.show === "settings") return html`<${Settings} key=${bucket} bucket=${bucket} tab=${route.query.tab} session=${session} />`;
+  if (route.query.show === "rewind") return html`<${Rewind} key=${route.rest} bucket=${bucket} prefix=${prefix} query=${route.query} session=${session} />`;
   if (route.query.show === "changes") return html`<${Changes} key=${bucket} bucket=${bucket} prefix=${prefix} />`;
   return html`<${Folder} key=${`${bucket}/${prefix}`} bucket=${bucket} prefix=${prefix} query=${route.query} session=${session} />`;
 }

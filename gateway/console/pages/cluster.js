@@ -1,32 +1,24 @@
 // Live cluster status: nodes, replica placement, leaders and pending changes.
 
 import { html } from "../vendor/htm-preact.js";
-import { Refused, ask } from "../lib/api.js";
+import { describeOutage, presentNodes, readClusterStatus } from "../lib/cluster.js";
 import { bytes, counted, duration, number } from "../lib/format.js";
 import { Bar, Code, Failure, Head, Loading, Tag, useLoad, useRepeat } from "../lib/ui.js";
 
-/** @typedef {{ id: number, state: string, zone: string, address: string, up: boolean, disk?: { used_bytes: number, free_bytes: number }, disk_full: boolean, trouble?: string, clock_error_ms?: number, groups: number[] }} Node */
-/** @typedef {{ id: number, leader?: number, quorum: boolean, placed: number[], members: Record<string, string>, settled: boolean, missing_copies: Record<string, number> }} Group */
-/** @typedef {{ this: number, quorum: boolean, nodes: Node[], groups: Group[], copies: number, replicas: number, waiting: string[] }} Cluster */
-
-/** @returns {Promise<{ status: any, cluster: Cluster | null }>} */
-async function load() {
-  const alone = (/** @type {unknown} */ error) => {
-    if (error instanceof Refused && error.code === "NotInCluster") return null;
-    throw error;
-  };
-  const [status, cluster] = await Promise.all([ask("GET", "/admin/v1/status"), ask("GET", "/admin/v1/cluster?partial=true").catch(alone)]);
-  return { status, cluster };
-}
+/** @typedef {import("../lib/cluster.js").Node} Node */
+/** @typedef {import("../lib/cluster.js").Group} Group */
+/** @typedef {import("../lib/cluster.js").Cluster} Cluster */
 
 /**
  * @param {Group} group
- * @param {number} node
+ * @param {Node} node
  * @returns {[string, string]} the CSS class and the label
  */
-function place(group, node) {
+function replicaState(group, { id: node, up }) {
   const role = group.members[node];
   const missing = group.missing_copies[node];
+  if (!up) return role || group.placed.includes(node) ? ["offline", "Offline"] : ["", ""];
+  if (group.trouble?.[node]) return ["offline", `Unavailable: ${group.trouble[node]}`];
   if (group.leader === node) return ["leads", "Leader"];
   if (role === "learner") return ["comes", "Learner (catching up)"];
   if (missing) return ["comes", `Fetching ${counted(missing, "missing chunk")}`];
@@ -36,11 +28,11 @@ function place(group, node) {
 
 /** @param {{ cluster: Cluster }} props */
 function Groups({ cluster }) {
-  const nodes = cluster.nodes.filter(({ state }) => state !== "gone");
+  const nodes = presentNodes(cluster);
   return html`<section class="card">
     <h2>Raft groups</h2>
     <p class="soft">Data is partitioned into Raft groups. Each group is stored on ${cluster.copies} nodes, one of which is its leader.</p>
-    <div class="scroll">
+    <div class="scroll" tabindex="0" role="group" aria-label="Replicas by node">
       <table class="grid">
         <thead>
           <tr><th>Group</th>${nodes.map(({ id }) => html`<th key=${id}>Node ${id}</th>`)}</tr>
@@ -50,16 +42,16 @@ function Groups({ cluster }) {
             (group) =>
               html`<tr key=${group.id}>
                 <th scope="row">${group.id === 0 ? "directory" : group.id}</th>
-                ${nodes.map(({ id }) => {
-                  const [kind, words] = place(group, id);
-                  return html`<td key=${id} title=${words}>${kind && html`<i class=${kind}></i>`}<span class="unseen">${words}</span></td>`;
+                ${nodes.map((node) => {
+                  const [kind, words] = replicaState(group, node);
+                  return html`<td key=${node.id} title=${words}>${kind && html`<i class=${kind}></i>`}<span class="unseen">${words}</span></td>`;
                 })}
               </tr>`,
           )}
         </tbody>
       </table>
     </div>
-    <p class="legend" aria-hidden="true"><i class="leads"></i>Leader<i class="holds"></i>Follower<i class="comes"></i>Syncing</p>
+    <p class="legend" aria-hidden="true"><i class="leads"></i>Leader<i class="holds"></i>Follower<i class="comes"></i>Syncing<i class="offline"></i>Offline</p>
   </section>`;
 }
 
@@ -71,10 +63,10 @@ function Nodes({ cluster }) {
       .map((node) => {
         const leads = cluster.groups.filter(({ leader }) => leader === node.id).length;
         return html`<li class="card" key=${node.id}>
-          <h2>Node ${node.id} <${Tag} text=${node.up ? node.state : "down"} kind=${node.up ? (node.state === "active" ? "good" : "") : "bad"} /></h2>
+          <h2>Node ${node.id} <${Tag} text=${node.up ? node.state : "offline"} kind=${node.up ? (node.state === "active" ? "good" : "") : "bad"} /></h2>
           <p class="soft">${node.address}${node.id === cluster.this ? " · this node" : ""}</p>
           <p>${counted(node.groups.length, "group")}, leader of ${leads}</p>
-          ${node.disk && html`<p>${bytes(node.disk.used_bytes)} used, ${bytes(node.disk.free_bytes)} free</p>`}
+          ${node.disk && html`<p>${bytes(node.disk.used_bytes)} used, ${bytes(node.disk.free_bytes)} free</p><${Bar} used=${node.disk.capacity_bytes - node.disk.free_bytes} limit=${node.disk.capacity_bytes} label=${`Disk usage of node ${node.id}`} />`}
           ${node.disk_full && html`<p class="refused">Disk full</p>`}
           ${node.trouble && html`<p class="refused">${node.trouble}</p>`}
           ${node.clock_error_ms && html`<p class="refused">Clock skew: ${duration(Math.abs(node.clock_error_ms) / 1000)}</p>`}
@@ -109,17 +101,13 @@ function Own({ status, alone }) {
 }
 
 /** @param {Cluster} cluster */
-function summary({ nodes, groups, quorum, copies }) {
-  const present = nodes.filter(({ state }) => state !== "gone");
-  const down = present.filter(({ up }) => !up).length;
-  if (down === 0) return `${counted(present.length, "node")}, ${counted(copies, "replica", "replicas")} per group`;
-  const available = quorum && groups.every((group) => group.quorum);
-  return `${down} of ${counted(present.length, "node")} down. ${available ? "The cluster is still available." : "Some or all data is unavailable."}`;
+function summary(cluster) {
+  return describeOutage(cluster) || `${counted(presentNodes(cluster).length, "node")}, ${counted(cluster.copies, "replica")} per group`;
 }
 
 /** @param {import("../app.js").PageProps} _props */
 export function Page(_props) {
-  const { data, error, reload } = useLoad(load, []);
+  const { data, error, reload } = useLoad(readClusterStatus, []);
   useRepeat(reload, 2000);
   const cluster = data?.cluster;
   const about = cluster && summary(cluster);

@@ -2,11 +2,12 @@
 
 import { html } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
+import { Findings } from "../lib/findings.js";
 import { bytes, counted, number } from "../lib/format.js";
 import { Bar, Code, Empty, Failure, Head, Loading, Tag, useLoad, useRepeat } from "../lib/ui.js";
 
 /** @typedef {{ id: number | null, node: number, path: string, state: string, capacity: number, free: number | null, fragment_bytes: number, rebuild_bytes: number, errors: number }} Drive */
-/** @typedef {{ severity: "error" | "warning", what: string, fix: string | null }} Finding */
+/** @typedef {import("../lib/findings.js").Finding} Finding */
 /** @typedef {{ choice: string, scheme: string | null, overhead: number | null, drive_tolerance: number, node_tolerance: number, packed_bytes: number, loose_bytes: number, degraded_bytes: number, unreadable_bytes: number, rebuilding_bytes: number, converting_bytes: number, findings: Finding[], drives: Drive[] }} Erasure */
 
 /** Each request reads the label of every drive and scans all packs. */
@@ -34,30 +35,6 @@ function Summary({ erasure }) {
       <div><dt>Waiting to be packed</dt><dd>${bytes(erasure.loose_bytes)}</dd></div>
       ${pending.map(([name, size]) => size > 0 && html`<div key=${name}><dt>${name}</dt><dd>${bytes(size)}</dd></div>`)}
     </dl>
-  </section>`;
-}
-
-/** @param {string} text in which commands are enclosed in backticks */
-function withCode(text) {
-  return text.split("`").map((part, at) => (at % 2 === 1 ? html`<code key=${at}>${part}</code>` : part));
-}
-
-/** @param {{ findings: Finding[] }} props */
-function Findings({ findings }) {
-  return html`<section class="card">
-    <h2>Problems</h2>
-    <ul class="findings">
-      ${findings.map(
-        ({ severity, what, fix }) =>
-          html`<li key=${what}>
-            <${Tag} text=${severity} kind=${severity === "error" ? "bad" : ""} />
-            <div>
-              <p>${what}</p>
-              ${fix && html`<p class="soft">Fix: ${withCode(fix)}</p>`}
-            </div>
-          </li>`,
-      )}
-    </ul>
   </section>`;
 }
 
@@ -108,5 +85,5 @@ export function Page(_props) {
     ${data?.drives.length === 0 && html`<${Empty} title="No drives" icon="drive"><${Code} text="minikv drive add PATH" /><//>`}
     ${data &&
     data.drives.length > 0 &&
-    html`<${Summary} erasure=${data} /> ${data.findings.length > 0 && html`<${Findings} findings=${data.findings} />`} <${Drives} drives=${data.drives} />`}`;
+    html`<${Summary} erasure=${data} /> ${data.findings.length > 0 && html`<${Findings} title="Problems" findings=${data.findings} />`} <${Drives} drives=${data.drives} />`}`;
 }

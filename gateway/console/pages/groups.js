@@ -2,9 +2,11 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
+import { Confirm, Form } from "../lib/dialogs.js";
+import { Icon } from "../lib/icons.js";
 import { Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
-import { Confirm, Empty, Failure, Field, Form, Head, Icon, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
+import { Empty, Failure, Field, Head, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
 
 /** @typedef {{ name: string, tenant: string, enabled: boolean, policies: string[], members: string[] }} Group */
 /** @typedef {import("../lib/permissions.js").Policy} Policy */
@@ -21,7 +23,7 @@ function Create({ tenants, policies, close, reload }) {
   };
   return html`<${Form} title="Create group" action="Create" close=${close} send=${send}>
     <${Field} label="Group name" hint="For a group of an identity provider, enter PROVIDER:GROUP."><input name="name" required autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" /><//>
-    ${tenants.length > 1 && html`<${Field} label="Tenant"><select onChange=${(/** @type {any} */ event) => setTenant(event.target.value)}>${tenants.map((name) => html`<option key=${name}>${name}</option>`)}</select><//>`}
+    ${tenants.length > 1 && html`<${Field} label="Tenant"><select onChange=${(/** @type {any} */ event) => setTenant(event.target.value)}>${tenants.map((name) => html`<option key=${name} value=${name}>${name}</option>`)}</select><//>`}
     ${given.length > 0 && html`<${Policies} all=${given} chosen=${[]} />`}
   <//>`;
 }

@@ -2,8 +2,9 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask } from "../lib/api.js";
+import { Icon } from "../lib/icons.js";
 import { Keys, NewKey, Secret } from "../lib/keys.js";
-import { Empty, Failure, Head, Icon, Loading, useLoad } from "../lib/ui.js";
+import { Empty, Failure, Head, Loading, useLoad } from "../lib/ui.js";
 
 /** @typedef {import("../lib/keys.js").Made} Made */
 

@@ -2,8 +2,10 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
+import { Confirm, Dialog, Form } from "../lib/dialogs.js";
+import { Icon } from "../lib/icons.js";
 import { go, link } from "../lib/route.js";
-import { Code, Confirm, Dialog, Failure, Field, Form, Head, Icon, Loading, Tabs, Tag, tell, useLoad } from "../lib/ui.js";
+import { Code, Failure, Field, Head, Loading, Tabs, Tag, tell, useLoad } from "../lib/ui.js";
 
 /** @typedef {import("./users.js").Policy} Policy */
 /** @typedef {import("../lib/api.js").Session} Session */

@@ -1,79 +1,17 @@
 // Current storage usage, usage history and quotas.
 
 import { html, useState } from "../vendor/htm-preact.js";
-import { ask, path } from "../lib/api.js";
+import { ask } from "../lib/api.js";
 import { Chart } from "../lib/chart.js";
-import { bytes, counted, exactBytes, number, readBytes } from "../lib/format.js";
+import { bytes, counted, number, rounded } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
+import { QuotaForm } from "../lib/quota.js";
 import { go, link } from "../lib/route.js";
-import { Bar, Empty, Failure, Field, Form, Head, Icon, Loading, tell, useLoad, useRepeat } from "../lib/ui.js";
+import { Bar, Empty, Failure, Head, Loading, useLoad, useRepeat } from "../lib/ui.js";
 
-/** @typedef {{ name: string, bytes: number, objects: number, limit_bytes?: number, limit_objects?: number }} Quota */
+/** @typedef {import("../lib/quota.js").Quota} Quota */
 /** @typedef {Quota & { buckets: Quota[] }} Tenant */
 /** @typedef {{ at: number, bytes: number, objects: number, requests?: number, since?: number }} Point */
-
-// ---- quotas ----
-
-/**
- * The object limit implied by a quota that sets only a size. Must match core/base/src/types/quota.rs.
- *
- * @param {number} size
- */
-function objectsFor(size) {
-  return Math.max(1000, Math.floor(size / 1024));
-}
-
-/** @param {{ kind: "tenants" | "buckets", quota: Quota, close: () => void, reload: () => void }} props */
-function Limit({ kind, quota, close, reload }) {
-  const { name, limit_bytes: size, limit_objects: objects } = quota;
-  const isLimited = size !== undefined || objects !== undefined;
-  const comesAlong = size !== undefined && objects === objectsFor(size);
-  const where = path`/admin/v1/quotas/${kind}/${name}`;
-  const done = (/** @type {string} */ words) => {
-    tell(words);
-    reload();
-    close();
-  };
-  const remove = async () => {
-    await ask("DELETE", where);
-    done(`Removed the quota for "${name}".`);
-  };
-  const send = async (/** @type {Record<string, string>} */ fields) => {
-    const asked = new URLSearchParams();
-    if (fields.bytes.trim()) {
-      const wanted = readBytes(fields.bytes);
-      if (wanted === null) throw new Error("Invalid size. Enter a value such as 500 MiB, 10 GiB or 2 TB.");
-      asked.set("bytes", String(wanted));
-    }
-    if (fields.objects.trim()) asked.set("objects", fields.objects.trim());
-    if (asked.size > 0) {
-      await ask("PUT", `${where}?${asked}`);
-      done(`Saved the quota for "${name}".`);
-    } else if (isLimited) await remove();
-    else throw new Error("Enter a size, a number of objects, or both.");
-  };
-  return html`<${Form}
-    title=${`Quota for ${name}`}
-    action="Save"
-    close=${close}
-    send=${send}
-    aside=${isLimited && html`<${Removal} work=${remove} />`}
-  >
-    <p class="soft">Quotas are enforced exactly. Existing data is kept even if it exceeds the quota. With a quota of 0, no data can be added.</p>
-    <${Field} label="Maximum size" hint=${`Currently ${bytes(quota.bytes)}. Leave blank for no size limit.`}>
-      <input name="bytes" defaultValue=${size === undefined ? "" : exactBytes(size)} placeholder="10 GiB" autofocus autocomplete="off" />
-    <//>
-    <${Field} label="Maximum objects" hint=${`Currently ${number(quota.objects)}, including all versions. Leave blank to allow one object per KiB of the maximum size (at least 1,000).`}>
-      <input name="objects" type="number" min="0" step="1" defaultValue=${comesAlong ? "" : (objects ?? "")} />
-    <//>
-  <//>`;
-}
-
-/** @param {{ work: () => Promise<void> }} props */
-function Removal({ work }) {
-  const [error, setError] = useState("");
-  const remove = () => work().catch((/** @type {Error} */ failed) => setError(failed.message));
-  return html`<button type="button" class="button danger" onClick=${remove}>Remove quota</button>${error && html`<span class="refused" role="alert">${error}</span>`}`;
-}
 
 // ---- usage history ----
 
@@ -100,8 +38,7 @@ function OverTime({ tenants, query }) {
     const [kind, ...name] = event.target.value.split(" ");
     go(link("usage", "", { [kind]: name.join(" "), span: query.span }));
   };
-  // If the history is shorter than the range, stretch it to fill the chart.
-  const from = Math.max(to - SPANS[span][1], Math.min(points[0]?.at ?? to, to - 3600));
+  const from = to - SPANS[span][1];
   return html`<section class="card">
     <header>
       <h2>Usage history</h2>
@@ -119,7 +56,7 @@ function OverTime({ tenants, query }) {
     html`<div class="charts">
         <${Chart} title="Size" points=${level("bytes")} from=${from} to=${to} say=${bytes} binary />
         <${Chart} title="Objects" points=${level("objects")} from=${from} to=${to} say=${number} />
-        ${!bucket && !tenant && requests.length > 0 && html`<${Chart} title="Requests per minute" points=${requests} from=${from} to=${to} say=${(/** @type {number} */ count) => (count < 10 ? String(Math.round(count * 10) / 10) : number(Math.round(count)))} per=${60} />`}
+        ${!bucket && !tenant && requests.length > 0 && html`<${Chart} title="Requests per minute" points=${requests} from=${from} to=${to} say=${rounded} per=${60} />`}
       </div>
       ${!bucket && !tenant && requests.length > 0 && html`<p class="soft">Request counts include only the server that you are connected to.</p>`}`}
   </section>`;
@@ -188,5 +125,5 @@ export function Page({ route, session }) {
             </table>`}
       </section>`;
     })}
-    ${limits && html`<${Limit} kind=${limits[0]} quota=${limits[1]} close=${() => setLimits(undefined)} reload=${reload} />`}`;
+    ${limits && html`<${QuotaForm} kind=${limits[0]} quota=${limits[1]} close=${() => setLimits(undefined)} reload=${reload} />`}`;
 }

@@ -2,11 +2,13 @@
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
+import { Confirm, Form } from "../lib/dialogs.js";
 import { exactTime } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
 import { Keys, NewKey, Secret } from "../lib/keys.js";
 import { Policies, givenIn, load, policiesOf, savePolicies } from "../lib/permissions.js";
 import { go, link } from "../lib/route.js";
-import { Confirm, Empty, Failure, Field, Form, Head, Icon, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
+import { Empty, Failure, Field, Head, Loading, Switch, Tag, tell, useLoad, useWork } from "../lib/ui.js";
 
 /** @typedef {import("../lib/permissions.js").User} User */
 /** @typedef {import("../lib/permissions.js").Policy} Policy */
@@ -45,7 +47,7 @@ function Create({ tenants, policies, close, done }) {
   };
   return html`<${Form} title="Create user" action="Create" close=${close} send=${send}>
     <${Field} label="User name"><input name="name" required pattern="[A-Za-z0-9_.@+\\-]+" maxlength="128" autofocus autocomplete="off" spellcheck=${false} autocapitalize="none" /><//>
-    ${tenants.length > 1 && html`<${Field} label="Tenant"><select name="tenant" onChange=${(/** @type {any} */ event) => setOf(event.target.value)}>${tenants.map((tenant) => html`<option key=${tenant}>${tenant}</option>`)}</select><//>`}
+    ${tenants.length > 1 && html`<${Field} label="Tenant"><select name="tenant" onChange=${(/** @type {any} */ event) => setOf(event.target.value)}>${tenants.map((tenant) => html`<option key=${tenant} value=${tenant}>${tenant}</option>`)}</select><//>`}
     ${given.length > 0 && html`<${Policies} all=${given} chosen=${[]} />`}
     <label class="choice"><input type="checkbox" name="key" defaultChecked /><span>Also create an access key</span></label>
   <//>`;

@@ -4,10 +4,10 @@
 
 import { html, useEffect, useRef, useState } from "../vendor/htm-preact.js";
 import { Refused, path, request } from "../lib/api.js";
-import { exactTime, number } from "../lib/format.js";
+import { exactTime, number, visible } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
 import { link } from "../lib/route.js";
-import { Empty, Head, Icon, Tag } from "../lib/ui.js";
-import { Search } from "./buckets.js";
+import { Empty, Head, Search, Tag } from "../lib/ui.js";
 
 /** @typedef {{ type: string, key?: string, revision?: string, previous?: string, token?: string, error?: { code: string, message: string } }} Line */
 /** @typedef {{ id: number, at: number, type: string, key: string, isNew: boolean }} Change */
@@ -136,7 +136,7 @@ export function Changes({ bucket, prefix }) {
           return html`<tr key=${id}>
             <td class="soft" title=${exactTime(at)}>${exactTime(at).split(", ").pop()}</td>
             <td><${Tag} text=${WORDS[type] ?? (isNew ? "Created" : "Updated")} kind=${type === "put" ? "good" : "bad"} /></td>
-            <th scope="row" class="name">${type === "put" ? html`<a href=${link("buckets", `${bucket}/${folder}`, { object: key.slice(folder.length) })}>${key}</a>` : key}</th>
+            <th scope="row" class="name">${type === "put" ? html`<a href=${link("buckets", `${bucket}/${folder}`, { object: key.slice(folder.length) })}>${visible(key)}</a>` : visible(key)}</th>
           </tr>`;
         })}
       </tbody>

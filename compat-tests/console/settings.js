@@ -1,0 +1,141 @@
+// The forms of a bucket's settings. Notifications and replication are in `administration`.
+
+import assert from "node:assert/strict";
+import { api, finish, server } from "./browser.js";
+import { button, checkScreen, dialog, fill, lists, openTab, page, press, region, sees, submit, test, visit } from "./user.js";
+
+const { s3, content, admin } = api;
+const edit = (card) => press("Edit", region(card));
+const openSettings = (tab) => visit(`buckets/site/?show=settings&tab=${tab}`);
+await api.createVersionedBucket("site");
+
+await test("default encryption is set, rejects an unknown key, and keeps the block of SSE-C", async () => {
+  const encryption = async () => (await s3("PUT", "site/a", "a")).headers.get("x-amz-server-side-encryption");
+  await openSettings("general");
+  await edit("Default encryption");
+  await fill({ "Encryption type": ["aws:kms"], "Key name": "missing" });
+  await press("Save");
+  await sees(/key/i, dialog.getByRole("alert"));
+  await submit("Save", { "Encryption type": ["AES256"], Block: true });
+  assert.equal(await encryption(), "AES256");
+  assert.equal(await region("Default encryption").locator("button:focus").count(), 1, "the focus returns to the button");
+  await edit("Default encryption");
+  await submit("Save", { "Encryption type": ["Disabled"] });
+  assert.equal(await encryption(), null);
+  assert.match(await content("site?encryption"), /SSE-C/);
+});
+
+await test("compression, quota and tags are set", async () => {
+  await edit("Compression");
+  await submit("Save", { Algorithm: ["zstd"] });
+  assert.equal((await admin("GET", "/admin/v1/buckets/site/compression")).compression, "zstd");
+  await edit("Quota");
+  await submit("Save", { "Maximum size": "2 GiB" });
+  assert.equal((await admin("GET", "/admin/v1/quotas/buckets/site")).limit_bytes, 2 ** 31);
+  await edit("Tags");
+  await press("Add tag");
+  await press("Add tag");
+  await submit("Save", { "Key 1": "cost", "Key 2": "team", "Value 2": "Zoë" });
+  await edit("Tags");
+  await press("Remove row 1");
+  await submit("Save");
+  assert.match(await content("site?tagging"), /<TagSet><Tag><Key>team<\/Key><Value>Zoë<\/Value><\/Tag><\/TagSet>/);
+});
+
+await test("Object Lock and compliance mode are enabled only after they are acknowledged", async () => {
+  await edit("Object Lock");
+  await fill({ "Default retention": ["COMPLIANCE"], "Retention period": "2", Unit: ["Years"] });
+  assert.equal(await dialog.locator("input:invalid").count(), 2);
+  await checkScreen("object-lock");
+  await submit("Save", { "I understand": true, "Enable Object Lock": true });
+  await sees("Compliance, 2 years");
+  assert.match(await content("site?object-lock"), /<Years>2</);
+  await checkScreen("settings");
+});
+
+await test("an error does not follow the user to another page", async () => {
+  await fill({ "Enable versioning": false }, page);
+  await page.locator(".notice.bad").waitFor();
+  await press(page.getByRole("link", { name: "Objects" }));
+  await lists("a");
+  assert.equal(await page.locator(".notice.bad").count(), 0);
+});
+
+await test("the bucket icon is an even-sided box, unlike the delete icon's tapered bin", async () => {
+  await visit("buckets");
+  const corners = (path) => [[3.5, 13.5], [16.5, 13.5]].map(([x, y]) => path.isPointInFill(new DOMPoint(x, y)));
+  assert.deepEqual(await page.getByRole("link", { name: "site" }).locator("path").evaluate(corners), [true, true]);
+  await checkScreen("buckets");
+});
+
+await test("a CORS rule is created, saved again without loss, and deleted", async () => {
+  const preflight = () => fetch(`${server.ready.s3}/site/a`, { method: "OPTIONS", headers: { origin: "https://b.example", "access-control-request-method": "PUT" } });
+  await openSettings("general");
+  await openTab("Permissions");
+  await press("Create rule");
+  await checkScreen("cors-form");
+  await submit("Save", { "Allowed origins": "https://a.example\nhttps://b.example", PUT: true, "Allowed headers": "*", Exposed: "ETag", "Max age": "0", "Rule name": "<app>" });
+  assert.equal((await preflight()).headers.get("access-control-max-age"), "0");
+  const stored = await content("site?cors");
+  await press("Edit rule 1");
+  await submit("Save");
+  assert.equal(await content("site?cors"), stored);
+  await checkScreen("cors");
+  await press("Delete rule 1");
+  await submit("Delete");
+  assert.equal((await preflight()).status, 403);
+});
+
+await test("a form overwrites neither another user's change nor an element that it does not know", async () => {
+  await press("Create rule");
+  await s3("PUT", "site?cors", "<CORSConfiguration><CORSRule><AllowedOrigin>https://other.example</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>");
+  await fill({ "Allowed origins": "*" });
+  await press("Save");
+  await sees("has changed since you opened the page");
+  assert.match(await content("site?cors"), /other\.example/);
+  await page.route(/[?&]cors/, (route) => route.fulfill({ body: "<CORSConfiguration><Future/></CORSConfiguration>" }));
+  await openSettings("permissions");
+  await sees("does not support <Future>");
+  assert.equal(await button("Create rule").count(), 0);
+  await page.unrouteAll();
+});
+
+await test("access logging is changed without losing its key format, disabled and enabled", async () => {
+  const format = "<TargetObjectKeyFormat><PartitionedPrefix><PartitionDateSource>EventTime</PartitionDateSource></PartitionedPrefix></TargetObjectKeyFormat>";
+  await s3("PUT", "site?logging", `<BucketLoggingStatus><LoggingEnabled><TargetBucket>demo</TargetBucket><TargetPrefix>old/</TargetPrefix>${format}</LoggingEnabled></BucketLoggingStatus>`);
+  const stored = await content("site?logging");
+  await openSettings("events");
+  await edit("access logging");
+  await submit("Save", { "Destination prefix": "new/" });
+  assert.equal(await content("site?logging"), stored.replace("old/", "new/"));
+  await edit("access logging");
+  await submit("Save", { Enable: false });
+  assert.doesNotMatch(await content("site?logging"), /LoggingEnabled/);
+  await edit("access logging");
+  await submit("Save", { Enable: true, "Destination bucket": "demo" });
+  await sees("demo/site/");
+});
+
+await test("a website is configured, and its redirection rules are dropped only with consent", async () => {
+  await openSettings("website");
+  await sees("This server does not serve websites");
+  await edit("Static website");
+  await submit("Save", { "Hosting type": ["site"] });
+  await sees("The bucket is not public");
+  await press("Create rule");
+  await submit("Save", { "If key": "old/", "Redirect code": "302", "Remove the prefix": true });
+  await edit("Static website");
+  await submit("Save", { "Error document": "404.html" });
+  for (const part of [/<Suffix>index.html</, /<Key>404.html</, /<KeyPrefixEquals>old\//, /<ReplaceKeyPrefixWith/, />302</]) assert.match(await content("site?website"), part);
+  await checkScreen("website");
+  await edit("Static website");
+  await fill({ "Hosting type": ["redirect"], "Host name": "www.example.org", Protocol: ["https"] });
+  assert.equal(await dialog.locator("input:invalid").count(), 1);
+  await submit("Save", { "Delete 1 redirection rule": true });
+  await sees("https://www.example.org");
+  await edit("Static website");
+  await submit("Save", { "Hosting type": ["Disabled"] });
+  assert.equal(await content("site?website"), undefined);
+});
+
+await finish();

@@ -1,0 +1,94 @@
+// Describes audit records, and exports them.
+//
+// Always true: no text in an exported file can become a spreadsheet formula, whether the file is split at commas, semicolons or tabs.
+
+import { ask } from "./api.js";
+import { localInputTime, visible } from "./format.js";
+
+/** @param {any} record */
+export function recordUser({ userIdentity: of = {} }) {
+  return of.userName ?? (of.type === "Root" ? "root" : of.accessKeyId) ?? "Anonymous";
+}
+
+/** The request parameters that name the target of an admin call, and their labels. */
+const TARGET = {
+  userName: "user",
+  accessKeyId: "key",
+  policyNames: "policy",
+  tenantName: "tenant",
+  siteName: "site",
+  targetName: "target",
+  nodeId: "node",
+  drivePath: "drive",
+};
+
+/** @param {any} record */
+export function recordResource({ requestParameters: on = {} }) {
+  const object = on.bucketName ? [`${on.bucketName}${on.key ? `/${on.key}` : ""}`] : [];
+  const named = Object.entries(TARGET).filter(([field]) => on[field]);
+  return [...object, ...named.map(([field, label]) => `${label}=${on[field]}`)].join(" ");
+}
+
+/** @type {Record<string, (record: any) => string | undefined>} */
+const COLUMNS = {
+  Time: (record) => record.eventTime,
+  User: recordUser,
+  "Access key": (record) => record.userIdentity?.accessKeyId,
+  Action: (record) => record.eventName,
+  Resource: recordResource,
+  Bucket: (record) => record.requestParameters?.bucketName,
+  Key: (record) => record.requestParameters?.key,
+  Error: (record) => record.errorCode,
+  "Source IP": (record) => record.sourceIPAddress,
+  "User agent": (record) => record.userAgent,
+  "Request ID": (record) => record.requestID,
+};
+
+/** A character that starts a formula, at a position where a cell could start. */
+const FORMULA_START = /((?:^|[,;])[\s"]*)([=+\-@＝＋－＠])/g;
+
+/** @param {(string | undefined)[]} cells */
+function csvLine(cells) {
+  return `${cells.map((cell) => `"${visible(cell ?? "").replace(FORMULA_START, "$1'$2").replaceAll('"', '""')}"`).join(",")}\r\n`;
+}
+
+/** Uses Unicode escapes, so a JSON parser reads the original text. @param {unknown} record */
+function jsonLine(record) {
+  const escape = (/** @type {string} */ _, /** @type {string} */ before, /** @type {string} */ sign) => `${before}\\u${sign.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return JSON.stringify(record).replace(/"(?:[^"\\]|\\.)*"/g, (string) => string.replace(FORMULA_START, escape));
+}
+
+/** @type {Record<"csv" | "json", { start: string, line: (record: any, at: number) => string, end: string }>} */
+const FORMATS = {
+  // Excel needs the byte order mark to recognize UTF-8.
+  csv: { start: `\ufeff${csvLine(Object.keys(COLUMNS))}`, line: (record) => csvLine(Object.values(COLUMNS).map((cell) => cell(record))), end: "" },
+  json: { start: "[", line: (record, at) => `${at > 0 ? "," : ""}\n${jsonLine(record)}`, end: "\n]\n" },
+};
+
+/**
+ * Saves all matching records as a file, oldest first.
+ *
+ * @param {Record<string, string>} filters
+ * @param {keyof typeof FORMATS} format
+ * @param {(count: number) => void} progress
+ * @param {AbortSignal} signal
+ * @returns {Promise<number>} the number of records
+ */
+export async function exportRecords(filters, format, progress, signal) {
+  const { start, line, end } = FORMATS[format];
+  // The browser can keep blobs on disk, unlike strings.
+  const parts = [new Blob([start])];
+  const query = new URLSearchParams(filters);
+  let count = 0;
+  for (;;) {
+    const { records, next } = await ask("GET", `/admin/v1/audit?${query}`, undefined, signal);
+    parts.push(new Blob([records.map((/** @type {unknown} */ record) => line(record, count++)).join("")]));
+    progress(count);
+    if (!next) break;
+    query.set("after", next);
+  }
+  const href = URL.createObjectURL(new Blob([...parts, end]));
+  Object.assign(document.createElement("a"), { href, download: `audit-${localInputTime(Date.now()).slice(0, 10)}.${format}` }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  return count;
+}

@@ -1,0 +1,71 @@
+// The dialog that sets the quota of a tenant or bucket.
+
+import { html, useState } from "../vendor/htm-preact.js";
+import { ask, path } from "./api.js";
+import { Form } from "./dialogs.js";
+import { bytes, exactBytes, number, readBytes } from "./format.js";
+import { Field, tell } from "./ui.js";
+
+/** @typedef {{ name: string, bytes: number, objects: number, limit_bytes?: number, limit_objects?: number }} Quota */
+
+/**
+ * The object limit implied by a quota that sets only a size. Must match core/base/src/types/quota.rs.
+ *
+ * @param {number} size
+ */
+function objectsFor(size) {
+  return Math.max(1000, Math.floor(size / 1024));
+}
+
+/** @param {{ kind: "tenants" | "buckets", quota: Quota, close: () => void, reload: () => void }} props */
+export function QuotaForm({ kind, quota, close, reload }) {
+  const { name, limit_bytes: size, limit_objects: objects } = quota;
+  const isLimited = size !== undefined || objects !== undefined;
+  const comesAlong = size !== undefined && objects === objectsFor(size);
+  const where = path`/admin/v1/quotas/${kind}/${name}`;
+  const done = (/** @type {string} */ words) => {
+    tell(words);
+    reload();
+    close();
+  };
+  const remove = async () => {
+    await ask("DELETE", where);
+    done(`Removed the quota for "${name}".`);
+  };
+  const send = async (/** @type {Record<string, string>} */ fields) => {
+    const asked = new URLSearchParams();
+    if (fields.bytes.trim()) {
+      const wanted = readBytes(fields.bytes);
+      if (wanted === null) throw new Error("Invalid size. Enter a value such as 500 MiB, 10 GiB or 2 TB.");
+      asked.set("bytes", String(wanted));
+    }
+    if (fields.objects.trim()) asked.set("objects", fields.objects.trim());
+    if (asked.size > 0) {
+      await ask("PUT", `${where}?${asked}`);
+      done(`Saved the quota for "${name}".`);
+    } else if (isLimited) await remove();
+    else throw new Error("Enter a size, a number of objects, or both.");
+  };
+  return html`<${Form}
+    title=${`Quota for ${name}`}
+    action="Save"
+    close=${close}
+    send=${send}
+    aside=${isLimited && html`<${Removal} work=${remove} />`}
+  >
+    <p class="soft">Quotas are enforced exactly. Existing data is kept even if it exceeds the quota. With a quota of 0, no data can be added.</p>
+    <${Field} label="Maximum size" hint=${`Currently ${bytes(quota.bytes)}. Leave blank for no size limit.`}>
+      <input name="bytes" defaultValue=${size === undefined ? "" : exactBytes(size)} placeholder="10 GiB" autofocus autocomplete="off" />
+    <//>
+    <${Field} label="Maximum objects" hint=${`Currently ${number(quota.objects)}, including all versions. Leave blank to allow one object per KiB of the maximum size (at least 1,000).`}>
+      <input name="objects" type="number" min="0" step="1" defaultValue=${comesAlong ? "" : (objects ?? "")} />
+    <//>
+  <//>`;
+}
+
+/** @param {{ work: () => Promise<void> }} props */
+function Removal({ work }) {
+  const [error, setError] = useState("");
+  const remove = () => work().catch((/** @type {Error} */ failed) => setError(failed.message));
+  return html`<button type="button" class="button danger" onClick=${remove}>Remove quota</button>${error && html`<span class="refused" role="alert">${error}</span>`}`;
+}

@@ -1,0 +1,102 @@
+// The page of a folder: its header, and uploads by button or by drag and drop.
+//
+// Elsewhere: the current objects (`contents`) and the deleted ones (`deleted`).
+
+import { html, useRef, useState } from "../vendor/htm-preact.js";
+import { ask, path } from "../lib/api.js";
+import { Form } from "../lib/dialogs.js";
+import { visible } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
+import { go, link } from "../lib/route.js";
+import { Empty, Field, LoadStatus, Menu, Switch, tellError, useLoad } from "../lib/ui.js";
+import { droppedFiles, upload } from "../lib/uploads.js";
+import { hasSettings } from "../settings/page.js";
+import { Contents } from "./contents.js";
+import { Crumbs } from "./crumbs.js";
+import { Deleted } from "./deleted.js";
+import { downloadItems } from "./download.js";
+
+/** @param {{ bucket: string, prefix: string, close: () => void }} props */
+function NewFolder({ bucket, prefix, close }) {
+  const send = async (/** @type {Record<string, string>} */ { name }) => {
+    close();
+    go(link("buckets", `${bucket}/${prefix}${name.replace(/^\/+|\/+$/g, "")}/`));
+  };
+  return html`<${Form} title="Create folder" action="Open" close=${close} send=${send}>
+    <${Field} label="Folder name" hint="The folder is created when you upload the first object to it."><input name="name" required autofocus autocomplete="off" /><//>
+  <//>`;
+}
+
+/**
+ * @param {{ bucket: string, prefix: string, query: Record<string, string>, session: import("../lib/api.js").Session }} props
+ */
+export function Folder({ bucket, prefix, query, session }) {
+  const [creates, setCreates] = useState(false);
+  const [isOver, setOver] = useState(false);
+  const fileInput = useRef(/** @type {HTMLInputElement | null} */ (null));
+  const folderInput = useRef(/** @type {HTMLInputElement | null} */ (null));
+  const rights = useLoad(() => ask("GET", path`/console/v1/rights?bucket=${bucket}&prefix=${prefix}`), [bucket, prefix]);
+  /** @type {string[]} */
+  const can = rights.data?.can ?? [];
+  const may = (/** @type {string} */ action) => can.includes(`s3:${action}`);
+  const mayWrite = may("PutObject");
+  const add = (/** @type {{ name: string, file: File }[]} */ files) => upload(bucket, files.map(({ name, file }) => ({ key: prefix + name, file })));
+  const chosen = (/** @type {{ target: HTMLInputElement }} */ { target }) => {
+    add([...(target.files ?? [])].map((file) => ({ name: file.webkitRelativePath || file.name, file })));
+    target.value = "";
+  };
+  const drop = (/** @type {DragEvent} */ event) => {
+    event.preventDefault();
+    setOver(false);
+    if (event.dataTransfer) droppedFiles(event.dataTransfer).then(add, tellError);
+  };
+  const over = (/** @type {DragEvent} */ event) => {
+    event.preventDefault();
+    setOver(true);
+  };
+  const left = (/** @type {DragEvent} */ event) => {
+    const into = /** @type {Node | null} */ (event.relatedTarget);
+    if (!into || !(/** @type {Node} */ (event.currentTarget).contains(into))) setOver(false);
+  };
+  const view = (/** @type {string} */ show) => link("buckets", `${bucket}/${prefix}`, { show });
+  const showsDeleted = query.show === "deleted";
+  const invitation = html`<p>Drag and drop files or folders here to upload them.</p>
+    <div class="actions">
+      <button class="button primary" onClick=${() => fileInput.current?.click()}>Choose files</button>
+      <button class="button" onClick=${() => folderInput.current?.click()}>Choose folder</button>
+    </div>`;
+  const body = () => {
+    if (!rights.data) return html`<${LoadStatus} of=${rights} />`;
+    if (showsDeleted) return html`<${Deleted} bucket=${bucket} prefix=${prefix} mayRestore=${may("DeleteObjectVersion")} />`;
+    const unlisted = mayWrite && html`<${Empty} title="You can upload objects but not list them" icon="upload">${invitation}<//>`;
+    return html`<${Contents} bucket=${bucket} prefix=${prefix} object=${query.object} can=${can} session=${session} unlisted=${unlisted}>
+      <${Empty} title="No objects yet" icon="folder">${mayWrite ? invitation : html`<p>You do not have permission to upload to this folder.</p>`}<//>
+    <//>`;
+  };
+  return html`<div class=${query.object ? "folder beside" : "folder"} onDragOver=${mayWrite && over} onDragLeave=${left} onDrop=${mayWrite && drop}>
+    <header class="head">
+      <${Crumbs} bucket=${bucket} prefix=${prefix} query=${showsDeleted ? { show: "deleted" } : {}} />
+      <div class="actions">
+        ${may("ListBucketVersions") && html`<${Switch} on=${showsDeleted} label="Show deleted" change=${(/** @type {boolean} */ on) => go(view(on ? "deleted" : ""))} />`}
+        ${hasSettings(can) && html`<a class="button" href=${view("settings")} aria-label="Settings"><${Icon} name="settings" /><span class="wide">Settings</span></a>`}
+        <${Menu}
+          label="More"
+          items=${[
+            mayWrite && ["Upload folder", () => folderInput.current?.click()],
+            mayWrite && ["Create folder", () => setCreates(true)],
+            may("ListBucket") && may("GetObject") && ["Download folder as ZIP", () => downloadItems(bucket, prefix, [{ key: prefix, folder: true }]).catch(tellError)],
+            may("ListBucketVersions") && ["Restore to a point in time", () => go(view("rewind"))],
+            may("ListBucket") && ["Watch changes", () => go(view("changes"))],
+          ]}
+        />
+        ${mayWrite &&
+        html`<button class="button primary" aria-label="Upload" onClick=${() => fileInput.current?.click()}><${Icon} name="upload" /><span class="wide">Upload</span></button>
+          <input ref=${fileInput} type="file" multiple hidden onChange=${chosen} />
+          <input ref=${folderInput} type="file" webkitdirectory hidden onChange=${chosen} />`}
+      </div>
+    </header>
+    ${body()}
+    ${isOver && html`<div class="drop"><${Icon} name="upload" />Drop to upload to ${visible(prefix) || bucket}</div>`}
+    ${creates && html`<${NewFolder} bucket=${bucket} prefix=${prefix} close=${() => setCreates(false)} />`}
+  </div>`;
+}

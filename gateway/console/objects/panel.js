@@ -1,0 +1,101 @@
+// The side panel for one object: preview, properties, tags, versions and actions.
+
+import { html, useEffect, useRef, useState } from "../vendor/htm-preact.js";
+import { baseName, bytes, exactTime, visible } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
+import { link } from "../lib/route.js";
+import { downloadObject, readHead, sign, versionQuery } from "../lib/s3.js";
+import { Failure, Loading, Menu, Properties, Tag, useLoad, useWork } from "../lib/ui.js";
+import { whenUploaded } from "../lib/uploads.js";
+import { ObjectLock } from "./lock.js";
+import { Metadata } from "./metadata.js";
+import { Preview } from "./preview.js";
+import { Share } from "./share.js";
+import { Tags } from "./tags.js";
+import { Versions } from "./versions.js";
+
+/** @param {{ head: Record<string, string> }} props */
+function Facts({ head }) {
+  /** @type {[string, string | undefined][]} */
+  const facts = [
+    ["Size", bytes(Number(head["content-length"] ?? 0))],
+    ["Last modified", head["last-modified"] && exactTime(head["last-modified"])],
+    ["ETag", head.etag?.replaceAll('"', "")],
+    ["Encryption", head["x-amz-server-side-encryption"]],
+    ["Version ID", head["x-amz-version-id"]],
+    ["Storage class", head["x-amz-storage-class"]],
+    ["Expires", head["x-amz-expiration"]?.match(/expiry-date="([^"]+)"/)?.[1]],
+  ];
+  return html`<${Properties} items=${facts} />`;
+}
+
+/**
+ * @param {{ bucket: string, name: string, can: string[], session: import("../lib/api.js").Session, close: () => void, changed: () => void, act: (dialog: string) => void }} props
+ *   `act` opens one of the folder's dialogs for this object
+ */
+export function ObjectPanel({ bucket, name, can, session, close, changed, act }) {
+  const [version, setVersion] = useState(/** @type {string | undefined} */ (undefined));
+  const [dialog, setDialog] = useState("");
+  const [revision, setRevision] = useState(0);
+  const { data: head, error, reload } = useLoad(() => readHead(bucket, name, version), [bucket, name, version, revision]);
+  const refresh = () => setRevision((count) => count + 1);
+  const replaced = () => {
+    refresh();
+    changed();
+  };
+  useEffect(() => whenUploaded((of, key) => of === bucket && key === name && refresh()), []);
+  const [mayWrite, mayDelete] = [can.includes("s3:PutObject"), can.includes("s3:DeleteObject")];
+  const title = useRef(/** @type {HTMLElement | null} */ (null));
+  const [, run] = useWork();
+  useEffect(() => {
+    title.current?.focus({ preventScroll: true });
+    const escape = (/** @type {KeyboardEvent} */ event) => {
+      if (event.key === "Escape" && !document.querySelector("dialog[open]")) close();
+    };
+    addEventListener("keydown", escape);
+    return () => removeEventListener("keydown", escape);
+  }, []);
+  const download = () => run(() => downloadObject(bucket, name, version));
+  const open = () =>
+    run(async () => {
+      // Open the tab before awaiting the response, so that the pop-up blocker allows it.
+      const tab = window.open("about:blank");
+      const url = await sign({ bucket, key: name, query: versionQuery(version) });
+      if (!tab) return location.assign(url);
+      tab.opener = null;
+      tab.location.replace(url);
+    });
+  return html`<aside class="panel" aria-label=${visible(name)}>
+    <header>
+      <h2 ref=${title} tabindex="-1">${visible(baseName(name))}</h2>
+      <button class="quiet" aria-label="Close" onClick=${close}><${Icon} name="close" /></button>
+    </header>
+    ${error && html`<${Failure} error=${error} retry=${reload} />`} ${!head && !error && html`<${Loading} />`}
+    ${head &&
+    html`${version && html`<p><${Tag} text="Noncurrent version" /></p>`}
+      <${Preview} key=${head.etag} bucket=${bucket} name=${name} version=${version} type=${head["content-type"] ?? ""} size=${Number(head["content-length"] ?? 0)} />
+      <div class="actions">
+        <button class="button primary" onClick=${download}><${Icon} name="download" />Download</button>
+        <button class="button" onClick=${() => setDialog("share")}><${Icon} name="link" />Share</button>
+        <${Menu}
+          label="Actions"
+          items=${[
+            ["Open in new tab", open],
+            !version && ["Copy", () => act("copy")],
+            !version && mayDelete && ["Move", () => act("move")],
+            !version && mayDelete && mayWrite && ["Rename", () => act("rename")],
+            !version && mayDelete && ["Delete", () => act("delete")],
+          ]}
+        />
+      </div>
+      <${Facts} head=${head} />
+      ${session.can.includes("minikv:ManageUsers") &&
+      html`<p><a href=${link("policies", "", { show: "who", resource: `${bucket}/${name}` })}>Check who has access</a></p>`}
+      <${Metadata} bucket=${bucket} name=${name} head=${head} mayWrite=${mayWrite && !version} changed=${replaced} />
+      <${ObjectLock} bucket=${bucket} name=${name} head=${head} can=${can} changed=${reload} />
+      ${can.includes("s3:GetObjectTagging") && !version && html`<${Tags} bucket=${bucket} name=${name} mayWrite=${can.includes("s3:PutObjectTagging")} />`}`}
+    ${can.includes("s3:ListBucketVersions") &&
+    html`<${Versions} key=${revision} bucket=${bucket} name=${name} can=${can} shown=${version} show=${setVersion} changed=${replaced} />`}
+    ${dialog === "share" && html`<${Share} bucket=${bucket} name=${name} version=${version} session=${session} close=${() => setDialog("")} />`}
+  </aside>`;
+}

@@ -1,0 +1,63 @@
+// An object's versions, which can be viewed, restored and deleted.
+
+import { html, useState } from "../vendor/htm-preact.js";
+import { Confirm } from "../lib/dialogs.js";
+import { bytes, exactTime, time } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
+import { deleteObjects, listVersions, readHead } from "../lib/s3.js";
+import { Failure, tell, useLoad, useWork } from "../lib/ui.js";
+import { copyObject } from "./copy.js";
+
+/** @typedef {import("../lib/s3.js").Version} Version */
+
+/**
+ * @param {{ bucket: string, name: string, can: string[], shown: string | undefined, show: (version: string | undefined) => void, changed: () => void }} props
+ */
+export function Versions({ bucket, name, can, shown, show, changed }) {
+  const load = async () => {
+    const { versions } = await listVersions(bucket, { prefix: name });
+    return versions.filter(({ key }) => key === name);
+  };
+  const { data, error, reload } = useLoad(load, [bucket, name]);
+  const [busy, run] = useWork();
+  const [doomed, setDoomed] = useState(/** @type {Version | undefined} */ (undefined));
+  const restore = (/** @type {Version} */ version) =>
+    run(async () => {
+      await copyObject({ bucket, key: name, version: version.id }, await readHead(bucket, name, version.id), { bucket, key: name });
+      tell(`Restored the version from ${time(version.modified)}.`);
+      show(undefined);
+      changed();
+    });
+  const remove = async () => {
+    const left = await deleteObjects(bucket, doomed ? [doomed] : []);
+    if (left.length > 0) throw new Error(left[0].message);
+    show(undefined);
+    changed();
+  };
+  if (error) return html`<${Failure} error=${error} retry=${reload} />`;
+  // Hide the list if the object has only one version.
+  if (!data || data.length < 2) return null;
+  return html`<section>
+    <h3>Versions</h3>
+    <ul class="versions">
+      ${data.map((version) => {
+        const isShown = (shown ?? data.find(({ latest }) => latest)?.id) === version.id;
+        return html`<li key=${version.id} class=${isShown ? "shown" : ""}>
+          <button class="row" disabled=${version.marker} onClick=${() => show(version.latest ? undefined : version.id)} title=${exactTime(version.modified)}>
+            <span>${exactTime(version.modified)}</span><small>${version.marker ? "Delete marker" : bytes(version.size)}${version.latest ? " · current version" : ""}</small>
+          </button>
+          ${!version.latest &&
+          !version.marker &&
+          can.includes("s3:PutObject") &&
+          html`<button class="button" disabled=${busy} onClick=${() => restore(version)}>Restore</button>`}
+          ${can.includes("s3:DeleteObjectVersion") &&
+          html`<button class="quiet" aria-label=${`Permanently delete the version from ${exactTime(version.modified)}`} onClick=${() => setDoomed(version)}><${Icon} name="trash" /></button>`}
+        </li>`;
+      })}
+    </ul>
+    ${doomed &&
+    html`<${Confirm} title="Permanently delete this version?" action="Permanently delete" close=${() => setDoomed(undefined)} work=${remove}>
+      <p>The version from ${exactTime(doomed.modified)} will be deleted. This cannot be undone.</p>
+    <//>`}
+  </section>`;
+}

@@ -1,0 +1,70 @@
+// Tenants, with their usage and quotas.
+
+import { html, useState } from "../vendor/htm-preact.js";
+import { ask, path } from "../lib/api.js";
+import { Confirm, Form } from "../lib/dialogs.js";
+import { Checkbox, TextField } from "../lib/fields.js";
+import { bytes, counted } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
+import { QuotaForm } from "../lib/quota.js";
+import { Bar, Head, LoadStatus, tell, useLoad } from "../lib/ui.js";
+
+/** @typedef {{ name: string, account: string, users: number, usage?: import("./usage.js").Tenant }} Tenant */
+
+/**
+ * @param {import("../lib/api.js").Session} session
+ * @returns {Promise<Tenant[]>}
+ */
+async function load(session) {
+  const [{ tenants }, usage] = await Promise.all([ask("GET", "/admin/v1/tenants"), session.can.includes("minikv:ReadUsage") ? ask("GET", "/admin/v1/usage") : { tenants: [] }]);
+  const usageByName = new Map(usage.tenants.map((/** @type {Tenant} */ one) => [one.name, one]));
+  return tenants.map((/** @type {Tenant} */ tenant) => ({ ...tenant, usage: usageByName.get(tenant.name) }));
+}
+
+/** @param {{ close: () => void, reload: () => Promise<void> }} props */
+function Create({ close, reload }) {
+  /** @type {import("../lib/dialogs.js").Submit} */
+  const send = async ({ name, namespace }) => {
+    await ask("POST", "/admin/v1/tenants", { name: name.trim(), own_names: Boolean(namespace) });
+    tell(`Created tenant "${name.trim()}". Add its users on the Users page.`);
+    await reload();
+    close();
+  };
+  return html`<${Form} title="Create tenant" action="Create" close=${close} send=${send}>
+    <${TextField} label="Tenant name" name="name" required autofocus />
+    <${Checkbox} name="namespace" label="Separate bucket namespace" hint="The tenant can use bucket names that other tenants also use. This cannot be changed later." />
+  <//>`;
+}
+
+/** @param {import("../app.js").PageProps} props */
+export function Page({ session }) {
+  const loaded = useLoad(() => load(session), []);
+  const [dialog, setDialog] = useState(/** @type {{ creates?: boolean, quota?: Tenant["usage"], deletes?: string }} */ ({}));
+  const close = () => setDialog({});
+  const remove = () => ask("DELETE", path`/admin/v1/tenants/${dialog.deletes ?? ""}`).then(loaded.reload);
+  const row = (/** @type {Tenant} */ { name, account, users, usage }) =>
+    html`<tr key=${name}>
+      <th scope="row">${name}<small>${counted(users, "user")}${usage && `, ${counted(usage.buckets.length, "bucket")}`}</small></th>
+      <td class="wide soft">${account}</td>
+      <td class="number">
+        ${usage && bytes(usage.bytes)}
+        ${usage?.limit_bytes !== undefined && html`<small> of ${bytes(usage.limit_bytes)}</small><${Bar} used=${usage.bytes} limit=${usage.limit_bytes} label=${`Quota usage for ${name}`} />`}
+      </td>
+      <td class="number">
+        ${name !== "default" && html`<button class="quiet" aria-label=${`Delete ${name}`} onClick=${() => setDialog({ deletes: name })}><${Icon} name="trash" /></button>`}
+        ${usage && session.can.includes("minikv:ManageQuotas") && html`<button class="button" aria-label=${`Edit quota for ${name}`} onClick=${() => setDialog({ quota: usage })}>Quota</button>`}
+      </td>
+    </tr>`;
+  return html`<${Head} title="Tenants" about="A tenant is an account with its own users, buckets and quota.">
+      <button class="button primary" onClick=${() => setDialog({ creates: true })}><${Icon} name="plus" />Create tenant</button>
+    <//>
+    <${LoadStatus} of=${loaded} />
+    ${loaded.data &&
+    html`<table class="list wrapping">
+      <thead><tr><th>Name</th><th class="wide">Account ID</th><th class="number">Size</th><th><span class="unseen">Actions</span></th></tr></thead>
+      <tbody>${loaded.data.map(row)}</tbody>
+    </table>`}
+    ${dialog.creates && html`<${Create} close=${close} reload=${loaded.reload} />`}
+    ${dialog.quota && html`<${QuotaForm} kind="tenants" quota=${dialog.quota} close=${close} reload=${loaded.reload} />`}
+    ${dialog.deletes && html`<${Confirm} title=${`Delete tenant "${dialog.deletes}"?`} action="Delete" close=${close} work=${remove}><p>Only an empty tenant can be deleted.</p><//>`}`;
+}

@@ -1,0 +1,42 @@
+// Deletes a bucket with all its versions. Closing the dialog stops the deletion.
+
+import { html, useState } from "../vendor/htm-preact.js";
+import { Confirm } from "../lib/dialogs.js";
+import { counted } from "../lib/format.js";
+import { Icon } from "../lib/icons.js";
+import { go, link } from "../lib/route.js";
+import { deleteBucket, deleteObjects, listVersions } from "../lib/s3.js";
+import { tell, useUnmountSignal } from "../lib/ui.js";
+import { Card } from "./card.js";
+
+/** @param {{ bucket: string, close: () => void }} props */
+function Remove({ bucket, close }) {
+  const [count, setCount] = useState(0);
+  const closed = useUnmountSignal();
+  const work = async () => {
+    for (let removed = 0; ; ) {
+      const { versions } = await listVersions(bucket, { prefix: "" });
+      if (closed.aborted) throw new Error(`Stopped after deleting ${counted(removed, "version")}.`);
+      if (versions.length === 0) break;
+      const left = await deleteObjects(bucket, versions);
+      if (left.length > 0) throw new Error(`Failed to delete "${left[0].key}": ${left[0].message}`);
+      setCount((removed += versions.length));
+    }
+    await deleteBucket(bucket);
+    tell(`Deleted bucket "${bucket}".`);
+    go(link("buckets"));
+  };
+  return html`<${Confirm} title=${`Delete bucket "${bucket}"?`} action="Permanently delete" word=${bucket} close=${close} work=${work}>
+    <p>All objects and versions in the bucket will be permanently deleted. This cannot be undone.</p>
+    ${count > 0 && html`<p role="status">${count} versions deleted so far</p>`}
+  <//>`;
+}
+
+/** @param {import("./card.js").CardProps} props */
+export function DeletionCard({ bucket }) {
+  const [confirms, setConfirms] = useState(false);
+  return html`<${Card} title="Delete bucket" about="Permanently delete this bucket and all objects in it.">
+    <button class="button danger" onClick=${() => setConfirms(true)}><${Icon} name="trash" />Delete bucket</button>
+    ${confirms && html`<${Remove} bucket=${bucket} close=${() => setConfirms(false)} />`}
+  <//>`;
+}
