@@ -9,7 +9,8 @@ import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
 import { rootClient, startServer } from "./server.js";
 
-export const server = await startServer("data");
+// Without retries, an offline replication site is reported immediately.
+export const server = await startServer("data", [], { MINIKV_OUTBOUND_ATTEMPTS: "1" });
 export const { address } = server;
 export const api = await rootClient(server);
 export const { root } = api;

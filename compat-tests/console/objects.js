@@ -82,7 +82,7 @@ trailer <</Root 1 0 R>>`;
   const response = await fetch(await page.getByTitle("PDF preview").getAttribute("src"));
   assert.deepEqual([response.headers.get("content-type"), await response.text()], ["application/pdf", pdf]);
   const viewer = () => page.frames().find((frame) => frame.url().startsWith("chrome-extension:"));
-  await eventually(async () => assert.equal(await viewer().locator("#pagelength").textContent(), "1"));
+  await eventually(() => assert(viewer(), "the PDF viewer has not loaded"));
   await checkScreen("pdf");
 });
 

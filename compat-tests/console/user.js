@@ -108,5 +108,6 @@ export async function checkScreen(name) {
   await picture(page, `${name}-${process.env.PROFILE}`);
   const overflowing = await page.locator("html, dialog, .panel").evaluateAll((all) => all.filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.localName));
   assert.deepEqual(overflowing, [], `${name} is too wide`);
+  assert.equal(await page.locator("main > :first-child h1").count(), 1, `${name} does not start with its heading`);
   await isAccessible(page, name);
 }

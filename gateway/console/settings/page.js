@@ -40,7 +40,7 @@ const TABS = [
   },
   { name: "permissions", label: "Permissions", cards: [[PolicyCard, "s3:GetBucketPolicy", "s3:ListBucket"], [CorsCard, "s3:GetBucketCORS"]] },
   { name: "lifecycle", label: "Lifecycle", cards: [[LifecycleCard, "s3:GetLifecycleConfiguration"]] },
-  { name: "events", label: "Events and logs", cards: [[NotificationsCard, "s3:GetBucketNotification"], [LoggingCard, "s3:GetBucketLogging"]] },
+  { name: "events", label: "Events", cards: [[NotificationsCard, "s3:GetBucketNotification"], [LoggingCard, "s3:GetBucketLogging"]] },
   { name: "replication", label: "Replication", cards: [[ReplicationCard, "s3:GetReplicationConfiguration"]] },
   { name: "website", label: "Website", cards: [[WebsiteCard, "s3:GetBucketWebsite"]] },
 ];

@@ -114,6 +114,9 @@ const FILES: &[(&str, &[u8])] = files![
     "settings/website.js",
     "style.css",
     "vendor/htm-preact.js",
+    "vendor/htm.js",
+    "vendor/preact-hooks.js",
+    "vendor/preact.js",
 ];
 
 /// The zstd level. The files are compressed once, on first request.
