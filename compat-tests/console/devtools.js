@@ -3,8 +3,18 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { setTimeout as sleep } from "node:timers/promises";
 import { scratch } from "./server.js";
+
+/** Runs in the page. */
+function textAppears(text) {
+  return new Promise((resolve, reject) => {
+    const check = () => document.body?.textContent.includes(text) && resolve(observer.disconnect());
+    const observer = new MutationObserver(check);
+    observer.observe(document, { subtree: true, childList: true, characterData: true });
+    setTimeout(() => reject(new Error(`the page does not show "${text}"`)), 600_000);
+    check();
+  });
+}
 
 export async function openTab(url) {
   const flags = ["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions"];
@@ -33,13 +43,7 @@ export async function openTab(url) {
   const run = async (work, argument) => (await evaluate(work, argument)).value;
   return {
     run,
-    async waitForText(text) {
-      const deadline = Date.now() + 600_000;
-      while (!(await run((text) => document.body?.textContent.includes(text), text))) {
-        assert(Date.now() < deadline, `the page does not show "${text}"`);
-        await sleep(20);
-      }
-    },
+    waitForText: (text) => run(textAppears, text),
     async chooseFiles(files) {
       const { objectId } = await evaluate(() => document.querySelector("input[type=file]"));
       await send("DOM.setFileInputFiles", { objectId, files }, sessionId);

@@ -111,13 +111,13 @@ await test("sorting covers objects beyond the loaded pages, and says so when it 
 await test("search finds a prefix, a whole name, part of a name, and names in subfolders", async () => {
   await s3("PUT", "files/many/sub/Deep-2499", "x");
   await visit("buckets/files/many/");
-  await fill({ "Search this": "n123" }, page);
+  await fill({ "Search folder": "n123" }, page);
   await sees(/^10 items$/);
-  await fill({ "Search this": "n1234" }, page);
+  await fill({ "Search folder": "n1234" }, page);
   await lists("n1234");
-  await fill({ "Search this": "2499", "Search mode": ["contains"] }, page);
+  await fill({ "Search folder": "2499", "Search mode": ["contains"] }, page);
   await lists("n2499");
-  await fill({ "Search this": "deep" }, page);
+  await fill({ "Search folder": "deep" }, page);
   await press("Search all names and subfolders");
   await lists("sub/Deep-2499");
 });
@@ -129,6 +129,8 @@ await test("scrolling loads more objects, and unloaded objects are deleted only 
   await page.keyboard.press("ArrowDown");
   await page.keyboard.press("Shift+Space");
   await sees("3 selected");
+  await page.keyboard.press("Enter");
+  assert.equal(await page.locator(":focus").textContent(), "Download ZIP");
   await select("all listed objects");
   await sees("200 selected");
   await checkScreen("selection");

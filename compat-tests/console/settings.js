@@ -1,7 +1,7 @@
 // The forms of a bucket's settings. Notifications and replication are in `administration`.
 
 import assert from "node:assert/strict";
-import { api, finish, server } from "./browser.js";
+import { api, finish, server, signIn } from "./browser.js";
 import { button, checkScreen, dialog, fill, lists, openTab, page, press, region, sees, submit, test, visit } from "./user.js";
 
 const { s3, content, admin } = api;
@@ -136,6 +136,32 @@ await test("a website is configured, and its redirection rules are dropped only 
   await edit("Static website");
   await submit("Save", { "Hosting type": ["Disabled"] });
   assert.equal(await content("site?website"), undefined);
+});
+
+async function signInAs(user, policy) {
+  await admin("POST", "/admin/v1/users", { name: user, tenant: "acme", policies: [policy] });
+  await page.goto("about:blank");
+  await page.context().clearCookies();
+  await signIn(page, await admin("POST", "/admin/v1/access-keys", { user, tenant: "acme" }));
+}
+
+await test("a tenant's administrator gets the settings of their own bucket, and a read-only user cannot edit them", async () => {
+  await admin("POST", "/admin/v1/tenants", { name: "acme", own_names: true });
+  await admin("PUT", "/admin/v1/targets/hooks", { url: server.ready.http });
+  await signInAs("alice", "tenant-admin");
+  await press("Create bucket");
+  await submit("Create", { "Bucket name": "site" });
+  await openSettings("general");
+  await sees("0 B, no limit", region("Quota"));
+  assert.equal(await region("Compression").count(), 0);
+  await openTab("Events");
+  await press("Create rule");
+  await submit("Save", { Webhook: "hooks" });
+  await signInAs("bob", "readonly");
+  await openSettings("events");
+  await sees("hooks");
+  await sees("Disabled", region("access logging"));
+  assert.equal(await page.getByRole("tabpanel").getByRole("button").count(), 0);
 });
 
 await finish();

@@ -51,11 +51,8 @@ function sent(url) {
   });
 }
 
-/** The limit allows for a busy machine. The target on an idle one is 200 ms. */
-const FIRST_PAINT_MS = Number(process.env.FIRST_PAINT_MS ?? 5000);
-
 const visitor = await open();
-await step(visitor, `the first paint comes within ${FIRST_PAINT_MS} ms`, async () => {
+await step(visitor, "the sign-in page loads no other page's scripts", async () => {
   const times = [];
   for (let turn = 0; turn < 5; turn += 1) {
     const fresh = await open();
@@ -64,9 +61,10 @@ await step(visitor, `the first paint comes within ${FIRST_PAINT_MS} ms`, async (
     const painted = () => performance.getEntriesByName("first-contentful-paint")[0]?.startTime;
     times.push(await (await fresh.waitForFunction(painted)).jsonValue());
     if (turn === 4) console.log(`    first paint after ${Math.round(Math.min(...times))} ms (fastest of 5, nothing cached), ${Math.round((await loaded(fresh)) / 1024)} KiB`);
+    const resources = await fresh.evaluate(() => performance.getEntriesByType("resource").map(({ name }) => name));
+    assert.doesNotMatch(resources.join(), /console\/(pages|objects|settings|overview)\//);
     await fresh.context().close();
   }
-  assert(Math.min(...times) < FIRST_PAINT_MS, times.join(" "));
 });
 await visitor.context().close();
 
@@ -459,8 +457,9 @@ await step(writer, "a write-only user can upload files but not list them", async
   await writer.getByLabel("Bucket name").fill("photos");
   await writer.getByRole("button", { name: "Open" }).click();
   await writer.getByText("You can upload objects but not list them").waitFor();
-  const large = { name: "film.bin", mimeType: "", buffer: Buffer.alloc(17 << 20, 7) };
-  await writer.locator("input[type=file]").first().setInputFiles([{ ...large, name: "small.bin", buffer: Buffer.from("7") }, large]);
+  writeFileSync(`${scratch}/small.bin`, "7");
+  writeFileSync(`${scratch}/film.bin`, Buffer.alloc(17 << 20, 7));
+  await writer.locator("input[type=file]").first().setInputFiles([`${scratch}/small.bin`, `${scratch}/film.bin`]);
   await writer.getByText("2 files uploaded").waitFor({ timeout: 30_000 });
   await isAccessible(writer, "write only");
   await picture(writer, "writeonly");

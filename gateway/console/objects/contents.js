@@ -132,7 +132,7 @@ export function Contents({ bucket, prefix, object, can, session, unlisted, child
   if (unlisted && !can.includes("s3:ListBucket") && listing.error instanceof Refused && listing.error.status === 403) return unlisted;
   return html`<div class="tools" hidden=${!typed && !text && listing.isComplete && listing.matched === 0}>
       <div class="inline finder">
-        <${Search} label="Search this folder" text=${typed} change=${setTyped} />
+        <${Search} label="Search folder" text=${typed} change=${setTyped} />
         <select aria-label="Search mode" value=${mode} onChange=${(/** @type {any} */ event) => setMode(event.target.value)}>
           ${Object.entries(SEARCH_MODES).map(([value, words]) => html`<option key=${value} value=${value}>${words}</option>`)}
         </select>

@@ -58,12 +58,12 @@ function useVisibleRows(count) {
   return [own, from, Math.min(count, from + lines + 6)];
 }
 
-/** Arrow keys move the focus to the same control in the next row. @param {KeyboardEvent} event */
+/** Arrow keys move the focus to the same control in the next row, and Enter on a checkbox to the selection's actions. @param {KeyboardEvent} event */
 function moveFocus(event) {
   const target = /** @type {HTMLElement} */ (event.target);
   const row = target.closest(".line");
   const next = { ArrowDown: row?.nextElementSibling, ArrowUp: row?.previousElementSibling }[event.key];
-  const control = next?.querySelector(target.localName);
+  const control = event.key === "Enter" && target.localName === "input" ? document.querySelector(".selection .button") : next?.querySelector(target.localName);
   if (!(control instanceof HTMLElement)) return;
   event.preventDefault();
   control.focus();
