@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
@@ -36,6 +36,7 @@ use super::drives::metrics::DriveCollector;
 use super::health::is_ready;
 use super::node_metrics::{NodeCollector, Reading};
 use super::process::Process;
+use super::traffic::{TrafficHistory, TrafficSample};
 
 const OPEN_METRICS: &str = "application/openmetrics-text";
 const OPEN_METRICS_1: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -93,6 +94,8 @@ pub struct Metrics {
     requests: Family<Call, Counter>,
     /// Total number of requests.
     answered: AtomicU64,
+    started: Instant,
+    traffic: Mutex<TrafficHistory>,
     durations: Family<Api, Histogram, fn() -> Histogram>,
     received: Counter,
     sent: Counter,
@@ -255,6 +258,8 @@ impl Default for Metrics {
             registry,
             requests,
             answered: AtomicU64::new(0),
+            started: Instant::now(),
+            traffic: Mutex::default(),
             durations,
             received,
             sent,
@@ -297,6 +302,14 @@ impl Metrics {
             .observe(took.as_secs_f64());
         self.received.inc_by(received);
         self.sent.inc_by(sent);
+        let uptime = self.started.elapsed().as_secs();
+        self.traffic.lock().add(uptime, status, took);
+    }
+
+    pub(super) fn recent_traffic(&self, now: u64) -> Vec<TrafficSample> {
+        self.traffic
+            .lock()
+            .samples(self.started.elapsed().as_secs(), now)
     }
 
     /// S3 requests since startup.

@@ -40,6 +40,7 @@ pub mod maintenance;
 pub mod metrics;
 pub mod node_metrics;
 pub mod openapi;
+mod point_in_time;
 pub mod process;
 pub mod providers;
 pub mod quotas;
@@ -52,6 +53,8 @@ pub mod sites;
 pub mod status;
 pub mod targets;
 pub mod traced;
+mod traffic;
+pub mod whoami;
 pub mod wire;
 
 use std::sync::Arc;

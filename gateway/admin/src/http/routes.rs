@@ -15,6 +15,7 @@ use minikv_model::auth::action::Action::{
 use minikv_service::declared::DeclaredState;
 use minikv_service::ops::Explained;
 use minikv_service::ops::apply::ApplyOptions;
+use minikv_service::ops::point_in_time::{PastFolder, RewindStep};
 use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
 use minikv_service::tenancy::identity::list::PolicyDocument;
@@ -27,8 +28,8 @@ use super::openapi::headers::{OF_READS, OF_WRITES};
 use super::openapi::{Operation, operation};
 use super::{
     HttpState, audit, backups, buckets, cluster, declared, drives, explain, gateways, groups,
-    health, identity, kv, maintenance, metrics, openapi, providers, quotas, rebalance, recover,
-    replication, requests, sites, status, targets,
+    health, identity, kv, maintenance, metrics, openapi, point_in_time, providers, quotas,
+    rebalance, recover, replication, requests, sites, status, targets, traffic, whoami,
 };
 
 /// The processes that serve a route.
@@ -121,6 +122,12 @@ pub static ROUTES: &[Route] = routes! {
 
     GET "/admin/v1/status" => status::status, Policy(ReadStatus), All,
         operation("status", "Get the status of this node").answers::<status::Status>();
+    GET "/admin/v1/traffic" => traffic::recent, Policy(ReadStatus), All,
+        operation("traffic", "Get the rate, errors and latency of this server's recent S3 requests")
+            .answers::<traffic::RecentTraffic>();
+    GET "/admin/v1/whoami" => whoami::show, AnyKey, All,
+        operation("whoami", "Get the caller's user, tenant and policies")
+            .answers::<whoami::OwnIdentity>();
 
     GET "/admin/v1/upkeep/{task}" => maintenance::report, Policy(ReadStatus), Nodes,
         operation("upkeep", "Get the progress of a verification, repair or compaction on this node")
@@ -244,6 +251,14 @@ pub static ROUTES: &[Route] = routes! {
     PUT "/admin/v1/buckets/{bucket}/compression" => buckets::set_compression, Root, All,
         operation("setCompression", "Set the compression of a bucket's new objects")
             .query::<buckets::BucketChange>().answers::<buckets::Compression>().or(&[404]);
+
+    // The operations check the caller's S3 permissions.
+    GET "/admin/v1/buckets/{bucket}/snapshot" => point_in_time::snapshot, AnyKey, All,
+        operation("bucketSnapshot", "List a folder as it was at an earlier time")
+            .query::<point_in_time::SnapshotQuery>().answers::<PastFolder>().or(&[404, 409]);
+    POST "/admin/v1/buckets/{bucket}/rewind" => point_in_time::rewind, AnyKey, All,
+        operation("rewindBucket", "Restore up to 1,000 keys to their state at an earlier time")
+            .query::<point_in_time::RewindQuery>().answers::<RewindStep>().or(&[404, 409]);
 
     // Defining a target or a site makes the server connect to an address.
     GET "/admin/v1/targets" => targets::all, Root, All,

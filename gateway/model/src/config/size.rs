@@ -19,11 +19,23 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     let unit = UNITS.iter().find(|(unit, _)| lower.ends_with(unit));
     let (unit, factor) = unit.copied().unwrap_or(("", 1));
     let number = lower.strip_suffix(unit).unwrap_or(&lower).trim_end();
-    let number: Option<u64> = number.parse().ok();
-    let bytes = number.and_then(|number| number.checked_mul(factor));
-    bytes.ok_or_else(|| {
-        "expected a whole number with an optional unit, such as 1048576, 500GB or 10TiB".to_owned()
+    multiply(number, factor).ok_or_else(|| {
+        "expected a number of bytes, or a number with a unit, such as 500GB or 1.5TiB".to_owned()
     })
+}
+
+/// Exact, except that a fraction of a byte is dropped.
+fn multiply(number: &str, factor: u64) -> Option<u64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    if !fraction
+        .bytes()
+        .all(|digit| digit.is_ascii_digit() && factor > 1)
+    {
+        return None;
+    }
+    let digits: u128 = [whole, fraction].concat().parse().ok()?;
+    let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    (digits.checked_mul(factor.into())? / scale).try_into().ok()
 }
 
 #[cfg(test)]
@@ -40,10 +52,22 @@ mod tests {
             ("10 TiB", 10 << 40),
             ("500GB", 500_000_000_000),
             ("7b", 7),
+            ("1.5TB", 1_500_000_000_000),
+            ("0.1KiB", 102),
         ] {
             assert_eq!(parse_size(text).unwrap(), bytes, "{text}");
         }
-        for text in ["", "MiB", "1.5GiB", "-1", "10T", "99999999PiB"] {
+        for text in [
+            "",
+            "MiB",
+            "1.5",
+            "1,5GB",
+            "1.2.3GB",
+            ".GB",
+            "-1",
+            "10T",
+            "99999999PiB",
+        ] {
             assert!(parse_size(text).is_err(), "{text}");
         }
     }

@@ -38,6 +38,7 @@ const OTHER_VARIABLES: &[&str] = &[
     "MINIKV_HTTP_ENDPOINT",
     "MINIKV_OUTBOUND_ATTEMPTS",
     "MINIKV_OUTBOUND_TIMEOUT_SECONDS",
+    "MINIKV_PROFILE",
 ];
 
 #[derive(Clone, Debug, Default)]

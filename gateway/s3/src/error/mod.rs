@@ -82,6 +82,13 @@ impl WireError {
         WireError::invalid(format!("minikv does not support {what}"))
     }
 
+    pub(crate) fn too_large(limit: usize) -> WireError {
+        let message =
+            format!("Your request was too large. Its body can have at most {limit} bytes.");
+        WireError::bad("MaxMessageLengthExceeded", message)
+            .detail("MaxMessageLengthBytes", limit.to_string())
+    }
+
     pub fn malformed_xml() -> WireError {
         WireError::bad("MalformedXML", default_message("MalformedXML"))
     }

@@ -137,10 +137,7 @@ pub async fn collect(
     leftover: &Leftover,
     limit: usize,
 ) -> Result<Bytes, WireError> {
-    let too_large = || {
-        WireError::bad("MaxMessageLengthExceeded", "Your request was too large.")
-            .detail("MaxMessageLengthBytes", limit.to_string())
-    };
+    let too_large = || WireError::too_large(limit);
     let BodyPlan {
         len,
         decoder,

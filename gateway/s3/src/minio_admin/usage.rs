@@ -89,21 +89,16 @@ pub async fn account(
         found => found?,
     };
     let usage = tenant.by_bucket(|bucket| bucket);
-    let listed = if_allowed(ops::list_buckets(ctx, &caller, ListBuckets::default()).await)?;
+    let listed = match ops::list_buckets(ctx, &caller, ListBuckets::default()).await {
+        Err(OpError::Denied) => Vec::new(),
+        listed => listed.map_err(WireError::from)?.buckets,
+    };
     let mut buckets = Vec::new();
-    for bucket in listed.unwrap_or_default().buckets {
+    for bucket in listed {
         let name = BucketRef::named(own_name(&bucket.name));
-        let mut allowed = Vec::new();
-        for (action, key) in [
-            (Action::ListBucket, None),
-            (Action::PutObject, Some("object")),
-            (Action::GetBucketVersioning, None),
-        ] {
-            allowed.extend(
-                if_allowed(ops::check(ctx, &caller.again(), action, &name, key).await)?
-                    .map(|()| action),
-            );
-        }
+        let allowed = ops::allowed_actions(ctx, &caller.again(), &name, "object")
+            .await
+            .map_err(WireError::from)?;
         let mut line = json!({
             "name": name.name,
             "created": dates::rfc3339(bucket.created_ms),
@@ -126,13 +121,6 @@ pub async fn account(
     }
     let account = json!({ "AccountName": admin.shown_name(caller.user_name()), "Policy": combined_policy(&caller)?, "Buckets": buckets });
     Ok(AdminReply::Json(account.to_string()))
-}
-
-fn if_allowed<T>(result: Result<T, OpError>) -> Result<Option<T>, WireError> {
-    match result {
-        Err(OpError::Denied | OpError::NoSuchBucket { .. }) => Ok(None),
-        result => Ok(Some(result?)),
-    }
 }
 
 /// The statements of all the user's policies. Null for root, whose access does not come from policies.

@@ -138,8 +138,7 @@ struct StsRequest {
 
 impl StsRequest {
     async fn read(parts: &Parts, leftover: &Leftover) -> Result<StsRequest, WireError> {
-        let too_large =
-            || WireError::bad("MaxMessageLengthExceeded", "Your request was too large.");
+        let too_large = || WireError::too_large(MAX_BODY_BYTES);
         let body = match leftover.take_body() {
             Some(client) => {
                 let body = RequestBody::new(client, None, None, leftover.clone());

@@ -24,6 +24,7 @@ use crate::ops::VersionName;
 use crate::store::payload::PayloadError;
 use crate::store::{IntakeError, KvError, Refusal};
 use crate::tenancy::identity::NotConfirmed;
+use crate::tenancy::rates::RateLimited;
 
 /// A delete marker found instead of the requested object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -171,6 +172,12 @@ pub enum OpError {
 impl From<Denied> for OpError {
     fn from(_: Denied) -> OpError {
         OpError::Denied
+    }
+}
+
+impl From<RateLimited> for OpError {
+    fn from(_: RateLimited) -> OpError {
+        OpError::SlowDown("the access key or tenant has exceeded its rate limit".to_owned())
     }
 }
 

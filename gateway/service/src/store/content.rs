@@ -109,7 +109,7 @@ impl ContentBytes {
         }
     }
 
-    fn into_stream(self) -> ContentStream {
+    pub fn into_stream(self) -> ContentStream {
         match self {
             ContentBytes::Bytes(bytes) => stream::once(async { Ok(bytes) }).boxed(),
             ContentBytes::Stream { first, rest, .. } => {

@@ -7,6 +7,7 @@
 //!   /console/v1/providers/…, /oauth_callback  sign-in through an identity provider            (`single_sign_on`)
 //!   POST /console/v1/sign                     signs a request that the page sends to the S3 port
 //!   POST /console/v1/links/BUCKET/KEY         a link to share                                 (`sign`)
+//!   POST /console/v1/archives/BUCKET          a ZIP download                                  (`archive`)
 //!   GET /console/v1/rights                    what the session may do with a bucket           (`rights`)
 //!   GET /console/v1/public-access[/BUCKET]    which buckets are public                        (`public_access`)
 //!   GET /console/v1/clients                   settings for other clients                      (`clients`)
@@ -14,10 +15,11 @@
 //! For everything else, the console is an ordinary client of `/admin/v1/` and the S3 port.
 //!
 //! Always true:
-//! * objects are served from the S3 port's origin, never from this one, so an HTML object has no
-//!   privileges here;
+//! * objects are served from the S3 port's origin, and from this one only inside a ZIP file, so an
+//!   HTML object has no privileges here;
 //! * a session can never do more than its access key.
 
+mod archive;
 mod clients;
 mod files;
 mod public_access;
@@ -25,6 +27,7 @@ mod rights;
 pub mod session;
 mod sign;
 pub mod single_sign_on;
+mod zip_stream;
 
 use std::sync::Arc;
 
@@ -58,6 +61,10 @@ pub fn routes(state: &Arc<HttpState>) -> Router<Arc<HttpState>> {
                 .delete(session::sign_out),
         )
         .route("/console/v1/links/{bucket}/{*key}", post(sign::link))
+        .route(
+            "/console/v1/archives/{bucket}",
+            post(archive::download).layer(DefaultBodyLimit::max(archive::MAX_FORM_BYTES)),
+        )
         .route(
             "/console/v1/providers/{provider}/session",
             post(single_sign_on::console_session),

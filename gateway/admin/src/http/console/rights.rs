@@ -6,34 +6,14 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use minikv_model::auth::action::ActionScope;
 use minikv_model::auth::permit::Action;
-use minikv_service::ops::{self, ExplainQuery};
+use minikv_service::ops;
+use minikv_service::tenancy::bucket::BucketRef;
 use serde::{Deserialize, Serialize};
 
 use super::session;
 use crate::http::wire::{Json, Query};
 use crate::http::{HttpState, quotas};
-
-const ACTIONS: [Action; 17] = [
-    Action::ListBucket,
-    Action::ListBucketVersions,
-    Action::DeleteBucket,
-    Action::GetBucketVersioning,
-    Action::PutBucketVersioning,
-    Action::GetBucketPolicy,
-    Action::PutBucketPolicy,
-    Action::DeleteBucketPolicy,
-    Action::GetLifecycleConfiguration,
-    Action::PutLifecycleConfiguration,
-    Action::GetObject,
-    Action::GetObjectVersion,
-    Action::PutObject,
-    Action::DeleteObject,
-    Action::DeleteObjectVersion,
-    Action::GetObjectTagging,
-    Action::PutObjectTagging,
-];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -60,21 +40,18 @@ pub async fn rights(
     };
     // A placeholder key that represents the objects under the prefix.
     let object = format!("{}object", place.prefix);
-    let mut can = Vec::new();
-    for action in ACTIONS {
-        let asked = ExplainQuery {
-            caller: &caller,
-            named: "",
-            by: &caller,
-            action,
-            bucket: Some(&place.bucket),
-            key: (action.scope() == ActionScope::Object).then_some(&*object),
-        };
-        match ops::explain(&state.operations, asked).await {
-            Ok(explained) if explained.allowed => can.push(action.name()),
-            Ok(_) => {}
-            Err(error) => return quotas::refused(&error),
-        }
+    match ops::allowed_actions(
+        &state.operations,
+        &caller,
+        &BucketRef::named(place.bucket),
+        &object,
+    )
+    .await
+    {
+        Ok(actions) => Json(Rights {
+            can: actions.into_iter().map(Action::name).collect(),
+        })
+        .into_response(),
+        Err(error) => quotas::refused(&error),
     }
-    Json(Rights { can }).into_response()
 }

@@ -37,7 +37,7 @@ use crate::http::wire::Json;
 use crate::http::{HttpState, kv, refusal};
 
 /// The header with the page's half of the token.
-const PROOF: &str = "x-minikv-console";
+pub(super) const PROOF: &str = "x-minikv-console";
 /// The length of the page's half of the token, which holds 132 bits of the signature. The cookie
 /// has the other 124.
 const PROOF_CHARS: usize = 22;

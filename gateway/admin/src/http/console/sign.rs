@@ -27,6 +27,7 @@ use crate::http::{HttpState, refusal};
 /// How long the console's own presigned requests are valid. This must allow for an upload that is
 /// queued behind others.
 const SECONDS: u64 = 15 * 60;
+const MAX_REQUESTS: usize = 100;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -57,14 +58,36 @@ struct Signed {
     url: String,
 }
 
+/// A list comes first, because serde would also read a struct from one.
+#[derive(Deserialize)]
+#[serde(untagged)]
+pub enum PresignRequests {
+    Several(Vec<PresignRequest>),
+    One(PresignRequest),
+}
+
 pub async fn sign(
     State(state): State<Arc<HttpState>>,
     parts: Parts,
-    Json(wanted): Json<PresignRequest>,
-) -> Response {
-    match session::caller(&state, &parts).await {
-        Ok(caller) => signed(&state, &parts, &caller, &wanted, SECONDS).await,
-        Err(refusal) => session::refused(refusal),
+    Json(wanted): Json<PresignRequests>,
+) -> Result<Response, Response> {
+    let caller = session::caller(&state, &parts)
+        .await
+        .map_err(session::refused)?;
+    match wanted {
+        PresignRequests::One(one) => Ok(signed(&state, &parts, &caller, &one, SECONDS)
+            .await?
+            .into_response()),
+        PresignRequests::Several(all) if all.len() > MAX_REQUESTS => Err(invalid(&format!(
+            "at most {MAX_REQUESTS} requests can be signed at a time"
+        ))),
+        PresignRequests::Several(all) => {
+            let mut urls = Vec::with_capacity(all.len());
+            for one in &all {
+                urls.push(signed(&state, &parts, &caller, one, SECONDS).await?.0);
+            }
+            Ok(Json(urls).into_response())
+        }
     }
 }
 
@@ -111,7 +134,9 @@ pub async fn link(
         query,
         ..PresignRequest::default()
     };
-    let mut response = signed(&state, &parts, &caller, &wanted, lasting.seconds).await;
+    let mut response = signed(&state, &parts, &caller, &wanted, lasting.seconds)
+        .await
+        .into_response();
     let who = Administrator::named(caller.principal().clone());
     response.extensions_mut().insert(who);
     response
@@ -127,33 +152,32 @@ async fn signed(
     caller: &Caller,
     wanted: &PresignRequest,
     seconds: u64,
-) -> Response {
+) -> Result<Json<Signed>, Response> {
     let host = parts.headers.get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok());
     let console = state.console.as_ref();
     let Some(s3) = host.and_then(|host| console?.s3.beside(host)) else {
-        return invalid("the Host header is missing or invalid");
+        return Err(invalid("the Host header is missing or invalid"));
     };
     let request = match request(wanted, &s3) {
         Ok(request) => request,
-        Err(words) => return invalid(&words),
+        Err(words) => return Err(invalid(&words)),
     };
     let key = state.operations.identities().find(&caller.access_key);
     let key = match key.await {
         Ok(Some(key)) => key,
         Ok(None) => {
             let words = "this session's access key no longer exists".to_owned();
-            return session::refused(("InvalidAccessKeyId", words));
+            return Err(session::refused(("InvalidAccessKeyId", words)));
         }
-        Err(error) => return session::refused(("ServiceUnavailable", error.to_string())),
+        Err(error) => return Err(session::refused(("ServiceUnavailable", error.to_string()))),
     };
     let region = state.operations.region();
     match key.presign(&request, region, seconds, access::now()) {
-        Ok(path) => Json(Signed {
+        Ok(path) => Ok(Json(Signed {
             url: format!("{s3}{path}"),
-        })
-        .into_response(),
-        Err(error) => invalid(&error.to_string()),
+        })),
+        Err(error) => Err(invalid(&error.to_string())),
     }
 }
 

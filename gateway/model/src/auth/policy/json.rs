@@ -72,6 +72,16 @@ pub(super) fn read(text: &str) -> Result<Value, PolicySyntaxError> {
         while !text.is_char_boundary(at) {
             at -= 1;
         }
+        if let Some(before) = text[..at].trim_end().strip_suffix(',')
+            && text[at..].starts_with(['}', ']'])
+            && error.is_syntax()
+        {
+            return Err(refusal(
+                before.len(),
+                INVALID_JSON,
+                "remove this trailing comma",
+            ));
+        }
         let what = error.to_string();
         let what = what.split(" at line ").next().unwrap_or_default();
         return Err(refusal(at, INVALID_JSON, what));

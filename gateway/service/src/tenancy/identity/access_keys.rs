@@ -101,13 +101,7 @@ impl Identities {
             None => draw_secret(),
         };
         let now_ms = self.kv.now_ms();
-        if new
-            .expires_ms
-            .is_some_and(|at| at <= now_ms || at > now_ms.saturating_add(LONGEST_MS))
-        {
-            let words = "a key must be valid for at least a second and at most 100 years; without an expiry, it is valid until it is deleted";
-            return Err(ChangeError::Invalid(words.to_owned()));
-        }
+        check_expiry(new.expires_ms, now_ms)?;
         let (mut policy, mut policy_dialect) = (None, Dialect::Aws);
         if let Some(text) = new.policy {
             policy_dialect = new.policy_dialect.unwrap_or_default();
@@ -259,6 +253,7 @@ impl Identities {
         new: KeyChange<'_>,
     ) -> Result<(), ChangeError> {
         self.check_labels(new.name, new.description).await?;
+        check_expiry(new.expires_ms, self.kv.now_ms())?;
         let sealed = match new.secret_key {
             Some(secret) => Some(self.seal(access_key, &long_enough(secret)?)?),
             None => None,
@@ -327,6 +322,14 @@ impl Identities {
         let sealed = Sealed::new(access_key, secret, &ring);
         sealed.map_err(|error| KvError::Unavailable(error.to_string()).into())
     }
+}
+
+fn check_expiry(expires_ms: Option<u64>, now_ms: u64) -> Result<(), ChangeError> {
+    if expires_ms.is_some_and(|at| at <= now_ms || at > now_ms.saturating_add(LONGEST_MS)) {
+        let words = "a key must be valid for at least a second and at most 100 years; without an expiry, it is valid until it is deleted";
+        return Err(ChangeError::Invalid(words.to_owned()));
+    }
+    Ok(())
 }
 
 pub fn check_key_labels(name: &str, description: &str) -> Result<(), String> {

@@ -299,7 +299,11 @@ fn invalid_document_is_rejected_with_its_position() {
         ),
         (
             "{\"Id\": \"a\",}",
-            "This policy contains invalid Json: line 1, column 12: key must be a string",
+            "This policy contains invalid Json: line 1, column 11: remove this trailing comma",
+        ),
+        (
+            "{\"Statement\": [1,\n ]}",
+            "This policy contains invalid Json: line 1, column 17: remove this trailing comma",
         ),
     ];
     for (text, start) in table {

@@ -1,0 +1,275 @@
+//! Downloads a selection of objects and folders as one streamed ZIP file.
+//!
+//! The request is an HTML form, because a browser saves only a navigation straight to disk. A form
+//! cannot set headers, so the page's half of the session token is one of its fields.
+//!
+//! Always true:
+//! * each listing and each object is authorized like the equivalent S3 request;
+//! * an error ends the connection, so that an incomplete archive does not look complete.
+//!
+//! Elsewhere: the file format (`zip_stream`).
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::{BoxError, Extension};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use minikv_cluster::kv::ContentStream;
+use minikv_model::auth::caller::{CallParams, Caller};
+use minikv_model::auth::canonical;
+use minikv_service::ops::{self, GetObject, ListObjects, OpContext, OpError, Start};
+use minikv_service::tenancy::bucket::BucketRef;
+use parking_lot::Mutex;
+use serde::Deserialize;
+
+use super::session;
+use super::zip_stream::ZipStream;
+use crate::http::access::Administrator;
+use crate::http::wire::{Path, Query};
+use crate::http::{HttpState, quotas, refusal};
+
+pub const MAX_FORM_BYTES: usize = 4 << 20;
+const MAX_SELECTED: usize = 1_000;
+/// A ZIP file ends with an index of all entries, which is held in memory until then.
+const MAX_OBJECTS: usize = 100_000;
+const MAX_KEY_BYTES: usize = 16 << 20;
+const MAX_DOWNLOADS: usize = 8;
+const MAX_DOWNLOADS_PER_USER: usize = 2;
+
+/// The user of each running download. Like memory, it is shared by the whole process.
+static DOWNLOADS: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
+
+/// The download counts as running until the result is dropped.
+fn admit(user: &str) -> Result<Arc<str>, OpError> {
+    let mut running = DOWNLOADS.lock();
+    running.retain(|download| download.strong_count() > 0);
+    let own = running
+        .iter()
+        .filter(|download| download.upgrade().as_deref() == Some(user));
+    if own.count() >= MAX_DOWNLOADS_PER_USER || running.len() >= MAX_DOWNLOADS {
+        return Err(OpError::SlowDown(format!(
+            "at most {MAX_DOWNLOADS_PER_USER} ZIP downloads per user and {MAX_DOWNLOADS} per server can run at a time"
+        )));
+    }
+    let permit = Arc::from(user);
+    running.push(Arc::downgrade(&permit));
+    Ok(permit)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ArchiveOptions {
+    /// Only reports whether the download can start.
+    #[serde(default)]
+    check: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ArchiveSelection {
+    prefix: String,
+    /// Relative to `prefix`. A folder ends with a slash. Empty for the whole prefix.
+    names: Vec<String>,
+}
+
+pub async fn download(
+    State(state): State<Arc<HttpState>>,
+    Path(bucket): Path<String>,
+    Query(options): Query<ArchiveOptions>,
+    mut parts: Parts,
+    form: String,
+) -> Result<Response, Response> {
+    let (proof, selection) = read_form(&form).ok_or_else(|| {
+        refusal(
+            StatusCode::BAD_REQUEST,
+            "InvalidArgument",
+            &format!("the form must have a proof and a selection of at most {MAX_SELECTED} names"),
+        )
+    })?;
+    parts.headers.insert(session::PROOF, proof);
+    let caller = session::caller(&state, &parts)
+        .await
+        .map_err(session::refused)?;
+    let who = Extension(Administrator::named(caller.principal().clone()));
+    let disposition = format!(
+        "attachment; filename*=UTF-8''{}.zip",
+        canonical::encode(selection.title(&bucket), false)
+    );
+    let response = match Archive::open(state.operations.clone(), &caller, bucket, selection).await {
+        Err(error) => quotas::refused(&error),
+        Ok(_) if options.check => StatusCode::NO_CONTENT.into_response(),
+        Ok(archive) => {
+            let body = stream::try_unfold(archive, |mut archive| async move {
+                Ok::<_, BoxError>(archive.next_bytes().await?.map(|bytes| (bytes, archive)))
+            });
+            let body =
+                body.inspect_err(|error| tracing::warn!(%error, "a ZIP download was aborted"));
+            let headers = [
+                (CONTENT_TYPE, "application/zip"),
+                (CACHE_CONTROL, "no-store"),
+                (CONTENT_DISPOSITION, &disposition),
+            ];
+            (headers, Body::from_stream(body)).into_response()
+        }
+    };
+    Ok((who, response).into_response())
+}
+
+fn read_form(form: &str) -> Option<(HeaderValue, ArchiveSelection)> {
+    let field = |start: &str| {
+        canonical::decode(
+            form.split('&').find_map(|pair| pair.strip_prefix(start))?,
+            true,
+        )
+        .ok()
+    };
+    let selection: ArchiveSelection = serde_json::from_str(&field("selection=")?).ok()?;
+    (selection.names.len() <= MAX_SELECTED)
+        .then_some((field("proof=")?.try_into().ok()?, selection))
+}
+
+impl ArchiveSelection {
+    fn title<'a>(&'a self, bucket: &'a str) -> &'a str {
+        let path = match &self.names[..] {
+            [only] => only,
+            _ => &self.prefix,
+        };
+        path.rsplit('/')
+            .find(|name| !name.is_empty())
+            .unwrap_or(bucket)
+    }
+}
+
+struct Archive {
+    ctx: OpContext,
+    caller: Caller,
+    bucket: BucketRef,
+    prefix: String,
+    /// The keys that remain to be sent.
+    keys: BTreeSet<String>,
+    key_bytes: usize,
+    /// The rest of the current object.
+    content: Option<ContentStream>,
+    /// `None` once it is complete.
+    zip: Option<ZipStream>,
+    _permit: Arc<str>,
+}
+
+impl Archive {
+    async fn open(
+        ctx: OpContext,
+        caller: &Caller,
+        bucket: String,
+        ArchiveSelection { prefix, names }: ArchiveSelection,
+    ) -> Result<Archive, OpError> {
+        ctx.rates().take(caller)?;
+        let mut archive = Archive {
+            _permit: admit(caller.canonical_id())?,
+            ctx,
+            caller: caller.saying(CallParams::default()),
+            bucket: BucketRef::named(bucket),
+            prefix: prefix.clone(),
+            keys: BTreeSet::new(),
+            key_bytes: 0,
+            content: None,
+            zip: Some(ZipStream::new()),
+        };
+        if names.is_empty() {
+            archive.add_folder(&prefix).await?;
+        }
+        for key in names.iter().map(|name| format!("{prefix}{name}")) {
+            if key.ends_with('/') {
+                archive.add_folder(&key).await?;
+            } else {
+                archive.add(key)?;
+            }
+        }
+        // Reports the most likely errors while the page can still show them.
+        let last = archive
+            .keys
+            .last()
+            .ok_or_else(|| OpError::Request("the selection contains no objects".to_owned()))?;
+        let request = archive.request(last);
+        ops::head_object(&archive.ctx, &archive.caller, request).await?;
+        Ok(archive)
+    }
+
+    async fn add_folder(&mut self, prefix: &str) -> Result<(), OpError> {
+        let caller = self
+            .caller
+            .overriding([("prefix", Some(prefix.to_owned()))]);
+        let mut next = Some(Start::Beginning);
+        while let Some(start) = next {
+            let request = ListObjects {
+                bucket: self.bucket.clone(),
+                prefix: prefix.to_owned(),
+                start,
+                ..ListObjects::default()
+            };
+            let page = ops::list_objects(&self.ctx, &caller.again(), request).await?;
+            for object in page.objects {
+                self.add(String::from_utf8_lossy(&object.key).into_owned())?;
+            }
+            next = page.next_token.map(Start::Token);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, key: String) -> Result<(), OpError> {
+        self.key_bytes += key.len();
+        self.keys.insert(key);
+        if self.keys.len() > MAX_OBJECTS || self.key_bytes > MAX_KEY_BYTES {
+            return Err(OpError::Request(format!(
+                "a ZIP download can have at most {MAX_OBJECTS} objects and {} MiB of names; select fewer, or use minikv cp --recursive",
+                MAX_KEY_BYTES >> 20
+            )));
+        }
+        Ok(())
+    }
+
+    fn request(&self, key: &str) -> GetObject {
+        GetObject {
+            bucket: self.bucket.clone(),
+            key: key.to_owned(),
+            ..GetObject::default()
+        }
+    }
+
+    async fn next_bytes(&mut self) -> Result<Option<Bytes>, BoxError> {
+        let Some(mut zip) = self.zip.take() else {
+            return Ok(None);
+        };
+        while !zip.has_output() {
+            if let Some(content) = &mut self.content {
+                match content.next().await {
+                    Some(bytes) => zip.write(&bytes?)?,
+                    None => self.content = None,
+                }
+                continue;
+            }
+            let Some(key) = self.keys.pop_first() else {
+                return Ok(Some(zip.finish()?));
+            };
+            let request = self.request(&key);
+            let object = match ops::get_object(&self.ctx, &self.caller.again(), request).await {
+                // Deleted since it was selected.
+                Err(OpError::NoSuchKey { .. }) => continue,
+                object => object.map_err(|error| format!("{}/{key}: {error}", self.bucket.name))?,
+            };
+            zip.start_entry(
+                key.strip_prefix(&self.prefix).unwrap_or(&key),
+                object.head.size,
+                object.head.modified_ms / 1_000,
+            )?;
+            self.content = (!object.content.is_empty()).then(|| object.content.into_stream());
+        }
+        Ok(Some(self.zip.insert(zip).take_output()))
+    }
+}
