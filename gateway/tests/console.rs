@@ -137,7 +137,7 @@ fn page_is_public_and_allows_only_its_own_scripts() {
     for (name, value) in [
         ("x-content-type-options", "nosniff"),
         ("x-frame-options", "DENY"),
-        ("referrer-policy", "no-referrer"),
+        ("referrer-policy", "same-origin"),
     ] {
         assert_eq!(page.header(name), Some(value));
     }
@@ -628,4 +628,55 @@ fn public_access_is_reported_to_users_who_can_see_the_bucket() {
         assert_eq!(operator.ask("GET", path, "").status, 403, "{path}");
         assert_eq!(ask(&server.http, "GET", path, &[], "").status, 403);
     }
+}
+
+#[test]
+fn zip_download_needs_the_whole_session_and_read_permission() {
+    let (home, server, root) = start_by(Server::start_node);
+    let page = Page::sign_in(&server, &root);
+    let writer = Page::sign_in(
+        &server,
+        &Key::of_new_user(home.path(), "writer", "writeonly"),
+    );
+    for key in ["a/1", "a/b/2", "a/c"] {
+        page.ask("PUT", &format!("/kv/v1/demo/{key}"), &format!("[{key}]"));
+    }
+    let download = |page: &Page, proof: &str, origin: &str, names: &[&str]| {
+        let form = format!(
+            "proof={proof}&selection={}",
+            json!({ "prefix": "a/", "names": names })
+        );
+        ask(
+            &server.http,
+            "POST",
+            "/console/v1/archives/demo",
+            &[("cookie", &page.cookie), ("origin", origin)],
+            &form,
+        )
+    };
+    let zip = download(&page, &page.proof, &page.origin, &["1", "b/", "b/2"]);
+    assert_eq!(
+        zip.header("content-disposition"),
+        Some("attachment; filename*=UTF-8''a.zip")
+    );
+    assert_eq!(
+        ["[a/1]", "[a/b/2]", "[a/c]"].map(|text| zip.body.matches(text).count()),
+        [1, 1, 0]
+    );
+    assert_eq!(
+        download(&page, "wrong", &page.origin, &[]).code(),
+        "SessionEnded"
+    );
+    assert_eq!(
+        download(&page, &page.proof, "http://other.example", &[]).code(),
+        "ForeignOrigin"
+    );
+    assert_eq!(
+        download(&writer, &writer.proof, &page.origin, &["1"]).code(),
+        "AccessDenied"
+    );
+    assert_eq!(
+        download(&page, &page.proof, &page.origin, &["1"; 1_001]).status,
+        400
+    );
 }

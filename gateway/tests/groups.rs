@@ -19,6 +19,16 @@ pub fn rejected(dir: &Path, line: &str, message: &str) {
     assert!(error.contains(message), "{line}: {error}");
 }
 
+/// Waits until a search of the audit trail, which is written in the background, shows `text`.
+#[track_caller]
+pub fn assert_audited(dir: &Path, filters: &str, text: &str) {
+    let is_found = (0..300).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        cli(dir, &format!("audit search {filters}")).contains(text)
+    });
+    assert!(is_found, "{text} is not in the audit trail");
+}
+
 pub fn put_policy(dir: &Path, name: &str, effect: &str, action: &str, resource: &str) {
     let statement = json!({ "Effect": effect, "Action": action, "Resource": resource });
     let policy = json!({ "Version": "2012-10-17", "Statement": statement });

@@ -217,6 +217,16 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("GET", "/admin/v1/audit?key=no-such-key"),
         ("GET", "/admin/v1/audit/verify"),
         ("GET", "/admin/v1/buckets"),
+        ("GET", "/admin/v1/whoami"),
+        ("GET", "/admin/v1/traffic"),
+        (
+            "GET",
+            "/admin/v1/buckets/demo/snapshot?at=2020-01-01T00:00:00Z",
+        ),
+        (
+            "POST",
+            "/admin/v1/buckets/demo/rewind?to=2020-01-01T00:00:00Z",
+        ),
         ("DELETE", "/admin/v1/buckets/none"),
         ("GET", "/admin/v1/buckets/demo/compression"),
         ("PUT", "/admin/v1/buckets/demo/compression?to=zstd"),
@@ -310,8 +320,8 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
             let one = format!("{path}/{}", begun["id"].as_str().unwrap());
             assert_eq!(signed(server, dir, "DELETE", &one).0, 204);
         }
-        if path == "/admin/v1/openapi.json" {
-            // The test `admin` compares it with the responses.
+        if ["/admin/v1/openapi.json", "/admin/v1/traffic"].contains(&path) {
+            // The test `admin` compares the document with the responses. Samples depend on the uptime.
             continue;
         }
         if path == "/admin/v1/status" {
@@ -387,15 +397,23 @@ fn exit_codes(dir: &Path, answers: &mut Answers) -> Vec<String> {
 fn ask_everything(dir: &Path, server: &Server, answers: &mut Answers) {
     answers.add("server", &server.ready.to_string());
     let own = format!("http://{}", server.s3);
-    let commands: [(&str, &[&str]); 28] = [
+    let commands: [(&str, &[&str]); 36] = [
         ("put", &["demo/b/c", "file"]),
         ("get", &["demo/b/c", "back"]),
         ("ls", &["demo/"]),
         ("range", &["demo/", "--values"]),
+        ("stat", &["demo/b/c"]),
+        ("share", &["demo/b/c"]),
+        ("cp", &["s3://demo/b/c", "copied"]),
+        ("delete", &["-r", "demo/b", "--dry-run"]),
+        ("whoami", &[]),
+        ("version", &["--server"]),
         ("delete", &["demo/b/c"]),
         ("bucket create", &["photos"]),
         ("bucket ls", &[]),
         ("bucket compression", &["photos"]),
+        ("bucket versioning", &["photos", "enable"]),
+        ("bucket rewind", &["photos", "--to", "0s", "--yes"]),
         ("bucket delete", &["photos"]),
         // The server never connects to this target.
         ("target add", &["hooks", "--url", "http://127.0.0.1:1/"]),

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use crate::groups::{cli, rejected};
+use crate::groups::{assert_audited, cli, rejected};
 use crate::process::signed::Key;
-use crate::process::{Server, http, http_whole};
+use crate::process::{Server, http, http_whole, run_examples};
 
 const CONFIGURATION: &str = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument><ErrorDocument><Key>error.html</Key></ErrorDocument><RoutingRules>\
     <RoutingRule><Condition><KeyPrefixEquals>old/</KeyPrefixEquals></Condition><Redirect><ReplaceKeyPrefixWith>docs/</ReplaceKeyPrefixWith></Redirect></RoutingRule>\
@@ -175,11 +175,11 @@ fn website_serves_only_what_anonymous_users_may_read() {
         .map(|(name, value)| (&**name, &**value))
         .collect();
     site.expect("GET /index.html", &signed, 403, "Code: AccessDenied");
-    let audited = cli(
+    assert_audited(
         site.home.path(),
-        "audit search --bucket demo --outcome refused --json",
+        "--bucket demo --outcome refused",
+        "private/index.html",
     );
-    assert!(audited.contains("private/index.html"), "{audited}");
     site.s3("DELETE", "/demo?website", "");
     for request in [
         "GET /",
@@ -247,4 +247,11 @@ fn invalid_configuration_is_rejected_and_the_old_one_survives_a_kill() {
             .1
             .contains(CONFIGURATION)
     );
+}
+
+#[test]
+fn example_in_the_manual_works_as_written() {
+    let site = Site::start();
+    let page = include_str!("../../docs/websites.md").replace("127.0.0.1:9080", &site.port);
+    assert!(run_examples(site.home.path(), &page).ends_with("<h1>Hello</h1>\n"));
 }

@@ -30,7 +30,7 @@ pub struct AccessKeyArgs {
 enum AccessKeyCommand {
     /// Create an access key. The secret key is shown only once.
     #[command(
-        after_help = "Examples:\n  minikv access-key create --user alice\n  minikv access-key create --user ci --expires 30d\n  minikv access-key create --user alice --policy only-photos.json    limited to what both alice's policies and the file allow"
+        after_help = "Examples:\n  minikv access-key create --user alice\n  minikv access-key create --user ci --expires 30d\n  # Limited to what both the policies of alice and the file allow\n  minikv access-key create --user alice --policy only-photos.json"
     )]
     Create {
         /// User who owns the key; defaults to the user who runs the command

@@ -51,7 +51,7 @@ enum AuditCommand {
     },
     /// Search the audit trail, oldest record first
     #[command(
-        after_help = "Examples:\n  minikv audit search --bucket photos --since 1h\n  minikv audit search --bucket photos --key a.jpg --action 'Delete*'        find out who deleted an object\n  minikv audit search --user alice --outcome refused --since 2026-12-24\n  minikv audit search --since 7d --json > week.jsonl\n\nEnd a filter value with * to match by prefix."
+        after_help = "Examples:\n  minikv audit search --bucket photos --since 1h\n  # Find out who deleted an object\n  minikv audit search --bucket photos --key a.jpg --action 'Delete*'\n  minikv audit search --user alice --outcome refused --since 2026-12-24\n  minikv audit search --since 7d --json > week.jsonl\n\nEnd a filter value with * to match by prefix."
     )]
     Search {
         /// Start of the time range: a duration such as 30m, 24h or 7d, or a time such as 2026-12-24 or 2026-12-24T10:00:00Z

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use clap::{Args, Subcommand};
 use http::Method;
-use indicatif::ProgressBar;
 use minikv_admin::http::buckets::{AllBuckets, BucketDeletion, Compression, Listed};
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
 use minikv_model::config::Environment;
@@ -15,6 +14,7 @@ use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::ls::to_the_second;
 use super::output::Output;
+use super::{rewind, versioning};
 
 #[derive(Args, Debug)]
 pub struct BucketArgs {
@@ -46,11 +46,15 @@ enum BucketCommand {
         /// Bucket name
         name: String,
         /// zstd (smaller), lz4 (faster) or off; omit to show the current setting
-        #[arg(value_name = "WORD", value_parser = compression_word)]
+        #[arg(value_name = "CODEC", value_parser = compression_word)]
         set: Option<String>,
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
+    /// Show, enable or suspend the versioning of a bucket
+    Versioning(Box<versioning::VersioningArgs>),
+    /// Restore a versioned bucket or a prefix to an earlier time
+    Rewind(Box<rewind::RewindArgs>),
     /// Delete an empty bucket, or any bucket with --force
     #[command(
         after_help = "Examples:\n  minikv bucket delete photos\n  minikv bucket delete photos --force"
@@ -72,6 +76,8 @@ pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
         BucketCommand::Compression { name, set, target } => {
             return compression(&name, set, &target, output).await;
         }
+        BucketCommand::Versioning(args) => return versioning::run(*args, output).await,
+        BucketCommand::Rewind(args) => return rewind::run(*args, output).await,
         BucketCommand::Create { name, target } => (Method::PUT, name, target, "created"),
         BucketCommand::Delete {
             name,
@@ -96,11 +102,7 @@ pub async fn run(args: BucketArgs, output: Output) -> Result<(), Failure> {
 async fn force_delete(name: &str, target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
     let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
     let client = CliClient::admin(target)?;
-    let progress = if output.json {
-        ProgressBar::hidden()
-    } else {
-        ProgressBar::new_spinner()
-    };
+    let progress = output.spinner();
     let (mut deleted, mut after) = (0, None::<String>);
     loop {
         let mut call = ClientCall::new(Method::DELETE)

@@ -26,7 +26,7 @@ pub struct ClusterArgs {
 enum ClusterCommand {
     /// Print a join token and the commands that use it. Node tokens are valid for 24 hours, gateway tokens until revoked.
     #[command(
-        after_help = "Examples:\n  minikv cluster token\n  minikv cluster token --role gateway\n  minikv cluster token --list          list the gateway tokens\n  minikv cluster token --revoke 2      revoke token 2 and stop the gateways that joined with it\n  minikv server --join $(minikv cluster token --json | jq -r '.token + \"@\" + .address')"
+        after_help = "Examples:\n  minikv cluster token\n  minikv cluster token --role gateway\n  # List the gateway tokens\n  minikv cluster token --list\n  # Revoke token 2 and stop the gateways that joined with it\n  minikv cluster token --revoke 2\n  minikv server --join $(minikv cluster token --json | jq -r '.token + \"@\" + .address')"
     )]
     Token(TokenArgs),
     /// Show which nodes are up, their disk usage, and the leader and members of each group
@@ -39,7 +39,7 @@ enum ClusterCommand {
     },
     /// Move all data from a node to other nodes while it continues to serve requests
     #[command(
-        after_help = "Examples:\n  minikv cluster drain 3\n  minikv cluster status        repeat until the node holds no groups"
+        after_help = "Examples:\n  minikv cluster drain 3\n  # Repeat until the node holds no groups\n  minikv cluster status"
     )]
     Drain(NodeArgs),
     /// Cancel a drain
@@ -58,7 +58,7 @@ enum ClusterCommand {
     },
     /// Permanently remove a drained node, or a lost node with --force
     #[command(
-        after_help = "Examples:\n  minikv cluster remove 3\n  minikv cluster remove 3 --force        remove a node whose disk is permanently lost\n\nTo replace a lost node with a new machine: minikv server --join TOKEN@HOST:9002 --replace 3"
+        after_help = "Examples:\n  minikv cluster remove 3\n  # Remove a node whose disk is permanently lost\n  minikv cluster remove 3 --force\n\nTo replace a lost node with a new machine: minikv server --join TOKEN@HOST:9002 --replace 3"
     )]
     Remove {
         #[command(flatten)]
@@ -69,7 +69,7 @@ enum ClusterCommand {
     },
     /// Set the number of replicas to 3 or 5, effective once the cluster has that many nodes
     #[command(
-        after_help = "Examples:\n  minikv cluster replicas 5        tolerate the loss of any two nodes\n  minikv cluster status            repeat until every group has five nodes"
+        after_help = "Examples:\n  # Tolerate the loss of any two nodes\n  minikv cluster replicas 5\n  # Repeat until every group has five nodes\n  minikv cluster status"
     )]
     Replicas {
         /// Number of replicas: 3 or 5. It cannot be lower than the number of replicas that already exist.

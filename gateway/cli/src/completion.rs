@@ -9,8 +9,10 @@ use super::output::Output;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  source <(minikv completion bash)                                   enable in the current shell
-  minikv completion bash | sudo tee /etc/bash_completion.d/minikv    install for all users
+  # Enable in the current shell
+  source <(minikv completion bash)
+  # Install for all users
+  minikv completion bash | sudo tee /etc/bash_completion.d/minikv
   minikv completion zsh > ~/.zfunc/_minikv
   minikv completion fish > ~/.config/fish/completions/minikv.fish")]
 pub struct CompletionArgs {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   --endpoint, --access-key, --secret-key, --ca-cert, --data-dir
+//!     > --profile, MINIKV_PROFILE (which exclude everything below)
 //!     > MINIKV_ENDPOINT, MINIKV_ROOT_*   > AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID, AWS_CA_BUNDLE, …
 //!     > the file that the server keeps in its data directory  > http://127.0.0.1:9000
 //! ```
@@ -19,9 +20,10 @@ use minikv_server::data_dir::locate;
 use super::client::endpoint::Endpoint;
 use super::client::trust::Trust;
 use super::exit::{Exit, Failure};
+use super::server_profile;
 
 /// The region that most clients default to.
-const DEFAULT_REGION: &str = "us-east-1";
+pub(crate) const DEFAULT_REGION: &str = "us-east-1";
 /// Set on each flag, because `next_help_heading` would also apply to a command's own flags that follow.
 const HEADING: &str = "Server";
 
@@ -58,6 +60,33 @@ pub struct ConnectionArgs {
     /// Read the server's address and credentials from this data directory [env: MINIKV_DATA_DIR]
     #[arg(long, help_heading = HEADING, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    /// Use a server that was saved with `minikv profile add` [env: MINIKV_PROFILE]
+    #[arg(long, help_heading = HEADING, value_name = "NAME", conflicts_with = "data_dir")]
+    pub profile: Option<String>,
+}
+
+impl ConnectionArgs {
+    pub(crate) fn connection(&self) -> Result<ServerConnection, Failure> {
+        ServerConnection::find(self, &Environment::of_process(), Prefer::Environment)
+    }
+
+    /// A flag that names another server overrides the variable.
+    pub(crate) fn profile_name<'a>(&'a self, environment: &'a Environment) -> Option<&'a str> {
+        let names_server = self.data_dir.is_some() || self.endpoint.is_some();
+        let variable = environment
+            .get("MINIKV_PROFILE")
+            .filter(|name| !name.is_empty() && !names_server);
+        self.profile.as_deref().or(variable)
+    }
+
+    pub(crate) fn keys(&self) -> Option<ClientCredentials> {
+        Some(ClientCredentials {
+            access_key: self.access_key.clone()?,
+            secret_key: Secret::new(self.secret_key.as_ref()?),
+            session_token: None,
+            from: "the command line".to_owned(),
+        })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -109,6 +138,9 @@ impl ServerConnection {
         prefer: Prefer,
     ) -> Result<ServerConnection, Failure> {
         let data_dir = sources::data_dir(args.data_dir.as_deref(), environment)?;
+        if let Some(name) = args.profile_name(environment) {
+            return server_profile::connection(name, args, environment, data_dir);
+        }
         let data_dir = locate(&data_dir)?;
         let file = credentials::read(&data_dir).map_err(|cause| {
             Failure::io(
@@ -261,13 +293,8 @@ fn find_keys(
     prefer: Prefer,
     data_dir: &std::path::Path,
 ) -> Result<Option<ClientCredentials>, Failure> {
-    if let (Some(access_key), Some(secret_key)) = (&args.access_key, &args.secret_key) {
-        return Ok(Some(ClientCredentials {
-            access_key: access_key.clone(),
-            secret_key: Secret::new(secret_key),
-            session_token: None,
-            from: "the command line".to_owned(),
-        }));
+    if let Some(keys) = args.keys() {
+        return Ok(Some(keys));
     }
     let filed = file.map(|file| ClientCredentials {
         access_key: file.access_key.clone(),

@@ -1,44 +1,190 @@
-//! `minikv delete`: deletes one object. As in S3, deleting an object that does not exist succeeds.
+//! `minikv delete`: deletes an object or a folder. As in S3, a missing object is not an error.
+
+use std::pin::pin;
 
 use clap::Args;
+use futures::TryStreamExt;
 use http::Method;
-use minikv_model::config::Environment;
+use minikv_service::outbound::xml::escaped;
+use serde_json::json;
 
 use super::client::{CliClient, ClientCall};
-use super::connection::{ConnectionArgs, Prefer, ServerConnection, object_name};
-use super::default_bucket;
-use super::exit::Failure;
-use super::output::Output;
+use super::connection::{ConnectionArgs, object_name};
+use super::exit::{Exit, Failure};
+use super::object_listing::{self, ObjectEntry, as_folder};
+use super::output::{Output, visible};
+use super::{confirm, default_bucket};
+
+const PARALLEL_PAGES: usize = 4;
+/// Keeps a request within the server's limit, even if every character of a key must be escaped.
+const KEYS_PER_REQUEST: usize = 250;
 
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  minikv delete photos/2026/a.jpg\n  minikv delete hello")]
+#[command(after_help = "\
+Examples:
+  minikv delete photos/2026/a.jpg
+  minikv rm -r photos/2025/ --dry-run
+
+In a versioned bucket, deleting adds a delete marker and keeps the older versions.")]
 pub struct DeleteArgs {
-    /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv)
+    /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv). With -r: BUCKET/FOLDER, or BUCKET/ for all objects
     object: String,
     /// Delete only if the object has this ETag; otherwise exit with code 5
-    #[arg(long, value_name = "ETAG")]
+    #[arg(long, value_name = "ETAG", conflicts_with_all = ["recursive", "dry_run"])]
     if_match: Option<String>,
+    /// Delete all objects in a folder
+    #[arg(short, long)]
+    recursive: bool,
+    /// With -r, list the objects without deleting them
+    #[arg(long, requires = "recursive")]
+    dry_run: bool,
+    /// With -r, do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     target: ConnectionArgs,
 }
 
 pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
+    if args.recursive {
+        return delete_folder(&args, output).await;
+    }
     object_name(&args.object)?;
-    let client = CliClient::new(ServerConnection::find(
-        &args.target,
-        &Environment::of_process(),
-        Prefer::Environment,
-    )?)?;
+    let client = CliClient::new(args.target.connection()?)?;
     let name = default_bucket::prefix(&client, &args.object).await?;
     let (bucket, key) = (&name.bucket, &name.key);
-    let call = ClientCall::new(Method::DELETE)
-        .bucket(bucket)
-        .key(key)
-        .header_if("if-match", args.if_match.as_deref());
-    let deleted = client.send(call).await;
-    deleted.map_err(|failure| name.explain(failure))?;
+    let call = ClientCall::new(Method::DELETE).bucket(bucket).key(key);
+    // S3 reports a missing object only to a conditional request.
+    let call = match args.if_match.as_deref() {
+        None => call.header("if-match", "*"),
+        etag => call.header_if("if-match", etag),
+    };
+    let (deleted, text) = match client.send(call).await {
+        Ok(_) => (true, format!("deleted {bucket}/{key}")),
+        Err(failure)
+            if args.if_match.is_none()
+                && matches!(
+                    failure.code.as_deref(),
+                    Some("NoSuchKey" | "PreconditionFailed")
+                ) =>
+        {
+            (false, format!("{bucket}/{key} does not exist"))
+        }
+        Err(failure) => return Err(name.explain(failure)),
+    };
     output.answer(
-        || format!("deleted {bucket}/{key}"),
-        || serde_json::json!({ "bucket": bucket, "key": key, "deleted": true }),
+        || text,
+        || json!({ "bucket": bucket, "key": key, "deleted": deleted }),
     )
+}
+
+async fn delete_folder(args: &DeleteArgs, output: Output) -> Result<(), Failure> {
+    let path = args.object.strip_prefix("s3://").unwrap_or(&args.object);
+    let (bucket, folder) = path
+        .split_once('/')
+        .filter(|(bucket, _)| !bucket.is_empty())
+        .ok_or_else(|| {
+            Failure::new(
+                Exit::Usage,
+                "with -r, specify BUCKET/FOLDER, or BUCKET/ for all objects",
+            )
+        })?;
+    let (connection, prefix) = (args.target.connection()?, as_folder(folder));
+    let plan = format!(
+        "This deletes all objects in {bucket}/{prefix} at {}.\n",
+        connection.s3
+    );
+    if !args.dry_run && !args.yes && !confirm::agrees(output, &plan)? {
+        return Err(
+            Failure::new(Exit::Precondition, "not confirmed, so nothing was deleted")
+                .fix("add --dry-run to list the objects, or --yes to delete them"),
+        );
+    }
+    let (client, progress) = (&CliClient::new(connection)?, output.spinner());
+    let pages = object_listing::pages(client, bucket, &prefix).map_ok(|page| async move {
+        let failures = if args.dry_run {
+            Vec::new()
+        } else {
+            delete_all(client, bucket, &page).await?
+        };
+        Ok((page, failures))
+    });
+    let mut pages = pin!(pages.try_buffered(PARALLEL_PAGES));
+    let (mut deleted, mut failed) = (0, 0);
+    while let Some((page, failures)) = pages.try_next().await? {
+        progress.suspend(|| {
+            failures.iter().for_each(|failure| output.warn(failure));
+            page.iter().filter(|_| args.dry_run).try_for_each(|object| {
+                output.answer(|| visible(&object.key), || json!({ "key": object.key }))
+            })
+        })?;
+        deleted += page.len().saturating_sub(failures.len());
+        failed += failures.len();
+        progress.set_message(format!("objects: {deleted}"));
+    }
+    progress.finish_and_clear();
+    let done = if args.dry_run { "to delete" } else { "deleted" };
+    output.answer(
+        || format!("objects {done} in {bucket}/{prefix}: {deleted}"),
+        || json!({ "bucket": bucket, "prefix": prefix, "objects": deleted, "failed": failed, "dry_run": args.dry_run }),
+    )?;
+    match failed {
+        0 => Ok(()),
+        _ => Err(Failure::new(
+            Exit::Failure,
+            format!("not all objects were deleted ({failed} failed)"),
+        )),
+    }
+}
+
+/// Returns the failures of individual keys.
+async fn delete_all(
+    client: &CliClient,
+    bucket: &str,
+    objects: &[ObjectEntry],
+) -> Result<Vec<Failure>, Failure> {
+    let failure = |key: &str, why: &str| {
+        Failure::new(
+            Exit::Failure,
+            visible(&format!("cannot delete {key}: {why}")),
+        )
+    };
+    let mut failures = Vec::new();
+    // XML cannot carry these characters, or turns them into others.
+    let (unusual, plain): (Vec<_>, Vec<_>) = objects.iter().partition(|object| {
+        object
+            .key
+            .contains(|c: char| c.is_control() || "\u{2028}\u{fffe}\u{ffff}".contains(c))
+    });
+    for object in unusual {
+        let deleted = client
+            .send(
+                ClientCall::new(Method::DELETE)
+                    .bucket(bucket)
+                    .key(&object.key),
+            )
+            .await;
+        failures.extend(deleted.err().map(|error| failure(&object.key, &error.what)));
+    }
+    for batch in plain.chunks(KEYS_PER_REQUEST) {
+        let keys: String = batch
+            .iter()
+            .map(|object| format!("<Object><Key>{}</Key></Object>", escaped(&object.key)))
+            .collect();
+        let xml = format!("<Delete><Quiet>true</Quiet>{keys}</Delete>");
+        let result = client
+            .send_xml(
+                ClientCall::new(Method::POST)
+                    .bucket(bucket)
+                    .query("delete", "")
+                    .document(xml.into()),
+            )
+            .await?;
+        failures.extend(
+            result
+                .all("Error")
+                .map(|error| failure(error.text_of("Key"), error.text_of("Message"))),
+        );
+    }
+    Ok(failures)
 }

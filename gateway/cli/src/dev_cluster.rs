@@ -36,14 +36,14 @@ const PORTS_APART: u16 = 10;
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  minikv dev-cluster 3 --dir ./cluster\n  minikv dev-cluster 3 --dir ./cluster --drives 3\n  eval \"$(minikv env --data-dir ./cluster/node-0)\" && aws s3 ls\n  kill -9 $(cat ./cluster/node-1/pid)       the cluster tolerates the loss of any one node\n\nCtrl-C stops all nodes. Run the command again with the same directory to restart the cluster."
+    after_help = "Examples:\n  minikv dev-cluster 3\n  minikv dev-cluster 3 --drives 3\n  eval \"$(minikv env --data-dir minikv-cluster/node-0)\" && aws s3 ls\n  # The cluster tolerates the loss of any one node\n  kill -9 $(cat minikv-cluster/node-1/pid)\n\nCtrl-C stops all nodes. Run the command again with the same directory to restart the cluster."
 )]
 pub struct DevClusterArgs {
     /// Number of nodes
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
     /// Directory for the data of all nodes
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", default_value = "minikv-cluster")]
     dir: PathBuf,
     /// S3 port of the first node
     #[arg(long, value_name = "PORT", default_value_t = 9000, value_parser = clap::value_parser!(u16).range(1024..=65_000))]

@@ -32,7 +32,15 @@ pub fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
         &Environment::of_process(),
         Prefer::DataDirectory,
     )?;
-    print(args, &variables(&target)?, output)
+    let (environment, mut variables) = (Environment::of_process(), variables(&target)?);
+    // Otherwise admin commands would reach another server than S3 commands.
+    if (args.target.profile_name(&environment).is_some()
+        || environment.get("MINIKV_HTTP_ENDPOINT").is_some())
+        && !target.misses_http
+    {
+        variables.push(("MINIKV_HTTP_ENDPOINT", target.http.to_string()));
+    }
+    print(args, &variables, output)
 }
 
 pub fn print(args: &EnvArgs, variables: &[(&str, String)], output: Output) -> Result<(), Failure> {
@@ -67,6 +75,10 @@ pub fn variables(target: &ServerConnection) -> Result<Vec<(&'static str, String)
     }
     if let Some(ca) = target.ca_for_clients() {
         variables.push(("AWS_CA_BUNDLE", ca));
+    }
+    // It would take precedence over these variables.
+    if Environment::of_process().get("MINIKV_PROFILE").is_some() {
+        variables.push(("MINIKV_PROFILE", String::new()));
     }
     Ok(variables)
 }

@@ -36,7 +36,7 @@ enum ErasureCommand {
     },
     /// Set the scheme of new packs, and convert existing packs in the background
     #[command(
-        after_help = "Examples:\n  minikv erasure set 4+2         four data and two parity fragments, on six drives\n  minikv erasure set auto        choose the scheme again whenever drives are added or removed\n\nA scheme that the drives cannot hold is rejected, and the error names the largest one that fits."
+        after_help = "Examples:\n  # Four data and two parity fragments, on six drives\n  minikv erasure set 4+2\n  # Choose the scheme again whenever drives are added or removed\n  minikv erasure set auto\n\nA scheme that the drives cannot hold is rejected, and the error names the largest one that fits."
     )]
     Set {
         /// `auto`, or K+M for K data fragments and M parity fragments

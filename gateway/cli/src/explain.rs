@@ -21,7 +21,8 @@ use super::output::{Output, visible};
 #[command(after_help = "\
 Examples:
   minikv explain 6C1F0D9E3B7A4825
-  minikv explain 6C1F0D9E3B7A4825 --since 7d       search further back in the audit trail
+  # Search further back in the audit trail
+  minikv explain 6C1F0D9E3B7A4825 --since 7d
   minikv explain 6C1F0D9E3B7A4825 --json | jq .steps
 
 The request ID is in the x-amz-request-id header of every S3 response, and in the `<RequestId>` element of every error. In a cluster, \

@@ -27,9 +27,12 @@ use super::output::Output;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv get hello                         write to standard output
-  minikv get photos/2026/a.jpg a.jpg       replace the file only if the download completes
-  minikv get kv/log - --range 0-99         get the first 100 bytes")]
+  # Write to standard output
+  minikv get hello
+  # Replace the file only if the download completes
+  minikv get photos/2026/a.jpg a.jpg
+  # Get the first 100 bytes
+  minikv get kv/log - --range 0-99")]
 pub struct GetArgs {
     /// BUCKET/KEY, or a bare KEY in your default bucket (usually kv)
     object: String,
@@ -179,5 +182,7 @@ async fn copy(
 /// `.NAME.RANDOM.part` in the same directory, so that the rename stays within one file system.
 fn beside(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
+    // Leaves space for the additions within the 255 bytes that a name can have.
+    let name = &name[..name.floor_char_boundary(230)];
     path.with_file_name(format!(".{name}.{:08x}.part", random::below(1 << 32)))
 }

@@ -27,6 +27,7 @@ mod cluster_status;
 mod completion;
 mod config;
 mod confirm;
+mod copy;
 mod credentials;
 mod default_bucket;
 mod delete;
@@ -41,6 +42,7 @@ mod export;
 mod get;
 mod group;
 mod health;
+mod help;
 mod identity;
 mod idp;
 mod import;
@@ -51,6 +53,7 @@ mod ls;
 mod maintenance;
 mod man;
 mod notify_target;
+mod object_listing;
 mod path_flags;
 mod policy;
 mod profile;
@@ -62,17 +65,24 @@ mod recover;
 mod recover_cluster;
 mod renamed;
 mod replication;
+mod rewind;
 mod server;
+mod server_profile;
 mod session;
+mod share;
 mod site;
+mod stat;
 mod status;
 mod tenant;
 mod token;
 mod txn;
+mod upload;
 mod usage;
 mod user;
 mod value_file;
+mod versioning;
 mod watch;
+mod whoami;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -82,14 +92,9 @@ use exit::{Exit, Failure};
 use output::Output;
 
 const EXAMPLES: &str = "\
-Examples:
-  minikv                                    start a server on ./minikv-data, on localhost only
-  eval \"$(minikv env)\" && aws s3 ls         use the server with the AWS CLI
-  minikv put hello.txt ./hello.txt          store a file in bucket kv
-  minikv get photos/2026/a.jpg a.jpg        download an object from bucket photos
-  minikv client-config rclone               print the configuration for another S3 client
+Run `minikv COMMAND --help` for options and examples. Without a command, minikv starts a server; see `minikv server --help`.
 
-Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found, 4 access denied, 5 condition not met,
+Exit codes: 0 success, 1 failure, 2 invalid arguments, 3 not found, 4 access denied, 5 condition not met, \
 6 server unavailable, 78 invalid configuration";
 
 /// An S3-compatible object store that makes every write durable before acknowledging it.
@@ -113,7 +118,19 @@ enum Command {
     Put(put::PutArgs),
     /// Write an object to a file or standard output
     Get(get::GetArgs),
-    /// Delete an object
+    /// Copy files and folders to, from and between buckets
+    Cp(copy::CopyArgs),
+    /// Show an object's size, type and metadata
+    Stat(stat::StatArgs),
+    /// Print a temporary download link for an object
+    Share(share::ShareArgs),
+    /// Show your user, tenant and policies
+    Whoami(whoami::WhoamiArgs),
+    /// Save the addresses and keys of remote servers
+    Profile(server_profile::ProfileArgs),
+    /// Show the version of this program, or also of a server
+    Version(whoami::VersionArgs),
+    /// Delete an object or a folder (alias: rm)
     Delete(delete::DeleteArgs),
     /// List the objects in a bucket
     Ls(ls::LsArgs),
@@ -125,7 +142,7 @@ enum Command {
     Txn(txn::TxnArgs),
     /// Write many keys independently in one request
     Batch(txn::BatchArgs),
-    /// List, create, delete and configure buckets
+    /// List, create, configure, rewind and delete buckets
     Bucket(bucket::BucketArgs),
     /// Manage storage quotas for tenants and buckets
     Quota(quota::QuotaArgs),
@@ -212,7 +229,8 @@ enum Command {
 
 pub fn main() -> ExitCode {
     let words = as_for_minikv(std::env::args_os().collect());
-    let matches = path_flags::expanding_home(command()).try_get_matches_from(words);
+    let matches = path_flags::expanding_home(help::with_unbroken_examples(command()))
+        .try_get_matches_from(words);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(words) => {
@@ -222,7 +240,7 @@ pub fn main() -> ExitCode {
                 Exit::Ok
             };
             // `--help | head` closes the pipe early.
-            let _ = words.print();
+            let _ = help::print(&words);
             return code.into();
         }
     };
@@ -233,6 +251,12 @@ pub fn main() -> ExitCode {
         Some(Command::Put(args)) => on_client_runtime(put::run(args, output)),
         Some(Command::Get(args)) => on_client_runtime(get::run(args, output)),
         Some(Command::Delete(args)) => on_client_runtime(delete::run(args, output)),
+        Some(Command::Cp(args)) => on_client_runtime(copy::run(args, output)),
+        Some(Command::Stat(args)) => on_client_runtime(stat::run(args, output)),
+        Some(Command::Share(args)) => on_client_runtime(share::run(args, output)),
+        Some(Command::Whoami(args)) => on_client_runtime(whoami::run(args, output)),
+        Some(Command::Version(args)) => on_client_runtime(whoami::version(args, output)),
+        Some(Command::Profile(args)) => server_profile::run(args, output),
         Some(Command::Ls(args)) => on_client_runtime(ls::run(args, output)),
         Some(Command::Range(args)) => on_client_runtime(range::run(args, output)),
         Some(Command::Watch(args)) => on_client_runtime(watch::run(args, output)),
@@ -305,7 +329,7 @@ fn as_for_minikv(mut words: Vec<OsString>) -> Vec<OsString> {
 
 /// The whole command tree, for tests and documentation.
 pub fn command() -> clap::Command {
-    Cli::command()
+    help::grouped(help::with_aliases(Cli::command()))
 }
 
 /// One thread is enough for a client, and starts faster.

@@ -82,7 +82,7 @@ pub async fn run(args: LoginArgs, output: Output) -> Result<(), Failure> {
         ("ldap", Some(user)) => {
             let password = match &args.password_file {
                 Some(path) => value_file::read(path)?,
-                None => prompt_for_password()
+                None => prompt_for_secret("Password")
                     .map_err(|cause| Failure::io("cannot read the password", &cause))?,
             };
             SignInRequest::Ldap { user, password }
@@ -171,14 +171,14 @@ async fn choose(client: &CliClient, name: Option<&str>) -> Result<SignInChoice, 
     })
 }
 
-fn prompt_for_password() -> std::io::Result<String> {
+pub(super) fn prompt_for_secret(label: &str) -> std::io::Result<String> {
     let (stdin, mut line) = (std::io::stdin(), String::new());
     if stdin.is_terminal() {
         let before = tcgetattr(&stdin)?;
         let mut silent = before.clone();
         silent.local_modes.remove(LocalModes::ECHO);
         tcsetattr(&stdin, OptionalActions::Now, &silent)?;
-        eprint!("Password: ");
+        eprint!("{label}: ");
         let read = stdin.read_line(&mut line);
         tcsetattr(&stdin, OptionalActions::Now, &before)?;
         eprintln!();

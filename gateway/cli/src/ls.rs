@@ -14,10 +14,14 @@ use super::output::{Output, print, visible};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv ls                      list your default bucket (`minikv bucket ls` lists buckets)
-  minikv ls photos/              list the top level of bucket photos
-  minikv ls photos/2026/         list the next level under a prefix
-  minikv ls -r photos/ --json    list every object, one JSON object per line")]
+  # List your default bucket
+  minikv ls
+  # List the top level of bucket photos
+  minikv ls photos/
+  # List the next level under a prefix
+  minikv ls photos/2026/
+  # List every object, one JSON object per line
+  minikv ls -r photos/ --json")]
 pub struct LsArgs {
     /// BUCKET/ or BUCKET/PREFIX; without a slash, a prefix in your default bucket (usually kv)
     path: Option<String>,

@@ -23,8 +23,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv verify                              check that no object data is missing
-  minikv verify --deep                       also read and check every byte
+  # Check that no object data is missing
+  minikv verify
+  # Also read and check every byte
+  minikv verify --deep
   minikv verify --deep --json | jq .damage
 
 Checks only the node that you connect to, and its drives. The exit code is 1 if any data is corrupt or missing, or a drive is offline; `minikv repair` repairs data that has \

@@ -45,6 +45,15 @@ impl Output {
         }
     }
 
+    /// Shows the progress of work whose size is unknown, if standard error is a terminal.
+    pub(crate) fn spinner(&self) -> ProgressBar {
+        if self.json {
+            ProgressBar::hidden()
+        } else {
+            ProgressBar::new_spinner()
+        }
+    }
+
     /// The bar is hidden when standard error is not a terminal.
     pub fn progress_bar(&self, bytes: u64) -> ProgressBar {
         if self.json || !std::io::stderr().is_terminal() {
@@ -59,16 +68,34 @@ impl Output {
     }
 }
 
-/// Escapes control characters, which names may contain, so that they do not affect the terminal.
+/// Escapes control characters and changes of text direction in a name, so that they do not affect the terminal.
 pub fn visible(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
-        match c.is_control() {
-            true => shown.extend(c.escape_default()),
-            false => shown.push(c),
+        if c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            shown.extend(c.escape_default());
+        } else {
+            shown.push(c);
         }
     }
     shown
+}
+
+/// Formats names and values in two columns, and omits empty values.
+pub(crate) fn fields<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let pairs: Vec<_> = pairs
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .collect();
+    let width = pairs
+        .iter()
+        .map(|(name, _)| name.len())
+        .max()
+        .unwrap_or_default();
+    pairs
+        .iter()
+        .map(|(name, value)| format!("{name:width$}  {}\n", visible(value)))
+        .collect()
 }
 
 /// Prints to standard output. Ends the command quietly if the reader has closed the pipe

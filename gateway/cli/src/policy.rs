@@ -31,7 +31,7 @@ pub struct PolicyArgs {
 enum PolicyCommand {
     /// Create or replace a policy in the AWS JSON format
     #[command(
-        after_help = "Examples:\n  minikv policy put only-photos only-photos.json\n  minikv policy get readonly | minikv policy put mine -        start from a built-in policy\n\nA policy created with the root key and without --tenant is available to all tenants."
+        after_help = "Examples:\n  minikv policy put only-photos only-photos.json\n  # Start from a built-in policy\n  minikv policy get readonly | minikv policy put mine -\n\nA policy created with the root key and without --tenant is available to all tenants."
     )]
     Put {
         /// Policy name: 1 to 128 letters, digits or any of `-_.@+`

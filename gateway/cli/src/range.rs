@@ -17,9 +17,12 @@ const PAGE: u32 = 1_000;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv range                             list every key in your default bucket
-  minikv range kv/jobs/ --values           include values of up to 1 MiB
-  minikv range kv/jobs/ --limit 1          list only the first key
+  # List every key in your default bucket
+  minikv range
+  # Include values of up to 1 MiB
+  minikv range kv/jobs/ --values
+  # List only the first key
+  minikv range kv/jobs/ --limit 1
   minikv range photos/ --start 2026/ --end 2027/ --json
 
 Use the revision with If-Match in the key-value API (docs/kv.md).")]

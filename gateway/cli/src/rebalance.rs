@@ -21,8 +21,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv rebalance                show the planned moves and ask for confirmation
-  minikv rebalance --yes          skip the confirmation
+  # Show the planned moves and ask for confirmation
+  minikv rebalance
+  # Skip the confirmation
+  minikv rebalance --yes
 
 Leaders are rebalanced automatically; run this command to do it without waiting. Clients wait a few \
 milliseconds during each handover. If you interrupt the command, moves in progress continue; `minikv cluster status` shows them.")]

@@ -17,9 +17,12 @@ use super::output::Output;
 
 const EXAMPLES: &str = "\
 Examples:
-  minikv recover                              show each group's loss without changing anything
-  minikv recover --accept-loss                accept the loss so that the server can start again
-  minikv recover --group 3 --accept-loss      accept the loss for group 3 only
+  # Show the loss of each group without changing anything
+  minikv recover
+  # Accept the loss so that the server can start again
+  minikv recover --accept-loss
+  # Accept the loss for group 3 only
+  minikv recover --group 3 --accept-loss
 
 Stop the server first. The server or `minikv status` reports when this command is needed and why.
 The loss consists of complete, acknowledged requests; all other data is unchanged.

@@ -24,9 +24,12 @@ const MOVE_DRIVES: &str = "if drives of the lost nodes are intact, move them to 
 
 pub const HELP: &str = "\
 Examples:
-  minikv cluster recover --lost 2,3               show what would be lost and ask for confirmation
-  minikv cluster recover --lost 2,3 --dry-run     only show what would be lost
-  minikv cluster recover --lost 2,3 --yes         for scripts: confirm that the lost nodes are off and will stay off
+  # Show what would be lost and ask for confirmation
+  minikv cluster recover --lost 2,3
+  # Only show what would be lost
+  minikv cluster recover --lost 2,3 --dry-run
+  # For scripts: confirm that the lost nodes are off and will stay off
+  minikv cluster recover --lost 2,3 --yes
 
 Run this command on a surviving node while its server is running. It fails if a lost node still responds or if a majority of the nodes \
 remains. To replace a lost node afterward: minikv server --join TOKEN@HOST:9002 --replace 2

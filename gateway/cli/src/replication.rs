@@ -32,7 +32,7 @@ enum ReplicationCommand {
     },
     /// Copy objects that are missing at a bucket's destination: existing objects and those that it rejected earlier
     #[command(
-        after_help = "Examples:\n  minikv replication resync photos\n  minikv replication status             show the progress\n\nA resync resumes automatically after a restart. Objects that the destination already has are not sent again."
+        after_help = "Examples:\n  minikv replication resync photos\n  # Show the progress\n  minikv replication status\n\nA resync resumes automatically after a restart. Objects that the destination already has are not sent again."
     )]
     Resync {
         /// Name of a bucket that has replication rules

@@ -14,11 +14,15 @@ use super::output::Output;
 
 const EXAMPLES: &str = "\
 Examples:
-  minikv                                            serve ./minikv-data on localhost only
+  # Serve ./minikv-data on localhost only
+  minikv
   minikv server --data-dir /srv/minikv --s3-addr :9000
-  minikv server /srv/minikv --address :9000 --console-address :9001       MinIO-style arguments
-  minikv server --data-dir /ssd/minikv --drives '/mnt/d{1...6}'           erasure coding
-  minikv server '/mnt/d{1...6}'                     the drives also hold the data directory
+  # MinIO-style arguments
+  minikv server /srv/minikv --address :9000 --console-address :9001
+  # Erasure coding
+  minikv server --data-dir /ssd/minikv --drives '/mnt/d{1...6}'
+  # The drives also hold the data directory
+  minikv server '/mnt/d{1...6}'
   minikv server --config minikv.toml
   minikv server --tls auto
   MINIKV_ROOT_SECRET_KEY_FILE=/run/secrets/root MINIKV_ROOT_ACCESS_KEY=root minikv server
@@ -204,7 +208,20 @@ fn value_name(path: &str) -> &'static str {
         "peers" => "NODE=HOST:PORT,...",
         "initial-nodes" => "HOST:PORT,...",
         path if path.ends_with("-ms") => "MILLISECONDS",
-        _ => "WORD",
+        "audit-bytes" => "BYTES",
+        "audit-days" => "DAYS",
+        "console-url" | "s3-url" | "otlp-endpoint" => "URL",
+        "cors-origins" => "ORIGIN,...",
+        "default-object-ownership" => "OWNERSHIP",
+        "engine" => "ENGINE",
+        "fsync" => "always|interval|never",
+        "log" => "FILTER",
+        "log-format" => "FORMAT",
+        "minio-policy-dialect" => "minio|aws|auto",
+        "region" => "REGION",
+        "tls" => "files|auto",
+        "trusted-proxies" => "NETWORK,...",
+        _ => "VALUE",
     }
 }
 

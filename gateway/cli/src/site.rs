@@ -50,7 +50,7 @@ enum SiteCommand {
         #[arg(long = "tenant", value_name = "NAME")]
         tenants: Vec<String>,
         #[command(flatten)]
-        own: LocalServerArgs,
+        own: Box<LocalServerArgs>,
     },
     /// List sites and the buckets that are replicated to them
     #[command(after_help = "Examples:\n  minikv site ls\n  minikv site ls --json")]
@@ -89,6 +89,9 @@ struct LocalServerArgs {
     /// Read this server's address and credentials from its data directory [env: MINIKV_DATA_DIR]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Add the site to a server that was saved with `minikv profile add` [env: MINIKV_PROFILE]
+    #[arg(long, value_name = "NAME", conflicts_with = "data_dir")]
+    profile: Option<String>,
 }
 
 const PATH: &str = "/admin/v1/sites";
@@ -118,6 +121,7 @@ pub async fn run(args: SiteArgs, output: Output) -> Result<(), Failure> {
             let target = ConnectionArgs {
                 http_endpoint: own.http_endpoint,
                 data_dir: own.data_dir,
+                profile: own.profile,
                 ..ConnectionArgs::default()
             };
             let call = with_json(call(Method::PUT, &name), &request);

@@ -3,13 +3,14 @@
 //! Always true: the document is accepted in any common text encoding (`object::text`), and the
 //! server validates it.
 
+use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
 use http::Method;
-use minikv_admin::http::kv::transact::{Outcome, Results};
+use minikv_admin::http::kv::transact::{MAX_VALUES, Outcome, Results};
 use minikv_model::config::Environment;
 use minikv_model::object::text::{self, Syntax};
 use serde_json::Value;
@@ -24,10 +25,8 @@ use super::output::{Output, print};
 #[command(after_help = "\
 Examples:
   minikv txn commit.json
-  minikv txn - <<'END'
-  {\"if\": [{\"key\": \"kv/head\", \"revision\": \"00000000002a1000\"}, {\"key\": \"kv/v2\", \"present\": false}],
-   \"do\": [{\"put\": \"kv/v2\", \"value\": \"...\"}, {\"put\": \"kv/head\", \"value\": \"v2\"}, {\"delete\": \"kv/draft\"}]}
-  END
+  echo '{\"if\": [{\"key\": \"kv/head\", \"revision\": \"00000000002a1000\"}, {\"key\": \"kv/v2\", \"present\": false}],
+   \"do\": [{\"put\": \"kv/v2\", \"value\": \"...\"}, {\"put\": \"kv/head\", \"value\": \"v2\"}, {\"delete\": \"kv/draft\"}]}' | minikv txn -
 
 `minikv range` shows revisions. If any check fails, nothing is written and the exit code is 5. A document can contain up to 64 checks \
 and writes.")]
@@ -98,17 +97,42 @@ async fn send(
 
 fn read(file: &Path) -> Result<String, Failure> {
     let is_stdin = file == Path::new("-");
-    let (name, bytes) = match is_stdin {
-        true => {
-            let mut bytes = Vec::new();
-            let read = std::io::stdin().lock().read_to_end(&mut bytes);
-            ("standard input".to_owned(), read.map(|_| bytes))
-        }
-        false => (file.display().to_string(), std::fs::read(file)),
+    let name = if is_stdin {
+        "standard input".to_owned()
+    } else {
+        file.display().to_string()
     };
-    let bytes = bytes.map_err(|cause| Failure::io(format!("cannot read {name}"), &cause))?;
-    let text = text::read(&bytes, Syntax::Json);
-    let text = text.map_err(|cause| Failure::new(Exit::Usage, format!("{name}: {cause}")))?;
+    let unreadable = |cause| Failure::io(format!("cannot read {name}"), &cause);
+    let source: Box<dyn Read> = if is_stdin {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(File::open(file).map_err(unreadable)?)
+    };
+    let too_large = || {
+        Failure::new(
+            Exit::Failure,
+            format!(
+                "{name} exceeds the limit of {} MiB for one request",
+                MAX_VALUES >> 20
+            ),
+        )
+        .fix("split it into several documents")
+    };
+    // A file in UTF-16 can be twice as large as the request.
+    let (limit, mut bytes) = (2 * MAX_VALUES + 2, Vec::new());
+    if source
+        .take(limit as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(unreadable)?
+        > limit
+    {
+        return Err(too_large());
+    }
+    let text = text::read(&bytes, Syntax::Json)
+        .map_err(|cause| Failure::new(Exit::Usage, format!("{name}: {cause}")))?;
+    if text.len() > MAX_VALUES {
+        return Err(too_large());
+    }
     Ok(text.into_owned())
 }
 

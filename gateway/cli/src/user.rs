@@ -21,7 +21,7 @@ pub struct UserArgs {
 enum UserCommand {
     /// Create a user
     #[command(
-        after_help = "Examples:\n  minikv user create alice --policy readwrite\n  minikv access-key create --user alice          create the user's first access key\n  minikv user create bob --tenant acme --policy tenant-admin\n\nA user without a policy has no permissions. The built-in policies are readonly, readwrite, writeonly, tenant-admin, operator and admin; `minikv policy ls` shows what each allows."
+        after_help = "Examples:\n  minikv user create alice --policy readwrite\n  # Create a first access key\n  minikv access-key create --user alice\n  minikv user create bob --tenant acme --policy tenant-admin\n\nA user without a policy has no permissions. The built-in policies are readonly, readwrite, writeonly, tenant-admin, operator and admin; `minikv policy ls` shows what each allows."
     )]
     Create {
         /// User name: 1 to 128 letters, digits or any of `-_.@+`; PROVIDER:SUBJECT for a user of an identity provider

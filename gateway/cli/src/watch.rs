@@ -31,11 +31,14 @@ const SILENCE: Duration = Duration::from_secs(60);
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  minikv watch                      list your default bucket, then print each change
-  minikv watch kv/cfg/ --new        print only new changes under cfg/
-  minikv watch photos/ --json       print one line of JSON per event:
-      {\"type\":\"put\",\"key\":\"photos/a.jpg\",\"revision\":\"00000000002a1000\",\"previous\":...,\"token\":\"T\"}
-  minikv watch photos/ --json --after T    resume after the last line processed
+  # List your default bucket, then print each change
+  minikv watch
+  # Print only new changes under cfg/
+  minikv watch kv/cfg/ --new
+  # Print one line of JSON per event
+  minikv watch photos/ --json
+  # Resume after the last line processed
+  minikv watch photos/ --json --after T
 
 The command runs until you press Ctrl-C and continues across server restarts. A line of type `token` means that all earlier changes \
 have been reported.")]

@@ -1,18 +1,22 @@
 //! Compares the OpenAPI document with a server's responses.
 
 use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
 
 use minikv::auth::canonical::encode;
+use minikv::object::dates::rfc3339;
 use serde_json::Value;
 
 use super::Key;
 use super::process::Server;
 use super::schema::check;
+use crate::groups::cli;
 use crate::names::matches_route;
 
 const POLICY: &str = r#"{"Version":"2012-10-17","Statement":{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::photos/*"}}"#;
 
-/// Method, path and body, in an order in which they can succeed. `HOME` stands for the test's directory.
+/// Method, path and body, in an order in which they can succeed. `HOME` stands for the test's directory,
+/// and `NOW` for the current time.
 const ASKED: &[(&str, &str, &str)] = &[
     ("GET", "/livez", ""),
     ("GET", "/readyz", ""),
@@ -96,6 +100,10 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("GET", "/admin/v1/erasure", ""),
     ("GET", "/admin/v1/status", ""),
     ("GET", "/admin/v1/buckets", ""),
+    ("GET", "/admin/v1/whoami", ""),
+    ("GET", "/admin/v1/traffic", ""),
+    ("GET", "/admin/v1/buckets/versioned/snapshot?at=NOW", ""),
+    ("POST", "/admin/v1/buckets/versioned/rewind?to=NOW", ""),
     ("DELETE", "/admin/v1/buckets/none", ""),
     ("PUT", "/admin/v1/buckets/demo/compression?to=zstd", ""),
     ("PUT", "/admin/v1/buckets/demo/compression?to=zip", ""),
@@ -262,8 +270,11 @@ fn every_response_matches_the_document() {
     let known = format!("/admin/v1/requests/{}", id.unwrap().trim());
     let asked = ASKED.iter().copied().chain([("GET", &*known, "")]);
     let encoded_home = encode(home.path().to_str().unwrap(), false);
+    cli(home.path(), "bucket create versioned");
+    cli(home.path(), "bucket versioning versioned enable");
+    let now = rfc3339(UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
     for (method, path, body) in asked {
-        let path = &*path.replace("HOME", &encoded_home);
+        let path = &*path.replace("NOW", &now).replace("HOME", &encoded_home);
         let (status, said) = root.ask(&server, method, path, body);
         let route = route(&document, path);
         let operation = &document["paths"][route][method.to_lowercase()];

@@ -5,7 +5,7 @@ use clap::{Arg, Command};
 
 const HEAD: &str = "\
 Running `minikv` without a command starts a server. `minikv COMMAND --help` describes a command, and `--json` prints results and
-errors as JSON.
+errors as JSON. `ls` and `list` are interchangeable, and so are `rm` and `delete`.
 ";
 
 const TOPICS: [(&str, &[&str]); 18] = [
@@ -13,7 +13,7 @@ const TOPICS: [(&str, &[&str]); 18] = [
     (
         "Objects",
         &[
-            "put", "get", "ls", "range", "delete", "txn", "batch", "watch",
+            "put", "get", "cp", "stat", "share", "ls", "range", "delete", "txn", "batch", "watch",
         ],
     ),
     (
@@ -23,6 +23,8 @@ const TOPICS: [(&str, &[&str]); 18] = [
             "bucket create",
             "bucket delete",
             "bucket compression",
+            "bucket versioning",
+            "bucket rewind",
         ],
     ),
     (
@@ -130,7 +132,16 @@ const TOPICS: [(&str, &[&str]); 18] = [
     ),
     (
         "Client configuration",
-        &["env", "client-config", "credentials show"],
+        &[
+            "whoami",
+            "profile add",
+            "profile ls",
+            "profile delete",
+            "version",
+            "env",
+            "client-config",
+            "credentials show",
+        ],
     ),
     ("Encryption keys", &["key list", "key add", "key rotate"]),
     ("Maintenance", &["verify", "repair", "compact", "recover"]),
@@ -143,7 +154,7 @@ Accepts `--config FILE` and a flag for each [setting](configuration.md) that has
 
 const WHICH_SERVER: &str = "\
 When you run a command in the directory where the server was started, it finds the server's address and credentials automatically.
-Elsewhere, pass the server's data directory with `--data-dir`, or set the address and credentials with the first five options.";
+Elsewhere, pass the server's data directory with `--data-dir`, name a saved server with `--profile`, or set the address and credentials with the first five options.";
 
 /// The `--help` heading of the options shared by all commands that connect to a server.
 const SHARED: &str = "Server";
@@ -242,7 +253,7 @@ fn section(name: &str, command: &Command) -> String {
     for part in help.unwrap_or_default().split("\n\n") {
         match part.strip_prefix("Examples:\n") {
             Some(examples) => {
-                let lines: Vec<String> = examples.lines().map(example).collect();
+                let lines: Vec<&str> = examples.lines().map(str::trim_start).collect();
                 text.push_str(&format!("\n```sh\n{}\n```\n", lines.join("\n")));
             }
             None if part.is_empty() => {}
@@ -250,19 +261,6 @@ fn section(name: &str, command: &Command) -> String {
         }
     }
     text
-}
-
-/// `--help` puts the explanation next to the command. In a shell it must be a comment.
-fn example(line: &str) -> String {
-    let line = line.trim_start();
-    match line.split_once("   ") {
-        Some((command, explanation)) => {
-            let explanation = explanation.trim_start();
-            let gap = " ".repeat(line.len() - command.len() - explanation.len());
-            format!("{command}{gap}# {explanation}")
-        }
-        None => line.to_owned(),
-    }
 }
 
 /// The name and description of each option: either the shared options or the command's own.

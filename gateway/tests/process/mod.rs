@@ -68,6 +68,30 @@ pub fn fails(dir: &Path, args: &[&str]) -> (i32, String) {
     (output.status.code().unwrap(), text(&output.stderr))
 }
 
+/// Runs the shell examples of a page of the manual as one script, and returns its output.
+pub fn run_examples(dir: &Path, page: &str) -> String {
+    let script: String = page
+        .split("```sh\n")
+        .skip(1)
+        .filter_map(|block| block.split("```").next())
+        .collect();
+    let output = Command::new("bash")
+        .args(["-euc", &format!("minikv() {{ \"$0\" \"$@\"; }}\n{script}")])
+        .arg(minikv(dir, &[]).get_program())
+        .current_dir(dir)
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap())
+        .env("HOME", dir)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{script}\n{}",
+        text(&output.stderr)
+    );
+    text(&output.stdout)
+}
+
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -45,7 +45,8 @@ Examples:
   minikv backup /mnt/backup --keep 30
   minikv backup s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault
   minikv backup /mnt/backup --list
-  minikv backup /mnt/backup --verify          check every byte of the latest backup")]
+  # Check every byte of the latest backup
+  minikv backup /mnt/backup --verify")]
 pub struct BackupArgs {
     /// Backup destination: a directory, or s3://BUCKET/PREFIX in another store
     place: String,

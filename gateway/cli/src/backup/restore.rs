@@ -40,9 +40,11 @@ With drives, large objects are packed onto them during the restore, so the data 
 
 Examples:
   minikv restore /mnt/backup --data-dir /srv/minikv
-  minikv restore /mnt/backup --name 20261224 --data-dir ./yesterday      restore the last backup of that day
+  # Restore the last backup of that day
+  minikv restore /mnt/backup --name 20261224 --data-dir ./yesterday
   minikv restore /mnt/backup --data-dir /ssd/minikv --drives '/mnt/d{1...6}'
-  minikv restore /mnt/backup --data-dir '/mnt/d{1...6}'                  with drives only
+  # With drives only
+  minikv restore /mnt/backup --data-dir '/mnt/d{1...6}'
   minikv restore s3://vault/minikv --store-endpoint https://s3.example.org --store-profile vault")]
 pub struct RestoreArgs {
     /// Location of the backups: a directory, or s3://BUCKET/PREFIX

@@ -1,6 +1,10 @@
 //! Describes a request. It is signed when it is sent, and again for every retry.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use md5::Md5;
 use minikv_model::auth::canonical::encode;
 use minikv_model::object::etag::hex;
 use minikv_service::outbound::store::StoreRequest;
@@ -97,6 +101,13 @@ impl ClientCall {
         self.content = content;
         self.progress = progress;
         self
+    }
+
+    /// Sets an XML body, with the checksum that S3 requires for it.
+    pub(crate) fn document(self, xml: Bytes) -> ClientCall {
+        self.header("content-md5", BASE64.encode(Md5::digest(&xml)))
+            .header("content-type", "application/xml")
+            .content(CallBody::Bytes(xml), None)
     }
 
     /// The service to sign for; by default `s3`.

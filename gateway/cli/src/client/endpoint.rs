@@ -25,6 +25,18 @@ impl Endpoint {
         self.port
     }
 
+    /// `None` for a scheme's default port, which usually belongs to a proxy.
+    pub(crate) fn next_port(&self) -> Option<Endpoint> {
+        let port = self
+            .port
+            .checked_add(1)
+            .filter(|_| ![80, 443].contains(&self.port))?;
+        Some(Endpoint {
+            port,
+            ..self.clone()
+        })
+    }
+
     pub fn is_https(&self) -> bool {
         self.https
     }

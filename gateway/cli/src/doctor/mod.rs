@@ -100,7 +100,12 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
     )?;
     let mut findings = Vec::new();
     // Checks of this machine say nothing about a remote server.
-    if is_loopback(&target.s3) || args.target.data_dir.is_some() {
+    let is_remote = args
+        .target
+        .profile_name(&Environment::of_process())
+        .is_some()
+        || !is_loopback(&target.s3);
+    if !is_remote || args.target.data_dir.is_some() {
         findings.extend(machine::look(&target.data_dir));
     }
     findings.extend(server::look(&target).await);

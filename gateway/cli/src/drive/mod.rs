@@ -55,7 +55,7 @@ enum DriveCommand {
     },
     /// Move all data from a drive to other drives while it continues to serve reads
     #[command(
-        after_help = "Examples:\n  minikv drive drain 3\n  minikv drive ls        repeat until the drive is drained, then remove it"
+        after_help = "Examples:\n  minikv drive drain 3\n  # Repeat until the drive is drained, then remove it\n  minikv drive ls"
     )]
     Drain {
         /// Drive ID, as shown by `minikv drive ls`
@@ -78,7 +78,7 @@ enum DriveCommand {
     },
     /// Add a new drive in place of another, and start the rebuild now
     #[command(
-        after_help = "Examples:\n  minikv drive replace 3 /mnt/d3        after mounting an empty disk where drive 3 was\n\nThe new drive gets a new ID. A dead drive is removed. A drive that still works is drained."
+        after_help = "Examples:\n  # After mounting an empty disk where drive 3 was\n  minikv drive replace 3 /mnt/d3\n\nThe new drive gets a new ID. A dead drive is removed. A drive that still works is drained."
     )]
     Replace {
         /// ID of the old drive, as shown by `minikv drive ls`
@@ -101,7 +101,7 @@ enum DriveCommand {
     },
     /// Delete the fragment files that were kept after a recovery and that no object refers to
     #[command(
-        after_help = "Examples:\n  minikv drive purge              show how much would be deleted and ask for confirmation\n  minikv drive purge --yes        skip the confirmation\n\nRun it only after all drives are online and `minikv verify` finds no damage."
+        after_help = "Examples:\n  # Show how much would be deleted and ask for confirmation\n  minikv drive purge\n  # Skip the confirmation\n  minikv drive purge --yes\n\nRun it only after all drives are online and `minikv verify` finds no damage."
     )]
     Purge {
         /// Do not ask for confirmation

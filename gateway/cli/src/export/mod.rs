@@ -39,7 +39,8 @@ Running the command again writes only new and changed objects. Keys that are not
 Examples:
   minikv export photos ./photos
   minikv export photos/2026/ ./photos
-  minikv export photos ./photos --stopped --data-dir /mnt/old-disk     export from a stopped server, even a damaged one")]
+  # Export from a stopped server, even a damaged one
+  minikv export photos ./photos --stopped --data-dir /mnt/old-disk")]
 pub struct ExportArgs {
     /// BUCKET or BUCKET/PREFIX to export
     #[arg(value_name = "BUCKET")]
@@ -47,7 +48,7 @@ pub struct ExportArgs {
     /// Output directory; created if necessary
     dir: PathBuf,
     /// Read directly from the data directory of a stopped server, without modifying it
-    #[arg(long)]
+    #[arg(long, conflicts_with = "profile")]
     stopped: bool,
     /// Further drives to read: those that have moved, or those of other nodes of the cluster
     #[arg(long, value_name = "DIRS", requires = "stopped")]

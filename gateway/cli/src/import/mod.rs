@@ -63,7 +63,8 @@ Running the command again copies only missing and changed objects. Nothing is de
 
 Examples:
   minikv import --from https://minio.example.org:9000 --from-profile minio
-  minikv import --from http://old:9000 --dry-run            show what would be copied
+  # Show what would be copied
+  minikv import --from http://old:9000 --dry-run
   minikv import --from http://old:9000 --bucket photos --prefix 2026/
   minikv import --from http://old:9000 --bucket photos --into archive
   minikv import --from http://old:9000 --iam

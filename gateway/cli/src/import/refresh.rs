@@ -15,7 +15,6 @@ use super::changes::{Compared, Update, pairs};
 use super::headers::TAG_COUNT;
 use super::listing::{Key, Version};
 use super::report::{Report, add};
-use super::settings::with_document;
 use super::transfer::{ImportedVersion, Transfer, at_source, is_transient};
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
@@ -230,5 +229,6 @@ fn request(mut put: ClientCall, update: &Update) -> ClientCall {
             (Attribute::Retention, retention_xml(to))
         }
     };
-    with_document(put.query(attribute.resource(), ""), document.into())
+    put.query(attribute.resource(), "")
+        .document(document.into())
 }

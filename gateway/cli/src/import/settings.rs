@@ -14,18 +14,14 @@
 //! Versioning and object lock count as part of the objects, so they are copied even when settings
 //! are not.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::Method;
-use md5::{Digest, Md5};
 use minikv_service::outbound::xml::Element;
 
 use super::listing::BucketListing;
 use super::policy;
 use super::report::Report;
 use super::transfer::{at_source, expect, is_transient};
-use crate::client::body::CallBody;
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
@@ -449,14 +445,7 @@ async fn put(
     let call = ClientCall::new(Method::PUT)
         .bucket(bucket)
         .query(resource, "");
-    client.send(with_document(call, document)).await.map(drop)
-}
-
-/// Adds a document as the body, with the checksum that S3 requires for it.
-pub fn with_document(call: ClientCall, document: Bytes) -> ClientCall {
-    call.header("content-md5", BASE64.encode(Md5::digest(&document)))
-        .header("content-type", "application/xml")
-        .content(CallBody::Bytes(document), None)
+    client.send(call.document(document)).await.map(drop)
 }
 
 /// Whether the failure means that the access key is valid but lacks a permission.

@@ -1,0 +1,81 @@
+//! The source or destination of a copy: a local path, or a key in a bucket.
+//!
+//! Always true: no key leads to a path outside the destination directory.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use crate::exit::{Exit, Failure};
+use crate::object_listing::as_folder;
+
+#[derive(Clone, Debug)]
+pub enum CopyLocation {
+    Local(PathBuf),
+    Remote { bucket: String, key: String },
+}
+
+impl CopyLocation {
+    pub fn parse(text: &str) -> Result<CopyLocation, &'static str> {
+        let Some(path) = text.strip_prefix("s3://") else {
+            return if text.is_empty() {
+                Err("the path is empty")
+            } else {
+                Ok(CopyLocation::Local(text.into()))
+            };
+        };
+        match path.split_once('/').unwrap_or((path, "")) {
+            ("", _) => Err("the bucket name is missing"),
+            (bucket, key) => Ok(CopyLocation::Remote {
+                bucket: bucket.to_owned(),
+                key: key.to_owned(),
+            }),
+        }
+    }
+
+    /// The last segment.
+    pub fn name(&self) -> String {
+        self.to_string()
+            .rsplit('/')
+            .find(|name| !name.is_empty())
+            .unwrap_or_default()
+            .to_owned()
+    }
+
+    pub fn is_folder(&self) -> bool {
+        match self {
+            CopyLocation::Local(path) => path.is_dir() || path.to_string_lossy().ends_with('/'),
+            CopyLocation::Remote { key, .. } => key.is_empty() || key.ends_with('/'),
+        }
+    }
+
+    /// The location of `name` in this folder.
+    pub fn join(&self, name: &str) -> Result<CopyLocation, Failure> {
+        match self {
+            CopyLocation::Remote { bucket, key } => Ok(CopyLocation::Remote {
+                bucket: bucket.clone(),
+                key: as_folder(key) + name,
+            }),
+            CopyLocation::Local(_)
+                if name
+                    .split_terminator('/')
+                    .any(|segment| ["", ".", ".."].contains(&segment)) =>
+            {
+                Err(Failure::new(
+                    Exit::Failure,
+                    format!("cannot copy {name:?}: it is not a relative path without `.` and `..`"),
+                )
+                .fix("minikv export escapes such keys"))
+            }
+            CopyLocation::Local(path) => Ok(CopyLocation::Local(path.join(name))),
+        }
+    }
+}
+
+impl fmt::Display for CopyLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            CopyLocation::Local(path) => path.display().fmt(f),
+            CopyLocation::Remote { bucket, key } => write!(f, "s3://{bucket}/{key}"),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Copies one file or object.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::Arc;
+
+use http::Method;
+use indicatif::ProgressBar;
+
+use super::location::CopyLocation::{self, Local, Remote};
+use crate::client::{CliClient, ClientCall};
+use crate::exit::{Exit, Failure};
+use crate::get;
+use crate::output::visible;
+use crate::upload::{DEFAULT_TYPE, ObjectUpload};
+
+pub struct FileCopy {
+    pub from: CopyLocation,
+    pub to: CopyLocation,
+    pub size: u64,
+}
+
+pub fn both_local() -> Failure {
+    Failure::new(
+        Exit::Usage,
+        "the source or the destination must be in a bucket",
+    )
+    .fix("write it as s3://BUCKET/KEY")
+}
+
+impl FileCopy {
+    /// Returns the number of bytes copied.
+    pub async fn run(&self, client: &CliClient, bar: &ProgressBar) -> Result<u64, Failure> {
+        self.transfer(client, bar).await.map_err(|failure| Failure {
+            what: visible(&format!("cannot copy {}: {}", self.from, failure.what)),
+            ..failure
+        })
+    }
+
+    async fn transfer(&self, client: &CliClient, bar: &ProgressBar) -> Result<u64, Failure> {
+        let call = |method, bucket, key| ClientCall::new(method).bucket(bucket).key(key);
+        match (&self.from, &self.to) {
+            (Local(_), Local(_)) => Err(both_local()),
+            (Local(path), Remote { bucket, key }) => {
+                let unreadable = |cause| Failure::io("cannot read the file", &cause);
+                let file = File::open(path).map_err(unreadable)?;
+                let size = file.metadata().map_err(unreadable)?.len();
+                let content_type = mime_guess::from_path(path)
+                    .first_raw()
+                    .unwrap_or(DEFAULT_TYPE);
+                let upload = ObjectUpload {
+                    client,
+                    bucket,
+                    key,
+                    content_type,
+                    no_overwrite: false,
+                    if_match: None,
+                    lasting: None,
+                    bar: bar.clone(),
+                };
+                Ok(upload.file(Arc::new(file), size).await?.0)
+            }
+            (Remote { .. }, Local(path)) if self.from.is_folder() && self.size == 0 => {
+                create_directory(path).map(|()| 0)
+            }
+            (Remote { bucket, key }, Local(path)) => {
+                path.parent().map_or(Ok(()), create_directory)?;
+                let request =
+                    call(Method::GET, bucket, key).header("x-amz-checksum-mode", "ENABLED");
+                let (head, body) = client.open(request).await?.into_parts();
+                get::into_file(client, &head.headers, body, path, bar).await
+            }
+            // The marker of a folder that is copied to the top of a bucket.
+            (Remote { .. }, Remote { key, .. }) if key.is_empty() => match self.size {
+                0 => Ok(0),
+                _ => Err(Failure::new(
+                    Exit::Failure,
+                    "the copy would have an empty key",
+                )),
+            },
+            (
+                Remote {
+                    bucket: from_bucket,
+                    key: from_key,
+                },
+                Remote { bucket, key },
+            ) => {
+                let source = call(Method::GET, from_bucket, from_key).uri();
+                let result = client
+                    .send_xml(call(Method::PUT, bucket, key).header("x-amz-copy-source", source))
+                    .await?;
+                // S3 may respond with 200 and an error in the body.
+                if result.text_of("ETag").is_empty() {
+                    return Err(Failure::new(Exit::Failure, result.text_of("Message")));
+                }
+                bar.inc(self.size);
+                Ok(self.size)
+            }
+        }
+    }
+}
+
+fn create_directory(path: &Path) -> Result<(), Failure> {
+    fs::create_dir_all(path)
+        .map_err(|cause| Failure::io(format!("cannot create {}", path.display()), &cause))
+}

@@ -1,0 +1,222 @@
+//! `minikv bucket rewind`: has the server restore a bucket to an earlier time, step by step.
+
+use clap::Args;
+use http::Method;
+use minikv_model::config::client_snippets::shell_quoted;
+use minikv_model::object::dates;
+use minikv_service::ops::point_in_time::{RewindAction, RewindChange, RewindStep};
+use serde::Serialize;
+use serde_json::json;
+
+use super::client::{CliClient, ClientCall};
+use super::connection::ConnectionArgs;
+use super::exit::{Exit, Failure};
+use super::output::{Output, visible};
+use super::{audit, confirm, interrupt};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  minikv bucket rewind photos --to 2h --dry-run
+  minikv bucket rewind photos/2026/ --to 2026-12-24T10:00:00Z
+
+A rewind only adds versions and delete markers, so another rewind can undo it. Stop the bucket's writers first. The exit code is 1 if any \
+key was skipped.")]
+pub struct RewindArgs {
+    /// BUCKET, or BUCKET/PREFIX for all keys that start with PREFIX
+    path: String,
+    /// A time ago, such as 30m or 7d; a date (midnight UTC); or a time such as 2026-12-24T10:00:00+01:00
+    #[arg(long, value_name = "TIME", value_parser = audit::time)]
+    to: u64,
+    /// List the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Resume after this key
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    after: Option<String>,
+    #[command(flatten)]
+    target: ConnectionArgs,
+}
+
+impl RewindArgs {
+    fn bucket_and_prefix(&self) -> (&str, &str) {
+        let path = self.path.strip_prefix("s3://").unwrap_or(&self.path);
+        path.split_once('/').unwrap_or((path, ""))
+    }
+}
+
+#[derive(Default, Serialize)]
+struct RewindTotals {
+    to: String,
+    dry_run: bool,
+    restored: u64,
+    deleted: u64,
+    unchanged: u64,
+    skipped: u64,
+    /// The time to rewind to in order to undo this run.
+    undo_to: Option<String>,
+    #[serde(skip)]
+    after: Option<String>,
+}
+
+impl RewindTotals {
+    fn new(args: &RewindArgs, dry_run: bool) -> RewindTotals {
+        RewindTotals {
+            to: dates::rfc3339(args.to),
+            dry_run,
+            after: args.after.clone(),
+            ..RewindTotals::default()
+        }
+    }
+
+    fn text(&self) -> String {
+        let RewindTotals {
+            to,
+            restored,
+            deleted,
+            unchanged,
+            skipped,
+            ..
+        } = self;
+        if self.dry_run {
+            format!(
+                "rewind to {to}: {restored} to restore, {deleted} to delete, {unchanged} unchanged, {skipped} skipped\n"
+            )
+        } else {
+            format!(
+                "rewound to {to}: {restored} restored, {deleted} deleted, {unchanged} unchanged, {skipped} skipped\n{}",
+                self.how_to_undo()
+            )
+        }
+    }
+
+    fn report(&self, output: Output) -> Result<(), Failure> {
+        output.answer(|| self.text(), || json!(self))?;
+        match self.skipped {
+            0 => Ok(()),
+            skipped => Err(Failure::new(
+                Exit::Failure,
+                format!("not all keys can be restored ({skipped} skipped)"),
+            )),
+        }
+    }
+
+    fn how_to_undo(&self) -> String {
+        self.undo_to
+            .as_ref()
+            .map(|time| format!("to undo this run, repeat the command with --to {time}\n"))
+            .unwrap_or_default()
+    }
+}
+
+pub async fn run(args: RewindArgs, output: Output) -> Result<(), Failure> {
+    let connection = args.target.connection()?;
+    let client = CliClient::admin(connection.clone())?;
+    if !args.dry_run && !args.yes {
+        let mut plan = RewindTotals::new(&args, true);
+        run_steps(&client, &args, &mut plan, output).await?;
+        if plan.restored + plan.deleted == 0 {
+            return plan.report(output);
+        }
+        let (bucket, prefix) = args.bucket_and_prefix();
+        let question = format!(
+            "keys that start with {bucket}/{prefix} at {}\n{}",
+            connection.http,
+            plan.text()
+        );
+        if !confirm::agrees(output, &question)? {
+            return Err(Failure::new(
+                Exit::Precondition,
+                format!(
+                    "not confirmed, so nothing was changed ({})",
+                    plan.text().trim_end()
+                ),
+            )
+            .fix("add --dry-run to list the changes, or --yes to make them"));
+        }
+    }
+    let mut totals = RewindTotals::new(&args, args.dry_run);
+    if let Err(failure) = interrupt::until_stopped(
+        run_steps(&client, &args, &mut totals, output),
+        "repeat the command",
+    )
+    .await
+    {
+        if totals.undo_to.is_none() {
+            return Err(failure);
+        }
+        let after = totals
+            .after
+            .as_ref()
+            .map(|key| format!(" --after {}", shell_quoted(key)))
+            .filter(|flag| visible(flag) == *flag)
+            .unwrap_or_default();
+        return Err(failure.fix(format!("some keys may have been restored; to resume, repeat the command with --to {}{after}\n{}", totals.to, totals.how_to_undo())));
+    }
+    totals.report(output)
+}
+
+async fn run_steps(
+    client: &CliClient,
+    args: &RewindArgs,
+    totals: &mut RewindTotals,
+    output: Output,
+) -> Result<(), Failure> {
+    let (bucket, prefix) = args.bucket_and_prefix();
+    let call = |totals: &RewindTotals, is_dry_run: bool| {
+        ClientCall::new(Method::POST)
+            .service("minikv")
+            .path("/admin/v1/buckets")
+            .part(bucket)
+            .part("rewind")
+            .query("to", &totals.to)
+            .query("prefix", prefix)
+            .query("after", totals.after.as_deref().unwrap_or_default())
+            .query("dry_run", &is_dry_run.to_string())
+    };
+    if !totals.dry_run {
+        // From a dry run, because the response to the first change may be lost.
+        totals.undo_to = Some(
+            client
+                .send_json::<RewindStep>(call(totals, true))
+                .await?
+                .started,
+        );
+    }
+    let progress = output.spinner();
+    loop {
+        let step: RewindStep = client.send_json(call(totals, totals.dry_run)).await?;
+        for change in step.changes.iter().filter(|change| {
+            args.dry_run || (change.action == RewindAction::Skip && !totals.dry_run)
+        }) {
+            progress.suspend(|| output.answer(|| describe(change), || json!(change)))?;
+        }
+        totals.restored += step.restored;
+        totals.deleted += step.deleted;
+        totals.unchanged += step.unchanged;
+        totals.skipped += step.skipped;
+        totals.after = step.after;
+        if step.done {
+            return Ok(());
+        }
+        progress.set_message(format!(
+            "keys checked: {}",
+            totals.restored + totals.deleted + totals.unchanged + totals.skipped
+        ));
+    }
+}
+
+fn describe(change: &RewindChange) -> String {
+    let key = visible(&change.key);
+    match change.action {
+        RewindAction::Restore => format!("restore  {key}"),
+        RewindAction::Delete => format!("delete   {key}"),
+        RewindAction::Skip => format!(
+            "skip     {key}: {}",
+            visible(change.reason.as_deref().unwrap_or_default())
+        ),
+    }
+}

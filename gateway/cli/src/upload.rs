@@ -1,0 +1,297 @@
+//! Uploads a file or a stream as one object.
+//!
+//! ```text
+//!   up to 64 MiB          one PUT
+//!   a larger file         parts of at least 16 MiB, four at a time, read from the file
+//!   standard input        parts as they arrive; one PUT if it ends before 16 MiB
+//! ```
+//! Always true:
+//! * the server verifies a CRC64NVME of all the data before it stores anything;
+//! * a failed upload is aborted and leaves nothing behind.
+
+use std::fs::File;
+use std::io::Read;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use http::Method;
+use indicatif::ProgressBar;
+use minikv_service::outbound::copy::{MIN_PART, part_size};
+use minikv_service::outbound::xml::escaped;
+
+use super::client::body::{CallBody, ProgressCallback};
+use super::client::{CliClient, ClientCall};
+use super::default_bucket;
+use super::exit::{Exit, Failure};
+
+/// Largest object for a single request.
+const MAX_SINGLE_PUT: u64 = 64 << 20;
+const PARALLEL_PARTS: usize = 4;
+pub const DEFAULT_TYPE: &str = "application/octet-stream";
+
+pub struct ObjectUpload<'a> {
+    pub client: &'a CliClient,
+    pub bucket: &'a str,
+    pub key: &'a str,
+    pub content_type: &'a str,
+    pub no_overwrite: bool,
+    pub if_match: Option<&'a str>,
+    /// The HTTP port client and the TTL, if the object has one. The S3 API does not support TTLs.
+    pub lasting: Option<(CliClient, &'a str)>,
+    pub bar: ProgressBar,
+}
+
+impl ObjectUpload<'_> {
+    /// Returns the size and the ETag.
+    pub async fn file(&self, file: Arc<File>, size: u64) -> Result<(u64, String), Failure> {
+        if size <= MAX_SINGLE_PUT || self.lasting.is_some() {
+            let content = CallBody::Range {
+                file,
+                offset: 0,
+                len: size,
+            };
+            return Ok((size, self.whole(content).await?));
+        }
+        let part = part_size(size);
+        let parts = (0..size.div_ceil(part)).map(move |at| {
+            let offset = at * part;
+            Ok(CallBody::Range {
+                file: file.clone(),
+                offset,
+                len: part.min(size - offset),
+            })
+        });
+        Ok((
+            size,
+            self.in_parts(stream::iter(parts), PARALLEL_PARTS).await?,
+        ))
+    }
+
+    /// For a source of unknown length. Parts grow, so that 10,000 of them hold 5 TiB.
+    pub async fn stream(
+        &self,
+        source: impl Read + Send + 'static,
+    ) -> Result<(u64, String), Failure> {
+        let (source, first) = next_part(source, MIN_PART).await?;
+        if (first.len() as u64) < MIN_PART {
+            let size = first.len() as u64;
+            return Ok((size, self.whole(CallBody::Bytes(first)).await?));
+        }
+        if self.lasting.is_some() {
+            let what = format!(
+                "standard input exceeds {} MiB; with --ttl, larger objects must be read from a file",
+                MIN_PART >> 20
+            );
+            return Err(Failure::new(Exit::Usage, what).fix(format!(
+                "minikv put --ttl TIME {}/{} FILE",
+                self.bucket, self.key
+            )));
+        }
+        let total = Arc::new(std::sync::atomic::AtomicU64::new(0));
+        let counted = total.clone();
+        let rest = stream::try_unfold(
+            (Some(source), Some(first), 0u64),
+            move |(source, ready, number)| {
+                let counted = counted.clone();
+                async move {
+                    let want = MIN_PART << (number / 1000).min(6);
+                    let (source, part) = match (ready, source) {
+                        (Some(first), source) => (source, first),
+                        (None, Some(source)) => {
+                            let (source, part) = next_part(source, want).await?;
+                            (Some(source), part)
+                        }
+                        (None, None) => return Ok(None),
+                    };
+                    if part.is_empty() {
+                        return Ok(None);
+                    }
+                    counted.fetch_add(part.len() as u64, std::sync::atomic::Ordering::Relaxed);
+                    let source = if (part.len() as u64) < want {
+                        None
+                    } else {
+                        source
+                    };
+                    Ok(Some((CallBody::Bytes(part), (source, None, number + 1))))
+                }
+            },
+        );
+        // Parts of a stream are held in memory, so upload only two at a time.
+        let etag = self.in_parts(rest, 2).await?;
+        Ok((total.load(std::sync::atomic::Ordering::Relaxed), etag))
+    }
+
+    /// Returns the ETag, or the revision if the object has a TTL.
+    async fn whole(&self, content: CallBody) -> Result<String, Failure> {
+        let call = match &self.lasting {
+            Some((_, ttl)) => ClientCall::new(Method::PUT)
+                .service("minikv")
+                .path("/kv/v1")
+                .part(self.bucket)
+                .key(self.key)
+                .query("ttl", ttl),
+            None => self.call(Method::PUT),
+        };
+        let call = call
+            .header("x-amz-checksum-crc64nvme", checksum(&content).await?)
+            .header("content-type", self.content_type)
+            .content(content, Some(self.progress()));
+        let call = self.conditions(call);
+        let (headers, _) = match &self.lasting {
+            Some((client, _)) => client.send(call).await?,
+            None => self.with_bucket(call).await?,
+        };
+        Ok(etag_of(&headers))
+    }
+
+    async fn in_parts(
+        &self,
+        parts: impl stream::Stream<Item = Result<CallBody, Failure>>,
+        parallel: usize,
+    ) -> Result<String, Failure> {
+        let create = self
+            .call(Method::POST)
+            .query("uploads", "")
+            .header("x-amz-checksum-algorithm", "CRC64NVME")
+            .header("content-type", self.content_type);
+        let (_, answer) = self.with_bucket(create).await?;
+        let answer = std::str::from_utf8(&answer)
+            .ok()
+            .and_then(minikv_service::outbound::xml::Element::parse);
+        let id = answer
+            .map(|answer| answer.text_of("UploadId").to_owned())
+            .unwrap_or_default();
+        if id.is_empty() {
+            return Err(Failure::new(
+                Exit::Failure,
+                "the server did not return an upload ID",
+            ));
+        }
+        let done = self.send_parts(&id, parts, parallel).await;
+        if done.is_err() {
+            // Report the original failure. The server aborts stale uploads automatically.
+            let _ = self
+                .client
+                .send(self.call(Method::DELETE).query("uploadId", &id))
+                .await;
+        }
+        done
+    }
+
+    async fn send_parts(
+        &self,
+        id: &str,
+        parts: impl stream::Stream<Item = Result<CallBody, Failure>>,
+        parallel: usize,
+    ) -> Result<String, Failure> {
+        let sending = parts.enumerate().map(|(at, content)| async move {
+            let (number, content) = (at + 1, content?);
+            let sum = checksum(&content).await?;
+            let call = self
+                .call(Method::PUT)
+                .query("partNumber", &number.to_string())
+                .query("uploadId", id)
+                .header("x-amz-checksum-crc64nvme", sum.clone())
+                .content(content, Some(self.progress()));
+            let (headers, _) = self.client.send(call).await?;
+            Ok::<_, Failure>((number, etag_of(&headers), sum))
+        });
+        let sent: Vec<_> = sending.buffered(parallel).try_collect().await?;
+        let mut list = "<CompleteMultipartUpload>".to_owned();
+        for (number, etag, sum) in sent {
+            list.push_str(&format!(
+                "<Part><PartNumber>{number}</PartNumber><ETag>{}</ETag><ChecksumCRC64NVME>{sum}</ChecksumCRC64NVME></Part>",
+                escaped(&etag)
+            ));
+        }
+        list.push_str("</CompleteMultipartUpload>");
+        let complete = self
+            .call(Method::POST)
+            .query("uploadId", id)
+            .header("content-type", "application/xml")
+            .content(CallBody::Bytes(Bytes::from(list)), None);
+        let answer = self.client.send_xml(self.conditions(complete)).await?;
+        // S3 may respond with 200 and an error in the body.
+        match answer.text_of("ETag") {
+            "" => Err(Failure::new(
+                Exit::Failure,
+                format!("the upload failed: {}", answer.text_of("Message")),
+            )),
+            etag => Ok(etag.to_owned()),
+        }
+    }
+
+    fn call(&self, method: Method) -> ClientCall {
+        ClientCall::new(method).bucket(self.bucket).key(self.key)
+    }
+
+    fn conditions(&self, call: ClientCall) -> ClientCall {
+        call.header_if("if-none-match", self.no_overwrite.then_some("*"))
+            .header_if("if-match", self.if_match)
+    }
+
+    fn progress(&self) -> ProgressCallback {
+        let bar = self.bar.clone();
+        Arc::new(move |bytes| bar.inc(bytes))
+    }
+
+    /// Creates a missing bucket `kv` if it is the caller's default bucket. For any other missing bucket, says how to create it.
+    async fn with_bucket(&self, call: ClientCall) -> Result<(http::HeaderMap, Bytes), Failure> {
+        match self.client.send(call.clone()).await {
+            Err(failure) if failure.code.as_deref() == Some("NoSuchBucket") => {
+                if self.bucket != "kv" || default_bucket::name(self.client).await? != "kv" {
+                    return Err(failure.fix(format!("minikv bucket create {}", self.bucket)));
+                }
+                match self
+                    .client
+                    .send(ClientCall::new(Method::PUT).bucket("kv"))
+                    .await
+                {
+                    // Another client may have created it in the meantime.
+                    Err(failure) if failure.exit != Exit::Precondition => Err(failure),
+                    _ => self.client.send(call).await,
+                }
+            }
+            done => done,
+        }
+    }
+}
+
+/// Reads `want` bytes, or fewer at the end.
+async fn next_part<R: Read + Send + 'static>(
+    mut source: R,
+    want: u64,
+) -> Result<(R, Bytes), Failure> {
+    let read = tokio::task::spawn_blocking(move || {
+        let mut part = Vec::new();
+        source
+            .by_ref()
+            .take(want)
+            .read_to_end(&mut part)
+            .map(|_| (source, Bytes::from(part)))
+    });
+    match read.await {
+        Ok(Ok(part)) => Ok(part),
+        Ok(Err(cause)) => Err(Failure::io("cannot read the input", &cause)),
+        Err(gone) => Err(Failure::new(
+            Exit::Failure,
+            format!("cannot read the input: {gone}"),
+        )),
+    }
+}
+
+async fn checksum(content: &CallBody) -> Result<String, Failure> {
+    content
+        .crc64nvme()
+        .await
+        .map_err(|cause| Failure::io("cannot read the input", &cause))
+}
+
+fn etag_of(headers: &http::HeaderMap) -> String {
+    headers
+        .get(http::header::ETAG)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
+        .to_owned()
+}

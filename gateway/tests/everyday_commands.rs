@@ -1,0 +1,174 @@
+//! `cp`, `rm`, `stat`, `share`, `whoami` and profiles, against a real server.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+
+use crate::groups::{cli, put_policy, rejected};
+use crate::process::signed::Key;
+use crate::process::{Server, http, minikv, run_examples, text};
+
+#[test]
+fn folder_is_uploaded_copied_downloaded_and_deleted() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    let long = "n".repeat(255);
+    let names = [
+        "index.html",
+        "deep/er/100% ü+&<a>?.txt",
+        " line\r\nbreak ",
+        " padded ",
+        &long,
+    ];
+    fs::create_dir_all(dir.join("in/deep/er")).unwrap();
+    for name in names {
+        fs::write(dir.join("in").join(name), name.repeat(400)).unwrap();
+    }
+    for line in [
+        "cp -r in s3://demo/a",
+        "cp -r s3://demo/a s3://demo/a2/",
+        "cp -r s3://demo/a2 out",
+    ] {
+        assert!(cli(dir, line).starts_with("copied 5 files"), "{line}");
+    }
+    for name in names {
+        assert_eq!(
+            fs::read_to_string(dir.join("out").join(name)).unwrap(),
+            name.repeat(400)
+        );
+    }
+    assert!(cli(dir, "stat demo/a2/index.html").contains("text/html"));
+    for (line, message) in [
+        ("cp in s3://demo", "add -r"),
+        ("cp in/index.html out/index.html s3://demo", "same name"),
+        ("cp in/index.html demo/a", "s3://BUCKET/KEY"),
+        ("cp -r s3://demo/a s3://demo/a/b", "contains the other"),
+        ("cp -r s3://demo/none out", "nothing to copy"),
+        ("cp -r in s3://absent", "bucket create absent"),
+        ("cp s3://demo/a/index.html /dev/full", "No space left"),
+        ("stat demo/none", "demo/none was not found"),
+        ("share demo/a/index.html --expires 8d", "to 7d"),
+        ("rm -r demo --yes", "BUCKET/ for all"),
+        ("rm -r demo/a", "--yes"),
+        ("rm demo/a/index.html --dry-run", "--recursive"),
+        ("batch /dev/zero", "16 MiB"),
+    ] {
+        rejected(dir, line, message);
+    }
+    assert!(cli(dir, "rm -r demo/a --dry-run --yes").ends_with("to delete in demo/a/: 5\n"));
+    assert_eq!(
+        cli(dir, "rm -r demo/a --yes"),
+        "objects deleted in demo/a/: 5\n"
+    );
+    assert_eq!(cli(dir, "list -r demo/").lines().count(), 5);
+
+    assert_eq!(cli(dir, "bucket versioning demo"), "off\n");
+    assert_eq!(cli(dir, "delete demo/none"), "demo/none does not exist\n");
+    cli(dir, "bucket versioning demo enable");
+    for result in ["deleted", "does not exist"] {
+        assert!(cli(dir, "rm demo/a2/index.html").contains(result));
+    }
+}
+
+#[test]
+fn items_that_fail_are_named_and_no_key_escapes_the_destination() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::start_node(dir, &[]);
+    let ann = Key::of_new_user(dir, "ann", "readwrite");
+    for key in ["a/../escaped", "a/good", "a/empty/", "a/"] {
+        assert_eq!(
+            ann.send(&server.s3, "s3", "PUT", &format!("/demo/{key}"), b"")
+                .0,
+            200
+        );
+    }
+    rejected(dir, "cp -r s3://demo/a out", "../escaped");
+    assert!(
+        dir.join("out/good").is_file()
+            && dir.join("out/empty").is_dir()
+            && !dir.join("escaped").exists()
+    );
+    symlink(".", dir.join("out/loop")).unwrap();
+    symlink("missing", dir.join("out/dangling")).unwrap();
+    rejected(dir, "cp -r out s3://demo/b", "2 failed");
+    put_policy(
+        dir,
+        "keep",
+        "Deny",
+        "s3:DeleteObject",
+        "arn:aws:s3:::demo/b/*",
+    );
+    cli(dir, "policy attach keep --user ann");
+    rejected(
+        dir,
+        &format!(
+            "rm -r demo/ --yes --access-key {} --secret-key {}",
+            ann.access_key, ann.secret_key
+        ),
+        "cannot delete b/good",
+    );
+    assert_eq!(cli(dir, "ls -r demo/").lines().count(), 1);
+}
+
+#[test]
+fn profile_from_the_manual_selects_the_server_and_its_key() {
+    let (home, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (server, dir) = (
+        Server::start_node(home.path(), &["--region", "eu-west-1"]),
+        elsewhere.path(),
+    );
+    let ann = Key::of_new_user(home.path(), "ann", "readwrite");
+    fs::write(
+        dir.join("secret.txt"),
+        format!("\u{feff}{}\r\n", ann.secret_key),
+    )
+    .unwrap();
+    fs::create_dir(dir.join("2026")).unwrap();
+    fs::write(dir.join("2026/a.jpg"), "picture").unwrap();
+    let page = include_str!("../../docs/command-line.md")
+        .replace(
+            "https://s3.example.org:9000",
+            &format!("{} --http-endpoint {}", server.s3, server.http),
+        )
+        .replace("ACCESS_KEY", &ann.access_key);
+    let output = run_examples(dir, &page);
+    assert!(
+        output.contains("profile prod")
+            && output.contains("readwrite")
+            && !output.contains(&ann.secret_key),
+        "{output}"
+    );
+    let link = output
+        .lines()
+        .find_map(|line| line.strip_prefix(&format!("http://{}", server.s3)))
+        .unwrap();
+    assert_eq!(
+        http(&server.s3, "GET", link, &[], b""),
+        (200, "picture".to_owned())
+    );
+
+    let variables = run_examples(dir, "```sh\nMINIKV_PROFILE=prod minikv env");
+    assert!(variables.contains("MINIKV_PROFILE=''") && variables.contains(&server.http));
+
+    let file = dir.join(".config/minikv/profiles/prod.toml");
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    // In the server's directory, which a broken profile must not fall back to.
+    let errors = |args: &[&str]| {
+        text(
+            &minikv(home.path(), args)
+                .env("XDG_CONFIG_HOME", dir.join(".config"))
+                .env("MINIKV_PROFILE", "prod")
+                .output()
+                .unwrap()
+                .stderr,
+        )
+    };
+    fs::write(&file, "\nsecret-key = hunter2").unwrap();
+    assert!(
+        errors(&["whoami"]).contains("prod.toml:2") && !errors(&["whoami"]).contains("hunter2")
+    );
+    assert_eq!(errors(&["profile", "rm", "prod"]), "");
+    assert!(errors(&["whoami"]).contains("profile prod does not exist"));
+    assert_eq!(errors(&["whoami", "--data-dir", "minikv-data"]), "");
+}
