@@ -49,6 +49,19 @@ await test("restoring a version updates the preview, size and ETag", async () =>
   await eventually(async () => assert.equal(await page.locator(".versions li").count(), 3));
 });
 
+await test("with versioning suspended, a version is restored only after a warning", async () => {
+  await api.createVersionedBucket("paused");
+  await s3("PUT", "paused/a", "old");
+  await s3("PUT", "paused?versioning", "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>");
+  await s3("PUT", "paused/a", "only copy");
+  await visit("buckets/paused/?object=a");
+  await press("Restore");
+  await sees("restoring permanently replaces");
+  assert.equal(await content("paused/a"), "only copy");
+  await submit("Restore");
+  assert.equal(await content("paused/a"), "old");
+});
+
 const state = () => Promise.all(["docs/changed", "docs/sub/deleted", "docs/ransom", "outside"].map((key) => content(`work/${key}`)));
 const DAMAGED = ["encrypted", undefined, "encrypted", "encrypted"];
 
@@ -90,7 +103,7 @@ await test("a folder is restored to a point in time, and the restore is undone",
   assert.deepEqual(await state(), DAMAGED);
 });
 
-await test("a restore whose first response is lost resumes after a reload, and can still be undone completely", async () => {
+await test("a restore that loses its responses is restarted, resumes after a reload, and can still be undone completely", async () => {
   const at = await checkpoint();
   await api.fill(2100, (index) => [`work/flood/${index}`, "x"]);
   await visit(`buckets/work/flood/?show=rewind&tab=changes&at=${new Date(at).toISOString()}`);
@@ -100,9 +113,11 @@ await test("a restore whose first response is lost resumes after a reload, and c
     await api.admin("POST", pathname + search);
     await route.abort();
   });
-  await press("Restore to this time");
-  await submit("Restore");
-  await sees("Cannot connect", region("Last restore"));
+  for (let attempt = 0; attempt < 2; attempt += 1) {
+    await press("Restore to this time");
+    await submit("Restore");
+    await sees("Cannot connect", region("Last restore"));
+  }
   await page.unrouteAll();
   await page.reload();
   await press("Resume");

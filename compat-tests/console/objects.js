@@ -163,9 +163,17 @@ await test("editing metadata keeps the content, tags, encryption and other heade
   assert.deepEqual(stored, { ...stored, ...kept, "content-type": "text/markdown", "x-amz-tagging-count": "1" });
   assert.equal(await content("files/notes"), "text");
   await press("Edit metadata");
-  await s3("PUT", "files/notes", "newer");
+  await s3("PUT", "files/notes", "text", { "x-amz-meta-newer": "with the same ETag" });
   await press("Save");
   await sees("The object has changed", dialog);
+});
+
+await test("adding a tag keeps one that was added after the page loaded", async () => {
+  await visit("buckets/files/?object=notes");
+  await fill({ "Tag key": "mine" }, panel);
+  await s3("PUT", "files/notes", "text", { "x-amz-tagging": "theirs=1" });
+  await press("Add", panel);
+  for (const tag of ["mine", "theirs"]) await sees(tag, panel);
 });
 
 await test("a file is uploaded under a default retention, and its retention and legal hold are changed", async () => {

@@ -100,6 +100,24 @@ await test("a form overwrites neither another user's change nor an element that 
   await page.unrouteAll();
 });
 
+await test("a stale page does not bring back a deleted lifecycle rule or policy", async () => {
+  const rule = "<Rule><ID>wrong</ID><Status>Enabled</Status><Filter><Prefix>x/</Prefix></Filter><Expiration><Days>1</Days></Expiration></Rule>";
+  const Statement = { Sid: "wrong", Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource: "arn:aws:s3:::site/*" };
+  for (const [tab, resource, body] of [
+    ["lifecycle", "lifecycle", `<LifecycleConfiguration>${rule}</LifecycleConfiguration>`],
+    ["permissions", "policy", JSON.stringify({ Version: "2012-10-17", Statement })],
+  ]) {
+    await s3("PUT", `site?${resource}`, body);
+    await openSettings(tab);
+    const editor = page.getByLabel("(JSON)");
+    await editor.fill((await editor.inputValue()).replace("wrong", "renamed"));
+    await s3("DELETE", `site?${resource}`);
+    await press("Save");
+    await sees("has changed since you opened the page");
+    assert.equal(await content(`site?${resource}`), undefined);
+  }
+});
+
 await test("access logging is changed without losing its key format, disabled and enabled", async () => {
   const format = "<TargetObjectKeyFormat><PartitionedPrefix><PartitionDateSource>EventTime</PartitionDateSource></PartitionedPrefix></TargetObjectKeyFormat>";
   await s3("PUT", "site?logging", `<BucketLoggingStatus><LoggingEnabled><TargetBucket>demo</TargetBucket><TargetPrefix>old/</TargetPrefix>${format}</LoggingEnabled></BucketLoggingStatus>`);

@@ -2,6 +2,8 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 import { api, finish } from "./browser.js";
 import { checkScreen, dialog, downloaded, eventually, fill, lists, page, press, sees, select, submit, test, visit } from "./user.js";
 
@@ -90,18 +92,41 @@ await test("a move never overwrites one of its own sources", async () => {
   assert.deepEqual(await contents("source/n/x", "source/n/n/n/x"), ["n/x", "n/n/x"]);
 });
 
-await test("a source that changes during its move is kept, and an object over 5 GiB is rejected by name", async () => {
-  await folderWith("race", "busy", "huge");
-  await page.route(/source\/race\/busy\?/, async (route) => {
-    if (route.request().method() === "DELETE") await s3("PUT", "source/race/busy", "rewritten");
-    await route.continue();
-  });
-  await page.route(/source\/race\/huge\?/, (route) => route.fulfill({ headers: { "content-length": String(6 * 2 ** 30) } }));
-  await move(["busy", "huge"], "target/");
-  await sees("race/busy: The object changed after it was copied");
-  await sees("race/huge: The console cannot copy objects larger than 5 GiB");
+await test("a source whose content or metadata changes during its move is kept", async () => {
+  await folderWith("race", "busy", "same");
+  // Modification times have a resolution of one second.
+  await sleep(1000);
+  for (const [name, body] of [["busy", "rewritten"], ["same", "same"]]) {
+    await page.route(new RegExp(`source/race/${name}\\?`), async (route) => {
+      if (route.request().method() === "DELETE") await s3("PUT", `source/race/${name}`, body, { "x-amz-meta-new": "1" });
+      await route.continue();
+    });
+  }
+  await move(["busy", "same"], "target/");
+  for (const name of ["busy", "same"]) await sees(`race/${name}: The object changed after it was copied`);
   await page.unrouteAll();
-  assert.deepEqual(await contents("source/race/busy", "target/busy", "source/race/huge"), ["rewritten", "busy", "huge"]);
+  assert.deepEqual(await contents("source/race/busy", "target/busy", "source/race/same"), ["rewritten", "busy", "same"]);
+});
+
+await test("a folder's address without its final slash does not cover its siblings", async () => {
+  for (const key of ["logs/a", "logs-old/b"]) await s3("PUT", `source/${key}`, key);
+  await visit("buckets/source/logs");
+  await lists("a");
+});
+
+await test("a whole folder moves to the top of a bucket, and gets that bucket's default encryption", async () => {
+  await s3("PUT", "vault");
+  const rule = "<Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule>";
+  await s3("PUT", "vault?encryption", `<ServerSideEncryptionConfiguration>${rule}</ServerSideEncryptionConfiguration>`);
+  for (const name of ["", "a"]) await s3("PUT", `source/top/${name}`, name, { "x-amz-server-side-encryption": "AES256" });
+  const failures = await page.evaluate(async () => {
+    const plan = { bucket: "source", items: [{ key: "top/", folder: true }], from: "top/", toBucket: "vault", to: "", move: true };
+    const outcome = { done: 0, conflicts: [], conflictCount: 0, failures: [] };
+    await (await import("/console/objects/copy.js")).runPlan(plan, outcome, new AbortController().signal);
+    return outcome.failures;
+  });
+  assert.deepEqual([failures, await content("source/top/")], [[], undefined]);
+  assert.equal((await s3("HEAD", "vault/a")).headers.get("x-amz-server-side-encryption"), "aws:kms");
 });
 
 await test("a stopped move leaves each object in exactly one place", async () => {
@@ -135,6 +160,29 @@ await test("a ZIP download that cannot start reports its error in the page", asy
   await press("More");
   await press("Download folder as ZIP");
   await sees(/bucket/i, page.locator(".notice.bad"));
+});
+
+await test("with lowered limits, a large object is moved in parts, and more conflicts than are listed are replaced", async () => {
+  await page.route("**/objects/copy.js", async (route) => {
+    const source = await (await fetch(route.request().url())).text();
+    const body = source.replace(/(COPY_LIMIT|PART_SIZE) = .*/g, "$1 = 5 << 20;").replace(/(KEPT_CONFLICTS) = .*/, "$1 = 1;");
+    await route.fulfill({ body, contentType: "text/javascript" });
+  });
+  await page.reload();
+  const body = randomBytes(6 << 20).toString("hex");
+  const kept = { "content-type": "text/csv", "cache-control": "max-age=1", "x-amz-meta-by": "ann", "x-amz-server-side-encryption": "AES256" };
+  await s3("PUT", "source/parts/huge", body, { ...kept, "x-amz-tagging": "a=b%20c%2B" });
+  for (const name of ["huge", "tiny"]) await s3("PUT", `target/${name}`, "old");
+  await folderWith("parts", "tiny");
+  await move(["huge", "tiny"], "target/");
+  await sees("2 objects already exist");
+  await submit("Replace");
+  const copy = await s3("GET", "target/huge");
+  assert((await copy.text()) === body);
+  assert.match(copy.headers.get("etag"), /-3"$/);
+  for (const [name, value] of Object.entries(kept)) assert.equal(copy.headers.get(name), value);
+  assert.match(await content("target/huge?tagging"), /<Value>b c\+</);
+  assert.deepEqual(await contents("source/parts/huge", "target/tiny"), [undefined, "tiny"]);
 });
 
 await finish();

@@ -180,6 +180,22 @@ export async function setVersioning(bucket, on) {
   await s3({ method: "PUT", bucket, query: { versioning: "" }, body, headers: await checksum(body) });
 }
 
+/**
+ * Whether an element is in one of a bucket's configurations. `false` if the user may not read it.
+ *
+ * @param {string} bucket
+ * @param {string} resource
+ * @param {string} element
+ */
+export async function isConfigured(bucket, resource, element) {
+  try {
+    return root(await s3({ bucket, query: { [resource]: "" } })).querySelector(element) !== null;
+  } catch (error) {
+    if (error instanceof Refused && [403, 404].includes(error.status)) return false;
+    throw error;
+  }
+}
+
 // ---- objects ----
 
 /**
@@ -269,7 +285,11 @@ export async function listVersions(bucket, { prefix, after = {}, folders = false
  */
 export async function readHead(bucket, key, version) {
   const query = versionQuery(version);
-  const request = await s3({ method: "HEAD", bucket, key, query, as: "arraybuffer" });
+  const request = await s3({ method: "HEAD", bucket, key, query, as: "arraybuffer" }).catch((error) => {
+    // The response to a HEAD has no error document.
+    if (error.status === 400) error.message = "The server rejected the request. The object may be encrypted with a customer-provided key (SSE-C), which the console does not support.";
+    throw error;
+  });
   const lines = request.getAllResponseHeaders().trim().split("\r\n");
   return Object.fromEntries(
     lines.map((line) => {
@@ -324,10 +344,11 @@ export async function downloadObject(bucket, key, version) {
 /**
  * @param {string} bucket
  * @param {string} key
+ * @param {string} [version]
  * @returns {Promise<[string, string][]>}
  */
-export async function readTags(bucket, key) {
-  const found = root(await s3({ bucket, key, query: { tagging: "" } }));
+export async function readTags(bucket, key, version) {
+  const found = root(await s3({ bucket, key, query: { tagging: "", ...versionQuery(version) } }));
   return [...found.querySelectorAll("Tag")].map((tag) => [text(tag, "Key"), text(tag, "Value")]);
 }
 

@@ -319,3 +319,12 @@ export function Menu({ label, items }) {
     ${isOpen && html`<ul class=${opensLeft ? "left" : ""}>${items.map((item) => item && html`<li key=${item[0]}><button onClick=${() => choose(item[1])}>${item[0]}</button></li>`)}</ul>`}
   </div>`;
 }
+
+/** Makes the browser ask for confirmation before it closes the tab. @param {boolean} isActive */
+export function useUnloadWarning(isActive) {
+  useLayoutEffect(() => {
+    const warn = (/** @type {Event} */ event) => event.preventDefault();
+    if (isActive) addEventListener("beforeunload", warn);
+    return () => removeEventListener("beforeunload", warn);
+  }, [isActive]);
+}

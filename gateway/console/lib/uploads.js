@@ -9,7 +9,8 @@ import { html, useEffect, useState } from "../vendor/htm-preact.js";
 import { Refused, request } from "./api.js";
 import { baseName, bytes, counted, visible } from "./format.js";
 import { Icon } from "./icons.js";
-import { checksum, hasDotSegment, listObjects, s3 } from "./s3.js";
+import { inTurn, writeInParts } from "./multipart.js";
+import { checksum, hasDotSegment, s3 } from "./s3.js";
 
 /**
  * @typedef {object} Upload
@@ -26,11 +27,8 @@ import { checksum, hasDotSegment, listObjects, s3 } from "./s3.js";
  */
 
 const PART = 16 << 20;
-const MOST_PARTS = 10000;
 /** Twice the six connections that browsers open to a server, so that none of them is idle. */
 const AT_ONCE = 12;
-/** Large files leave two connections free for browsing. */
-const LARGE_AT_ONCE = 4;
 const SMALL = 256 << 10;
 /** The limits of one request to sign URLs. */
 const SIGN_COUNT = 100;
@@ -70,26 +68,6 @@ export function whenUploaded(listener) {
 }
 
 // ---- requests ----
-
-let running = 0;
-/** @type {(() => void)[]} */
-const queue = [];
-
-/**
- * @template T
- * @param {() => Promise<T>} work
- * @returns {Promise<T>}
- */
-async function inTurn(work) {
-  while (running >= LARGE_AT_ONCE) await new Promise((resolve) => queue.push(() => resolve(undefined)));
-  running += 1;
-  try {
-    return await work();
-  } finally {
-    running -= 1;
-    queue.shift()?.();
-  }
-}
 
 /**
  * Sends a request, and retries it after transient errors.
@@ -163,56 +141,19 @@ function conditions({ file, replace }) {
 }
 
 /** @param {Upload} upload */
-async function sendParts(upload) {
+function sendParts(upload) {
   const { file, bucket, key, control } = upload;
-  const { signal } = control;
-  if (!upload.replace) {
-    // Check for an existing object before sending gigabytes. Completing the upload checks again.
-    const found = await listObjects(bucket, { prefix: key, folders: false, limit: 1, signal }).catch((error) => {
-      // A write-only user cannot list, and sees the conflict on completion.
-      if (error instanceof Refused && error.status === 403) return { entries: [] };
-      throw error;
-    });
-    if (found.entries[0]?.key === key) throw new Refused("PreconditionFailed", "", 412);
-  }
-  const kind = { "content-type": file.type || "application/octet-stream" };
-  const begun = await send({ method: "POST", bucket, key, query: { uploads: "" }, headers: kind, signal });
-  const id = begun.responseXML?.querySelector("UploadId")?.textContent ?? "";
-  const size = Math.max(PART, Math.ceil(file.size / MOST_PARTS));
-  const parts = Array.from({ length: Math.ceil(file.size / size) }, (_, number) => ({ number: number + 1, sent: 0, etag: "" }));
-  try {
-    let next = 0;
-    const worker = async () => {
-      while (next < parts.length) {
-        const part = parts[next++];
-        const response = await send({
-          method: "PUT",
-          bucket,
-          key,
-          query: { partNumber: String(part.number), uploadId: id },
-          body: file.slice((part.number - 1) * size, part.number * size),
-          signal,
-          progress: (sent) => {
-            part.sent = sent;
-            upload.sent = parts.reduce((sum, one) => sum + one.sent, 0);
-            changed();
-          },
-        });
-        part.etag = response.getResponseHeader("etag") ?? "";
-      }
+  /** @type {import("./multipart.js").MultipartUpload["sendPart"]} */
+  const sendPart = async (part, start, end) => {
+    let reported = 0;
+    const progress = (/** @type {number} */ sent) => {
+      upload.sent += sent - reported;
+      reported = sent;
+      changed();
     };
-    await Promise.all(Array.from({ length: LARGE_AT_ONCE }, worker));
-    const named = parts.map(({ number, etag }) => `<Part><PartNumber>${number}</PartNumber><ETag>${etag}</ETag></Part>`);
-    const body = `<CompleteMultipartUpload>${named.join("")}</CompleteMultipartUpload>`;
-    const headers = /** @type {Record<string, string>} */ (upload.replace ? {} : { "if-none-match": "*" });
-    await send({ method: "POST", bucket, key, query: { uploadId: id }, headers, body, signal });
-  } catch (error) {
-    control.abort();
-    s3({ method: "DELETE", bucket, key, query: { uploadId: id } }).catch(() => {
-      // The server removes incomplete uploads after a few days.
-    });
-    throw error;
-  }
+    return (await send({ ...part, body: file.slice(start, end), progress })).getResponseHeader("etag") ?? "";
+  };
+  return writeInParts({ target: { bucket, key, signal: control.signal }, headers: conditions(upload), size: file.size, minPartSize: PART, send, sendPart });
 }
 
 /** @param {Upload} upload */

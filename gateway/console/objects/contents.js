@@ -51,11 +51,11 @@ function pageReader(bucket, prefix, text, mode) {
 /**
  * @param {string} bucket
  * @param {string} prefix
- * @param {() => void} reload
+ * @param {import("./listing.js").Listing} listing
  */
-function useReloadAfterUploads(bucket, prefix, reload) {
-  const latest = useRef(reload);
-  latest.current = reload;
+function useReloadAfterUploads(bucket, prefix, listing) {
+  const latest = useRef(listing);
+  latest.current = listing;
   useLayoutEffect(() => {
     let staleSince = 0;
     const unsubscribe = whenUploaded((of, key) => {
@@ -63,8 +63,10 @@ function useReloadAfterUploads(bucket, prefix, reload) {
     });
     const timer = setInterval(() => {
       if (!staleSince || (isUploading() && Date.now() - staleSince < UPLOAD_REFRESH_MS)) return;
+      // Do not restart a long scan, or one that the user has stopped.
+      if (latest.current.state === "loading" || latest.current.state === "stopped") return;
       staleSince = 0;
-      latest.current();
+      latest.current.reload();
     }, 200);
     return () => {
       unsubscribe();
@@ -108,7 +110,7 @@ export function Contents({ bucket, prefix, object, can, session, unlisted, child
   const listing = useListing(pageReader(bucket, prefix, text, mode), [bucket, prefix, text, text && mode], isSorted ? order : undefined);
   const selection = useSelection(listing.entries ?? [], prefix);
   const left = useUnmountSignal();
-  useReloadAfterUploads(bucket, prefix, listing.reload);
+  useReloadAfterUploads(bucket, prefix, listing);
   useLayoutEffect(selection.clear, [typed, text, mode]);
   useEffect(() => {
     const timer = setTimeout(() => setText(typed), TYPING_PAUSE_MS);

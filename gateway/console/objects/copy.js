@@ -3,13 +3,14 @@
 // Always true:
 // * a source is deleted only after its copy has succeeded, and only if its ETag and modification time are still those of the copied object;
 // * an existing object is overwritten only with `replace`, and never if it is one of the sources;
-// * a copy keeps the source's encryption and storage class, which S3 would otherwise reset.
+// * a copy keeps the source's encryption and storage class, which S3 would otherwise reset, but another bucket's default encryption takes precedence.
 //
 // Elsewhere: the dialogs (`transfer`).
 
 import { Refused, path } from "../lib/api.js";
 import { parentFolder } from "../lib/format.js";
-import { hasDotSegment, readHead, root, s3 } from "../lib/s3.js";
+import { confirmedETag, inTurn, writeInParts } from "../lib/multipart.js";
+import { hasDotSegment, isConfigured, readHead, readTags, s3 } from "../lib/s3.js";
 import { objectKeys } from "./selection.js";
 
 /** @typedef {import("./selection.js").Item} Item */
@@ -26,31 +27,60 @@ import { objectKeys } from "./selection.js";
  * @property {boolean} [replace]
  */
 
-/** @typedef {{ done: number, conflicts: string[], failures: string[] }} Outcome `conflicts` are the source keys whose destination exists. */
+/** @typedef {{ done: number, conflicts: string[], conflictCount: number, failures: string[] }} Outcome `conflicts` are the first source keys whose destination exists. */
 
+export const USER_PREFIX = "x-amz-meta-";
+export const SYSTEM_HEADERS = ["Content-Type", "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires"];
+
+/** Larger objects must be copied in parts. */
 const COPY_LIMIT = 5 * 2 ** 30;
+const PART_SIZE = 256 << 20;
+const KEPT_CONFLICTS = 10_000;
 const AT_ONCE = 6;
 /** After this many failures, the remaining objects would most likely fail too. */
 const FAILURE_LIMIT = 100;
 const KEPT_HEADERS = /^x-amz-(storage-class|website-redirect-location|server-side-encryption(-aws-kms-key-id|-context|-bucket-key-enabled)?)$/;
 
 /**
+ * @param {Record<string, string>} headers
+ * @param {(name: string) => boolean} isWanted
+ */
+export function pickHeaders(headers, isWanted) {
+  return Object.fromEntries(Object.entries(headers).filter(([name]) => isWanted(name)));
+}
+
+/** @param {string} name of a header */
+export function isMetadata(name) {
+  return name.startsWith(USER_PREFIX) || SYSTEM_HEADERS.some((header) => header.toLowerCase() === name);
+}
+
+/**
  * @param {ObjectName} source
  * @param {Record<string, string>} head the source's headers. The copy fails if the source no longer has this ETag.
  * @param {ObjectName} destination
  * @param {Record<string, string>} [extraHeaders]
+ * @param {AbortSignal} [signal] stops a copy in parts
  */
-export async function copyObject({ bucket, key, version }, head, destination, extraHeaders) {
-  if (Number(head["content-length"]) > COPY_LIMIT) throw new Error("The console cannot copy objects larger than 5 GiB. Use an S3 client.");
-  const headers = {
-    ...Object.fromEntries(Object.entries(head).filter(([name]) => KEPT_HEADERS.test(name))),
+export async function copyObject({ bucket, key, version }, head, destination, extraHeaders, signal) {
+  const size = Number(head["content-length"]);
+  const headers = { ...pickHeaders(head, (name) => KEPT_HEADERS.test(name)), ...extraHeaders };
+  const source = {
     "x-amz-copy-source": `/${bucket}/${key.split("/").map(encodeURIComponent).join("/")}${version ? path`?versionId=${version}` : ""}`,
     "x-amz-copy-source-if-match": head.etag,
-    ...extraHeaders,
   };
-  const response = await s3({ method: "PUT", ...destination, headers });
-  // S3 allows an error document in a response with status 200.
-  if (root(response).localName !== "CopyObjectResult") throw new Error("The server did not confirm the copy.");
+  if (!(size > COPY_LIMIT)) return void confirmedETag(await s3({ method: "PUT", ...destination, headers: { ...headers, ...source } }));
+  // A multipart upload inherits nothing from the source.
+  const { "x-amz-metadata-directive": directive, ...attributes } = headers;
+  if (directive !== "REPLACE") Object.assign(attributes, pickHeaders(head, isMetadata));
+  const tags = await readTags(bucket, key, version);
+  if (tags.length > 0) attributes["x-amz-tagging"] = tags.map(([name, value]) => path`${name}=${value}`).join("&");
+  /** @type {import("../lib/multipart.js").MultipartUpload["sendPart"]} */
+  const sendPart = (part, start, end) =>
+    inTurn(async () => {
+      if (signal?.aborted) throw new Error("The copy was stopped.");
+      return confirmedETag(await s3({ ...part, headers: { ...source, "x-amz-copy-source-range": `bytes=${start}-${end - 1}` } }));
+    });
+  await writeInParts({ target: destination, headers: attributes, size, minPartSize: PART_SIZE, send: s3, sendPart });
 }
 
 /**
@@ -85,13 +115,18 @@ export function isPreconditionFailure(error) {
 /**
  * @param {Plan} plan
  * @param {string} key
+ * @param {boolean} hasOwnEncryption whether the destination is another bucket with default encryption
+ * @param {AbortSignal} signal
  * @returns {Promise<boolean>} false if the destination exists
  */
-async function transferObject(plan, key) {
+async function transferObject(plan, key, hasOwnEncryption, signal) {
   const { bucket } = plan;
-  const head = await readHead(bucket, key);
+  const head = pickHeaders(await readHead(bucket, key), (name) => !(hasOwnEncryption && name.startsWith("x-amz-server-side-encryption")));
+  const destination = { bucket: plan.toBucket, key: destinationKey(plan, key) };
   try {
-    await copyObject({ bucket, key }, head, { bucket: plan.toBucket, key: destinationKey(plan, key) }, plan.replace ? {} : { "if-none-match": "*" });
+    // A folder's placeholder has no counterpart at the top of a bucket.
+    if (destination.key) await copyObject({ bucket, key }, head, destination, plan.replace ? {} : { "if-none-match": "*" }, signal);
+    else if (head["content-length"] !== "0") throw new Error("Its key at the destination would be empty.");
   } catch (error) {
     if (!isPreconditionFailure(error)) throw error;
     if (plan.replace || (await readHead(bucket, key)).etag !== head.etag) throw new Error("The object changed before it could be copied.");
@@ -114,6 +149,7 @@ async function transferObject(plan, key) {
  */
 export async function runPlan(plan, outcome, signal) {
   const isSource = sourceTest(plan);
+  const hasOwnEncryption = plan.toBucket !== plan.bucket && (await isConfigured(plan.toBucket, "encryption", "SSEAlgorithm"));
   const failureLimit = outcome.failures.length + FAILURE_LIMIT;
   for await (const keys of objectKeys(plan.bucket, plan.items)) {
     let next = 0;
@@ -122,8 +158,8 @@ export async function runPlan(plan, outcome, signal) {
         const key = keys[next++];
         try {
           if (isSource(destinationKey(plan, key))) throw new Error("Its destination is part of the selection.");
-          if (await transferObject(plan, key)) outcome.done += 1;
-          else outcome.conflicts.push(key);
+          if (await transferObject(plan, key, hasOwnEncryption, signal)) outcome.done += 1;
+          else if (++outcome.conflictCount <= KEPT_CONFLICTS) outcome.conflicts.push(key);
         } catch (error) {
           outcome.failures.push(`${key}: ${/** @type {Error} */ (error).message}`);
         }

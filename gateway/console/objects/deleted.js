@@ -4,8 +4,8 @@ import { html, useState } from "../vendor/htm-preact.js";
 import { Confirm } from "../lib/dialogs.js";
 import { baseName, counted, visible } from "../lib/format.js";
 import { link } from "../lib/route.js";
-import { deleteObjects, listVersions } from "../lib/s3.js";
-import { Empty, tell, useUnmountSignal, useWork } from "../lib/ui.js";
+import { deleteObjects, isConfigured, listVersions } from "../lib/s3.js";
+import { Empty, tell, useLoad, useUnmountSignal, useWork } from "../lib/ui.js";
 import { ListingStatus, useListing } from "./listing.js";
 import { EntryTable } from "./table.js";
 
@@ -97,6 +97,7 @@ function RestoreFolder({ bucket, entry, close, done }) {
 /** @param {{ bucket: string, prefix: string, mayRestore: boolean }} props */
 export function Deleted({ bucket, prefix, mayRestore }) {
   const listing = useListing((cursor, signal) => readPage(bucket, prefix, cursor ?? { markers: [] }, signal), [bucket, prefix]);
+  const isReplicated = useLoad(() => isConfigured(bucket, "replication", "Rule"), [bucket]).data;
   const [folder, setFolder] = useState(/** @type {Entry | undefined} */ (undefined));
   const [busy, run] = useWork();
   const left = useUnmountSignal();
@@ -104,6 +105,8 @@ export function Deleted({ bucket, prefix, mayRestore }) {
   const action = (/** @type {Entry} */ entry) =>
     html`<button class="button" disabled=${busy} aria-label=${`Restore ${visible(entry.key.slice(prefix.length))}`} onClick=${() => start(entry)}>Restore</button>`;
   return html`<div class="tools"><span>Deleted objects, and folders that contain them</span><${ListingStatus} listing=${listing} isFiltered /></div>
+    ${isReplicated &&
+    html`<p>Restoring here does not restore the bucket's replicas. To include them, <a href=${link("buckets", `${bucket}/${prefix}`, { show: "rewind" })}>restore to a point in time</a>.</p>`}
     <${EntryTable}
       label="Deleted objects"
       listing=${listing}

@@ -8,7 +8,7 @@ import { html, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js
 import { counted, number } from "../lib/format.js";
 
 /** @typedef {import("../lib/s3.js").Entry} Entry */
-/** @typedef {{ entries: Entry[], next: unknown, scanned?: number }} ListingPage `scanned` includes the entries that a filter removed. */
+/** @typedef {{ entries: Entry[], next: unknown, scanned?: number, pause?: boolean }} ListingPage `scanned` includes the entries that a filter removed. After `pause`, only the user loads more. */
 /** @typedef {{ by: "key" | "size" | "modified", descending: boolean }} Order */
 /** @typedef {ReturnType<typeof useListing>} Listing */
 
@@ -49,7 +49,7 @@ export function useListing(readPage, needs, order) {
         next = page.next;
         scanned += page.scanned ?? page.entries.length;
         matched += page.entries.length;
-        isDone = !next || (!order && entries.length >= wanted);
+        isDone = !next || Boolean(page.pause) || (!order && entries.length >= wanted);
         if (isDone || performance.now() - renderedAt > PROGRESS_MS) {
           setProgress({ entries, next, scanned, matched });
           renderedAt = performance.now();

@@ -3,15 +3,15 @@
 import { html, useState } from "../vendor/htm-preact.js";
 import { Form } from "../lib/dialogs.js";
 import { PairsField, TextField, readPairs } from "../lib/fields.js";
+import { readHead } from "../lib/s3.js";
 import { Properties, tell } from "../lib/ui.js";
-import { copyObject, isPreconditionFailure } from "./copy.js";
+import { SYSTEM_HEADERS, USER_PREFIX, copyObject, isMetadata, isPreconditionFailure, pickHeaders } from "./copy.js";
 import { decodeMetadata, encodeMetadata, headerToText, textToHeader } from "./encoding.js";
 import { lockState } from "./lock.js";
 
 /** @typedef {{ bucket: string, name: string, head: Record<string, string>, changed: () => void }} Props */
 
-const USER_PREFIX = "x-amz-meta-";
-const SYSTEM_HEADERS = ["Content-Type", "Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Language", "Expires"];
+const CHANGED = "The object has changed since you opened it. Open it again to edit its metadata.";
 
 /** @param {Record<string, string>} head */
 function userMetadata(head) {
@@ -31,8 +31,12 @@ function Editor({ bucket, name, head, changed, close }) {
   const stored = (/** @type {string} */ header) => head[header.toLowerCase()] ?? "";
   /** @type {import("../lib/dialogs.js").Submit} */
   const send = async (fields, all) => {
+    // A change of metadata, encryption or locks can leave the ETag unchanged.
+    const current = await readHead(bucket, name);
+    const [shown, found] = [head, current].map((one) => JSON.stringify([one.etag, pickHeaders(one, isMetadata)]));
+    if (shown !== found) throw new Error(CHANGED);
     /** @type {Record<string, string>} */
-    const headers = { "x-amz-metadata-directive": "REPLACE", "if-match": head.etag, ...lockHeaders(head) };
+    const headers = { "x-amz-metadata-directive": "REPLACE", "if-match": head.etag, ...lockHeaders(current) };
     for (const header of SYSTEM_HEADERS.filter((one) => fields[one])) {
       headers[header.toLowerCase()] = fields[header] === headerToText(stored(header)) ? stored(header) : textToHeader(fields[header]);
     }
@@ -42,8 +46,8 @@ function Editor({ bucket, name, head, changed, close }) {
       if (header in headers) throw new Error(`The key "${Key}" appears twice.`);
       headers[header] = encodeMetadata(Value);
     }
-    await copyObject({ bucket, key: name }, head, { bucket, key: name }, headers).catch((error) => {
-      throw isPreconditionFailure(error) ? new Error("The object has changed since you opened it. Open it again to edit its metadata.") : error;
+    await copyObject({ bucket, key: name }, current, { bucket, key: name }, headers).catch((error) => {
+      throw isPreconditionFailure(error) ? new Error(CHANGED) : error;
     });
     tell("Saved the metadata.");
     close();

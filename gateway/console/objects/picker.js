@@ -24,7 +24,7 @@ async function readFolders(location, after, signal) {
   const [bucket, prefix] = splitLocation(location);
   if (!bucket) return { entries: (await listBuckets()).map(({ name }) => ({ key: `${name}/`, folder: true, size: 0, modified: "" })), next: undefined };
   const { entries, next } = await listObjects(bucket, { prefix, after, signal });
-  return { entries: entries.filter(({ folder }) => folder).map((entry) => ({ ...entry, key: `${bucket}/${entry.key}` })), next };
+  return { entries: entries.filter(({ folder }) => folder).map((entry) => ({ ...entry, key: `${bucket}/${entry.key}` })), next, pause: true };
 }
 
 /** @param {{ start: string }} props */
@@ -44,6 +44,6 @@ export function FolderPicker({ start }) {
       ${open && html`<button type="button" onClick=${() => enter(parentFolder(open))}><${Icon} name="up" />${parentFolder(open) ? "Parent folder" : "All buckets"}</button>`}
       ${entries?.map(({ key }) => html`<button type="button" key=${key} onClick=${() => enter(key)}><${Icon} name=${open ? "folder" : "buckets"} />${visible(baseName(key)) || "/"}</button>`)}
       ${state === "idle" && next && html`<button type="button" onClick=${more}><${Icon} name="more" />Show more</button>`}
-      <small>${error ? `Cannot list folders: ${visible(error.message)}` : state === "loading" ? "Loading…" : entries?.length === 0 && "No subfolders"}</small>
+      <small>${error ? `Cannot list folders: ${visible(error.message)}` : state === "loading" ? "Loading…" : entries?.length === 0 && !next && "No subfolders"}</small>
     </div>`;
 }

@@ -4,7 +4,7 @@
 
 import { useRef, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "../lib/api.js";
-import { tellError, useLoad, useUnmountSignal } from "../lib/ui.js";
+import { tellError, useLoad, useUnloadWarning, useUnmountSignal } from "../lib/ui.js";
 
 /** @typedef {{ key: string, action: "restore" | "delete" | "skip", size?: number, reason?: string }} Change */
 
@@ -76,6 +76,7 @@ export function useRewindJob(bucket, prefix, { account, user }) {
   const [job, setJob] = useState(() => /** @type {Job | null} */ (JSON.parse(localStorage.getItem(storageKey) ?? "null")));
   const [isRunning, setRunning] = useState(false);
   const [error, setError] = useState(/** @type {Error | undefined} */ (undefined));
+  useUnloadWarning(isRunning);
   const isPaused = useRef(false);
   const left = useUnmountSignal();
   const save = (/** @type {Job | null} */ next) => {
@@ -104,8 +105,10 @@ export function useRewindJob(bucket, prefix, { account, user }) {
     // Get an undo time from the server first, in case the response to the first step is lost.
     const { started } = await advance(bucket, prefix, newJob(to), true);
     canceled.throwIfAborted();
-    save({ ...newJob(to), started });
-    run(newJob(to));
+    // An undo must also cover an unfinished restore that this one replaces.
+    const earlier = job && !job.done && job.started !== to ? job.started : undefined;
+    save({ ...newJob(to), started: earlier ?? started });
+    run({ ...newJob(to), started: earlier });
   };
   return { job, isRunning, error, start, resume: () => job && run(job), pause: () => (isPaused.current = true), dismiss: () => save(null) };
 }

@@ -9,9 +9,11 @@ import { Failure, useLoad, useWork } from "../lib/ui.js";
 export function Tags({ bucket, name, mayWrite }) {
   const { data, error, reload } = useLoad(() => readTags(bucket, name), [bucket, name]);
   const [busy, run] = useWork();
-  const write = (/** @type {[string, string][]} */ tags) =>
+  const write = (/** @type {string} */ tag, /** @type {string | undefined} */ value) =>
     run(async () => {
-      await writeTags(bucket, name, tags);
+      // S3 replaces all tags, so start from the current ones.
+      const others = (await readTags(bucket, name)).filter(([other]) => other !== tag);
+      await writeTags(bucket, name, value === undefined ? others : [...others, [tag, value]]);
       await reload();
     });
   const add = (/** @type {SubmitEvent} */ event) => {
@@ -19,7 +21,7 @@ export function Tags({ bucket, name, mayWrite }) {
     const form = /** @type {HTMLFormElement} */ (event.target);
     const fields = new FormData(form);
     const [tag, value] = [String(fields.get("tag")).trim(), String(fields.get("value")).trim()];
-    write([...(data ?? []).filter(([other]) => other !== tag), [tag, value]]);
+    write(tag, value);
     form.reset();
   };
   if (error) return html`<${Failure} error=${error} retry=${reload} />`;
@@ -31,7 +33,7 @@ export function Tags({ bucket, name, mayWrite }) {
         ([tag, value]) =>
           html`<li key=${tag}>
             <span><b>${tag}</b> ${value}</span>
-            ${mayWrite && html`<button class="quiet" aria-label=${`Remove tag ${tag}`} disabled=${busy} onClick=${() => write(data.filter(([other]) => other !== tag))}><${Icon} name="close" /></button>`}
+            ${mayWrite && html`<button class="quiet" aria-label=${`Remove tag ${tag}`} disabled=${busy} onClick=${() => write(tag, undefined)}><${Icon} name="close" /></button>`}
           </li>`,
       )}
     </ul>

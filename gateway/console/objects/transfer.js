@@ -6,7 +6,7 @@ import { html, useLayoutEffect, useState } from "../vendor/htm-preact.js";
 import { Dialog, Form } from "../lib/dialogs.js";
 import { TextField } from "../lib/fields.js";
 import { baseName, counted, number, parentFolder, visible } from "../lib/format.js";
-import { tell, tellError, useUnmountSignal } from "../lib/ui.js";
+import { tell, tellError, useUnloadWarning, useUnmountSignal } from "../lib/ui.js";
 import { checkPlan, destinationKey, runPlan } from "./copy.js";
 import { FolderPicker, splitLocation } from "./picker.js";
 import { describeItems } from "./selection.js";
@@ -16,30 +16,28 @@ import { describeItems } from "./selection.js";
 const SHOWN = 100;
 const WORDS = { copy: ["Copy", "Copied"], move: ["Move", "Moved"], rename: ["Rename", "Renamed"] };
 
-/** @param {{ label: string, lines: string[] }} props */
-function Report({ label, lines }) {
+/** @param {{ label: string, lines: string[], total?: number }} props */
+function Report({ label, lines, total = lines.length }) {
   return html`<ul class="report" tabindex="0" aria-label=${label}>
     ${lines.slice(0, SHOWN).map((line) => html`<li key=${line}>${visible(line)}</li>`)}
-    ${lines.length > SHOWN && html`<li class="soft">and ${number(lines.length - SHOWN)} more</li>`}
+    ${total > SHOWN && html`<li class="soft">and ${number(total - SHOWN)} more</li>`}
   </ul>`;
 }
 
 /** @param {{ title: string, verb: string, plan: Plan, close: () => void, done: () => void }} props */
 function Progress({ title, verb, plan, close, done }) {
-  const [outcome] = useState(/** @type {import("./copy.js").Outcome} */ ({ done: 0, conflicts: [], failures: [] }));
+  const [outcome] = useState(/** @type {import("./copy.js").Outcome} */ ({ done: 0, conflicts: [], conflictCount: 0, failures: [] }));
   const [control, setControl] = useState(/** @type {AbortController | undefined} */ (undefined));
   const [, redraw] = useState(0);
   const closed = useUnmountSignal();
+  useUnloadWarning(Boolean(control));
   const { conflicts, failures } = outcome;
   const summarize = () => `${verb} ${counted(outcome.done, "object")}.`;
   const run = async (/** @type {Plan} */ step) => {
     const own = new AbortController();
     const timer = setInterval(() => redraw(outcome.done), 250);
-    const stay = (/** @type {Event} */ event) => event.preventDefault();
-    addEventListener("beforeunload", stay);
     setControl(own);
     await runPlan(step, outcome, AbortSignal.any([own.signal, closed])).catch((error) => failures.unshift(error.message));
-    removeEventListener("beforeunload", stay);
     clearInterval(timer);
     setControl(undefined);
     done();
@@ -49,17 +47,26 @@ function Progress({ title, verb, plan, close, done }) {
     } else if (closed.aborted) tellError(`${summarize()} ${failures[0] ?? "Objects that already exist at the destination were skipped."}`);
   };
   useLayoutEffect(() => void run(plan), []);
-  const replace = () => run({ ...plan, items: conflicts.splice(0).map((key) => ({ key, folder: false })), replace: true });
+  const replace = () => {
+    const items = conflicts.splice(0).map((key) => ({ key, folder: false }));
+    // If there were too many conflicts to keep, repeat the whole plan.
+    const isComplete = items.length === outcome.conflictCount;
+    if (!isComplete && !plan.move) outcome.done = 0;
+    outcome.conflictCount = 0;
+    run({ ...plan, items: isComplete ? items : plan.items, replace: true });
+  };
+  // Repeating a stopped plan would replace objects that the user was not asked about.
+  const mayReplace = conflicts.length === outcome.conflictCount || failures.length === 0;
   const asks = !control && conflicts.length > 0;
   return html`<${Dialog} title=${title} close=${close}>
     <p role="status">${summarize()}${control && " Keep this dialog open to continue."}</p>
     ${!control && failures.length > 0 && html`<p class="refused" role="alert">Some objects were not ${verb.toLowerCase()}:</p><${Report} label="Failures" lines=${failures} />`}
     ${asks &&
-    html`<p role="alert">${counted(conflicts.length, "object already exists", "objects already exist")} at the destination. Without versioning, a replaced object cannot be restored.</p>
-      <${Report} label="Existing objects" lines=${conflicts.map((key) => `${plan.toBucket}/${destinationKey(plan, key)}`)} />`}
+    html`<p role="alert">${counted(outcome.conflictCount, "object already exists", "objects already exist")} at the destination. Without versioning, a replaced object cannot be restored.</p>
+      <${Report} label="Existing objects" total=${outcome.conflictCount} lines=${conflicts.map((key) => `${plan.toBucket}/${destinationKey(plan, key)}`)} />`}
     <footer>
       <button class="button" autofocus onClick=${control ? () => control.abort() : close}>${control ? "Stop" : asks ? "Skip" : "Done"}</button>
-      ${asks && html`<button class="button danger" onClick=${replace}>Replace</button>`}
+      ${asks && mayReplace && html`<button class="button danger" onClick=${replace}>Replace</button>`}
     </footer>
   <//>`;
 }
@@ -88,6 +95,6 @@ export function Transfer({ kind, bucket, prefix, items, close, done }) {
   if (plan) return html`<${Progress} title=${title} verb=${verb} plan=${plan} close=${close} done=${done} />`;
   return html`<${Form} title=${title} action=${action} close=${close} send=${send}>
     ${kind === "rename" ? html`<${TextField} label="New name" name="name" value=${baseName(key)} required autofocus />` : html`<${FolderPicker} start=${`${bucket}/${prefix}`} />`}
-    <p class="soft">Metadata, tags and encryption are kept. Older versions, ACLs, TTLs, retention and legal holds are not carried over.</p>
+    <p class="soft">Metadata and tags are kept. So is encryption, unless the destination is another bucket with its own default. Older versions, ACLs, TTLs, retention and legal holds are not carried over.</p>
   <//>`;
 }

@@ -4,9 +4,10 @@ import { html, useState } from "../vendor/htm-preact.js";
 import { Confirm } from "../lib/dialogs.js";
 import { bytes, exactTime, time } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
-import { deleteObjects, listVersions, readHead } from "../lib/s3.js";
-import { Failure, tell, useLoad, useWork } from "../lib/ui.js";
+import { deleteObjects, listVersions, readHead, readVersioning } from "../lib/s3.js";
+import { Failure, tell, useWork } from "../lib/ui.js";
 import { copyObject } from "./copy.js";
+import { useListing } from "./listing.js";
 
 /** @typedef {import("../lib/s3.js").Version} Version */
 
@@ -14,19 +15,26 @@ import { copyObject } from "./copy.js";
  * @param {{ bucket: string, name: string, can: string[], shown: string | undefined, show: (version: string | undefined) => void, changed: () => void }} props
  */
 export function Versions({ bucket, name, can, shown, show, changed }) {
-  const load = async () => {
-    const { versions } = await listVersions(bucket, { prefix: name });
-    return versions.filter(({ key }) => key === name);
-  };
-  const { data, error, reload } = useLoad(load, [bucket, name]);
+  const listing = useListing(async (after, signal) => {
+    const { versions, next } = await listVersions(bucket, { prefix: name, after, signal });
+    const entries = versions.filter(({ key }) => key === name).map((version) => ({ ...version, folder: false }));
+    return { entries, next: next?.["key-marker"] === name && next };
+  }, [bucket, name]);
+  const { error, reload } = listing;
+  const data = /** @type {Version[] | undefined} */ (listing.entries);
   const [busy, run] = useWork();
   const [doomed, setDoomed] = useState(/** @type {Version | undefined} */ (undefined));
-  const restore = (/** @type {Version} */ version) =>
+  const [unconfirmed, setUnconfirmed] = useState(/** @type {Version | undefined} */ (undefined));
+  const restore = async (/** @type {Version} */ version) => {
+    await copyObject({ bucket, key: name, version: version.id }, await readHead(bucket, name, version.id), { bucket, key: name });
+    tell(`Restored the version from ${time(version.modified)}.`);
+    show(undefined);
+    changed();
+  };
+  const restoreIfSafe = (/** @type {Version} */ version) =>
     run(async () => {
-      await copyObject({ bucket, key: name, version: version.id }, await readHead(bucket, name, version.id), { bucket, key: name });
-      tell(`Restored the version from ${time(version.modified)}.`);
-      show(undefined);
-      changed();
+      if (can.includes("s3:GetBucketVersioning") && (await readVersioning(bucket)) === "Enabled") await restore(version);
+      else setUnconfirmed(version);
     });
   const remove = async () => {
     const left = await deleteObjects(bucket, doomed ? [doomed] : []);
@@ -49,12 +57,17 @@ export function Versions({ bucket, name, can, shown, show, changed }) {
           ${!version.latest &&
           !version.marker &&
           can.includes("s3:PutObject") &&
-          html`<button class="button" disabled=${busy} onClick=${() => restore(version)}>Restore</button>`}
+          html`<button class="button" disabled=${busy} onClick=${() => restoreIfSafe(version)}>Restore</button>`}
           ${can.includes("s3:DeleteObjectVersion") &&
           html`<button class="quiet" aria-label=${`Permanently delete the version from ${exactTime(version.modified)}`} onClick=${() => setDoomed(version)}><${Icon} name="trash" /></button>`}
         </li>`;
       })}
     </ul>
+    ${listing.next && html`<button class="button" onClick=${listing.more}>Show more</button>`}
+    ${unconfirmed &&
+    html`<${Confirm} title="Restore this version?" action="Restore" close=${() => setUnconfirmed(undefined)} work=${() => restore(unconfirmed)}>
+      <p>While versioning is suspended, restoring permanently replaces any version that was written without versioning, which can be the current one. To keep it, enable versioning first.</p>
+    <//>`}
     ${doomed &&
     html`<${Confirm} title="Permanently delete this version?" action="Permanently delete" close=${() => setDoomed(undefined)} work=${remove}>
       <p>The version from ${exactTime(doomed.modified)} will be deleted. This cannot be undone.</p>

@@ -127,7 +127,8 @@ export function Page({ route, session }) {
   if (!route.rest) return html`<${Buckets} route=${route} session=${session} />`;
   const slash = route.rest.indexOf("/");
   const bucket = slash < 0 ? route.rest : route.rest.slice(0, slash);
-  const prefix = slash < 0 ? "" : route.rest.slice(slash + 1);
+  // Without its final slash, "logs" would also cover "logs-old/".
+  const prefix = slash < 0 ? "" : route.rest.slice(slash + 1).replace(/[^/]$/, "$&/");
   if (route.query.show === "settings") return html`<${Settings} key=${bucket} bucket=${bucket} tab=${route.query.tab} session=${session} />`;
   if (route.query.show === "rewind") return html`<${Rewind} key=${route.rest} bucket=${bucket} prefix=${prefix} query=${route.query} session=${session} />`;
   if (route.query.show === "changes") return html`<${Changes} key=${bucket} bucket=${bucket} prefix=${prefix} />`;

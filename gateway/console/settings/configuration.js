@@ -52,12 +52,19 @@ export function useConfiguration(bucket, kind) {
   const save = async (value) => {
     const query = { [kind.resource]: "" };
     const body = value && toXml(kind.root, { fields: kind.fields }, value);
-    // S3 replaces the whole document and has no conditional write for it.
-    if (JSON.stringify(await readConfiguration(bucket, kind)) !== JSON.stringify(loaded.data)) {
-      throw new Error("This setting has changed since you opened the page. Reload the page and try again.");
-    }
+    checkUnchanged(await readConfiguration(bucket, kind), loaded.data);
     await s3(body ? { method: "PUT", bucket, query, body, headers: await checksum(body) } : { method: "DELETE", bucket, query });
     await loaded.reload();
   };
   return { ...loaded, save };
+}
+
+/**
+ * Call this before saving: S3 replaces a whole document, and has no conditional write for it.
+ *
+ * @param {unknown} current
+ * @param {unknown} shown
+ */
+export function checkUnchanged(current, shown) {
+  if (JSON.stringify(current) !== JSON.stringify(shown)) throw new Error("This setting has changed since you opened the page. Reload the page and try again.");
 }

@@ -6,6 +6,7 @@ import { visible } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { newWholeBucketRules, parseRules, readRules, summary, writeRules } from "../lib/lifecycle.js";
 import { Failure, Field, Loading, Tag, useLoad, useWork } from "../lib/ui.js";
+import { checkUnchanged } from "./configuration.js";
 import { editorRows, isValidJson } from "./json-text.js";
 
 /** @typedef {import("../lib/lifecycle.js").Rule} Rule */
@@ -40,6 +41,7 @@ export function LifecycleCard({ bucket, may }) {
   const [unconfirmed, setUnconfirmed] = useState(/** @type {Rule[] | undefined} */ (undefined));
   const [busy, run] = useWork();
   const write = async (/** @type {Rule[]} */ rules) => {
+    checkUnchanged(await readRules(bucket), data);
     await writeRules(bucket, rules);
     await reload();
     setDraft(undefined);

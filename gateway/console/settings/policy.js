@@ -7,6 +7,7 @@ import { link } from "../lib/route.js";
 import { readPolicy, writePolicy } from "../lib/s3.js";
 import { isObject, parseJson } from "../lib/schema.js";
 import { Failure, Field, Loading, tell, useLoad, useWork } from "../lib/ui.js";
+import { checkUnchanged } from "./configuration.js";
 import { editorRows, isValidJson, prettyJson } from "./json-text.js";
 
 const OPEN = "ReadByEverybody";
@@ -78,6 +79,7 @@ function BucketPolicy({ bucket, mayWrite, isAdmin, saved }) {
   const isJson = text.trim() === "" || isValidJson(text);
   const save = () =>
     run(async () => {
+      checkUnchanged(prettyJson(await readPolicy(bucket)), data);
       await writePolicy(bucket, text);
       await Promise.all([reload(), saved()]);
       setDraft(undefined);

@@ -44,6 +44,7 @@ const FILES: &[(&str, &[u8])] = files![
     "lib/icons.js",
     "lib/keys.js",
     "lib/lifecycle.js",
+    "lib/multipart.js",
     "lib/permissions.js",
     "lib/public.js",
     "lib/quota.js",
