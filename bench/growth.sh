@@ -23,7 +23,7 @@ port=${GROWTH_PORT:-19020}
 s3=127.0.0.1:$port http=127.0.0.1:$((port + 1))
 export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
 dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-growth.XXXXXX")
-server=0
+server=
 trap 'kill -9 $server 2>/dev/null || true; rm -rf "$dir"' EXIT
 folders=10
 

@@ -18,7 +18,7 @@ port=${LOAD_PORT:-19040}
 s3=127.0.0.1:$port http=127.0.0.1:$((port + 1))
 export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
 dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-load.XXXXXX")
-server=0 others=()
+server= others=()
 trap 'kill -9 $server "${others[@]}" 2>/dev/null || true; rm -rf "$dir"' EXIT
 
 begin() {

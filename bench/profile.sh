@@ -13,7 +13,7 @@ bin=${MINIKV_BINARY:-$target/release/minikv} load=$target/release/s3load
 command -v perf >/dev/null || { echo "perf is not installed (linux-perf)" >&2; exit 2; }
 export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
 dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-profile.XXXXXX")
-server=0
+server=
 trap 'kill $server 2>/dev/null || true; wait $server 2>/dev/null || true; rm -rf "$dir"' EXIT
 for operation in "${operations[@]}"; do
   rm -rf "$dir/store"

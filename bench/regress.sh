@@ -16,7 +16,7 @@ command -v valgrind >/dev/null || { echo "valgrind is not installed: apt-get ins
 [ $# -ge 1 ] || { sed -n '3,7s/^# *//p' "$0" >&2; exit 2; }
 target=${CARGO_TARGET_DIR:-$PWD/target}
 work=$(mktemp -d)
-server=0
+server=
 trap 'kill -9 $server 2>/dev/null || true; git worktree remove --force "$work/tree" 2>/dev/null || true; rm -rf "$work"' EXIT
 
 build() { # COMMIT-or-empty DESTINATION

@@ -14,7 +14,7 @@ bin=$target/release/minikv load=$target/release/s3load
 [ -x "$bin" ] && [ -x "$load" ] || { echo "first: cargo build --release --workspace" >&2; exit 2; }
 export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
 s3=127.0.0.1:19010
-server=0
+server=
 dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-restart.XXXXXX")
 trap 'kill -9 $server 2>/dev/null || true; rm -rf "$dir"' EXIT
 

@@ -11,7 +11,7 @@ bin=$target/release/minikv load=$target/release/s3load null=$target/release/null
 [ -x "$bin" ] && [ -x "$load" ] && [ -x "$null" ] || { echo "first: cargo build --release -p minikv -p s3load -p null-s3" >&2; exit 2; }
 dir=$(mktemp -d "${MINIKV_BENCH_DIR:-/tmp}/minikv-bench.XXXXXX")
 export MINIKV_ROOT_ACCESS_KEY=bench-access-key MINIKV_ROOT_SECRET_KEY=bench-secret-key-for-one-run
-server=0 nothing=0 port=19000
+server= nothing= port=19000
 trap 'kill $server $nothing 2>/dev/null; wait $server 2>/dev/null; rm -rf "$dir"' EXIT
 begin() {
   "$bin" server --data-dir "$dir/store" --s3-addr 127.0.0.1:19000 --http-addr 127.0.0.1:19001 --rpc-addr 127.0.0.1:19002 >>"$dir/log" 2>&1 &
