@@ -39,6 +39,7 @@ fn folder_is_uploaded_copied_downloaded_and_deleted() {
     }
     assert!(cli(dir, "stat demo/a2/index.html").contains("text/html"));
     for (line, message) in [
+        ("cp s3://demo/a/index.html -", "minikv get"),
         ("cp in s3://demo", "add -r"),
         ("cp in/index.html out/index.html s3://demo", "same name"),
         ("cp in/index.html demo/a", "s3://BUCKET/KEY"),
@@ -171,4 +172,34 @@ fn profile_from_the_manual_selects_the_server_and_its_key() {
     assert_eq!(errors(&["profile", "rm", "prod"]), "");
     assert!(errors(&["whoami"]).contains("profile prod does not exist"));
     assert_eq!(errors(&["whoami", "--data-dir", "minikv-data"]), "");
+}
+
+#[test]
+fn bucket_names_and_object_names_are_not_mistaken_for_each_other() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let _server = Server::start(dir, &[]);
+    fs::write(dir.join("file"), "kept").unwrap();
+    for line in [
+        "bucket create s3://photos/",
+        "put photos/a file",
+        "put photos file",
+    ] {
+        cli(dir, line);
+    }
+    for line in [
+        "create photos/a",
+        "rm photos/a",
+        "versioning photos/a enable",
+    ] {
+        rejected(dir, &format!("bucket {line}"), "cannot contain a slash");
+    }
+    for line in ["rm s3://photos", "put s3://photos /dev/null"] {
+        rejected(dir, line, "not an object name");
+    }
+    assert!(cli(dir, "ls s3://photos").ends_with(" a\n"));
+    assert_eq!(
+        [cli(dir, "get photos/a"), cli(dir, "get photos")],
+        ["kept"; 2]
+    );
 }

@@ -34,6 +34,7 @@ enum BucketCommand {
     #[command(after_help = "Examples:\n  minikv bucket create photos")]
     Create {
         /// Bucket name: 3 to 63 lowercase letters, digits, dots and hyphens
+        #[arg(value_parser = bucket_name)]
         name: String,
         #[command(flatten)]
         target: Box<ConnectionArgs>,
@@ -44,6 +45,7 @@ enum BucketCommand {
     )]
     Compression {
         /// Bucket name
+        #[arg(value_parser = bucket_name)]
         name: String,
         /// zstd (smaller), lz4 (faster) or off; omit to show the current setting
         #[arg(value_name = "CODEC", value_parser = compression_word)]
@@ -61,6 +63,7 @@ enum BucketCommand {
     )]
     Delete {
         /// Bucket name
+        #[arg(value_parser = bucket_name)]
         name: String,
         /// Permanently delete all objects and versions in the bucket first. Requires the root key.
         #[arg(long)]
@@ -192,6 +195,16 @@ fn print_with_owners(all: &[Listed], output: Output) -> Result<(), Failure> {
         )?;
     }
     Ok(())
+}
+
+/// Rejects a slash within the name, with which the request would act on an object.
+pub(super) fn bucket_name(text: &str) -> Result<String, &'static str> {
+    let path = text.strip_prefix("s3://").unwrap_or(text);
+    match path.strip_suffix('/').unwrap_or(path) {
+        "" => Err("the bucket name is missing"),
+        name if name.contains('/') => Err("a bucket name cannot contain a slash"),
+        name => Ok(name.to_owned()),
+    }
 }
 
 fn compression_word(text: &str) -> Result<String, String> {

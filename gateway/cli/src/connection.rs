@@ -331,13 +331,17 @@ fn find_keys(
     Ok(filed)
 }
 
+/// Splits `BUCKET/KEY` or `s3://BUCKET[/KEY]`. Returns `None` for a bare key.
+pub(super) fn split_bucket(text: &str) -> Option<(&str, &str)> {
+    match text.strip_prefix("s3://") {
+        Some(path) => path.split_once('/').or(Some((path, ""))),
+        None => text.split_once('/'),
+    }
+}
+
 /// Validates and splits `BUCKET/KEY`, with or without `s3://`. A bare `KEY` gets `kv`, until `default_bucket` resolves it.
 pub fn object_name(text: &str) -> Result<(String, String), Failure> {
-    let plain = text.strip_prefix("s3://").unwrap_or(text);
-    let (bucket, key) = match plain.split_once('/') {
-        Some((bucket, key)) => (bucket, key),
-        None => ("kv", plain),
-    };
+    let (bucket, key) = split_bucket(text).unwrap_or(("kv", text));
     if bucket.is_empty() || key.is_empty() {
         return Err(Failure::new(
             Exit::Usage,

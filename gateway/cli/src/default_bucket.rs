@@ -7,7 +7,7 @@ use minikv_admin::http::kv::default_bucket::{DefaultBucket, PATH};
 use minikv_model::object::name::KV_BUCKET;
 
 use super::client::{CliClient, ClientCall};
-use super::connection::object_name;
+use super::connection::{object_name, split_bucket};
 use super::exit::{Exit, Failure};
 
 /// A key or prefix with its bucket.
@@ -58,10 +58,15 @@ pub async fn name(client: &CliClient) -> Result<String, Failure> {
     Ok(found.map_or_else(|| KV_BUCKET.to_owned(), |bucket| bucket.name))
 }
 
-/// Resolves `BUCKET/PREFIX` or a bare prefix, with or without `s3://`.
+/// Resolves `BUCKET/PREFIX`, `s3://BUCKET[/PREFIX]` or a bare prefix.
 pub async fn prefix(client: &CliClient, text: &str) -> Result<Resolved, Failure> {
-    let text = text.strip_prefix("s3://").unwrap_or(text);
-    let (bucket, key, is_bare) = match text.split_once('/') {
+    let (bucket, key, is_bare) = match split_bucket(text) {
+        Some(("", _)) => {
+            return Err(Failure::new(
+                Exit::Usage,
+                format!("`{text}` does not start with a bucket name"),
+            ));
+        }
         Some((bucket, key)) => (bucket.to_owned(), key, false),
         None => (name(client).await?, text, true),
     };
@@ -75,7 +80,7 @@ pub async fn prefix(client: &CliClient, text: &str) -> Result<Resolved, Failure>
 /// Resolves `BUCKET/KEY` or a bare key for a write, and creates the default bucket if the key is bare.
 pub async fn for_write(client: &CliClient, text: &str) -> Result<(String, String), Failure> {
     let (bucket, key) = object_name(text)?;
-    if text.strip_prefix("s3://").unwrap_or(text).contains('/') {
+    if split_bucket(text).is_some() {
         return Ok((bucket, key));
     }
     let default: DefaultBucket = match find(client).await? {

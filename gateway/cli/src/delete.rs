@@ -9,7 +9,7 @@ use minikv_service::outbound::xml::escaped;
 use serde_json::json;
 
 use super::client::{CliClient, ClientCall};
-use super::connection::{ConnectionArgs, object_name};
+use super::connection::{ConnectionArgs, object_name, split_bucket};
 use super::exit::{Exit, Failure};
 use super::object_listing::{self, ObjectEntry, as_folder};
 use super::output::{Output, visible};
@@ -68,6 +68,12 @@ pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
                     Some("NoSuchKey" | "PreconditionFailed")
                 ) =>
         {
+            if key.ends_with('/') {
+                output.hint(
+                    "a folder's contents are deleted only with -r",
+                    "minikv rm -r BUCKET/FOLDER/",
+                );
+            }
             (false, format!("{bucket}/{key} does not exist"))
         }
         Err(failure) => return Err(name.explain(failure)),
@@ -79,9 +85,7 @@ pub async fn run(args: DeleteArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn delete_folder(args: &DeleteArgs, output: Output) -> Result<(), Failure> {
-    let path = args.object.strip_prefix("s3://").unwrap_or(&args.object);
-    let (bucket, folder) = path
-        .split_once('/')
+    let (bucket, folder) = split_bucket(&args.object)
         .filter(|(bucket, _)| !bucket.is_empty())
         .ok_or_else(|| {
             Failure::new(

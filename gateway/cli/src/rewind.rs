@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::client::{CliClient, ClientCall};
-use super::connection::ConnectionArgs;
+use super::connection::{ConnectionArgs, split_bucket};
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
 use super::{audit, confirm, interrupt};
@@ -43,8 +43,7 @@ pub struct RewindArgs {
 
 impl RewindArgs {
     fn bucket_and_prefix(&self) -> (&str, &str) {
-        let path = self.path.strip_prefix("s3://").unwrap_or(&self.path);
-        path.split_once('/').unwrap_or((path, ""))
+        split_bucket(&self.path).unwrap_or((&self.path, ""))
     }
 }
 

@@ -14,6 +14,7 @@ use super::output::Output;
 )]
 pub struct VersioningArgs {
     /// Bucket name
+    #[arg(value_parser = super::bucket::bucket_name)]
     name: String,
     /// Omit to show the current state
     change: Option<VersioningChange>,

@@ -17,10 +17,10 @@ pub enum CopyLocation {
 impl CopyLocation {
     pub fn parse(text: &str) -> Result<CopyLocation, &'static str> {
         let Some(path) = text.strip_prefix("s3://") else {
-            return if text.is_empty() {
-                Err("the path is empty")
-            } else {
-                Ok(CopyLocation::Local(text.into()))
+            return match text {
+                "" => Err("the path is empty"),
+                "-" => Err("use minikv put and minikv get for standard input and output"),
+                _ => Ok(CopyLocation::Local(text.into())),
             };
         };
         match path.split_once('/').unwrap_or((path, "")) {

@@ -187,6 +187,10 @@ fn request(wanted: &PresignRequest, s3: &str) -> Result<Parts, String> {
         .method
         .parse()
         .map_err(|_| "invalid method".to_owned())?;
+    // The S3 port would read the rest of the name as a key.
+    if wanted.bucket.contains('/') {
+        return Err("a bucket name cannot contain a slash".to_owned());
+    }
     let mut uri = format!("/{}", encode(&wanted.bucket, false));
     if !wanted.key.is_empty() {
         uri.push('/');
