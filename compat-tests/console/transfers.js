@@ -114,6 +114,10 @@ await test("a folder's address without its final slash does not cover its siblin
   await lists("a");
 });
 
+await test("a request for a bucket cannot address an object", async () => {
+  await assert.rejects(api.admin("POST", "/console/v1/sign", { method: "PUT", bucket: "source/logs/a" }), /cannot contain a slash/);
+});
+
 await test("a whole folder moves to the top of a bucket, and gets that bucket's default encryption", async () => {
   await s3("PUT", "vault");
   const rule = "<Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule>";

@@ -81,6 +81,8 @@ export async function copyObject({ bucket, key, version }, head, destination, ex
       return confirmedETag(await s3({ ...part, headers: { ...source, "x-amz-copy-source-range": `bytes=${start}-${end - 1}` } }));
     });
   await writeInParts({ target: destination, headers: attributes, size, minPartSize: PART_SIZE, send: s3, sendPart });
+  // The copy can take hours, and no condition covers tags.
+  if (JSON.stringify(await readTags(bucket, key, version)) !== JSON.stringify(tags)) throw new Error("The object's tags changed while it was copied. The copy has the old tags.");
 }
 
 /**

@@ -105,8 +105,8 @@ export function useRewindJob(bucket, prefix, { account, user }) {
     // Get an undo time from the server first, in case the response to the first step is lost.
     const { started } = await advance(bucket, prefix, newJob(to), true);
     canceled.throwIfAborted();
-    // An undo must also cover an unfinished restore that this one replaces.
-    const earlier = job && !job.done && job.started !== to ? job.started : undefined;
+    // An undo must also cover an unfinished attempt at the same restore.
+    const earlier = job && !job.done && job.to === to ? job.started : undefined;
     save({ ...newJob(to), started: earlier ?? started });
     run({ ...newJob(to), started: earlier });
   };

@@ -28,6 +28,7 @@ function Report({ label, lines, total = lines.length }) {
 function Progress({ title, verb, plan, close, done }) {
   const [outcome] = useState(/** @type {import("./copy.js").Outcome} */ ({ done: 0, conflicts: [], conflictCount: 0, failures: [] }));
   const [control, setControl] = useState(/** @type {AbortController | undefined} */ (undefined));
+  const [isStopped, setStopped] = useState(false);
   const [, redraw] = useState(0);
   const closed = useUnmountSignal();
   useUnloadWarning(Boolean(control));
@@ -37,7 +38,10 @@ function Progress({ title, verb, plan, close, done }) {
     const own = new AbortController();
     const timer = setInterval(() => redraw(outcome.done), 250);
     setControl(own);
-    await runPlan(step, outcome, AbortSignal.any([own.signal, closed])).catch((error) => failures.unshift(error.message));
+    await runPlan(step, outcome, AbortSignal.any([own.signal, closed])).catch((error) => {
+      failures.unshift(error.message);
+      setStopped(true);
+    });
     clearInterval(timer);
     setControl(undefined);
     done();
@@ -56,7 +60,7 @@ function Progress({ title, verb, plan, close, done }) {
     run({ ...plan, items: isComplete ? items : plan.items, replace: true });
   };
   // Repeating a stopped plan would replace objects that the user was not asked about.
-  const mayReplace = conflicts.length === outcome.conflictCount || failures.length === 0;
+  const mayReplace = conflicts.length === outcome.conflictCount || !isStopped;
   const asks = !control && conflicts.length > 0;
   return html`<${Dialog} title=${title} close=${close}>
     <p role="status">${summarize()}${control && " Keep this dialog open to continue."}</p>
