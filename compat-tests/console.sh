@@ -3,6 +3,7 @@
 #
 # SCREENSHOTS=DIR saves screenshots of the pages. CHROMIUM overrides the browser found in PATH. Requires slapd.
 # CONSOLE_DIR=gateway/console tests the files on disk instead of those in BIN.
+# PROFILES=desktop or PROFILES=phone tests one device instead of both.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 bin=$(realpath "$1")
@@ -16,7 +17,7 @@ $here/node_modules/.bin/eslint --config $here/eslint.config.js --max-warnings 0 
 
 [ $# -gt 0 ] || set -- walk sso objects transfers history settings administration overview
 for suite in "$@"; do
-  profiles="desktop phone"
+  profiles=${PROFILES:-desktop phone}
   # These two open their own phone-sized pages.
   case $suite in walk | sso) profiles=desktop ;; esac
   for profile in $profiles; do
