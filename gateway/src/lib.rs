@@ -1,10 +1,27 @@
 //! The gateway and the `minikv` command: serves the S3, key-value and admin APIs.
 //!
 //! This crate only re-exports the crates in its subdirectories, which ARCHITECTURE.md describes.
+//!
+//! Each module lists its exports by name, followed by the deprecated names of earlier releases.
+//! docs/decisions/rust-api.md explains how to add one.
+#![allow(
+    deprecated,
+    clippy::useless_attribute,
+    reason = "the names of earlier releases are kept"
+)]
 
-mod renamed;
-
-pub use minikv_admin::grpc;
-pub use renamed::{
-    auth, cli, config, http, kv, object, ops, outbound, s3, serve, store, tenancy, trace,
-};
+pub mod auth;
+pub mod cli;
+pub mod config;
+pub mod grpc;
+pub mod http;
+pub mod kv;
+pub mod object;
+pub mod ops;
+pub mod outbound;
+mod released_routes;
+pub mod s3;
+pub mod serve;
+pub mod store;
+pub mod tenancy;
+pub mod trace;

@@ -32,6 +32,7 @@ mod join;
 mod peer;
 mod queue;
 mod relay;
+mod renamed;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -60,6 +61,8 @@ use minikv_base::env::{clock, random, task};
 use parking_lot::{Mutex, RwLock};
 use peer::{Opening, Peer};
 use queue::{EnqueueError, QueuedMessage};
+#[allow(deprecated, reason = "keeps released paths")]
+pub use renamed::{Admission, Link, Network};
 use rustls::pki_types::CertificateDer;
 use tls::Tls;
 use tokio::net::TcpListener;

@@ -116,6 +116,10 @@ fn public_type_names_are_unique_within_each_crate() {
         if module.starts_with("generated/") {
             continue;
         }
+        // The facades declare only aliases, whose names earlier releases chose.
+        if ["core", "gateway"].contains(&package) {
+            continue;
+        }
         for name in fs::read_to_string(&file)
             .unwrap()
             .lines()

@@ -9,4 +9,3 @@ pub mod grpc;
     reason = "sockets, probes and uptime are real; simulations begin at ops"
 )]
 pub mod http;
-mod renamed;

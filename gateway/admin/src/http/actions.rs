@@ -7,8 +7,6 @@ use http::Method;
 use minikv_model::auth::action::Action;
 
 use super::routes;
-#[allow(deprecated, reason = "keeps released paths")]
-pub use crate::renamed::{OF_ALL, OF_ROOT, ROUTES};
 
 /// Who may call a route.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

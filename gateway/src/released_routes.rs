@@ -1,5 +1,5 @@
-//! Public items of released versions that this crate no longer uses. They keep programs written
-//! against those versions compiling, and list only the routes of those versions.
+//! The route lists of version 0.2, which the server no longer uses. They keep programs written
+//! against that version compiling, and list only its routes.
 
 use http::Method;
 use minikv_model::auth::action::Action;

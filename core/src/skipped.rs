@@ -1,0 +1,3 @@
+//! Reporting tests that cannot run.
+
+pub use minikv_base::skipped::report;
