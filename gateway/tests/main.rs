@@ -39,7 +39,6 @@ mod notify;
 mod process;
 mod quota;
 mod recover;
-mod released_paths;
 mod replication;
 mod rewind;
 mod secrets;
