@@ -152,6 +152,9 @@ const SETTINGS: &str = "
 Accepts `--config FILE` and a flag for each [setting](configuration.md) that has no dot in its name.
 ";
 
+/// The flags of `minikv server` that the page of settings does not describe.
+const NOT_SETTINGS: [&str; 3] = ["--certs-dir", "--accept-data-loss", "--quiet"];
+
 const WHICH_SERVER: &str = "\
 When you run a command in the directory where the server was started, it finds the server's address and credentials automatically.
 Elsewhere, pass the server's data directory with `--data-dir`, name a saved server with `--profile`, or set the address and credentials with the first five options.";
@@ -232,6 +235,11 @@ fn section(name: &str, command: &Command) -> String {
     let mut text = format!("\n### minikv {name}\n\n{about}{end}\n");
     if name == "server" || name == "config show" {
         text.push_str(SETTINGS);
+        if name == "server" {
+            let mut own = options(command, false);
+            own.retain(|(option, _)| NOT_SETTINGS.iter().any(|flag| option.contains(*flag)));
+            text.push_str(&format!("\n{}", table("Option", &own)));
+        }
     } else {
         let own = options(command, false);
         if !own.is_empty() {

@@ -236,6 +236,8 @@ fn row(metric: &Metric) -> String {
                 "name",
                 "drive",
                 "path",
+                "target",
+                "site",
             ];
             if open.contains(&name.as_str()) {
                 return format!("`{name}`");
