@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use crate::repository::{files, root};
 
@@ -17,39 +18,117 @@ fn between<'a>(text: &'a str, open: &str, close: char) -> Vec<&'a str> {
         .collect()
 }
 
-#[test]
-fn every_link_and_source_file_in_the_manual_exists() {
-    let root = root();
-    let mut all = files(&root.join("docs"), "md");
-    for page in [
+fn pages() -> Vec<PathBuf> {
+    let top = [
         "README.md",
         "ARCHITECTURE.md",
         "CONTRIBUTING.md",
         "CHANGELOG.md",
-    ] {
-        all.push(root.join(page));
-    }
+    ];
+    let mut pages = files(&root().join("docs"), "md");
+    pages.extend(top.map(|page| root().join(page)));
+    pages
+}
+
+#[test]
+fn every_link_in_the_manual_has_a_target() {
     let mut missing = Vec::new();
-    for page in all {
+    for page in pages() {
         let text = fs::read_to_string(&page).unwrap();
         let links = between(&text, "](", ')').into_iter();
         let links = links.filter(|link| !link.contains("://") && !link.starts_with('#'));
         let linked = links.map(|link| page.parent().unwrap().join(link.split('#').next().unwrap()));
-        let words = text.split(|c: char| c.is_whitespace() || "`()[],;:|".contains(c));
-        let sources = words.filter(|word| {
-            ["core/", "gateway/", "tests/"]
-                .iter()
-                .any(|start| word.starts_with(start))
-                && (word.contains("/src/") || word.contains("/tests/"))
-                && !word.contains(['{', '*', '<'])
-        });
-        let sources = sources.map(|word| root.join(word.trim_end_matches('.')));
-        let gone = linked.chain(sources).filter(|path| !path.exists());
+        let gone = linked.filter(|path| !path.exists());
         missing.extend(gone.map(|path| format!("{}: {}", page.display(), path.display())));
     }
     assert!(
         missing.is_empty(),
-        "pages refer to files that do not exist:\n{}",
+        "pages link to files that do not exist:\n{}",
+        missing.join("\n")
+    );
+}
+
+const SOURCE_EXTENSIONS: [&str; 4] = ["rs", "py", "sh", "proto"];
+const SOURCE_DIRECTORIES: [&str; 10] = [
+    ".ci/",
+    "bench/",
+    "compat-tests/",
+    "core/",
+    "docker/",
+    "gateway/",
+    "net/",
+    "packaging/",
+    "proto/",
+    "tests/",
+];
+/// Placeholders, and a file that a test run writes.
+const NOT_SOURCES: [&str; 3] = ["core/NAME", "gateway/NAME", "compat-tests/results.tsv"];
+
+/// Expands `a/{b,c}.rs` as a shell does.
+fn expand_braces(word: &str) -> Vec<String> {
+    let parts = word
+        .split_once('{')
+        .and_then(|(head, rest)| Some((head, rest.split_once('}')?)));
+    let Some((head, (choices, tail))) = parts else {
+        return vec![word.to_owned()];
+    };
+    choices
+        .split(',')
+        .flat_map(|choice| expand_braces(&format!("{head}{choice}{tail}")))
+        .collect()
+}
+
+/// The words of `text` that name a source file or directory. Patterns and relative links do not count.
+fn source_paths(text: &str) -> Vec<String> {
+    text.split(|c: char| c.is_whitespace() || "`()[];:|\"'".contains(c))
+        .filter(|word| {
+            !word.contains(['*', '<', '$']) && !word.starts_with('/') && !word.starts_with("../")
+        })
+        .filter(|word| !NOT_SOURCES.contains(word))
+        .flat_map(|word| expand_braces(word.trim_end_matches(['.', ','])))
+        .filter(|word| {
+            let extension = Path::new(word).extension().unwrap_or_default();
+            SOURCE_EXTENSIONS.iter().any(|known| extension == *known)
+                || SOURCE_DIRECTORIES.iter().any(|top| word.starts_with(top))
+        })
+        .collect()
+}
+
+#[test]
+fn source_paths_are_found_in_prose() {
+    assert_eq!(
+        source_paths("See `s3/{a,b}.rs`, bench/disk. Not `log/ballast`, `.rs` or `tests/*.rs`."),
+        ["s3/a.rs", "s3/b.rs", "bench/disk"]
+    );
+}
+
+/// A page may omit the leading directories of a source file, and its `src/`.
+#[test]
+fn every_source_path_in_the_manual_exists() {
+    let root = root();
+    let sources = SOURCE_EXTENSIONS
+        .map(|extension| files(&root, extension))
+        .concat();
+    let sources: Vec<PathBuf> = sources
+        .iter()
+        .flat_map(|file| {
+            [
+                file.clone(),
+                file.iter().filter(|part| *part != "src").collect(),
+            ]
+        })
+        .collect();
+    let mut missing = Vec::new();
+    for page in pages() {
+        for path in source_paths(&fs::read_to_string(&page).unwrap()) {
+            if !root.join(&path).exists() && !sources.iter().any(|file| file.ends_with(&path)) {
+                missing.push(format!("{}: {path}", page.display()));
+            }
+        }
+    }
+    assert!(
+        missing.is_empty(),
+        "pages name source paths that do not exist:\n{}",
         missing.join("\n")
     );
 }
