@@ -98,11 +98,8 @@ fn rewind_restores_a_prefix_survives_a_kill_and_can_be_undone() {
         ),
     );
     assert_eq!(contents(dir), damaged);
-    let page = include_str!("../../docs/rewind.md")
-        .replace("photos/2026", "demo/a")
-        .replace("photos", "demo")
-        .replace("2h", &then);
-    assert!(run_examples(dir, &page).contains("1 restored, 1 deleted"));
+    let page = include_str!("../../docs/rewind.md");
+    assert!(run_examples(dir, page).contains("1 restored, 1 deleted"));
 }
 
 #[test]
