@@ -12,13 +12,11 @@ import json
 import os
 import random
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -27,11 +25,11 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 import boto3
+from harness import free_ports, responds, until
 
 ACCESS, SECRET = "drives-access-key", "drives-secret-key-for-one-run"
 MIB = 1 << 20
 SIZES = [0, 1000, 65536, 65537, 300_000, MIB, MIB + 1, 5 * MIB, 17 * MIB]
-OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "MINIO_", "MINIKV_"))} | {
     "MINIKV_ROOT_ACCESS_KEY": ACCESS,
     "MINIKV_ROOT_SECRET_KEY": SECRET,
@@ -45,27 +43,6 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
     "AWS_EC2_METADATA_DISABLED": "true",
     "NO_PROXY": "127.0.0.1",
 }
-
-
-def until(what, holds, seconds=300):
-    deadline = time.monotonic() + seconds
-    while not (result := holds()):
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.3)
-    return result
-
-
-def free_ports():
-    """Below the ephemeral range, so that no connection takes a port while its server restarts."""
-    for port in range(21000 + os.getpid() % 80 * 100, 30000):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        yield port
-
-
 PORTS = free_ports()
 
 
@@ -87,11 +64,7 @@ class Node:
 
     def is_ready(self):
         assert self.process.poll() is None, f"{self.name} has exited"
-        try:
-            with OPENER.open(f"http://{self.http}/readyz", timeout=5):
-                return True
-        except OSError:
-            return False
+        return responds(f"http://{self.http}/readyz")
 
     def kill(self):
         if self.process:
