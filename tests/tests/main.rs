@@ -16,6 +16,7 @@ mod imports;
 mod lost_files;
 mod members;
 mod planted;
+mod profiles;
 mod quotas;
 mod recover;
 mod repository;

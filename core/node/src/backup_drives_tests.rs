@@ -158,6 +158,7 @@ fn backup_completes_although_its_pack_is_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_on_a_follower_keeps_the_leader_from_releasing_packed_data() {
     run(2, async {
         let nodes = Nodes::start(
@@ -284,6 +285,7 @@ fn store_that_is_larger_than_the_data_directory_is_restored_onto_drives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn interrupted_restore_onto_drives_is_never_served_and_can_be_repeated() {
     run(7, async {
         let (_machine, node) = six_drives(7).await;

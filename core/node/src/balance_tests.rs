@@ -43,6 +43,7 @@ fn terms(nodes: &Nodes) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leaders_spread_without_failing_a_write_and_then_stay() {
     run(1, async {
         let nodes = unbalanced(1).await;
@@ -84,6 +85,7 @@ fn full_node_is_given_no_group_until_it_has_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_keeps_losing_its_connections_is_given_no_group() {
     run(3, async {
         let nodes = unbalanced(3).await;

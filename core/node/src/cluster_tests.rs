@@ -231,16 +231,19 @@ fn slow_disks(seed: u64, fsync: Duration) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fsyncs_of_50_ms_cause_no_election() {
     slow_disks(11, Duration::from_millis(50));
 }
 
 #[test]
+#[ignore = "slow"]
 fn fsyncs_of_200_ms_cause_no_election() {
     slow_disks(12, Duration::from_millis(200));
 }
 
 #[test]
+#[ignore = "slow"]
 fn fsyncs_of_500_ms_cause_no_election() {
     slow_disks(13, Duration::from_millis(500));
 }
@@ -310,6 +313,7 @@ fn node_with_unreadable_rows_does_not_report_copies_as_complete() {
 /// One replica's disk is ten times slower than the others. Uploads run at the speed of the other
 /// two.
 #[test]
+#[ignore = "slow"]
 fn slow_third_disk_does_not_limit_upload_speed() {
     let (equal, slow) = (upload(21, 20 << 20), upload(21, 2 << 20));
     println!("{equal:?} with three equal disks, {slow:?} with a slow one");

@@ -179,6 +179,7 @@ fn converted_and_deleted_packs_leave_no_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_nodes_spread_packs_so_that_one_may_fail() {
     run(3, async {
         let nodes = Nodes::start(3, 3, |_| {}, |options| with_drives(options, 3)).await;

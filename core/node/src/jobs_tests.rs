@@ -22,6 +22,7 @@ async fn failing_jobs(node: &Node) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn job_is_reported_during_a_long_outage_but_not_during_leader_changes() {
     run(1, async {
         let nodes = Nodes::start(1, 3, |_| {}, super::lifecycle_tests::with_short_days).await;

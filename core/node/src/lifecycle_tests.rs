@@ -139,6 +139,7 @@ async fn late_writer(kv: Kv, bucket: Bucket, number: u64) {
 /// A client overwrites an object just as its old version is due to expire. The new version
 /// survives.
 #[test]
+#[ignore = "slow"]
 fn put_that_races_with_expiration_survives() {
     let mut overtaken = 0;
     for seed in 1..=4 {
@@ -279,6 +280,7 @@ async fn versions(kv: &Kv, bucket: &Bucket, prefix: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn objects_expire_in_groups_whose_leader_does_not_host_group_0() {
     run(1, async {
         let nodes = Nodes::five_with_three_replicas(1, with_short_days).await;

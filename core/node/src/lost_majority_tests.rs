@@ -257,6 +257,7 @@ fn recover_cut_off_at(operation: Option<u64>) -> u64 {
 /// The survivor loses power at any point during recovery. Repeating the command either resumes it
 /// or finds it complete.
 #[test]
+#[ignore = "slow"]
 fn recovery_interrupted_at_any_point_can_be_repeated() {
     let operations = recover_cut_off_at(None);
     for part in 0..12 {

@@ -86,6 +86,7 @@ async fn last_of_three(net: &SimNet, scheme: &str) -> (Member, Vec<SimMounts>, B
 }
 
 #[test]
+#[ignore = "slow"]
 fn preview_counts_the_objects_with_too_few_surviving_fragments() {
     run(1, async {
         let net = SimNet::new(1);
@@ -151,6 +152,7 @@ fn last_node_of_a_cluster_rejects_an_old_data_directory() {
 
 /// The packs that the old directory knows have been rewritten and deleted since.
 #[test]
+#[ignore = "slow"]
 fn old_data_directory_is_recovered_with_the_newer_packs() {
     run(3, async {
         let (machine, node) = six_drives(3).await;

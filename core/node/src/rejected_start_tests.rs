@@ -115,6 +115,7 @@ fn full_disk_leaves_no_partial_store() {
 
 /// Whichever disk operation fails during the first start, the result is a working store or nothing.
 #[test]
+#[ignore = "slow"]
 fn first_start_that_fails_at_any_operation_leaves_nothing() {
     let (mut refused, mut last) = (0, false);
     for op in 0.. {

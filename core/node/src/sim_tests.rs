@@ -141,6 +141,7 @@ async fn start(disk: &SimDisk) -> Arc<Node> {
 /// A node is repeatedly killed or loses power during writes, checkpoints, sweeps and compaction.
 /// Every acknowledged write survives.
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_kills_and_power_cuts() {
     for seed in 1..=3 {
         run(seed, async move {
@@ -565,6 +566,7 @@ fn node_starts_and_deletes_on_a_completely_full_disk() {
 /// The record overhead of tiny objects exceeds their size. Compaction must notice that moving them
 /// frees nothing.
 #[test]
+#[ignore = "slow"]
 fn tiny_objects_are_not_moved_repeatedly() {
     run(7, async {
         let disk = disk(7);

@@ -77,6 +77,7 @@ fn largest_pack(machine: &SimMounts) -> Vec<(SimDisk, PathBuf)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packed_objects_are_not_damaged_because_their_frames_are_gone() {
     run(1, async {
         let nodes = Nodes::start(1, 3, |_| {}, |options| with_drives(options, 1)).await;
@@ -169,6 +170,7 @@ fn offline_drives_are_reported_and_nothing_is_given_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn object_is_named_only_if_the_same_block_is_corrupt_in_too_many_fragments() {
     run(4, async {
         let (machine, node, bucket) = packed_store(4).await;

@@ -1,8 +1,9 @@
-//! The admin and key-value APIs over HTTP and gRPC, the console, metrics and health checks.
+//! The admin API, the console, and the route table of the HTTP port.
 //!
 //! This crate translates requests and responses; `minikv-service` executes them.
 
-pub mod grpc;
+pub use minikv_http::grpc;
+
 #[allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,

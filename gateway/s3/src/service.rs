@@ -126,69 +126,80 @@ impl S3Service {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<StdError>,
     {
-        let id = RequestId::of_request();
         let (parts, body) = request.into_parts();
-        let asked = ErrorContext::of(&parts, id);
-        let waits = parts.headers.contains_key(EXPECT);
-        let leftover = Leftover::holding(client_body(body));
+        self.respond(parts, Leftover::holding(client_body(body)))
+            .await
+    }
 
-        let Inner {
-            ctx,
-            hosts,
-            cors_rules,
-            ..
-        } = &*self.inner;
-        let now = ctx.now();
-        let page = cors::PageRequest::of(&parts);
-        // Rare paths are boxed. Otherwise they would enlarge every request's future, which is moved
-        // once per request.
-        let (mut response, operation) = if parts.method == Method::OPTIONS {
-            let answer = Box::pin(cors::preflight(ctx, cors_rules, hosts, &parts, id)).await;
-            let answer = answer.unwrap_or_else(|error| asked.refuse(hosts, error));
-            (answer, "Preflight")
-        } else if post_object::is_form_upload(&parts) {
-            let answer = Box::pin(self.post_form(parts, &leftover, &asked, now)).await;
-            (answer, "PostObject")
-        } else if let Some(call) = minio_admin::call(&parts, hosts) {
-            let answer = Box::pin(minio_admin::answer(&parts, call, &leftover, ctx, id)).await;
-            (answer, "Unknown")
-        } else if listen::listens(&parts) {
-            let v2 = self.inner.signature_v2;
-            let answer = Box::pin(listen::answer(parts, &leftover, ctx, hosts, v2, now, id)).await;
-            let answer = answer.unwrap_or_else(|error| asked.refuse(hosts, error));
-            (answer, "ListenBucketNotification")
-        } else if let Some(refusal) = minio::refuse(&parts, id) {
-            (refusal, "Unknown")
-        } else if sts::is_sts(&parts, hosts) {
-            Box::pin(sts::answer(&parts, &leftover, ctx, now, id)).await
-        } else if control::is_control(&parts) {
-            let v2 = self.inner.signature_v2;
-            Box::pin(control::answer(parts, &leftover, ctx, hosts, v2, now, id)).await
-        } else {
-            let v2 = self.inner.signature_v2;
-            match front::admit(parts, &leftover, ctx, hosts, v2, now).await {
-                Ok(admitted) => self.dispatch(admitted, &asked).await,
-                Err(error) => (asked.refuse(hosts, error), "Unknown"),
-            }
-        };
-        name_region(&mut response, ctx.region());
-        if let Some(page) = page.filter(|_| operation != "Preflight") {
-            Box::pin(cors::add_headers(
+    fn respond(
+        &self,
+        parts: http::request::Parts,
+        leftover: Leftover,
+    ) -> BoxFuture<'_, Response<ReplyBody>> {
+        Box::pin(async move {
+            let id = RequestId::of_request();
+            let asked = ErrorContext::of(&parts, id);
+            let waits = parts.headers.contains_key(EXPECT);
+
+            let Inner {
                 ctx,
-                cors_rules,
                 hosts,
-                &page,
-                response.headers_mut(),
-            ))
-            .await;
-        }
-        if response.status().as_u16() >= 400
-            && let Some((body, started)) = leftover.take()
-        {
-            Box::pin(drain_body(body, waits, started)).await;
-        }
-        response.extensions_mut().insert(ApiName(operation));
-        response
+                cors_rules,
+                ..
+            } = &*self.inner;
+            let now = ctx.now();
+            let page = cors::PageRequest::of(&parts);
+            // Rare paths are boxed. Otherwise they would enlarge every request's future, which is moved
+            // once per request.
+            let (mut response, operation) = if parts.method == Method::OPTIONS {
+                let answer = Box::pin(cors::preflight(ctx, cors_rules, hosts, &parts, id)).await;
+                let answer = answer.unwrap_or_else(|error| asked.refuse(hosts, error));
+                (answer, "Preflight")
+            } else if post_object::is_form_upload(&parts) {
+                let answer = Box::pin(self.post_form(parts, &leftover, &asked, now)).await;
+                (answer, "PostObject")
+            } else if let Some(call) = minio_admin::call(&parts, hosts) {
+                let answer = Box::pin(minio_admin::answer(&parts, call, &leftover, ctx, id)).await;
+                (answer, "Unknown")
+            } else if listen::listens(&parts) {
+                let v2 = self.inner.signature_v2;
+                let answer =
+                    Box::pin(listen::answer(parts, &leftover, ctx, hosts, v2, now, id)).await;
+                let answer = answer.unwrap_or_else(|error| asked.refuse(hosts, error));
+                (answer, "ListenBucketNotification")
+            } else if let Some(refusal) = minio::refuse(&parts, id) {
+                (refusal, "Unknown")
+            } else if sts::is_sts(&parts, hosts) {
+                Box::pin(sts::answer(&parts, &leftover, ctx, now, id)).await
+            } else if control::is_control(&parts) {
+                let v2 = self.inner.signature_v2;
+                Box::pin(control::answer(parts, &leftover, ctx, hosts, v2, now, id)).await
+            } else {
+                let v2 = self.inner.signature_v2;
+                match front::admit(parts, &leftover, ctx, hosts, v2, now).await {
+                    Ok(admitted) => self.dispatch(admitted, &asked).await,
+                    Err(error) => (asked.refuse(hosts, error), "Unknown"),
+                }
+            };
+            name_region(&mut response, ctx.region());
+            if let Some(page) = page.filter(|_| operation != "Preflight") {
+                Box::pin(cors::add_headers(
+                    ctx,
+                    cors_rules,
+                    hosts,
+                    &page,
+                    response.headers_mut(),
+                ))
+                .await;
+            }
+            if response.status().as_u16() >= 400
+                && let Some((body, started)) = leftover.take()
+            {
+                Box::pin(drain_body(body, waits, started)).await;
+            }
+            response.extensions_mut().insert(ApiName(operation));
+            response
+        })
     }
 
     async fn post_form(

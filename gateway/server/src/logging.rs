@@ -46,9 +46,11 @@ const TARGETS: &[(&str, &str)] = &[
     ("minikv::tenancy", "minikv_service::tenancy"),
     ("minikv::trace", "minikv_service::trace"),
     ("minikv::s3", "minikv_s3"),
-    ("minikv::grpc", "minikv_admin::grpc"),
+    ("minikv::grpc", "minikv_http::grpc"),
     ("minikv::http", "minikv_admin::http"),
     ("minikv::serve", "minikv_server"),
+    ("minikv::serve", "minikv_listener"),
+    ("minikv_server", "minikv_listener"),
     ("minikv::cli", "minikv_cli"),
     // Renamed modules that log.
     (
@@ -144,6 +146,10 @@ mod tests {
         assert!(core.contains(",minikv_node=debug") && !core.contains("minikv_s3"));
         let renamed = with_crate_targets("minikv::outbound::lane=debug");
         assert!(renamed.contains(",minikv_service::outbound::delivery_queue=debug"));
+        for server in ["minikv::serve", "minikv_server"] {
+            let moved = with_crate_targets(&format!("{server}::measure=debug"));
+            assert!(moved.contains(",minikv_listener::measure=debug"));
+        }
         assert_eq!(with_crate_targets("warn,minikv=trace"), "warn,minikv=trace");
     }
 }

@@ -20,6 +20,7 @@ use minikv_admin::http::health::Probes;
 use minikv_base::env::Env;
 use minikv_base::env::disk::{DirLock, DiskPath, MemoryDisk, RealDisk};
 use minikv_cluster::kv::Credentials;
+use minikv_listener::endpoint::Endpoint;
 use minikv_model::config::{Config, LoadedConfig};
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_node::{
@@ -211,6 +212,6 @@ async fn listen(
     let (kv, probes) = (node.kv(), Probes::new(node));
     let port = S3Port::new(&config, kv, &root, ring, admission, Arc::default(), probes);
     let (stopper, stop) = stopper();
-    tokio::spawn(listener::serve(socket, port, config.limits, None, stop));
+    Endpoint::new(socket, &config.limits, None, stop).serve_s3(port);
     Ok((address, root, stopper))
 }

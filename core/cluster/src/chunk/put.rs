@@ -170,19 +170,21 @@ impl Stager {
         Ok(())
     }
 
-    async fn send(&mut self, at: FrameIndex, frame: Bytes) -> Result<(), KvError> {
-        while self.under_way.len() >= WINDOW {
-            self.settle_one().await?;
-        }
-        let group = Some(self.opened.group.id);
-        let admitted = self.store.log.admit(Stream::Blob, frame.len());
-        let permit = steps::waits(WaitStep::Room, group, admitted).await;
-        let permit = permit.map_err(log_failed)?;
-        if let Some(replicator) = &self.replicator {
-            let sent = replicator.send(at, frame, permit).await;
-            self.under_way.push(sent);
-        }
-        Ok(())
+    fn send(&mut self, at: FrameIndex, frame: Bytes) -> BoxFuture<'_, Result<(), KvError>> {
+        Box::pin(async move {
+            while self.under_way.len() >= WINDOW {
+                self.settle_one().await?;
+            }
+            let group = Some(self.opened.group.id);
+            let admitted = self.store.log.admit(Stream::Blob, frame.len());
+            let permit = steps::waits(WaitStep::Room, group, admitted).await;
+            let permit = permit.map_err(log_failed)?;
+            if let Some(replicator) = &self.replicator {
+                let sent = replicator.send(at, frame, permit).await;
+                self.under_way.push(sent);
+            }
+            Ok(())
+        })
     }
 
     async fn settle_one(&mut self) -> Result<(), KvError> {

@@ -352,50 +352,52 @@ pub async fn complete(
 
 /// Sends some chunks of a run to one replica. Returns its life if it stored all of them in the same
 /// life.
-async fn send_chunks(
-    group: &Arc<Group>,
-    run: &ChunkRun,
-    chunks: &Copies,
+fn send_chunks<'a>(
+    group: &'a Arc<Group>,
+    run: &'a ChunkRun,
+    chunks: &'a Copies,
     to: NodeId,
-) -> Option<u64> {
-    let cut = ChunkLayout::of(run.chunk_size)?;
-    let mut in_life = None;
-    for piece in cut.pieces_of_chunks(run.len, chunks.first..chunks.first + chunks.count) {
-        let chunk = ChunkId {
-            vshard: run.vshard,
-            stage: run.stage,
-            ordinal: piece.at.chunk,
-        };
-        let store = &group.replica.store;
-        let bytes = match store.read_frame(run, piece.at, piece.frame_len).await {
-            Ok(bytes) => Some(bytes),
-            Err(_) => fetch::frame(group, &chunk, piece.at.frame, piece.frame_len as usize)
-                .await
-                .ok(),
-        };
-        let bytes = bytes?;
-        let frame = Frame {
-            chunk,
-            frame: piece.at.frame,
-            bytes,
-        };
-        let stored = match to == group.replica.node {
-            true => store_here(group, frame).await,
-            false => store_on(group, to, &frame, crc64(&frame.bytes)).await,
-        };
-        match stored {
-            Ok(life) if *in_life.get_or_insert(life) == life => {}
-            other => {
-                let error = match other {
-                    Ok(_) => "the node rejoined the group during the copy".to_owned(),
-                    Err(error) => error.to_string(),
-                };
-                tracing::debug!(group = %group.id, node = to.0, other = %error, "could not store an additional copy");
-                return None;
+) -> BoxFuture<'a, Option<u64>> {
+    Box::pin(async move {
+        let cut = ChunkLayout::of(run.chunk_size)?;
+        let mut in_life = None;
+        for piece in cut.pieces_of_chunks(run.len, chunks.first..chunks.first + chunks.count) {
+            let chunk = ChunkId {
+                vshard: run.vshard,
+                stage: run.stage,
+                ordinal: piece.at.chunk,
+            };
+            let store = &group.replica.store;
+            let bytes = match store.read_frame(run, piece.at, piece.frame_len).await {
+                Ok(bytes) => Some(bytes),
+                Err(_) => fetch::frame(group, &chunk, piece.at.frame, piece.frame_len as usize)
+                    .await
+                    .ok(),
+            };
+            let bytes = bytes?;
+            let frame = Frame {
+                chunk,
+                frame: piece.at.frame,
+                bytes,
+            };
+            let stored = match to == group.replica.node {
+                true => store_here(group, frame).await,
+                false => store_on(group, to, &frame, crc64(&frame.bytes)).await,
+            };
+            match stored {
+                Ok(life) if *in_life.get_or_insert(life) == life => {}
+                other => {
+                    let error = match other {
+                        Ok(_) => "the node rejoined the group during the copy".to_owned(),
+                        Err(error) => error.to_string(),
+                    };
+                    tracing::debug!(group = %group.id, node = to.0, other = %error, "could not store an additional copy");
+                    return None;
+                }
             }
         }
-    }
-    in_life
+        in_life
+    })
 }
 
 async fn store_here(group: &Group, frame: Frame) -> Result<u64, WriteFrameError> {

@@ -42,16 +42,20 @@ const MAX_REPLANS: usize = 16;
 const BUCKET_PAGE: usize = 256;
 
 impl Router {
-    pub async fn bucket(&self, name: &str) -> Result<Option<Bucket>, KvError> {
-        self.directory()?
-            .query(|view| read::bucket_by_name(view, name))
-            .await
+    pub fn bucket<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bucket>, KvError>> {
+        Box::pin(async move {
+            self.directory()?
+                .query(|view| read::bucket_by_name(view, name))
+                .await
+        })
     }
 
-    pub async fn bucket_by_id(&self, id: BucketId) -> Result<Option<Bucket>, KvError> {
-        self.directory()?
-            .query(|view| read::bucket_by_id(view, id))
-            .await
+    pub fn bucket_by_id(&self, id: BucketId) -> BoxFuture<'_, Result<Option<Bucket>, KvError>> {
+        Box::pin(async move {
+            self.directory()?
+                .query(|view| read::bucket_by_id(view, id))
+                .await
+        })
     }
 
     /// All buckets of a tenant, sorted by name.
@@ -63,18 +67,20 @@ impl Router {
 
     /// The buckets of all tenants, sorted by name. They are read in pages because a read through
     /// another node is limited in size.
-    pub(crate) async fn all_buckets(&self) -> Result<Vec<Bucket>, KvError> {
-        let mut all: Vec<Bucket> = Vec::new();
-        loop {
-            let after = all.last().map_or("", |bucket| &bucket.name);
-            let look = |view: &dyn View| read::buckets(view, after).take(BUCKET_PAGE).collect();
-            let page: Vec<Bucket> = self.directory()?.query(look).await?;
-            let is_last = page.len() < BUCKET_PAGE;
-            all.extend(page);
-            if is_last {
-                return Ok(all);
+    pub(crate) fn all_buckets(&self) -> BoxFuture<'_, Result<Vec<Bucket>, KvError>> {
+        Box::pin(async move {
+            let mut all: Vec<Bucket> = Vec::new();
+            loop {
+                let after = all.last().map_or("", |bucket| &bucket.name);
+                let look = |view: &dyn View| read::buckets(view, after).take(BUCKET_PAGE).collect();
+                let page: Vec<Bucket> = self.directory()?.query(look).await?;
+                let is_last = page.len() < BUCKET_PAGE;
+                all.extend(page);
+                if is_last {
+                    return Ok(all);
+                }
             }
-        }
+        })
     }
 
     pub fn create_bucket(
@@ -235,20 +241,22 @@ impl Router {
     }
 
     /// Pushes a bucket's state to every group and confirms each push in group 0.
-    pub(crate) async fn push_facts_to_all(&self, id: BucketId) -> Result<(), KvError> {
-        let facts = self
-            .directory()?
-            .query(|view| read::facts_to_push(view, id))
-            .await?;
-        // The bucket was deleted in the meantime, and the deletion reaches all groups separately.
-        let Some(facts) = facts else {
-            return Ok(());
-        };
-        let groups = self.data_groups()?;
-        let pushes = groups
-            .iter()
-            .map(|group| self.push_and_confirm(facts, group));
-        join_all(pushes).await.into_iter().collect()
+    pub(crate) fn push_facts_to_all(&self, id: BucketId) -> BoxFuture<'_, Result<(), KvError>> {
+        Box::pin(async move {
+            let facts = self
+                .directory()?
+                .query(|view| read::facts_to_push(view, id))
+                .await?;
+            // The bucket was deleted in the meantime, and the deletion reaches all groups separately.
+            let Some(facts) = facts else {
+                return Ok(());
+            };
+            let groups = self.data_groups()?;
+            let pushes = groups
+                .iter()
+                .map(|group| self.push_and_confirm(facts, group));
+            join_all(pushes).await.into_iter().collect()
+        })
     }
 
     async fn push_and_confirm(&self, facts: row::Facts, group: &Group) -> Result<(), KvError> {

@@ -66,44 +66,47 @@ impl Ticket {
 
 impl Group {
     /// Commits a command of this node and returns its result.
-    pub async fn propose(
-        &self,
+    pub fn propose<'a>(
+        &'a self,
         body: Body,
-        payload: &[u8],
+        payload: &'a [u8],
         kind: WriteKind,
-    ) -> Result<ApplyResult, KvError> {
-        let is_sent_once = self.peers.is_none() && matches!(body, Body::Put(_) | Body::Delete(_));
-        let mut proposal = Proposal::new(body, payload)?;
-        let _permit = self.admit(kind, proposal.len()).await?;
-        if is_sent_once {
-            let sent = self.send_here(&mut proposal, None, Duration::ZERO).await?;
-            return Ok(sent.answer);
-        }
-        for _ in 0..2 {
-            let session = self.session().await?;
-            let sequence = session.take().await;
-            let sent = self.send(&mut proposal, Some(&sequence), kind).await?;
-            let only_once = sent.only_once;
-            match self.settled(sent, &session)? {
-                // This result is not stored in the session, so a delayed earlier attempt can still be
-                // applied. A retry under a new sequence would then apply the command twice.
-                Some(ApplyResult::TryAgain(why)) if !only_once => {
-                    return Err(KvError::Unknown(format!(
-                        "{}: an earlier attempt may still be applied, and the retry returned: {}",
-                        self.id,
-                        ApplyResult::TryAgain(why)
-                    )));
-                }
-                Some(answer) => return Ok(answer),
-                // The command was sent only once, after the session had ended, so it was not
-                // applied and never will be. Retrying with a new session is safe.
-                None => drop(sequence),
+    ) -> BoxFuture<'a, Result<ApplyResult, KvError>> {
+        Box::pin(async move {
+            let is_sent_once =
+                self.peers.is_none() && matches!(body, Body::Put(_) | Body::Delete(_));
+            let mut proposal = Proposal::new(body, payload)?;
+            let _permit = self.admit(kind, proposal.len()).await?;
+            if is_sent_once {
+                let sent = self.send_here(&mut proposal, None, Duration::ZERO).await?;
+                return Ok(sent.answer);
             }
-        }
-        Err(KvError::Unavailable(format!(
-            "{}: the session ended repeatedly before the command was applied",
-            self.id
-        )))
+            for _ in 0..2 {
+                let session = self.session().await?;
+                let sequence = session.take().await;
+                let sent = self.send(&mut proposal, Some(&sequence), kind).await?;
+                let only_once = sent.only_once;
+                match self.settled(sent, &session)? {
+                    // This result is not stored in the session, so a delayed earlier attempt can still be
+                    // applied. A retry under a new sequence would then apply the command twice.
+                    Some(ApplyResult::TryAgain(why)) if !only_once => {
+                        return Err(KvError::Unknown(format!(
+                            "{}: an earlier attempt may still be applied, and the retry returned: {}",
+                            self.id,
+                            ApplyResult::TryAgain(why)
+                        )));
+                    }
+                    Some(answer) => return Ok(answer),
+                    // The command was sent only once, after the session had ended, so it was not
+                    // applied and never will be. Retrying with a new session is safe.
+                    None => drop(sequence),
+                }
+            }
+            Err(KvError::Unavailable(format!(
+                "{}: the session ended repeatedly before the command was applied",
+                self.id
+            )))
+        })
     }
 
     /// See `Ticket`.

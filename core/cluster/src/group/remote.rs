@@ -25,6 +25,7 @@
 //! node (`other_nodes`).
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -65,6 +66,60 @@ const MAX_REQUESTS: usize = 200;
 /// 41 MiB; the parts of the largest upload take 12 MiB.
 const MAX_BYTES: usize = 64 << 20;
 
+type LocalRead<'a> = BoxFuture<'a, Result<Box<dyn View>, KvError>>;
+
+enum ReadSource<'a> {
+    Local(Box<dyn View>),
+    Remote(Box<RemoteRead<'a>>),
+}
+
+/// A read that fetches its rows from other nodes.
+struct RemoteRead<'a> {
+    group: &'a Group,
+    others: &'a OtherNodes,
+    fetched: Fetched,
+    requests: usize,
+    /// A slow read of the local replica, which may still finish first.
+    local: Option<LocalRead<'a>>,
+}
+
+impl RemoteRead<'_> {
+    /// Fetches the `missing` rows, unless the local replica provides a view first. If the remote
+    /// read has failed, only the local one can still succeed.
+    fn advance(
+        &mut self,
+        missing: Result<MissingRows, KvError>,
+    ) -> BoxFuture<'_, Result<Option<Box<dyn View>>, KvError>> {
+        Box::pin(async move {
+            let Some(local) = self.local.take() else {
+                return self.fetch(missing).await.map(|()| None);
+            };
+            let local = match select(local, pin!(self.fetch(missing))).await {
+                Either::Left((Ok(view), _)) => return Ok(Some(view)),
+                Either::Left((Err(_), remote)) => return remote.await.map(|()| None),
+                Either::Right((Err(_), local)) => return local.await.map(Some),
+                Either::Right((Ok(()), local)) => local,
+            };
+            self.local = Some(local);
+            Ok(None)
+        })
+    }
+
+    async fn fetch(&mut self, missing: Result<MissingRows, KvError>) -> Result<(), KvError> {
+        let (group, missing) = (self.group, missing?);
+        let peers = group
+            .peers
+            .as_deref()
+            .ok_or_else(|| group.unavailable("this node has no peers"))?;
+        self.requests += 1;
+        if self.requests > MAX_REQUESTS || self.fetched.rows.bytes() > MAX_BYTES {
+            return Err(group.unavailable("the read needs too many rows from another node"));
+        }
+        let rows = group.fetch(self.others, peers, &mut self.fetched, missing);
+        steps::waits(WaitStep::RemoteRows, Some(group.id), rows).await
+    }
+}
+
 impl Group {
     /// A linearizable read of the group, wherever its replicas are. `look` may be called several
     /// times.
@@ -76,62 +131,55 @@ impl Group {
             let view = self.read().await?;
             return look(&*view).map_err(unreadable);
         };
-        // Boxed, so that the future of a read on a single node stays small.
-        Box::pin(self.query_anywhere(others, look)).await
-    }
-
-    /// Reads the local replica if it responds quickly, and otherwise reads through another node.
-    async fn query_anywhere<T>(
-        &self,
-        others: &OtherNodes,
-        look: impl Fn(&dyn View) -> Result<T, EngineError>,
-    ) -> Result<T, KvError> {
-        if self.is_remote() || self.is_behind() {
-            return self.query_remote(others, look).await;
-        }
-        let mut here = std::pin::pin!(self.read());
-        let answered = match clock::timeout(HERE_TIMEOUT, &mut here).await {
-            Ok(Ok(view)) => return look(&*view).map_err(unreadable),
-            Ok(Err(error)) => Some(error),
-            Err(_) => None,
+        // This function is compiled for each caller, so the waiting is done in ones that are not.
+        let mut remote = match self.read_source(others).await? {
+            ReadSource::Local(view) => return look(&*view).map_err(unreadable),
+            ReadSource::Remote(remote) => remote,
         };
-        let may_ask = !self.is_excluded() && !others.nodes(self.id).is_empty();
-        match answered {
-            Some(error) if !may_ask => Err(error),
-            Some(_) => self.query_remote(others, look).await,
-            None if !may_ask => look(&*here.await?).map_err(unreadable),
-            None => {
-                let elsewhere = std::pin::pin!(self.query_remote(others, &look));
-                match select(here, elsewhere).await {
-                    Either::Left((Ok(view), _)) => look(&*view).map_err(unreadable),
-                    Either::Left((Err(_), elsewhere)) => elsewhere.await,
-                    Either::Right((Ok(found), _)) => Ok(found),
-                    Either::Right((Err(_), here)) => look(&*here.await?).map_err(unreadable),
-                }
+        loop {
+            let missing = match remote.fetched.rows.look(&look) {
+                (_, missing) if !missing.is_empty() => Ok(missing),
+                (Ok(found), _) => return Ok(found),
+                (Err(error), _) => Err(unreadable(error)),
+            };
+            if let Some(view) = remote.advance(missing).await? {
+                return look(&*view).map_err(unreadable);
             }
         }
     }
 
-    async fn query_remote<T>(
-        &self,
-        others: &OtherNodes,
-        look: impl Fn(&dyn View) -> Result<T, EngineError>,
-    ) -> Result<T, KvError> {
-        let peers = self.peers.as_ref();
-        let peers = peers.ok_or_else(|| self.unavailable("this node has no peers"))?;
-        let mut fetched = Fetched::default();
-        for _ in 0..MAX_REQUESTS {
-            let (result, missing) = fetched.rows.look(&look);
-            if missing.is_empty() {
-                return result.map_err(unreadable);
+    /// Chooses the local replica if it responds quickly, and otherwise another node.
+    fn read_source<'a>(
+        &'a self,
+        others: &'a OtherNodes,
+    ) -> BoxFuture<'a, Result<ReadSource<'a>, KvError>> {
+        Box::pin(async move {
+            let remote = |local| {
+                Ok(ReadSource::Remote(Box::new(RemoteRead {
+                    group: self,
+                    others,
+                    fetched: Fetched::default(),
+                    requests: 0,
+                    local,
+                })))
+            };
+            if self.is_remote() || self.is_behind() {
+                return remote(None);
             }
-            if fetched.rows.bytes() > MAX_BYTES {
-                break;
+            let mut local: LocalRead<'a> = Box::pin(self.read());
+            let error = match clock::timeout(HERE_TIMEOUT, &mut local).await {
+                Ok(Ok(view)) => return Ok(ReadSource::Local(view)),
+                Ok(Err(error)) => Some(error),
+                Err(_) => None,
+            };
+            let may_ask = !self.is_excluded() && !others.nodes(self.id).is_empty();
+            match error {
+                Some(error) if !may_ask => Err(error),
+                Some(_) => remote(None),
+                None if !may_ask => local.await.map(ReadSource::Local),
+                None => remote(Some(local)),
             }
-            let rows = self.fetch(others, &**peers, &mut fetched, missing);
-            steps::waits(WaitStep::RemoteRows, Some(self.id), rows).await?;
-        }
-        Err(self.unavailable("the read needs too many rows from another node"))
+        })
     }
 
     /// Like `query`, but reads the local replica, if any, in its current state. The result may be

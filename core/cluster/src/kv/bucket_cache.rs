@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::{Bucket, KvError};
 use minikv_state::read;
@@ -120,32 +121,35 @@ impl Kv {
     }
 
     /// `bucket_and_identity` in a cluster.
-    pub(super) async fn confirmed_bucket(
-        &self,
-        directory: &Group,
-        name: &str,
-    ) -> Result<(Option<Bucket>, u64), KvError> {
-        let position = steps::waits(
-            WaitStep::ReadIndex,
-            Some(directory.id),
-            directory.read_position(),
-        )
-        .await;
-        if let Some((bucket, identity)) = self.inner.buckets.get(name, position) {
-            return Ok((Some(Bucket::clone(&bucket)), identity));
-        }
-        let look = |view: &dyn View| Ok((read::bucket_by_name(view, name)?, read::identity(view)?));
-        let (bucket, identity) = match position {
-            Some(position)
-                if !directory.is_remote() && directory.replica.applied() >= position.index =>
-            {
-                look(&*directory.replica.view()).map_err(unreadable)?
+    pub(super) fn confirmed_bucket<'a>(
+        &'a self,
+        directory: &'a Group,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(Option<Bucket>, u64), KvError>> {
+        Box::pin(async move {
+            let position = steps::waits(
+                WaitStep::ReadIndex,
+                Some(directory.id),
+                directory.read_position(),
+            )
+            .await;
+            if let Some((bucket, identity)) = self.inner.buckets.get(name, position) {
+                return Ok((Some(Bucket::clone(&bucket)), identity));
             }
-            _ => Box::pin(directory.query(look)).await?,
-        };
-        if let (Some(position), Some(bucket)) = (position, &bucket) {
-            self.inner.buckets.insert(position, bucket, identity);
-        }
-        Ok((bucket, identity))
+            let look =
+                |view: &dyn View| Ok((read::bucket_by_name(view, name)?, read::identity(view)?));
+            let (bucket, identity) = match position {
+                Some(position)
+                    if !directory.is_remote() && directory.replica.applied() >= position.index =>
+                {
+                    look(&*directory.replica.view()).map_err(unreadable)?
+                }
+                _ => Box::pin(directory.query(look)).await?,
+            };
+            if let (Some(position), Some(bucket)) = (position, &bucket) {
+                self.inner.buckets.insert(position, bucket, identity);
+            }
+            Ok((bucket, identity))
+        })
     }
 }

@@ -33,6 +33,7 @@ use std::sync::Arc;
 pub use bucket_cache::{BucketCache, CachedBucket};
 use bytes::Bytes;
 pub use change_notifier::ChangeNotifier;
+use futures::future::BoxFuture;
 use minikv_base::ids::{BucketId, TenantId};
 use minikv_base::jobs::Jobs;
 pub use minikv_base::types::*;
@@ -166,7 +167,7 @@ impl Kv {
     pub async fn bucket_and_identity(&self, name: &str) -> Result<(Option<Bucket>, u64), KvError> {
         if self.inner.is_clustered {
             let directory = self.router().directory()?;
-            return Box::pin(self.confirmed_bucket(&directory, name)).await;
+            return self.confirmed_bucket(&directory, name).await;
         }
         self.router().bucket_and_identity(name).await
     }
@@ -291,12 +292,12 @@ impl Kv {
     // ---- the gateway's own rows ----
 
     /// One row of a shared table, from a linearizable read.
-    pub async fn shared_row(
-        &self,
+    pub fn shared_row<'a>(
+        &'a self,
         table: SharedTable,
-        key: &[u8],
-    ) -> Result<Option<SharedRow>, KvError> {
-        self.router().shared_row(table, key).await
+        key: &'a [u8],
+    ) -> BoxFuture<'a, Result<Option<SharedRow>, KvError>> {
+        Box::pin(async move { self.router().shared_row(table, key).await })
     }
 
     /// All keys and values of a table, sorted by key.

@@ -1,6 +1,7 @@
 //! Writes, looks up and deletes objects, and copies them within a shard.
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::env::task;
 use minikv_base::types::{
     Bucket, Conditions, Deleted, KvError, LockChange, NewContent, NewVersion, Refusal, Version,
@@ -23,45 +24,47 @@ use crate::txn::resolver;
 
 impl Kv {
     /// Writes a new version. `new.size` must be the content's length.
-    pub async fn put(
-        &self,
-        bucket: &Bucket,
+    pub fn put<'a>(
+        &'a self,
+        bucket: &'a Bucket,
         key: Bytes,
         new: NewVersion,
         content: NewContent,
         conditions: Conditions,
-    ) -> Result<Written, KvError> {
-        let to_check = minikv_base::planted!(
-            "conditions-checked-by-the-gateway",
-            self.check_before_write(bucket, &key, conditions).await?,
-            conditions
-        );
-        let ready = match self.prepare_for(&to_check).await {
-            Ok(()) => self.may_have_ttl(&new).await,
-            not_ready => not_ready,
-        };
-        if let Err(error) = ready {
-            Box::pin(self.abandon(content)).await;
-            return Err(error);
-        }
-        let conditions = entry::conditions(&to_check);
-        let version = entry::new_version(&new);
-        let mut claim = ContentClaim::new(self, content)?;
-        let mut plan = CommandPlan::new(self, bucket, &key)?;
-        let outcome = claim.run(&mut plan, |target, content| {
-            Body::Put(wire::Put {
-                target: Some(target),
-                conditions: conditions.clone(),
-                version: version.clone(),
-                content,
-            })
-        });
-        let outcome = outcome.await;
-        claim.clean_up(&plan, &outcome);
-        match outcome? {
-            Done::Written(written) => Ok(written),
-            other => Err(unexpected(&other)),
-        }
+    ) -> BoxFuture<'a, Result<Written, KvError>> {
+        Box::pin(async move {
+            let to_check = minikv_base::planted!(
+                "conditions-checked-by-the-gateway",
+                self.check_before_write(bucket, &key, conditions).await?,
+                conditions
+            );
+            let ready = match self.prepare_for(&to_check).await {
+                Ok(()) => self.may_have_ttl(&new).await,
+                not_ready => not_ready,
+            };
+            if let Err(error) = ready {
+                Box::pin(self.abandon(content)).await;
+                return Err(error);
+            }
+            let conditions = entry::conditions(&to_check);
+            let version = entry::new_version(&new);
+            let mut claim = ContentClaim::new(self, content)?;
+            let mut plan = CommandPlan::new(self, bucket, &key)?;
+            let outcome = claim.run(&mut plan, |target, content| {
+                Body::Put(wire::Put {
+                    target: Some(target),
+                    conditions: conditions.clone(),
+                    version: version.clone(),
+                    content,
+                })
+            });
+            let outcome = outcome.await;
+            claim.clean_up(&plan, &outcome);
+            match outcome? {
+                Done::Written(written) => Ok(written),
+                other => Err(unexpected(&other)),
+            }
+        })
     }
 
     /// Rejects a revision condition unless every node in the cluster supports it.
@@ -75,27 +78,31 @@ impl Kv {
 
     /// Finds a version, which can be a delete marker (the gateway then responds with 404 or 405).
     /// `None` means that the version definitely does not exist.
-    pub async fn head(
-        &self,
-        bucket: &Bucket,
-        key: &[u8],
-        which: &VersionSelector,
-    ) -> Result<Option<Version>, KvError> {
-        let key = Bytes::copy_from_slice(key);
-        let group = self.router().route(bucket.id, &key)?.group;
-        if needs_fence(bucket, &group) {
-            self.fence_older_writes(bucket, &group).await?;
-        }
-        let mut decisions = Decisions::new();
-        loop {
-            let look = group.query(|view| read::version(view, bucket.id, &key, which, &decisions));
-            match look.await? {
-                Lookup::Known(version) => return Ok(version),
-                Lookup::Undecided(txns) => {
-                    resolver::learn_decisions(self.router(), &group, &txns, &mut decisions).await?
+    pub fn head<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a [u8],
+        which: &'a VersionSelector,
+    ) -> BoxFuture<'a, Result<Option<Version>, KvError>> {
+        Box::pin(async move {
+            let key = Bytes::copy_from_slice(key);
+            let group = self.router().route(bucket.id, &key)?.group;
+            if needs_fence(bucket, &group) {
+                self.fence_older_writes(bucket, &group).await?;
+            }
+            let mut decisions = Decisions::new();
+            loop {
+                let look =
+                    group.query(|view| read::version(view, bucket.id, &key, which, &decisions));
+                match look.await? {
+                    Lookup::Known(version) => return Ok(version),
+                    Lookup::Undecided(txns) => {
+                        resolver::learn_decisions(self.router(), &group, &txns, &mut decisions)
+                            .await?
+                    }
                 }
             }
-        }
+        })
     }
 
     /// `Current` removes the object or adds a delete marker, depending on the bucket's versioning.

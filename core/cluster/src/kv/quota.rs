@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use minikv_base::ids::TenantId;
 use minikv_base::types::{
     AccountId, Bucket, BucketUsage, KvError, Limit, QuotaAmount, TenantUsage, Usage,
@@ -28,50 +28,54 @@ impl Kv {
     }
 
     /// Usage and limits of all tenants, sorted by tenant name. Does not include their buckets.
-    pub async fn usage_of_tenants(&self) -> Result<Vec<TenantUsage>, KvError> {
-        let directory = self.router().directory()?;
-        let look = |view: &dyn View| Ok((read::tenants(view)?, read::deals(view)?));
-        let (tenants, deals) = directory.query(look).await?;
-        let used = self.sum_up(read::tenant_usages).await?;
-        let mut all: Vec<TenantUsage> = tenants
-            .into_iter()
-            .map(|tenant| {
-                let id = TenantId(tenant.id);
-                TenantUsage {
-                    id,
-                    name: tenant.name,
-                    usage: used.get(&id).copied().unwrap_or_default(),
-                    limit: limit_of(&deals, AccountId::Tenant(id)),
-                    buckets: Vec::new(),
-                }
-            })
-            .collect();
-        all.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(all)
+    pub fn usage_of_tenants(&self) -> BoxFuture<'_, Result<Vec<TenantUsage>, KvError>> {
+        Box::pin(async move {
+            let directory = self.router().directory()?;
+            let look = |view: &dyn View| Ok((read::tenants(view)?, read::deals(view)?));
+            let (tenants, deals) = directory.query(look).await?;
+            let used = self.sum_up(read::tenant_usages).await?;
+            let mut all: Vec<TenantUsage> = tenants
+                .into_iter()
+                .map(|tenant| {
+                    let id = TenantId(tenant.id);
+                    TenantUsage {
+                        id,
+                        name: tenant.name,
+                        usage: used.get(&id).copied().unwrap_or_default(),
+                        limit: limit_of(&deals, AccountId::Tenant(id)),
+                        buckets: Vec::new(),
+                    }
+                })
+                .collect();
+            all.sort_by(|one, other| one.name.cmp(&other.name));
+            Ok(all)
+        })
     }
 
     /// Usage and limits of all tenants and their buckets, in name order.
-    pub async fn usage_of_all(&self) -> Result<Vec<TenantUsage>, KvError> {
-        let mut all = self.usage_of_tenants().await?;
-        let directory = self.router().directory()?;
-        let look = |view: &dyn View| {
-            let buckets: Result<Vec<Bucket>, EngineError> = read::buckets(view, "").collect();
-            Ok((buckets?, read::deals(view)?))
-        };
-        let (buckets, deals) = directory.query(look).await?;
-        let used = self.sum_up(read::usages).await?;
-        for bucket in buckets {
-            // A tenant created since the first read appears in the next call.
-            if let Some(tenant) = all.iter_mut().find(|tenant| tenant.id == bucket.tenant) {
-                tenant.buckets.push(BucketUsage {
-                    id: bucket.id,
-                    usage: used.get(&bucket.id).copied().unwrap_or_default(),
-                    limit: limit_of(&deals, AccountId::Bucket(bucket.id)),
-                    name: bucket.name,
-                });
+    pub fn usage_of_all(&self) -> BoxFuture<'_, Result<Vec<TenantUsage>, KvError>> {
+        Box::pin(async move {
+            let mut all = self.usage_of_tenants().await?;
+            let directory = self.router().directory()?;
+            let look = |view: &dyn View| {
+                let buckets: Result<Vec<Bucket>, EngineError> = read::buckets(view, "").collect();
+                Ok((buckets?, read::deals(view)?))
+            };
+            let (buckets, deals) = directory.query(look).await?;
+            let used = self.sum_up(read::usages).await?;
+            for bucket in buckets {
+                // A tenant created since the first read appears in the next call.
+                if let Some(tenant) = all.iter_mut().find(|tenant| tenant.id == bucket.tenant) {
+                    tenant.buckets.push(BucketUsage {
+                        id: bucket.id,
+                        usage: used.get(&bucket.id).copied().unwrap_or_default(),
+                        limit: limit_of(&deals, AccountId::Bucket(bucket.id)),
+                        name: bucket.name,
+                    });
+                }
             }
-        }
-        Ok(all)
+            Ok(all)
+        })
     }
 
     /// Sums the usage reported by all groups.

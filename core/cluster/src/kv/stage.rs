@@ -166,12 +166,14 @@ impl StageWriter {
     }
 
     /// Ends the body. Returns once every frame is durable on a majority of the group's members.
-    pub async fn finish(self) -> Result<Staged, KvError> {
-        let space = &self.kv.router().drives.space;
-        self.stager
-            .finish()
-            .await
-            .map_err(|error| space.explain(error))
+    pub fn finish(self) -> BoxFuture<'static, Result<Staged, KvError>> {
+        Box::pin(async move {
+            let space = &self.kv.router().drives.space;
+            self.stager
+                .finish()
+                .await
+                .map_err(|error| space.explain(error))
+        })
     }
 
     /// Ends the stage immediately after the body has failed.

@@ -149,7 +149,7 @@ impl WriteBatch {
             }
         }
         let _permit = self.separate.acquire().await;
-        Box::pin(kv.put(bucket, key, new, content, conditions)).await
+        kv.put(bucket, key, new, content, conditions).await
     }
 
     /// Deletes the current version of a key. Returns the ID of the delete marker and whether it is the

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use minikv_base::buffers::Buffer;
 use minikv_base::env::clock;
 use minikv_base::ids::{DriveId, GroupId, NodeId, VShard};
@@ -133,39 +133,43 @@ impl Drives {
     }
 
     /// Reads verified blocks of one file, including their checksums.
-    pub(super) async fn read_file(
-        &self,
+    pub(super) fn read_file<'a>(
+        &'a self,
         (drive, name): (DriveId, FragmentName),
-        layout: &PackLayout,
-        blocks: &Range<u64>,
-    ) -> Result<Buffer, DriveError> {
-        let (range, block_bytes) = (layout.file_range(blocks), layout.block_bytes());
-        let read = async {
-            let node = match self.route(drive).await? {
-                Route::Local(local) => return local.read_blocks(name, block_bytes, range).await,
-                Route::Remote(node) => node,
+        layout: &'a PackLayout,
+        blocks: &'a Range<u64>,
+    ) -> BoxFuture<'a, Result<Buffer, DriveError>> {
+        Box::pin(async move {
+            let (range, block_bytes) = (layout.file_range(blocks), layout.block_bytes());
+            let read = async {
+                let node = match self.route(drive).await? {
+                    Route::Local(local) => {
+                        return local.read_blocks(name, block_bytes, range).await;
+                    }
+                    Route::Remote(node) => node,
+                };
+                let len = range.end - range.start;
+                let what = What::Read(wire::ReadBlocks {
+                    file: Some(file_to_wire(drive, &name)),
+                    block_bytes,
+                    offset: range.start,
+                    len: len as u32,
+                });
+                let asked = self.ask_repeatedly(node, what, ATTEMPT_TIMEOUT, READ_ATTEMPTS);
+                let bytes = asked.await?.bytes;
+                let (pack, slot) = (name.pack, name.slot);
+                let checksums = SlotBlocks {
+                    pack,
+                    slot,
+                    block_bytes,
+                };
+                if bytes.len() as u64 != len || checksums.verify(range.start, &bytes).is_err() {
+                    return Err(unavailable("blocks were corrupted in transit"));
+                }
+                Ok(Vec::from(bytes).into())
             };
-            let len = range.end - range.start;
-            let what = What::Read(wire::ReadBlocks {
-                file: Some(file_to_wire(drive, &name)),
-                block_bytes,
-                offset: range.start,
-                len: len as u32,
-            });
-            let asked = self.ask_repeatedly(node, what, ATTEMPT_TIMEOUT, READ_ATTEMPTS);
-            let bytes = asked.await?.bytes;
-            let (pack, slot) = (name.pack, name.slot);
-            let checksums = SlotBlocks {
-                pack,
-                slot,
-                block_bytes,
-            };
-            if bytes.len() as u64 != len || checksums.verify(range.start, &bytes).is_err() {
-                return Err(unavailable("blocks were corrupted in transit"));
-            }
-            Ok(Vec::from(bytes).into())
-        };
-        read.await.map_err(|error| self.of_drive(drive, error))
+            read.await.map_err(|error| self.of_drive(drive, error))
+        })
     }
 
     /// Reads a file's trailer, and returns it both decoded and as it is stored.

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::env::disk::Disk;
 use minikv_base::ids::{ChunkId, PayloadId, StageId, VShard};
 use minikv_proto::peer::{self, payload};
@@ -58,52 +59,54 @@ pub struct ReceivedSnapshot {
 
 /// Fetches a checkpoint and the payloads that it references. Durable when this returns; no row has
 /// changed yet.
-pub async fn receive(
-    replica: &Replica,
-    source: &dyn SnapshotSource,
-    manifest: &Bytes,
-) -> Result<ReceivedSnapshot, SnapshotError> {
-    let loan = replica.store.room_for_checkpoint()?;
-    let SnapshotDir { disk, dir } = &replica.snapshot_dir;
-    let bytes: u64 = {
-        let manifest = EngineManifest::decode("received manifest", manifest)?;
-        manifest.runs.iter().map(|run| run.len).sum()
-    };
-    let above = dir.parent().unwrap_or(dir);
-    disk.create_dir_all(above)?;
-    let free = disk.space(above)?.free;
-    // Require three times the checkpoint's size: two copies of every file, plus a margin for the
-    // payloads and for other writers.
-    if free < 3 * bytes {
-        return Err(SnapshotError::NoRoom { free, bytes });
-    }
-    let incoming = IncomingCheckpoint::begin(disk.clone(), dir.clone(), manifest).await?;
-    for dir in above.ancestors().take(2) {
-        disk.sync_dir(dir).await?;
-    }
-    for (file, len) in incoming.files().collect::<Vec<_>>().into_iter().enumerate() {
-        let mut at = 0;
-        while at < len {
-            let piece = paced(replica, source.piece(file, at)).await?;
-            if piece.is_empty() {
-                let what = format!("file {file} ends at {at} instead of {len}");
-                return Err(SnapshotError::Unexpected(what));
-            }
-            let got = piece.len() as u64;
-            incoming.write(file, at, piece).await?;
-            at += got;
+pub fn receive<'a>(
+    replica: &'a Replica,
+    source: &'a dyn SnapshotSource,
+    manifest: &'a Bytes,
+) -> BoxFuture<'a, Result<ReceivedSnapshot, SnapshotError>> {
+    Box::pin(async move {
+        let loan = replica.store.room_for_checkpoint()?;
+        let SnapshotDir { disk, dir } = &replica.snapshot_dir;
+        let bytes: u64 = {
+            let manifest = EngineManifest::decode("received manifest", manifest)?;
+            manifest.runs.iter().map(|run| run.len).sum()
+        };
+        let above = dir.parent().unwrap_or(dir);
+        disk.create_dir_all(above)?;
+        let free = disk.space(above)?.free;
+        // Require three times the checkpoint's size: two copies of every file, plus a margin for the
+        // payloads and for other writers.
+        if free < 3 * bytes {
+            return Err(SnapshotError::NoRoom { free, bytes });
         }
-    }
-    let prepared = incoming.finish(true).await?;
-    let mut received = ReceivedSnapshot {
-        prepared,
-        payloads: Vec::new(),
-        _holds: Vec::new(),
-        _loan: loan,
-    };
-    minikv_base::planted!("half-installed-snapshot" => return Ok(received));
-    fetch_payloads(replica, source, &mut received).await?;
-    Ok(received)
+        let incoming = IncomingCheckpoint::begin(disk.clone(), dir.clone(), manifest).await?;
+        for dir in above.ancestors().take(2) {
+            disk.sync_dir(dir).await?;
+        }
+        for (file, len) in incoming.files().collect::<Vec<_>>().into_iter().enumerate() {
+            let mut at = 0;
+            while at < len {
+                let piece = paced(replica, source.piece(file, at)).await?;
+                if piece.is_empty() {
+                    let what = format!("file {file} ends at {at} instead of {len}");
+                    return Err(SnapshotError::Unexpected(what));
+                }
+                let got = piece.len() as u64;
+                incoming.write(file, at, piece).await?;
+                at += got;
+            }
+        }
+        let prepared = incoming.finish(true).await?;
+        let mut received = ReceivedSnapshot {
+            prepared,
+            payloads: Vec::new(),
+            _holds: Vec::new(),
+            _loan: loan,
+        };
+        minikv_base::planted!("half-installed-snapshot" => return Ok(received));
+        fetch_payloads(replica, source, &mut received).await?;
+        Ok(received)
+    })
 }
 
 /// Fetches one message within the repair budget.

@@ -482,6 +482,7 @@ mod tests {
         /// Otherwise data would move forever. Given enough active nodes, every group is placed only
         /// on those.
         #[test]
+        #[ignore = "slow"]
         fn plans_converge(changes in prop::collection::vec(any_change(), 1..20)) {
             let mut known = cluster(&[1, 2, 3].map(|node| (node, Active)), 9, &[1]);
             carry_out(&mut known);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::ids::{BucketId, GroupId, VShard};
 use minikv_base::jobs::Jobs;
 use minikv_base::types::{Bucket, KvError};
@@ -135,19 +136,21 @@ impl Router {
     }
 
     /// Reads the map from the directory, after a group has reported that ours is stale.
-    pub async fn reload_map(&self) -> Result<(), KvError> {
-        let homes = self.directory()?.query(read::vshard_homes).await?;
-        let homes = homes.iter().map(|home| {
-            let group = u16::try_from(home.group).map(GroupId).ok()?;
-            Some(ShardOwner {
-                group,
-                epoch: home.epoch,
-            })
-        });
-        let homes: Option<Vec<ShardOwner>> = homes.collect();
-        let map = homes.and_then(ShardMap::of_homes);
-        let map = map.ok_or_else(|| KvError::Damaged("the shard map".to_owned()))?;
-        *self.map.write() = Arc::new(map);
-        Ok(())
+    pub fn reload_map(&self) -> BoxFuture<'_, Result<(), KvError>> {
+        Box::pin(async move {
+            let homes = self.directory()?.query(read::vshard_homes).await?;
+            let homes = homes.iter().map(|home| {
+                let group = u16::try_from(home.group).map(GroupId).ok()?;
+                Some(ShardOwner {
+                    group,
+                    epoch: home.epoch,
+                })
+            });
+            let homes: Option<Vec<ShardOwner>> = homes.collect();
+            let map = homes.and_then(ShardMap::of_homes);
+            let map = map.ok_or_else(|| KvError::Damaged("the shard map".to_owned()))?;
+            *self.map.write() = Arc::new(map);
+            Ok(())
+        })
     }
 }

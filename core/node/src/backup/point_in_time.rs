@@ -56,9 +56,11 @@ impl Node {
     }
 
     /// Reads the backup's rows or data, about a MiB at a time.
-    pub async fn read_backup(&self, id: u64, read: wire::Read) -> Result<Answer, KvError> {
-        self.ask_for_backup(NodeId(read.node), id, What::Read(read))
-            .await
+    pub fn read_backup(&self, id: u64, read: wire::Read) -> BoxFuture<'_, Result<Answer, KvError>> {
+        Box::pin(async move {
+            self.ask_for_backup(NodeId(read.node), id, What::Read(read))
+                .await
+        })
     }
 
     pub async fn keep_backup(&self, id: u64) {

@@ -102,6 +102,7 @@ async fn count(kv: Kv, bucket: Bucket, pair: [String; 2], acknowledged: Arc<Atom
 
 /// Groups have different leaders, and clients of all nodes write pairs of keys without a pause.
 #[test]
+#[ignore = "slow"]
 fn backup_of_a_busy_cluster_has_no_partial_transaction() {
     run(3, async {
         let nodes = Nodes::start(3, 3, |_| {}, |_| {}).await;

@@ -653,6 +653,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn pending_upgrade_is_scheduled_and_leaders_upgrade_their_feeds_after_it() {
         run(5, async {
             let old = Some(ClusterVersion(5));

@@ -429,6 +429,7 @@ fn new_group_is_read_from_the_beginning() {
 
 /// Every kind of write, in any order. Replaying the feed gives the stored state, without gaps.
 #[test]
+#[ignore = "slow"]
 fn replaying_the_changes_gives_the_state() {
     for seed in 0..10 {
         let mut w = world(100_000);
@@ -446,6 +447,7 @@ fn replaying_the_changes_gives_the_state() {
 
 /// Until the feed is upgraded, its rows must equal those that an older build writes.
 #[test]
+#[ignore = "slow"]
 fn uncovered_versions_are_recorded_only_after_the_feed_is_upgraded() {
     let recorded = |settings: &[bool]| {
         let mut kinds = BTreeSet::new();

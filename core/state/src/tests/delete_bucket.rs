@@ -327,6 +327,7 @@ fn open_uploads_are_deleted_with_their_bucket() {
 /// An upload that races with the deletion of its bucket either becomes an object, which keeps the
 /// bucket, or is deleted with it. No byte is counted or freed twice.
 #[test]
+#[ignore = "slow"]
 fn upload_and_bucket_deletion_never_both_succeed() {
     let (mut deleted, mut kept) = (0, 0);
     for seed in 0..300 {

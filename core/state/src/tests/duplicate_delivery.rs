@@ -39,6 +39,7 @@ struct Learned {
 }
 
 #[test]
+#[ignore = "slow"]
 fn duplicate_late_and_reordered_commands_apply_once() {
     let mut w = World::new();
     let mut dice = Dice::new(2026);

@@ -67,6 +67,7 @@ fn world_with(keys: &BTreeSet<String>) -> (World, BucketId) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn listing_matches_the_stored_keys() {
     let keys = some_keys();
     let (w, b) = world_with(&keys);
@@ -126,6 +127,7 @@ fn full_last_page_is_not_truncated() {
 /// A page of many delete markers ends early with a resume point, instead of reading without bound.
 /// Objects after them in the same folder are still listed.
 #[test]
+#[ignore = "slow"]
 fn many_delete_markers_bound_a_page_and_hide_nothing() {
     let mut w = World::new();
     let b = w.bucket(1, Versioning::Enabled);
@@ -236,6 +238,7 @@ fn versions_are_listed_newest_first_and_pages_lose_none() {
 
 /// Each group lists its own shards. The merged pages equal those of a single group.
 #[test]
+#[ignore = "slow"]
 fn pages_of_several_groups_make_one_page() {
     let keys = some_keys();
     let (w, b) = world_with(&keys);

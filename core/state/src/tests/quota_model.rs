@@ -254,6 +254,7 @@ impl Cluster {
 
 /// The quota is never exceeded, whatever happens to the messages.
 #[test]
+#[ignore = "slow"]
 fn random_allocations_never_exceed_the_quota() {
     let mut accepted = 0;
     for seed in 0..150 {

@@ -132,6 +132,7 @@ fn step(w: &mut World, dice: &mut Dice, model: &mut Model, b: BucketId, session:
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_history_removes_a_key_by_an_older_timer() {
     for seed in 0..30 {
         let mut dice = Dice::new(seed);

@@ -11,6 +11,7 @@ use std::io;
 use std::path::Path;
 
 use crc_fast::{CrcAlgorithm, Digest};
+use futures::future::BoxFuture;
 use minikv_base::env::disk::Open;
 
 use super::EngineError;
@@ -117,35 +118,38 @@ impl RunStore {
 
     /// Repairs damaged files from their mirror copies where possible. The others remain in
     /// `damage`.
-    pub async fn repair(&self) -> Result<Vec<RepairedFile>, EngineError> {
-        let _guard = self.rewriting.lock().await;
-        let before = self.repaired().len();
-        let set = self.set();
-        self.restore_directory().await?;
-        let mut manifests = false;
-        for damage in self.damage().into_iter().filter(|damage| damage.repairable) {
-            let run = set.runs().iter().find_map(|run| {
-                let copy = (0..=1).find(|copy| run.meta().file_name(*copy == 1) == damage.file)?;
-                Some((run, copy))
-            });
-            match run {
-                Some((run, copy)) => match self.rewrite(run, copy).await {
-                    Err(error) if error.is_damage() => {
-                        self.damage_list
-                            .note(&damage.file, &error.to_string(), false);
-                        let _ = self
-                            .disk
-                            .remove(&self.dir.join(format!("{}.new", damage.file)));
-                    }
-                    outcome => outcome?,
-                },
-                None => manifests = true,
+    pub fn repair(&self) -> BoxFuture<'_, Result<Vec<RepairedFile>, EngineError>> {
+        Box::pin(async move {
+            let _guard = self.rewriting.lock().await;
+            let before = self.repaired().len();
+            let set = self.set();
+            self.restore_directory().await?;
+            let mut manifests = false;
+            for damage in self.damage().into_iter().filter(|damage| damage.repairable) {
+                let run = set.runs().iter().find_map(|run| {
+                    let copy =
+                        (0..=1).find(|copy| run.meta().file_name(*copy == 1) == damage.file)?;
+                    Some((run, copy))
+                });
+                match run {
+                    Some((run, copy)) => match self.rewrite(run, copy).await {
+                        Err(error) if error.is_damage() => {
+                            self.damage_list
+                                .note(&damage.file, &error.to_string(), false);
+                            let _ = self
+                                .disk
+                                .remove(&self.dir.join(format!("{}.new", damage.file)));
+                        }
+                        outcome => outcome?,
+                    },
+                    None => manifests = true,
+                }
             }
-        }
-        if manifests {
-            self.switch(|_| {}, RunStore::publish).await?;
-        }
-        Ok(self.repaired().split_off(before))
+            if manifests {
+                self.switch(|_| {}, RunStore::publish).await?;
+            }
+            Ok(self.repaired().split_off(before))
+        })
     }
 
     /// Recreates the store's directory and its ancestors if they were deleted.

@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::env::disk::{File, Open};
 
 use super::MirrorError;
@@ -67,22 +68,24 @@ pub(super) fn small_files_agree(mirror: &Mirror, tree: &Tree) -> bool {
     agree || targets.in_sync < 3
 }
 
-pub(super) async fn make_equal(mirror: &Mirror) -> Result<(), MirrorError> {
-    loop {
-        let targets = mirror.in_sync();
-        tracing::info!(
-            copies = targets.in_sync,
-            "comparing the copies of the data directory"
-        );
-        let Err(Failure(number, error)) = attempt(mirror, &targets).await else {
-            return Ok(());
-        };
-        let leg = &targets.legs[number];
-        if !mirror.strike(leg, &error.to_string()) {
-            return Err(MirrorError::drive(&leg.drive.path)(error));
+pub(super) fn make_equal(mirror: &Mirror) -> BoxFuture<'_, Result<(), MirrorError>> {
+    Box::pin(async move {
+        loop {
+            let targets = mirror.in_sync();
+            tracing::info!(
+                copies = targets.in_sync,
+                "comparing the copies of the data directory"
+            );
+            let Err(Failure(number, error)) = attempt(mirror, &targets).await else {
+                return Ok(());
+            };
+            let leg = &targets.legs[number];
+            if !mirror.strike(leg, &error.to_string()) {
+                return Err(MirrorError::drive(&leg.drive.path)(error));
+            }
+            mirror.record().await?;
         }
-        mirror.record().await?;
-    }
+    })
 }
 
 async fn attempt(mirror: &Mirror, targets: &Targets) -> Result<(), Failure> {

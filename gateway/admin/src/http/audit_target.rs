@@ -159,7 +159,13 @@ pub async fn resolve(
         return next.run(request).await;
     };
     let route = route_of(&request);
-    let completed = complete(&mut target.affected, &route, &who, state.identities()).await;
+    let completed = complete(
+        &mut target.affected,
+        &route,
+        &who,
+        state.operations.identities(),
+    )
+    .await;
     if let Err(error) = completed {
         tracing::warn!(%error, route, "an audit record lacks the user or tenant that the call affects");
     }

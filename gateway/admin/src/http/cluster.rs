@@ -8,40 +8,18 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use futures::future::BoxFuture;
-use minikv_net::ClusterNetwork;
+pub use minikv_http::cluster_view::{ClusterView, Invitation};
 use minikv_node::{ClusterError, ClusterVersion};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use super::cluster_status::{ClusterStatus, GroupLine, NodeLine};
-use super::gateways::GatewayTokenService;
 use super::wire::{Json, Path, Query};
 use super::{HttpState, answer, refusal};
-
-type Invite = Box<dyn Fn() -> BoxFuture<'static, Result<Invitation, String>> + Send + Sync>;
-type Introduce = Box<dyn Fn(String) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
 /// The route through which nodes that bootstrap a cluster together contact each other (the
 /// `initial-nodes` setting).
 pub const INITIAL_NODES: &str = "/admin/v1/cluster/initial-nodes";
-
-/// The cluster functions that this port needs from the server.
-pub struct ClusterView {
-    /// Creates a join token.
-    pub invite: Invite,
-    /// Returns a sealed response to a new node's challenge.
-    pub introduce: Introduce,
-    pub gateways: Arc<dyn GatewayTokenService>,
-    pub network: Arc<ClusterNetwork>,
-}
-
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Invitation {
-    pub cluster: String,
-    pub token: String,
-    pub address: String,
-}
 
 const ALONE: &str = "this server is not in a cluster. Restart it once with --advertise-addr HOST:9002, the address that other machines use to reach it; its data is kept";
 

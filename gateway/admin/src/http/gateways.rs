@@ -7,27 +7,17 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
-use futures::future::BoxFuture;
+pub use minikv_http::cluster_view::{
+    GatewayToken, GatewayTokenError, GatewayTokenList, GatewayTokenService,
+};
 use minikv_node::Node;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{Invitation, alone};
+use super::cluster::alone;
 use super::routes::{ROUTES, ServedBy};
 use super::wire::Path;
 use super::{HttpState, answer, refusal};
-
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct GatewayToken {
-    pub number: u32,
-    /// Milliseconds since 1970.
-    pub made_ms: u64,
-}
-
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct GatewayTokenList {
-    pub tokens: Vec<GatewayToken>,
-}
 
 /// A connected gateway, as shown by `cluster status`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -56,19 +46,6 @@ impl GatewayLine {
 pub struct Revoked {
     /// Number of the token.
     revoked: u32,
-}
-
-/// Why a token could not be created, listed or revoked.
-pub enum GatewayTokenError {
-    NoSuchToken(String),
-    Other(String),
-}
-
-/// Creates, lists and revokes gateway join tokens. Implemented by the server.
-pub trait GatewayTokenService: Send + Sync {
-    fn invite(&self) -> BoxFuture<'_, Result<Invitation, GatewayTokenError>>;
-    fn tokens(&self) -> BoxFuture<'_, Result<GatewayTokenList, GatewayTokenError>>;
-    fn revoke(&self, number: u32) -> BoxFuture<'_, Result<(), GatewayTokenError>>;
 }
 
 fn answered<T: Serialize>(done: Result<T, GatewayTokenError>) -> Response {

@@ -1,116 +1,15 @@
-//! Health probes: whether the process is alive, and whether it can serve requests.
+//! `/livez` and `/readyz`.
 //!
-//! Always true:
-//! * liveness never depends on the disk or on other nodes: a restart would not help there;
-//! * ready means that every group responds, the disk is not stalled, and the server is not shutting
-//!   down;
-//! * a full disk is reported, but the node stays ready: it must still receive deletes.
+//! Elsewhere: the checks (`minikv_http::health`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::State;
-use axum::http::{StatusCode, Uri};
+use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
-use minikv_node::Node;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+pub use minikv_http::health::{Check, Probes, is_ready};
 
 use super::HttpState;
-
-#[derive(Clone)]
-pub struct Probes {
-    node: Arc<Node>,
-    stopping: Arc<AtomicBool>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Check {
-    pub name: String,
-    pub ok: bool,
-    /// When a vital check fails, the node is not ready. Others are warnings.
-    pub vital: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
-}
-
-pub fn is_ready(checks: &[Check]) -> bool {
-    checks.iter().all(|check| check.ok || !check.vital)
-}
-
-impl Probes {
-    pub fn new(node: Arc<Node>) -> Probes {
-        Probes {
-            node,
-            stopping: Arc::default(),
-        }
-    }
-
-    pub fn node(&self) -> &Arc<Node> {
-        &self.node
-    }
-
-    /// Marks the node as not ready from now on.
-    pub fn stop(&self) {
-        self.stopping.store(true, Ordering::Release);
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.stopping.load(Ordering::Acquire)
-    }
-
-    pub fn checks(&self) -> Vec<Check> {
-        let serving = match self.is_stopping() {
-            true => Err("shutting down".to_owned()),
-            false => Ok(()),
-        };
-        let checks = [("serving", serving)].into_iter().chain(self.node.checks());
-        checks.map(|(name, result)| check(name, result)).collect()
-    }
-
-    /// Serves a readiness probe. With `verbose` in the query, it lists all checks, as Kubernetes
-    /// does.
-    pub fn ready(&self, uri: &Uri) -> (StatusCode, String) {
-        let checks = self.checks();
-        let status = if is_ready(&checks) {
-            StatusCode::OK
-        } else {
-            StatusCode::SERVICE_UNAVAILABLE
-        };
-        let verbose = uri.query().is_some_and(|query| {
-            query
-                .split('&')
-                .any(|p| p.split('=').next() == Some("verbose"))
-        });
-        (status, text(&checks, verbose))
-    }
-}
-
-fn check(name: &str, result: Result<(), String>) -> Check {
-    Check {
-        name: name.to_owned(),
-        ok: result.is_ok(),
-        vital: name != "room",
-        why: result.err(),
-    }
-}
-
-fn text(checks: &[Check], verbose: bool) -> String {
-    let mut text = String::new();
-    for check in checks.iter().filter(|check| verbose || !check.ok) {
-        let (name, sign) = (&check.name, if check.vital { '-' } else { '!' });
-        match &check.why {
-            None => text.push_str(&format!("[+]{name} ok\n")),
-            Some(why) => text.push_str(&format!("[{sign}]{name} failed: {why}\n")),
-        }
-    }
-    text.push_str(if is_ready(checks) {
-        "ok\n"
-    } else {
-        "not ready\n"
-    });
-    text
-}
 
 /// `/livez`.
 pub async fn live() -> &'static str {
@@ -120,29 +19,4 @@ pub async fn live() -> &'static str {
 /// `/readyz`.
 pub async fn ready(State(state): State<Arc<HttpState>>, uri: Uri) -> Response {
     state.probes.ready(&uri).into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The log of a probe shows the reason, also without `verbose`.
-    #[test]
-    fn failing_check_is_named_with_its_reason() {
-        let checks = [check("groups", Ok(())), check("disk", Err("hangs".into()))];
-        assert_eq!(text(&checks, false), "[-]disk failed: hangs\nnot ready\n");
-        assert_eq!(
-            text(&checks, true),
-            "[+]groups ok\n[-]disk failed: hangs\nnot ready\n"
-        );
-        assert_eq!(text(&checks[..1], false), "ok\n");
-    }
-
-    /// A full node must stay in the load balancer, so that deletes reach it.
-    #[test]
-    fn full_disk_is_reported_and_the_node_stays_ready() {
-        let checks = [check("room", Err("full".into()))];
-        assert_eq!(text(&checks, false), "[!]room failed: full\nok\n");
-        assert!(is_ready(&checks));
-    }
 }

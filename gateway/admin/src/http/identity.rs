@@ -309,7 +309,7 @@ pub struct AdminContext {
 
 impl AdminContext {
     pub(super) fn directory(&self) -> &Identities {
-        self.state.identities()
+        self.state.operations.identities()
     }
 
     pub(super) fn rights(&self) -> Rights<'_> {

@@ -19,8 +19,6 @@ pub mod actions;
 pub mod audit;
 mod audit_target;
 pub mod backups;
-pub mod bearer;
-pub mod body;
 pub mod buckets;
 pub mod classic_metrics;
 pub mod cluster;
@@ -35,13 +33,11 @@ pub mod gateways;
 pub mod groups;
 pub mod health;
 pub mod identity;
-pub mod kv;
+mod into_route;
 pub mod maintenance;
 pub mod metrics;
-pub mod node_metrics;
 pub mod openapi;
 mod point_in_time;
-pub mod process;
 pub mod providers;
 pub mod quotas;
 pub mod rebalance;
@@ -58,57 +54,19 @@ pub mod whoami;
 pub mod wire;
 
 use std::sync::Arc;
-use std::time::Instant;
 
-use access::Gate;
 use actions::Permission;
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
 use axum::http::{StatusCode, header};
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use demo::Demo;
-use health::Probes;
-use metrics::Metrics;
+pub use minikv_http::metrics::{node as node_metrics, process};
+use minikv_http::routing::{other_methods, without_body_limit};
+pub use minikv_http::state::HttpState;
+pub use minikv_http::{bearer, body, kv};
 pub use minikv_service::admin_error::refusal;
-use minikv_service::ops::OpContext;
-use minikv_service::tenancy::audit::Audit;
-use minikv_service::tenancy::history::History;
-use minikv_service::tenancy::identity::Identities;
-use minikv_service::tenancy::identity::last_used::LastUsed;
-use minikv_service::trace::Requests;
-use parking_lot::Mutex;
 use serde::Serialize;
-
-pub struct HttpState {
-    pub probes: Probes,
-    pub metrics: Arc<Metrics>,
-    /// Returns the number of S3 requests in progress.
-    pub s3_in_flight: Box<dyn Fn() -> usize + Send + Sync>,
-    pub operations: OpContext,
-    pub gate: Gate,
-    /// `None` if auditing is disabled.
-    pub audit: Option<Audit>,
-    /// This server's most recent requests.
-    pub requests: Arc<Requests>,
-    /// When each access key was last used.
-    pub last_used: LastUsed,
-    pub usage_history: Arc<Mutex<History>>,
-    /// Whether the `keyring` setting names a file. If so, backups do not include the master keys.
-    pub is_ring_apart: bool,
-    pub public_metrics: bool,
-    pub started: Instant,
-    /// `None` if the server is not in a cluster.
-    pub cluster: Option<cluster::ClusterView>,
-    /// `None` if the console is disabled.
-    pub console: Option<console::Console>,
-}
-
-impl HttpState {
-    fn identities(&self) -> &Identities {
-        self.operations.identities()
-    }
-}
 
 pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
     let [mut open, mut local, mut keys, mut signed] = std::array::from_fn(|_| Router::new());
@@ -149,12 +107,7 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
             .layer(from_fn(demo::from_this_machine));
         router = router.nest("/s3", demo);
     }
-    router.layer(DefaultBodyLimit::disable())
-}
-
-async fn other_methods() -> Response {
-    let why = "this method is not allowed for this path; see the Allow header";
-    refusal(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", why)
+    without_body_limit(router)
 }
 
 /// A JSON response, the format of all responses on this port.

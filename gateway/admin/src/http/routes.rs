@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use axum::http::Method;
-use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::routing::{MethodFilter, MethodRouter};
 use minikv_model::auth::action::Action::{
     ManageCluster, ManagePolicies, ManageQuotas, ManageTenants, ManageUsers, ReadAudit, ReadStatus,
     ReadUsage,
@@ -24,6 +24,7 @@ use serde_json::{Map, Value};
 use super::actions::Permission::{
     self, AccessKeys, AnyKey, Bucket, Invite, Metrics, Policy, Public, Root,
 };
+use super::into_route::IntoRoute;
 use super::openapi::headers::{OF_READS, OF_WRITES};
 use super::openapi::{Operation, operation};
 use super::{
@@ -59,7 +60,7 @@ macro_rules! routes {
             path: $path,
             permission: $permission,
             served_by: ServedBy::$served_by,
-            handler: || on(MethodFilter::$method, $handler),
+            handler: || $handler.route(MethodFilter::$method),
             operation: $operation,
         }),*]
     };
@@ -88,33 +89,33 @@ pub static ROUTES: &[Route] = routes! {
     GET "/metrics" => metrics::scrape, Metrics, All,
         operation("metrics", "Get Prometheus metrics").text("text/plain").or(&[403, 503]);
 
-    POST "/kv/v1/_get" => kv::several, Bucket, All,
+    POST "/kv/v1/_get" => kv::handlers::GET_MANY, Bucket, All,
         operation("getKeys", "Get the current values of multiple keys")
             .body::<kv::Keys>().answers::<kv::Several>().or(&[404, 413, 500]);
-    POST "/kv/v1/_txn" => kv::transact::transact, Bucket, All,
+    POST "/kv/v1/_txn" => kv::handlers::TRANSACT, Bucket, All,
         operation("transactKeys", "Write multiple keys atomically if all checks pass")
             .body::<kv::transact::Transaction>().answers::<kv::transact::Results>()
             .or(&[404, 412, 413, 507]);
-    POST "/kv/v1/_batch" => kv::transact::batch, Bucket, All,
+    POST "/kv/v1/_batch" => kv::handlers::BATCH, Bucket, All,
         operation("writeKeys", "Write multiple keys independently")
             .body::<kv::transact::Batch>().answers::<kv::transact::Results>().or(&[413]);
-    GET "/kv/v1/{bucket}" => kv::range, Bucket, All,
+    GET "/kv/v1/{bucket}" => kv::handlers::RANGE, Bucket, All,
         operation("rangeKeys",
             "List the keys of a bucket in sorted order, or stream changes with `watch`")
             .query::<kv::Ranged>().answers::<kv::Items>().or_lines::<kv::watch::Line>()
             .or(&[404, 410, 500]);
-    GET "/kv/v1/{bucket}/{*key}" => kv::get, Bucket, All,
+    GET "/kv/v1/{bucket}/{*key}" => kv::handlers::GET, Bucket, All,
         operation("getKey", "Get the value of a key, with its revision as the ETag")
             .text(BYTES).headers(OF_READS).done(&[200, 206, 304]).or(&[404, 412, 416, 500]);
-    PUT "/kv/v1/{bucket}/{*key}" => kv::put, Bucket, All,
+    PUT "/kv/v1/{bucket}/{*key}" => kv::handlers::PUT, Bucket, All,
         operation("putKey", "Write a key")
             .query::<kv::Lasting>().answers::<kv::Written>().headers(OF_WRITES).takes_bytes()
             .or(&[404, 412, 413, 507]);
-    PATCH "/kv/v1/{bucket}/{*key}" => kv::renew, Bucket, All,
+    PATCH "/kv/v1/{bucket}/{*key}" => kv::handlers::RENEW, Bucket, All,
         operation("renewKey", "Reset the time to live of a key without changing its revision")
             .query::<kv::Lasting>().needs(&["ttl"]).answers::<kv::Written>().headers(OF_WRITES)
             .or(&[404, 412]);
-    DELETE "/kv/v1/{bucket}/{*key}" => kv::delete, Bucket, All,
+    DELETE "/kv/v1/{bucket}/{*key}" => kv::handlers::DELETE, Bucket, All,
         operation("deleteKey", "Delete a key").headers(OF_WRITES).done(&[204]).or(&[404, 412]);
 
     GET "/admin/v1/openapi.json" => openapi::answer, AnyKey, All,

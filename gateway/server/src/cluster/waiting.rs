@@ -21,6 +21,7 @@ use minikv_admin::http::health::Probes;
 use minikv_admin::http::recover;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::{Credentials, KvError};
+use minikv_listener::endpoint::Endpoint;
 use minikv_model::auth::access_key::KeyStore;
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::Config;
@@ -30,7 +31,6 @@ use tokio::net::TcpListener;
 use crate::body::ClientBody;
 use crate::connection::Handler;
 use crate::credentials;
-use crate::listener;
 use crate::service_manager;
 use crate::shutdown::stopper;
 use crate::tls::Tls;
@@ -187,13 +187,7 @@ pub(crate) async fn for_majority_in(
     for (port, gate) in [(s3_twin, None), (http_twin, gate)] {
         let probes = probes.clone();
         let handler = Waiting { probes, gate };
-        tokio::spawn(listener::serve(
-            port,
-            handler,
-            config.limits.clone(),
-            tls.clone(),
-            stop.clone(),
-        ));
+        Endpoint::new(port, &config.limits, tls.clone(), stop.clone()).serve_http1(handler);
     }
     drop(stop);
     let root = read.await;

@@ -1,18 +1,23 @@
 //! TLS handshakes from real clients over real sockets.
 #![allow(clippy::unwrap_used)]
 
+use std::io;
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
+use minikv_model::config::Limits;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ProtocolVersion, RootCertStore, SupportedProtocolVersion};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::authority::Authority;
+use super::current::CurrentCertificate;
 use super::*;
 use crate::body::ClientBody;
 use crate::connection::Handler;
@@ -39,6 +44,8 @@ struct Port {
     _stopper: Stopper,
 }
 
+/// The record type with which a client begins.
+const HANDSHAKE: u8 = 0x16;
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 async fn port(limits: Limits) -> Port {

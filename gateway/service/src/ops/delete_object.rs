@@ -1,6 +1,7 @@
 //! DeleteObject: deletes the newest version (with versioning, by adding a delete marker), or
 //! permanently deletes a specific version.
 
+use futures::future::BoxFuture;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::name::ObjectKey;
@@ -53,43 +54,45 @@ pub async fn delete_object(
 }
 
 /// Deletes one key, if the caller is authorized. The deletes of a `batch` may share an entry.
-pub(super) async fn delete_one(
-    bucket: &ResolvedBucket<'_>,
+pub(super) fn delete_one<'a>(
+    bucket: &'a ResolvedBucket<'_>,
     target: DeleteTarget,
     bypass_governance: bool,
-    batch: Option<&WriteBatch>,
-) -> Result<DeleteReply, OpError> {
-    let action = match target.version {
-        Some(_) => Action::DeleteObjectVersion,
-        None => Action::DeleteObject,
-    };
-    let actions = with_bypass(action, bypass_governance, bucket);
-    let store = bucket.store_for(actions, Some(&target.key))?;
-    let DeleteTarget {
-        key,
-        version,
-        conditions,
-    } = target;
-    let which = VersionName::select(version.as_deref())?;
-    let key = ObjectKey::new(key)?;
-    let named = which != VersionSelector::Current;
-    if let Some(batch) = batch.filter(|_| !named && conditions == Conditions::default()) {
-        let marker = Box::pin(batch.delete(store.kv(), bucket, key.to_bytes())).await;
-        let marker = marker.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
-        return Ok(marker.map(marker_reply).unwrap_or_default());
-    }
-    let delete = Delete {
-        store: &store,
-        bucket,
-        key: &key,
-        which,
-        bypass_governance,
-    };
-    let deleted = match conditions.if_match_size {
-        None => delete_as_stored(&delete, conditions).await?,
-        Some(size) => delete_of_size(&delete, conditions, size).await?,
-    };
-    Ok(reply(&deleted, version.filter(|_| named)))
+    batch: Option<&'a WriteBatch>,
+) -> BoxFuture<'a, Result<DeleteReply, OpError>> {
+    Box::pin(async move {
+        let action = match target.version {
+            Some(_) => Action::DeleteObjectVersion,
+            None => Action::DeleteObject,
+        };
+        let actions = with_bypass(action, bypass_governance, bucket);
+        let store = bucket.store_for(actions, Some(&target.key))?;
+        let DeleteTarget {
+            key,
+            version,
+            conditions,
+        } = target;
+        let which = VersionName::select(version.as_deref())?;
+        let key = ObjectKey::new(key)?;
+        let named = which != VersionSelector::Current;
+        if let Some(batch) = batch.filter(|_| !named && conditions == Conditions::default()) {
+            let marker = Box::pin(batch.delete(store.kv(), bucket, key.to_bytes())).await;
+            let marker = marker.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+            return Ok(marker.map(marker_reply).unwrap_or_default());
+        }
+        let delete = Delete {
+            store: &store,
+            bucket,
+            key: &key,
+            which,
+            bypass_governance,
+        };
+        let deleted = match conditions.if_match_size {
+            None => delete_as_stored(&delete, conditions).await?,
+            Some(size) => delete_of_size(&delete, conditions, size).await?,
+        };
+        Ok(reply(&deleted, version.filter(|_| named)))
+    })
 }
 
 struct Delete<'a> {

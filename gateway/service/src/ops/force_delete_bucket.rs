@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use minikv_base::env::clock;
 use minikv_model::auth::caller::Caller;
 
@@ -31,58 +32,60 @@ pub struct ForceDeleteStep {
 }
 
 /// Deletes versions after the key `after`, and the bucket once it is empty.
-pub async fn force_delete_bucket(
-    ctx: &OpContext,
-    caller: &Caller,
-    bucket: &BucketRef,
+pub fn force_delete_bucket<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    bucket: &'a BucketRef,
     after: Option<String>,
-) -> Result<ForceDeleteStep, OpError> {
-    let began = clock::now();
-    let mut step = ForceDeleteStep {
-        after,
-        ..ForceDeleteStep::default()
-    };
-    while began.elapsed() < STEP_TIME {
-        let list = ListVersions {
-            bucket: bucket.clone(),
-            key_marker: step.after.clone(),
-            ..ListVersions::default()
+) -> BoxFuture<'a, Result<ForceDeleteStep, OpError>> {
+    Box::pin(async move {
+        let began = clock::now();
+        let mut step = ForceDeleteStep {
+            after,
+            ..ForceDeleteStep::default()
         };
-        let page = list_object_versions(ctx, caller, list).await?;
-        if page.versions.is_empty() {
-            // Keys before the marker may have been written in the meantime.
-            if step.after.take().is_some() {
-                continue;
+        while began.elapsed() < STEP_TIME {
+            let list = ListVersions {
+                bucket: bucket.clone(),
+                key_marker: step.after.clone(),
+                ..ListVersions::default()
+            };
+            let page = list_object_versions(ctx, caller, list).await?;
+            if page.versions.is_empty() {
+                // Keys before the marker may have been written in the meantime.
+                if step.after.take().is_some() {
+                    continue;
+                }
+                match delete_bucket(ctx, caller, bucket).await {
+                    Err(OpError::BucketNotEmpty { .. }) => return Ok(step),
+                    deleted => deleted?,
+                }
+                step.is_done = true;
+                break;
             }
-            match delete_bucket(ctx, caller, bucket).await {
-                Err(OpError::BucketNotEmpty { .. }) => return Ok(step),
-                deleted => deleted?,
+            // The last key of the page may have more versions, so continue after the one before it.
+            let keys = page.versions.iter().rev().map(|line| &line.key);
+            let complete = keys.clone().find(|key| Some(*key) != keys.clone().next());
+            step.after = complete
+                .map(|key| String::from_utf8_lossy(key).into_owned())
+                .or(step.after);
+            let continued = page
+                .next
+                .and(page.versions.last())
+                .filter(|_| page.versions.len() > 1);
+            let (mut newest, older): (Vec<_>, Vec<_>) =
+                page.versions.iter().partition(|line| line.is_latest);
+            newest.retain(|line| continued.is_none_or(|last| last.key != line.key));
+            for versions in [older, newest]
+                .iter()
+                .filter(|versions| !versions.is_empty())
+            {
+                delete_versions(ctx, caller, bucket, versions).await?;
+                step.deleted += versions.len() as u64;
             }
-            step.is_done = true;
-            break;
         }
-        // The last key of the page may have more versions, so continue after the one before it.
-        let keys = page.versions.iter().rev().map(|line| &line.key);
-        let complete = keys.clone().find(|key| Some(*key) != keys.clone().next());
-        step.after = complete
-            .map(|key| String::from_utf8_lossy(key).into_owned())
-            .or(step.after);
-        let continued = page
-            .next
-            .and(page.versions.last())
-            .filter(|_| page.versions.len() > 1);
-        let (mut newest, older): (Vec<_>, Vec<_>) =
-            page.versions.iter().partition(|line| line.is_latest);
-        newest.retain(|line| continued.is_none_or(|last| last.key != line.key));
-        for versions in [older, newest]
-            .iter()
-            .filter(|versions| !versions.is_empty())
-        {
-            delete_versions(ctx, caller, bucket, versions).await?;
-            step.deleted += versions.len() as u64;
-        }
-    }
-    Ok(step)
+        Ok(step)
+    })
 }
 
 async fn delete_versions(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::Checksum;
@@ -144,67 +145,69 @@ pub(super) async fn put_in<'a>(
 }
 
 /// Stores the bytes of an object that the caller may write.
-pub(super) async fn store(
-    ctx: &OpContext,
-    object: &NewObject<'_>,
+pub(super) fn store<'a>(
+    ctx: &'a OpContext,
+    object: &'a NewObject<'_>,
     request: PutObject,
-) -> Result<StoredObject, OpError> {
-    let NewObject { bucket, owner, acl } = object;
-    let key = ObjectKey::new(request.key)?;
-    let guarded = encryption::guard(ctx, bucket, &key, &request.encryption)?;
-    let (store, name) = (bucket.store(), key.to_bytes());
+) -> BoxFuture<'a, Result<StoredObject, OpError>> {
+    Box::pin(async move {
+        let NewObject { bucket, owner, acl } = object;
+        let key = ObjectKey::new(request.key)?;
+        let guarded = encryption::guard(ctx, bucket, &key, &request.encryption)?;
+        let (store, name) = (bucket.store(), key.to_bytes());
 
-    let open = |declared| {
-        store
-            .kv()
-            .open_stage(bucket, name.clone(), declared, &request.conditions)
-    };
-    let coding = Coding {
-        sealer: guarded.as_ref().map(WriteEncryption::sealer),
-        codec: bucket.codec()?,
-    };
-    let needs = QuotaAmount::of_object(coding.stored_len(&request.payload));
-    let has_room = store.kv().check_room(bucket, &name, needs).await;
-    has_room.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
-    let taken = store
-        .take(request.payload, Hashing::default(), coding, open)
-        .await;
-    let taken = taken.map_err(|error| OpError::intake(error, &bucket.name, key.as_str()))?;
-    let stored_len = taken.stored_len();
-    let StoredBody {
-        content,
-        digests,
-        compression,
-    } = taken;
+        let open = |declared| {
+            store
+                .kv()
+                .open_stage(bucket, name.clone(), declared, &request.conditions)
+        };
+        let coding = Coding {
+            sealer: guarded.as_ref().map(WriteEncryption::sealer),
+            codec: bucket.codec()?,
+        };
+        let needs = QuotaAmount::of_object(coding.stored_len(&request.payload));
+        let has_room = store.kv().check_room(bucket, &name, needs).await;
+        has_room.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+        let taken = store
+            .take(request.payload, Hashing::default(), coding, open)
+            .await;
+        let taken = taken.map_err(|error| OpError::intake(error, &bucket.name, key.as_str()))?;
+        let stored_len = taken.stored_len();
+        let StoredBody {
+            content,
+            digests,
+            compression,
+        } = taken;
 
-    let (checksum, size) = (digests.checksum, digests.len);
-    let guard = guarded.as_ref().map(WriteEncryption::guard);
-    let etag = encryption::etag(guard.as_ref(), &digests.md5);
-    let record = ObjectRecord {
-        headers: request.headers,
-        metadata: request.metadata,
-        checksum: Some(checksum.clone()),
-        owner: owner.clone(),
-        encryption: guarded.map(|guarded| guarded.of(size)),
-        compression,
-        labels: request.labels,
-    };
-    let new = NewVersion {
-        etag,
-        size: stored_len,
-        meta: record.encode(),
-        tags: acl.encode_with(&request.tags),
-        lock: request.lock,
-        ttl: request.ttl,
-    };
-    Ok(StoredObject {
-        key,
-        new,
-        content,
-        checksum,
-        size,
-        guard,
-        tags: request.tags,
-        conditions: request.conditions,
+        let (checksum, size) = (digests.checksum, digests.len);
+        let guard = guarded.as_ref().map(WriteEncryption::guard);
+        let etag = encryption::etag(guard.as_ref(), &digests.md5);
+        let record = ObjectRecord {
+            headers: request.headers,
+            metadata: request.metadata,
+            checksum: Some(checksum.clone()),
+            owner: owner.clone(),
+            encryption: guarded.map(|guarded| guarded.of(size)),
+            compression,
+            labels: request.labels,
+        };
+        let new = NewVersion {
+            etag,
+            size: stored_len,
+            meta: record.encode(),
+            tags: acl.encode_with(&request.tags),
+            lock: request.lock,
+            ttl: request.ttl,
+        };
+        Ok(StoredObject {
+            key,
+            new,
+            content,
+            checksum,
+            size,
+            guard,
+            tags: request.tags,
+            conditions: request.conditions,
+        })
     })
 }

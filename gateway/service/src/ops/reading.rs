@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use futures::future::BoxFuture;
 use minikv_model::object::compression::{self, Codec};
 use minikv_model::object::encryption::keys::{CustomerKey, KeySalt};
 use minikv_model::object::encryption::pieces;
@@ -25,13 +26,19 @@ pub(super) struct Readable<'a> {
 
 impl Readable<'_> {
     /// Reads `range` of the plaintext.
-    pub async fn read(&self, ctx: &OpContext, range: Range<u64>) -> Result<ContentBytes, OpError> {
-        if self.record.encryption.is_none() && self.record.compression.is_none() {
-            let content = self.bucket.store().fetch(self.version, range).await;
-            return content.map_err(|error| self.failed(error));
-        }
-        // Boxed, so that the future for reading plain objects stays small.
-        Box::pin(self.decode(ctx, range)).await
+    pub fn read<'a>(
+        &'a self,
+        ctx: &'a OpContext,
+        range: Range<u64>,
+    ) -> BoxFuture<'a, Result<ContentBytes, OpError>> {
+        Box::pin(async move {
+            if self.record.encryption.is_none() && self.record.compression.is_none() {
+                let content = self.bucket.store().fetch(self.version, range).await;
+                return content.map_err(|error| self.failed(error));
+            }
+            // Boxed, so that the future for reading plain objects stays small.
+            Box::pin(self.decode(ctx, range)).await
+        })
     }
 
     async fn decode(&self, ctx: &OpContext, range: Range<u64>) -> Result<ContentBytes, OpError> {

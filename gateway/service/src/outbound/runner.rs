@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, task};
 use minikv_cluster::kv::{KvError, SharedTable};
@@ -46,28 +47,30 @@ type Lanes = BTreeMap<String, Running>;
 
 impl Outbound {
     /// Delivers while this node leads group 0, until `stop`.
-    pub async fn run(self, region: Arc<str>) {
-        let (mut lanes, mut seen) = (Lanes::new(), None);
-        let job = self.inner.kv.jobs().register("notifications");
-        while !self.inner.is_stopping.load(Ordering::Acquire) {
-            let arranged = match self.inner.kv.led_directory() {
-                None => {
-                    self.end(&mut lanes, |_, _| false);
-                    Ok(None)
-                }
-                led if led == seen => Ok(led),
-                led => self.arrange(&mut lanes, &region).await.map(|()| led),
-            };
-            seen = job.report(arranged).unwrap_or(seen);
-            // A timeout and a wakeup both trigger another check.
-            _ = clock::timeout(LOOK_INTERVAL, self.inner.wake.notified()).await;
-        }
-        for (target, running) in &lanes {
-            running.work.abort();
-            if let Err(error) = running.lane.save().await {
-                tracing::debug!(to = %target, %error, "cannot save the delivery position; some events will be sent again");
+    pub fn run(self, region: Arc<str>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut lanes, mut seen) = (Lanes::new(), None);
+            let job = self.inner.kv.jobs().register("notifications");
+            while !self.inner.is_stopping.load(Ordering::Acquire) {
+                let arranged = match self.inner.kv.led_directory() {
+                    None => {
+                        self.end(&mut lanes, |_, _| false);
+                        Ok(None)
+                    }
+                    led if led == seen => Ok(led),
+                    led => self.arrange(&mut lanes, &region).await.map(|()| led),
+                };
+                seen = job.report(arranged).unwrap_or(seen);
+                // A timeout and a wakeup both trigger another check.
+                _ = clock::timeout(LOOK_INTERVAL, self.inner.wake.notified()).await;
             }
-        }
+            for (target, running) in &lanes {
+                running.work.abort();
+                if let Err(error) = running.lane.save().await {
+                    tracing::debug!(to = %target, %error, "cannot save the delivery position; some events will be sent again");
+                }
+            }
+        })
     }
 
     /// Starts and stops delivery queues to match the targets and rules.

@@ -12,6 +12,7 @@ use std::future::Future;
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_cluster::kv::{KvError, Version};
 
 use super::GatewayStore;
@@ -49,28 +50,30 @@ impl GatewayStore {
     }
 
     /// Reads `range` of a version. The range must be within `0..size`.
-    pub async fn fetch(
-        &self,
-        version: &Version,
+    pub fn fetch<'a>(
+        &'a self,
+        version: &'a Version,
         range: Range<u64>,
-    ) -> Result<ContentBytes, KvError> {
-        let len = range.end - range.start;
-        if len == 0 {
-            return Ok(ContentBytes::Bytes(Bytes::new()));
-        }
-        if version.new.size <= self.kv().inline_limit() as u64
-            && let Some(bytes) = self.kv().inline_content(version).await?
-        {
-            let whole = bytes.len() as u64 == version.new.size;
-            if !whole {
-                return Err(KvError::Damaged(
-                    "the content length does not match its record".to_owned(),
+    ) -> BoxFuture<'a, Result<ContentBytes, KvError>> {
+        Box::pin(async move {
+            let len = range.end - range.start;
+            if len == 0 {
+                return Ok(ContentBytes::Bytes(Bytes::new()));
+            }
+            if version.new.size <= self.kv().inline_limit() as u64
+                && let Some(bytes) = self.kv().inline_content(version).await?
+            {
+                let whole = bytes.len() as u64 == version.new.size;
+                if !whole {
+                    return Err(KvError::Damaged(
+                        "the content length does not match its record".to_owned(),
+                    ));
+                }
+                return Ok(ContentBytes::Bytes(
+                    bytes.slice(range.start as usize..range.end as usize),
                 ));
             }
-            return Ok(ContentBytes::Bytes(
-                bytes.slice(range.start as usize..range.end as usize),
-            ));
-        }
-        ContentBytes::begin(self.kv().content(version, range), len).await
+            ContentBytes::begin(self.kv().content(version, range), len).await
+        })
     }
 }

@@ -1,6 +1,7 @@
 //! Looks up the bucket, version or upload that a request names. An operation looks up each one
 //! once, which a test in `ops` verifies.
 
+use futures::future::BoxFuture;
 use minikv_cluster::kv::{Bucket, KvError, Part, Upload, UploadId, Version, VersionSelector};
 
 use super::GatewayStore;
@@ -51,12 +52,17 @@ impl GatewayStore {
     }
 
     /// The parts that a version was uploaded in.
-    pub async fn version_parts(&self, version: &Version) -> Result<Vec<Part>, KvError> {
-        #[cfg(test)]
-        {
-            self.lookups.lock().parts += 1;
-        }
-        self.kv().version_parts(version).await
+    pub fn version_parts<'a>(
+        &'a self,
+        version: &'a Version,
+    ) -> BoxFuture<'a, Result<Vec<Part>, KvError>> {
+        Box::pin(async move {
+            #[cfg(test)]
+            {
+                self.lookups.lock().parts += 1;
+            }
+            self.kv().version_parts(version).await
+        })
     }
 
     pub async fn upload(

@@ -3,6 +3,7 @@
 //! The core limits the work per page, so a page may be short or even empty without being the last.
 //! Always true: a listing returned from here is either full or the last one.
 
+use futures::future::BoxFuture;
 use minikv_cluster::kv::{
     Bucket, KvError, ListItem, ListPoint, ListRequest, Part, UploadId, UploadsItem, UploadsRequest,
 };
@@ -36,28 +37,30 @@ pub struct UploadPartList {
 
 impl GatewayStore {
     /// Up to `request.max` entries, 1 to 1000.
-    pub async fn scan(
-        &self,
-        bucket: &Bucket,
+    pub fn scan<'a>(
+        &'a self,
+        bucket: &'a Bucket,
         mut request: ListRequest,
-    ) -> Result<Scanned, KvError> {
-        let max = request.max as usize;
-        let mut scanned = Scanned::default();
-        loop {
-            let page = self.kv().list(bucket, request.clone()).await?;
-            scanned.items.extend(page.items);
-            match page.resume {
-                Some(next) if scanned.items.len() < max => {
-                    request.max = (max - scanned.items.len()) as u32;
-                    (request.after, request.after_version) = (next.after, next.after_version);
-                    request.after_hidden = next.after_hidden;
-                }
-                next => {
-                    scanned.next = next;
-                    return Ok(scanned);
+    ) -> BoxFuture<'a, Result<Scanned, KvError>> {
+        Box::pin(async move {
+            let max = request.max as usize;
+            let mut scanned = Scanned::default();
+            loop {
+                let page = self.kv().list(bucket, request.clone()).await?;
+                scanned.items.extend(page.items);
+                match page.resume {
+                    Some(next) if scanned.items.len() < max => {
+                        request.max = (max - scanned.items.len()) as u32;
+                        (request.after, request.after_version) = (next.after, next.after_version);
+                        request.after_hidden = next.after_hidden;
+                    }
+                    next => {
+                        scanned.next = next;
+                        return Ok(scanned);
+                    }
                 }
             }
-        }
+        })
     }
 
     /// Up to `request.max` open uploads.

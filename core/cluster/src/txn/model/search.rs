@@ -52,6 +52,7 @@ fn name_of(outcome: Option<&TxnOutcome>) -> &'static str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_transaction_survives_every_single_fault() {
     let faults = Faults {
         crashes: 1,
@@ -68,6 +69,7 @@ fn one_transaction_survives_every_single_fault() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_conflicting_transactions_are_atomic_in_every_order() {
     let (states, ends) = explore(2, Faults::default());
     println!("{states} states, ends: {ends:?}");

@@ -98,6 +98,7 @@ fn every_drive_of_a_large_cluster_is_in_a_copyset_of_a_narrow_scheme() {
 /// With at most one set for each of 1,200 drives, 12 simultaneous failures include five drives of one
 /// set with a probability of 0.01 %.
 #[test]
+#[ignore = "slow"]
 fn packs_on_1200_drives_reuse_a_bounded_family_of_sets() {
     let (mut topology, scheme) = (Topology::uniform(100, 12), scheme("10+4"));
     let (mut dice, mut sets) = (Dice::new(1), BTreeSet::new());

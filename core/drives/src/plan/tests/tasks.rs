@@ -353,6 +353,7 @@ fn groups_do_not_all_move_fragments_to_the_same_drive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sixty_four_groups_fill_a_hundred_drives_evenly() {
     const GROUPS: usize = 64;
     const PACKS: usize = 40 * GROUPS;

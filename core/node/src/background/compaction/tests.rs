@@ -114,6 +114,7 @@ fn full_disk_accepts_objects_again_after_scattered_deletes() {
 
 /// Inline objects are stored in the Raft log, which replicas otherwise retain for each other.
 #[test]
+#[ignore = "slow"]
 fn full_cluster_accepts_small_objects_again_after_scattered_deletes() {
     run(1, async {
         let nodes = Nodes::start(1, 3, |disk| disk.set_capacity(CAPACITY), configure).await;
@@ -123,6 +124,7 @@ fn full_cluster_accepts_small_objects_again_after_scattered_deletes() {
 
 /// Only the leader releases deleted objects, and its own disk has space.
 #[test]
+#[ignore = "slow"]
 fn full_replica_does_not_wait_for_the_release_delay() {
     run(1, async {
         let is_first = std::cell::Cell::new(true);

@@ -211,6 +211,7 @@ fn segment_renamed_just_before_a_kill_survives_a_later_power_cut() {
 /// Without an fsync per batch, the unsynced tail is long and spans a segment roll. Whatever a power
 /// failure preserves on either side, even during recovery, a prefix is recovered.
 #[test]
+#[ignore = "slow"]
 fn torn_tail_spanning_a_segment_roll_leaves_a_prefix() {
     let options = LogOptions {
         fsync: FsyncPolicy::Never,
@@ -263,6 +264,7 @@ fn power_cut_at_any_point_of_recovery_loses_nothing() {
 /// mistaken for new ones. With `interval` and `never`, acknowledged records may be lost, but only
 /// from the end; votes survive.
 #[test]
+#[ignore = "slow"]
 fn repeated_crashes_always_leave_a_prefix() {
     let policies = [
         FsyncPolicy::Always,

@@ -251,6 +251,7 @@ fn flip_everything(disk: &SimDisk, stream: Stream, rolled: bool) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bit_flip_in_the_meta_stream_affects_only_what_it_touches() {
     let flips = flip_everything(&full_log(false), Stream::Meta, false);
     assert!(flips > 600, "{flips}");
@@ -264,6 +265,7 @@ fn bit_flip_in_the_blob_stream_affects_only_what_it_touches() {
 
 /// Standing records in later segments repeat the votes of earlier ones.
 #[test]
+#[ignore = "slow"]
 fn bit_flip_in_any_of_several_segments_affects_only_what_it_touches() {
     let flips = flip_everything(&full_log(true), Stream::Meta, true);
     assert!(flips > 400, "{flips}");

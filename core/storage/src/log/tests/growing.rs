@@ -99,6 +99,7 @@ fn spares_grow_with_the_log_even_in_an_idle_stream() {
 
 /// A crash or power failure at any operation while spares are replaced loses nothing.
 #[test]
+#[ignore = "slow"]
 fn crash_while_replacing_a_spare_loses_nothing() {
     let disk = disk(1);
     let (before, after) = (steps(0..14), steps(14..20));

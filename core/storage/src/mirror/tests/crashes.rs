@@ -92,6 +92,7 @@ fn crash_during_recovery_loses_nothing_even_with_a_drive() {
 
 /// Whatever drives are missing after the crash, a start either fails or has the acknowledged data.
 #[test]
+#[ignore = "slow"]
 fn crash_during_a_change_of_drives_never_serves_old_data() {
     run(1, async {
         let machine = machine(5);

@@ -35,20 +35,9 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
-use minikv_model::object::origin::Address;
+pub use minikv_http::state::Console;
 
 use super::{HttpState, audit, other_methods};
-
-/// The server details that the console needs.
-pub struct Console {
-    /// Where a browser finds the S3 port.
-    pub s3: Address,
-    /// The CA that clients must trust, if it is not in the system trust store.
-    pub ca: Option<String>,
-    /// The setting `console-url`.
-    pub url: Option<String>,
-    pub has_website_port: bool,
-}
 
 const MAX_BODY_BYTES: usize = 64 << 10;
 

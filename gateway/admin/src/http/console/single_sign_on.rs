@@ -12,6 +12,7 @@ use axum::extract::State;
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Redirect, Response};
+use minikv_http::peer::is_foreign_origin;
 use minikv_model::auth::caller::Transport;
 use minikv_model::auth::principal::Principal;
 use minikv_model::object::dates;
@@ -24,9 +25,9 @@ use secrecy::ExposeSecret;
 use serde::{Deserialize, Serialize};
 
 use super::{files, session};
+use crate::http::HttpState;
 use crate::http::access::{AccessError, Administrator};
 use crate::http::wire::{Json, Path, Query};
-use crate::http::{HttpState, kv};
 
 /// MinIO's path, so that a client that is registered with a provider needs no change.
 pub(super) const CALLBACK: &str = "/oauth_callback";
@@ -91,7 +92,7 @@ fn access_error(error: SignInError) -> AccessError {
 }
 
 fn check_connection(state: &HttpState, parts: &Parts) -> Result<(), AccessError> {
-    if kv::refuse_other_origins(&parts.headers).is_err() {
+    if is_foreign_origin(&parts.headers) {
         return session::own_page(parts);
     }
     if !state.gate.is_private(parts) {

@@ -11,7 +11,6 @@
 //! Elsewhere: what each operation checks and does (`DriveManager`).
 
 mod findings;
-pub(super) mod metrics;
 mod report;
 
 use std::path::PathBuf;

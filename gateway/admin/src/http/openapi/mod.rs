@@ -4,11 +4,12 @@
 //! Elsewhere: the entry of each route (`routes`).
 
 pub(super) mod headers;
-pub mod rules;
 
 use std::sync::LazyLock;
 
 use axum::response::{IntoResponse, Response};
+pub use minikv_http::error_body::Why;
+pub use minikv_http::kv::schema_rules as rules;
 use minikv_model::auth::action::Action;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use schemars::{JsonSchema, Schema};
@@ -279,23 +280,6 @@ fn without_null(mut schema: Value) -> Value {
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Refusal {
     pub error: Why,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Why {
-    /// Machine-readable error code.
-    pub code: String,
-    /// Human-readable description of what failed and what to do.
-    pub message: String,
-    /// The command, header or parameter that fixes the problem.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub fix: Option<String>,
-    /// For a failed condition: the key's current revision, or null if the key does not exist.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub revision: Option<Option<String>>,
-    /// The item in the document that caused the error, such as `if[0]`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub at: Option<String>,
 }
 
 pub fn document() -> Value {

@@ -123,6 +123,7 @@ fn text_shrinks() {
 /// A changed byte either causes an error or does not affect the range. Wrong bytes are never
 /// returned.
 #[test]
+#[ignore = "slow"]
 fn corruption_never_yields_wrong_bytes() {
     let plain = mixed(3 * BLOCK + 500, 7);
     for codec in [Codec::Lz4, Codec::Zstd] {

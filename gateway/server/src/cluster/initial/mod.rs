@@ -30,6 +30,7 @@ use http::{Method, Request, Response, StatusCode};
 use minikv_admin::http::access::{self, Gate};
 use minikv_admin::http::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
 use minikv_base::env::random;
+use minikv_listener::endpoint::Endpoint;
 use minikv_model::config::{Config, Secret, TlsMode};
 use minikv_node::ClusterVersion;
 use minikv_s3::error::refusal;
@@ -41,7 +42,6 @@ use super::address::{AddressError, parse_address};
 use super::waiting::local_gate;
 use crate::body::ClientBody;
 use crate::connection::Handler;
-use crate::listener;
 use crate::shutdown::stopper;
 use crate::tls::Tls;
 
@@ -185,13 +185,7 @@ pub(super) async fn meet_with_version(
     };
     let (stopper, stop) = stopper();
     let second = second_handle(port.listener).map_err(InitialError::Port)?;
-    tokio::spawn(listener::serve(
-        second,
-        answering,
-        config.limits.clone(),
-        port.tls.clone(),
-        stop,
-    ));
+    Endpoint::new(second, &config.limits, port.tls.clone(), stop).serve_http1(answering);
     let asker = probe::PeerProbe {
         access_key,
         secret_key,

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use buffer::{AccessLogBuffer, BufferOutcome, File, UnresolvedLine};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use md5::{Digest, Md5};
 use minikv_base::env::{clock, random};
 use minikv_base::jobs::{Job, JobError};
@@ -135,37 +136,39 @@ impl OpContext {
 }
 
 /// Writes lines until `AccessLogs::stop`.
-pub async fn run(ctx: OpContext) {
-    let logs = ctx.access_logs();
-    let job = ctx.outbound().kv().jobs().register("access-logs");
-    loop {
-        let is_last = logs.stopping.load(Ordering::Acquire);
-        let now_ms = ctx.now_ms();
-        let unfound = logs.gathered.lock().take_unfound(now_ms, is_last);
-        find(&ctx, unfound).await;
-        let due = logs.gathered.lock().take_due(now_ms, is_last);
-        for file in due {
-            deliver(&ctx, file, &job).await;
-        }
-        if is_last {
-            if logs.gathered.lock().is_empty() {
-                return logs.has_ended.store(true, Ordering::Release);
+pub fn run(ctx: OpContext) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let logs = ctx.access_logs();
+        let job = ctx.outbound().kv().jobs().register("access-logs");
+        loop {
+            let is_last = logs.stopping.load(Ordering::Acquire);
+            let now_ms = ctx.now_ms();
+            let unfound = logs.gathered.lock().take_unfound(now_ms, is_last);
+            find(&ctx, unfound).await;
+            let due = logs.gathered.lock().take_due(now_ms, is_last);
+            for file in due {
+                deliver(&ctx, file, &job).await;
             }
-            // Some target buckets did not accept the write. `stop` limits how long this retries.
-            clock::sleep(Duration::from_millis(100)).await;
-            continue;
-        }
-        let next_ms = logs.gathered.lock().next_ms();
-        let woken = logs.wake.notified();
-        match next_ms {
-            None => woken.await,
-            Some(next_ms) => {
-                let wait = next_ms.saturating_sub(ctx.now_ms());
-                // A timeout and a wakeup both mean that there may be work.
-                let _ = clock::timeout(Duration::from_millis(wait), woken).await;
+            if is_last {
+                if logs.gathered.lock().is_empty() {
+                    return logs.has_ended.store(true, Ordering::Release);
+                }
+                // Some target buckets did not accept the write. `stop` limits how long this retries.
+                clock::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+            let next_ms = logs.gathered.lock().next_ms();
+            let woken = logs.wake.notified();
+            match next_ms {
+                None => woken.await,
+                Some(next_ms) => {
+                    let wait = next_ms.saturating_sub(ctx.now_ms());
+                    // A timeout and a wakeup both mean that there may be work.
+                    let _ = clock::timeout(Duration::from_millis(wait), woken).await;
+                }
             }
         }
-    }
+    })
 }
 
 /// Adds lines to their buckets' logs, for buckets that have logging enabled.

@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, task};
 use minikv_cluster::kv::{Bucket, KvError, SharedTable};
@@ -94,29 +95,31 @@ fn with_existing(rules: &[BucketReplicationRule]) -> Vec<String> {
 }
 
 /// Replicates while this node leads group 0, until `Replications::stop`.
-pub async fn run(ctx: OpContext) {
-    let (mut links, mut seen) = (Links::new(), None);
-    let state = ctx.replications();
-    let job = ctx.outbound().kv().jobs().register("replication");
-    while !state.is_stopping.load(Ordering::Acquire) {
-        let arranged = match ctx.outbound().kv().led_directory() {
-            None => {
-                end(&ctx, &mut links, |_| false);
-                Ok(None)
-            }
-            led if led == seen => Ok(led),
-            led => arrange(&ctx, &mut links).await.map(|()| led),
-        };
-        seen = job.report(arranged).unwrap_or(seen);
-        // A timeout and a wakeup both trigger another check.
-        _ = clock::timeout(LOOK_INTERVAL, state.wake.notified()).await;
-    }
-    for (name, running) in &links {
-        running.work.abort();
-        if let Err(error) = running.lane.save().await {
-            tracing::debug!(link = %name, %error, "cannot save the replication position; some versions will be checked again");
+pub fn run(ctx: OpContext) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut links, mut seen) = (Links::new(), None);
+        let state = ctx.replications();
+        let job = ctx.outbound().kv().jobs().register("replication");
+        while !state.is_stopping.load(Ordering::Acquire) {
+            let arranged = match ctx.outbound().kv().led_directory() {
+                None => {
+                    end(&ctx, &mut links, |_| false);
+                    Ok(None)
+                }
+                led if led == seen => Ok(led),
+                led => arrange(&ctx, &mut links).await.map(|()| led),
+            };
+            seen = job.report(arranged).unwrap_or(seen);
+            // A timeout and a wakeup both trigger another check.
+            _ = clock::timeout(LOOK_INTERVAL, state.wake.notified()).await;
         }
-    }
+        for (name, running) in &links {
+            running.work.abort();
+            if let Err(error) = running.lane.save().await {
+                tracing::debug!(link = %name, %error, "cannot save the replication position; some versions will be checked again");
+            }
+        }
+    })
 }
 
 fn end(ctx: &OpContext, links: &mut Links, stays: impl Fn(&String) -> bool) {

@@ -1,6 +1,7 @@
 //! Searches the trail by time, so that finding one hour does not read a whole year.
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use minikv_base::ids::TenantId;
 use minikv_model::auth::principal::account_number;
@@ -169,43 +170,45 @@ impl RecordFilter<'_> {
 
 impl Audit {
     /// `only`: restricts the results to what this tenant's administrators may see.
-    pub async fn search(
-        &self,
-        search: &Search,
+    pub fn search<'a>(
+        &'a self,
+        search: &'a Search,
         only: Option<TenantId>,
-    ) -> Result<AuditRecords, KvError> {
-        let account = only.map(account_number);
-        let sight = RecordFilter {
-            search,
-            account: account.as_deref(),
-        };
-        let Some(bucket) = self.bucket().await? else {
-            return Ok(AuditRecords::default());
-        };
-        if let Some(last) = search.last {
-            return self.newest(&bucket, sight, last).await;
-        }
-        let mut after = match (&search.after, search.since) {
-            (Some(after), _) => Bytes::from(after.clone()),
-            (None, Some(since)) => Name::first_key(since.saturating_sub(SPAN_MS)),
-            (None, None) => Bytes::new(),
-        };
-        let (mut found, mut objects) = (AuditRecords::default(), 0);
-        while objects < MAX_OBJECTS && found.records.len() < MAX_RECORDS {
-            let versions = page(&self.inner.store, &bucket, after, 64).await?;
-            let Some(last) = versions.last() else {
-                return Ok(sorted(found));
+    ) -> BoxFuture<'a, Result<AuditRecords, KvError>> {
+        Box::pin(async move {
+            let account = only.map(account_number);
+            let sight = RecordFilter {
+                search,
+                account: account.as_deref(),
             };
-            after = last.key.clone();
-            objects += versions.len();
-            let is_last = Name::parse(&after).is_none_or(|name| search.is_over(name));
-            found.records.extend(self.records(versions, sight).await?);
-            if is_last {
-                return Ok(sorted(found));
+            let Some(bucket) = self.bucket().await? else {
+                return Ok(AuditRecords::default());
+            };
+            if let Some(last) = search.last {
+                return self.newest(&bucket, sight, last).await;
             }
-        }
-        found.next = Some(String::from_utf8_lossy(&after).into_owned());
-        Ok(sorted(found))
+            let mut after = match (&search.after, search.since) {
+                (Some(after), _) => Bytes::from(after.clone()),
+                (None, Some(since)) => Name::first_key(since.saturating_sub(SPAN_MS)),
+                (None, None) => Bytes::new(),
+            };
+            let (mut found, mut objects) = (AuditRecords::default(), 0);
+            while objects < MAX_OBJECTS && found.records.len() < MAX_RECORDS {
+                let versions = page(&self.inner.store, &bucket, after, 64).await?;
+                let Some(last) = versions.last() else {
+                    return Ok(sorted(found));
+                };
+                after = last.key.clone();
+                objects += versions.len();
+                let is_last = Name::parse(&after).is_none_or(|name| search.is_over(name));
+                found.records.extend(self.records(versions, sight).await?);
+                if is_last {
+                    return Ok(sorted(found));
+                }
+            }
+            found.next = Some(String::from_utf8_lossy(&after).into_owned());
+            Ok(sorted(found))
+        })
     }
 
     /// Searches backward until there are enough records.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use minikv_model::object::dates;
 use schemars::JsonSchema;
@@ -45,51 +46,53 @@ impl Verified {
 }
 
 impl Audit {
-    pub async fn verify(&self) -> Result<Verified, KvError> {
-        let mut all = Verified::default();
-        let Some(bucket) = self.bucket().await? else {
-            return Ok(all);
-        };
-        let store = &self.inner.store;
-        let mut chains: BTreeMap<u64, Chain> = BTreeMap::new();
-        let mut after = Bytes::new();
-        loop {
-            let versions = page(store, &bucket, after, 1_000).await?;
-            after = match versions.last() {
-                Some(last) => last.key.clone(),
-                None => return Ok(all),
+    pub fn verify(&self) -> BoxFuture<'_, Result<Verified, KvError>> {
+        Box::pin(async move {
+            let mut all = Verified::default();
+            let Some(bucket) = self.bucket().await? else {
+                return Ok(all);
             };
-            let objects = versions.into_iter().filter_map(|version| {
-                let name = Name::parse(&version.key)?;
-                Some(async move { (name, read(store, &version).await) })
-            });
-            let mut objects = stream::iter(objects).buffered(AT_ONCE);
-            while let Some((name, object)) = objects.next().await {
-                let mut chain = match chains.remove(&name.node) {
-                    Some(chain) => chain,
-                    None => Chain::after(begin(store, &bucket, name.node).await?),
+            let store = &self.inner.store;
+            let mut chains: BTreeMap<u64, Chain> = BTreeMap::new();
+            let mut after = Bytes::new();
+            loop {
+                let versions = page(store, &bucket, after, 1_000).await?;
+                after = match versions.last() {
+                    Some(last) => last.key.clone(),
+                    None => return Ok(all),
                 };
-                let object = match object {
-                    Ok(object) => batch::open(&object).map_err(|error| error.to_string()),
-                    Err(error @ KvError::Damaged(_)) => Err(error.to_string()),
-                    Err(error) => return Err(error),
-                };
-                let when = dates::rfc3339(name.at_ms);
-                let found = match object {
-                    Ok((head, link)) => {
-                        all.records += head.records;
-                        chain.check(&head, link)
+                let objects = versions.into_iter().filter_map(|version| {
+                    let name = Name::parse(&version.key)?;
+                    Some(async move { (name, read(store, &version).await) })
+                });
+                let mut objects = stream::iter(objects).buffered(AT_ONCE);
+                while let Some((name, object)) = objects.next().await {
+                    let mut chain = match chains.remove(&name.node) {
+                        Some(chain) => chain,
+                        None => Chain::after(begin(store, &bucket, name.node).await?),
+                    };
+                    let object = match object {
+                        Ok(object) => batch::open(&object).map_err(|error| error.to_string()),
+                        Err(error @ KvError::Damaged(_)) => Err(error.to_string()),
+                        Err(error) => return Err(error),
+                    };
+                    let when = dates::rfc3339(name.at_ms);
+                    let found = match object {
+                        Ok((head, link)) => {
+                            all.records += head.records;
+                            chain.check(&head, link)
+                        }
+                        Err(problem) => Some(problem),
+                    };
+                    chains.insert(name.node, chain);
+                    if let Some(problem) = found {
+                        all.tell(format!("node {:x}, {when}: {problem}", name.node));
                     }
-                    Err(problem) => Some(problem),
-                };
-                chains.insert(name.node, chain);
-                if let Some(problem) = found {
-                    all.tell(format!("node {:x}, {when}: {problem}", name.node));
+                    all.objects += 1;
+                    all.since.get_or_insert(when);
                 }
-                all.objects += 1;
-                all.since.get_or_insert(when);
             }
-        }
+        })
     }
 }
 

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_model::auth::access_key::KeyStore;
 use minikv_model::object::dates;
@@ -90,30 +91,34 @@ impl LastUsed {
 
     /// Merges new uses into the stored object. Returns `false` if another node wrote the object
     /// after this node read it.
-    async fn add(&self, new: &Days) -> Result<bool, KvError> {
-        let bucket = audit::own_bucket(self.store.kv()).await?;
-        let (mut days, etag) = self.read().await?;
-        let before = days.clone();
-        merge(&mut days, new);
-        let keys = self.store.kv().identities(rows::keys).await?;
-        let keys: BTreeSet<String> = keys.into_iter().map(|(key, _)| key).collect();
-        days.retain(|key, _| keys.contains(key));
-        if days == before {
-            return Ok(true);
-        }
-        let mut unchanged = Conditions::default();
-        match etag {
-            Some(etag) => unchanged.if_match = Some(vec![etag]),
-            None => unchanged.if_none_match = Some(vec!["*".to_owned()]),
-        }
-        let text = Bytes::from(serde_json::to_vec(&days).unwrap_or_default());
-        let (key, hash) = (Bytes::from_static(OBJECT), hex(&Sha256::digest(&text)));
-        let put = objects::put(&self.store, &bucket, key, text, &hash, unchanged);
-        match put.await {
-            Ok(()) => Ok(true),
-            Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => Ok(false),
-            Err(error) => Err(error),
-        }
+    fn add<'a>(&'a self, new: &'a Days) -> BoxFuture<'a, Result<bool, KvError>> {
+        Box::pin(async move {
+            let bucket = audit::own_bucket(self.store.kv()).await?;
+            let (mut days, etag) = self.read().await?;
+            let before = days.clone();
+            merge(&mut days, new);
+            let keys = self.store.kv().identities(rows::keys).await?;
+            let keys: BTreeSet<String> = keys.into_iter().map(|(key, _)| key).collect();
+            days.retain(|key, _| keys.contains(key));
+            if days == before {
+                return Ok(true);
+            }
+            let mut unchanged = Conditions::default();
+            match etag {
+                Some(etag) => unchanged.if_match = Some(vec![etag]),
+                None => unchanged.if_none_match = Some(vec!["*".to_owned()]),
+            }
+            let text = Bytes::from(serde_json::to_vec(&days).unwrap_or_default());
+            let (key, hash) = (Bytes::from_static(OBJECT), hex(&Sha256::digest(&text)));
+            let put = objects::put(&self.store, &bucket, key, text, &hash, unchanged);
+            match put.await {
+                Ok(()) => Ok(true),
+                Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => {
+                    Ok(false)
+                }
+                Err(error) => Err(error),
+            }
+        })
     }
 
     /// The day on which each key was last used, formatted like `2026-12-24`. A key is absent if

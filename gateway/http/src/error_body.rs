@@ -1,0 +1,21 @@
+//! The description of an error in a JSON response.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Why {
+    /// Machine-readable error code.
+    pub code: String,
+    /// Human-readable description of what failed and what to do.
+    pub message: String,
+    /// The command, header or parameter that fixes the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fix: Option<String>,
+    /// For a failed condition: the key's current revision, or null if the key does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<Option<String>>,
+    /// The item in the document that caused the error, such as `if[0]`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+}

@@ -1,0 +1,240 @@
+//! HTTP/2 on one connection, for gRPC.
+//!
+//! ```text
+//!   the first bytes are HTTP/2's, or TLS agreed on `h2` ─> concurrent requests ─> responses in pieces
+//! ```
+//! Always true:
+//! * the HTTP/1.1 limits apply: slow request body, unread response, oversized request head;
+//! * an idle connection stays open while its client responds to pings, so that a channel does not
+//!   have to reconnect. When connection slots run low, the HTTP/1.1 idle timeout applies;
+//! * once the server is draining, the client is told to send no more requests, and running requests
+//!   are completed;
+//! * a write that has started is completed and recorded, even if the client disconnects.
+//!
+//! Elsewhere: request handling (`http_port`), the limit on concurrent requests (`admission`).
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{Either, select};
+use http::Request;
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use minikv_model::config::Limits;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+
+use super::body::{ClientBody, GuardedBody};
+use super::boxed_handler::BoxedHandler;
+use super::connection::{CHECK_INTERVAL, Handler, RunToCompletion};
+use super::listener::ConnectionSlots;
+use super::shutdown::{Phase, Stop};
+use super::socket::Socket;
+use super::timeouts::Activity;
+
+/// The first bytes that a client sends.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Maximum concurrent requests per connection. Clients queue any more.
+const MAX_STREAMS: u32 = 128;
+const MAX_HEAD_BYTES: u32 = 16 << 10;
+/// Bytes of a response passed to hyper at a time.
+const PIECE: usize = 64 << 10;
+/// How long to wait for a ping response.
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Whether these first bytes of a connection can only be HTTP/2.
+pub fn is_begun_by(first: &[u8]) -> bool {
+    !first.is_empty() && (first.starts_with(PREFACE) || PREFACE.starts_with(first))
+}
+
+/// Serves requests until the client, a timeout or server shutdown ends the connection. `unread`:
+/// bytes that were already read.
+pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    unread: Bytes,
+    peer: SocketAddr,
+    handler: BoxedHandler,
+    limits: &Limits,
+    mut stop: Stop,
+    crowd: ConnectionSlots,
+) {
+    let (activity, answers) = (Activity::new(), Arc::new(PendingResponses::default()));
+    let min_rate = limits.slowest_upload_bytes_per_second;
+    let (noted, sent) = (activity.clone(), answers.clone());
+    let service = service_fn(move |request: Request<Incoming>| {
+        let in_request = noted.begin_request();
+        let (activity, answers, handler) = (noted.clone(), sent.clone(), handler.clone());
+        let work = async move {
+            let request = request.map(|body| ClientBody::new(body, min_rate, activity));
+            handler.answer(request, peer).await
+        };
+        async move {
+            let response = RunToCompletion::new(work).await;
+            let in_pieces = |body| GuardedBody::new(InPieces::new(body, answers), in_request);
+            Ok::<_, Infallible>(response.map(in_pieces))
+        }
+    });
+    let stalled = Duration::from_secs(limits.stalled_download_seconds);
+    let head = Duration::from_secs(limits.header_timeout_seconds);
+    let idle = Duration::from_secs(limits.idle_timeout_seconds);
+    // The socket has its own `Activity`, because traffic on an HTTP/2 connection does not imply
+    // that a request is in progress.
+    let socket = Socket::new(stream, Activity::new(), stalled).after(unread);
+    let mut http = http2::Builder::new(TokioExecutor::new());
+    http.timer(TokioTimer::new())
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(MAX_HEAD_BYTES)
+        .max_send_buf_size(PIECE)
+        .keep_alive_interval(idle)
+        .keep_alive_timeout(PING_TIMEOUT);
+    let mut connection = pin!(http.serve_connection(TokioIo::new(socket), service));
+
+    let mut check = tokio::time::interval(CHECK_INTERVAL.min(head).min(idle));
+    check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut next_phase = Phase::Draining;
+    // When the client was told to send no more requests.
+    let mut told: Option<Instant> = None;
+    loop {
+        let is_stop = {
+            let (stopped, check) = (pin!(stop.reached(next_phase)), pin!(check.tick()));
+            match select(connection.as_mut(), select(stopped, check)).await {
+                Either::Left((ended, _)) => {
+                    if let Err(cause) = ended {
+                        tracing::debug!(%peer, %cause, "the connection failed");
+                    }
+                    return;
+                }
+                Either::Right((Either::Left(_), _)) => true,
+                Either::Right((Either::Right(_), _)) => false,
+            }
+        };
+        if is_stop && next_phase == Phase::Cut {
+            return;
+        }
+        if is_stop {
+            next_phase = Phase::Cut;
+        }
+        let is_idle = activity.expired(head, idle).is_some() && crowd.is_dense();
+        if (is_stop || is_idle) && told.is_none() {
+            connection.as_mut().graceful_shutdown();
+            told = Some(Instant::now());
+        }
+        if answers
+            .oldest()
+            .is_some_and(|since| since.elapsed() >= stalled)
+        {
+            tracing::debug!(%peer, "closing the connection: the client is not reading a response");
+            return;
+        }
+        let is_over = told.is_some_and(|since| since.elapsed() >= head);
+        if is_over && activity.expired(head, head).is_some() {
+            return;
+        }
+    }
+}
+
+/// For each response that is waiting for the client to read, the time at which it started waiting.
+#[derive(Default)]
+struct PendingResponses {
+    next: AtomicU64,
+    waiting: Mutex<BTreeMap<u64, Instant>>,
+}
+
+impl PendingResponses {
+    fn oldest(&self) -> Option<Instant> {
+        self.waiting.lock().values().min().copied()
+    }
+}
+
+/// A response body. The next piece is not polled until the client can receive it.
+struct InPieces<B> {
+    inner: B,
+    /// The remainder of the last frame.
+    left: Bytes,
+    number: u64,
+    answers: Arc<PendingResponses>,
+}
+
+impl<B> InPieces<B> {
+    fn new(inner: B, answers: Arc<PendingResponses>) -> InPieces<B> {
+        let number = answers.next.fetch_add(1, Ordering::Relaxed);
+        let left = Bytes::new();
+        let body = InPieces {
+            inner,
+            left,
+            number,
+            answers,
+        };
+        body.waits_for_client(true);
+        body
+    }
+
+    fn waits_for_client(&self, waits: bool) {
+        let mut waiting = self.answers.waiting.lock();
+        match waits {
+            true => waiting.insert(self.number, Instant::now()),
+            false => waiting.remove(&self.number),
+        };
+    }
+}
+
+impl<B> Drop for InPieces<B> {
+    fn drop(&mut self) {
+        self.waits_for_client(false);
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for InPieces<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        if self.left.is_empty() {
+            let next = match Pin::new(&mut self.inner).poll_frame(cx) {
+                Poll::Ready(Some(Ok(frame))) => frame.into_data().map_err(|end| Some(Ok(end))),
+                Poll::Ready(end) => Err(end),
+                Poll::Pending => {
+                    // The handler has no data for the client yet, so the response is not waiting
+                    // for the client.
+                    self.waits_for_client(false);
+                    return Poll::Pending;
+                }
+            };
+            match next {
+                Ok(data) => self.left = data,
+                Err(end) => return Poll::Ready(end),
+            }
+        }
+        self.waits_for_client(true);
+        let length = self.left.len().min(PIECE);
+        Poll::Ready(Some(Ok(Frame::data(self.left.split_to(length)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.left.is_empty() && self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self.left.is_empty() {
+            true => self.inner.size_hint(),
+            false => SizeHint::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

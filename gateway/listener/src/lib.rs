@@ -1,0 +1,27 @@
+//! The path of a request from the socket to its API: connections, TLS, HTTP, admission and
+//! measurement.
+//!
+//! Elsewhere: which ports a server opens, and when (`minikv-server`).
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "sockets, signals and timeouts are real; simulations begin at ops"
+)]
+
+pub mod admission;
+pub mod body;
+mod boxed_handler;
+pub mod connection;
+mod connection_rejection;
+pub mod endpoint;
+mod forwarded;
+mod http2;
+pub mod http_port;
+mod kv_port;
+pub mod listener;
+pub mod measure;
+pub mod s3_port;
+pub mod shutdown;
+pub mod socket;
+pub mod timeouts;
+pub mod tls;

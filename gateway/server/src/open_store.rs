@@ -1,0 +1,153 @@
+//! The node that a server runs on: opening it, waiting for it, noticing its failure, and closing it.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{Either, select};
+use minikv_admin::http::health::Probes;
+use minikv_base::env::disk::DiskPath;
+use minikv_cluster::kv::Credentials;
+use minikv_model::config::{Config, LoadedConfig, ServerRole};
+use minikv_node::Node;
+
+use crate::cluster::{ClusterNode, waiting};
+use crate::data_dir::DataDir;
+use crate::node_options::node_options;
+use crate::process::Process;
+use crate::sockets::Sockets;
+use crate::tls::Tls;
+use crate::{CLOSE_TIMEOUT, ServeError, drives, keyring};
+
+pub(crate) struct OpenStore<'a> {
+    pub loaded: &'a LoadedConfig,
+    pub data_dir: &'a DataDir,
+    /// `None` on a single node.
+    pub cluster: Option<ClusterNode>,
+    pub node: Arc<Node>,
+    pub probes: Probes,
+}
+
+impl<'a> OpenStore<'a> {
+    pub async fn open(
+        loaded: &'a LoadedConfig,
+        data_dir: &'a DataDir,
+        cluster: Option<ClusterNode>,
+    ) -> Result<OpenStore<'a>, ServeError> {
+        let node = start_node(loaded, cluster.as_ref(), data_dir).await?;
+        if let Some(cluster) = &cluster {
+            cluster.open_in(&node, &loaded.config, data_dir.root.clone());
+        }
+        Ok(OpenStore {
+            loaded,
+            data_dir,
+            cluster,
+            probes: Probes::new(node.clone()),
+            node,
+        })
+    }
+
+    pub fn config(&self) -> &'a Config {
+        &self.loaded.config
+    }
+
+    /// Where the server keeps its own files. A gateway keeps none.
+    pub fn files(&self) -> Option<&'a DiskPath> {
+        (self.config().role == ServerRole::Node).then_some(&self.data_dir.root)
+    }
+
+    /// Whether the key ring is replicated by the cluster rather than kept in one file.
+    pub fn shares_key_ring(&self) -> bool {
+        self.cluster.is_some() && !keyring::is_named(self.config().keyring.as_deref())
+    }
+
+    /// Reads the root credentials. In a cluster this waits for a majority, and serves health checks
+    /// meanwhile. Returns `None` if a signal ends the wait.
+    pub async fn wait_until_available(
+        &self,
+        mut sockets: Sockets,
+        tls: Option<Tls>,
+        process: &mut Process,
+    ) -> Result<Option<(Sockets, Credentials)>, ServeError> {
+        if self.cluster.is_none() {
+            return Ok(Some((sockets, self.node.kv().root_credentials().await?)));
+        }
+        let ports = [sockets.s3, sockets.http];
+        let majority = pin!(waiting::for_majority_in(
+            &self.probes,
+            ports,
+            self.config(),
+            &self.data_dir.root,
+            tls
+        ));
+        let rejection = pin!(self.rejection());
+        let (ports, root) = match process.until_signal(select(majority, rejection)).await {
+            Err(_signal) => return Ok(None),
+            Ok(Either::Right((rejection, _))) => return Err(rejection),
+            Ok(Either::Left((waited, _))) => waited.map_err(|cause| ServeError::Io {
+                what: "cannot wait for the other nodes".into(),
+                cause,
+            })?,
+        };
+        [sockets.s3, sockets.http] = ports;
+        Ok(Some((sockets, root)))
+    }
+
+    /// Resolves once the node can no longer serve requests.
+    pub async fn failure(&self) -> ServeError {
+        let log_failure = pin!(self.node.failed().map(ServeError::LogFailed));
+        select(log_failure, pin!(self.rejection()))
+            .await
+            .factor_first()
+            .0
+    }
+
+    /// Resolves once the cluster rejects this node, because its disk is an old copy or it was removed.
+    async fn rejection(&self) -> ServeError {
+        loop {
+            if let Some(why) = self.node.refused() {
+                return ServeError::Refused(why);
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    pub async fn close(&self, served: &Result<(), ServeError>) {
+        // After a failed fsync, nothing more is written.
+        if !matches!(served, Err(ServeError::LogFailed(_))) {
+            self.node.shutdown(CLOSE_TIMEOUT).await;
+        }
+        if let Some(cluster) = &self.cluster {
+            cluster.network.stop().await;
+        }
+    }
+}
+
+async fn start_node(
+    loaded: &LoadedConfig,
+    cluster: Option<&ClusterNode>,
+    data_dir: &DataDir,
+) -> Result<Arc<Node>, ServeError> {
+    let mut options = node_options(loaded);
+    options.data_dir.clone_from(&data_dir.root.path);
+    options.drives.mirror.clone_from(&data_dir.mirror);
+    if cluster.is_none() {
+        drives::check_parity_alone(loaded, &data_dir.root)?;
+    }
+    let env = match cluster {
+        Some(cluster) => {
+            cluster.set(&mut options);
+            cluster.env_on(data_dir.root.disk.clone())
+        }
+        None => data_dir.env(),
+    };
+    let node = Node::start(env, options).await;
+    let node = node.map_err(|error| ServeError::of_start(error, &loaded.config.data_dir))?;
+    let (wanted, actual) = (loaded.config.groups, node.data_groups());
+    let is_given = loaded.origin("groups") != minikv_model::config::SettingOrigin::Default;
+    if is_given && wanted != u32::from(actual) && !node.is_gateway() {
+        tracing::warn!("groups = {wanted} is ignored: this store was created with {actual} groups");
+    }
+    Ok(node)
+}

@@ -1,0 +1,19 @@
+//! Checks the build profiles in the workspace's `Cargo.toml`.
+
+#![allow(clippy::unwrap_used)]
+
+use crate::repository::root;
+
+/// `dist` inherits the overrides that make `release` quick to build.
+#[test]
+fn distributed_binary_is_fully_optimized() {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let manifest: toml::Table = manifest.parse().unwrap();
+    let overrides = |profile: &str| manifest["profile"][profile]["package"].as_table().unwrap();
+    for package in overrides("release").keys() {
+        let level = overrides("dist")
+            .get(package)
+            .and_then(|settings| settings["opt-level"].as_integer());
+        assert_eq!(level, Some(3), "{package} in [profile.dist.package]");
+    }
+}
