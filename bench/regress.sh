@@ -5,34 +5,44 @@
 #   bench/regress.sh --recorded BINARY           compare one binary with the counts in bench/instructions.txt, as CI does
 #   bench/regress.sh --record BINARY             update those counts; do so in the commit that changes them, so that increases are visible
 #   bench/regress.sh --users BINARY              the share of a request spent on authorization and quotas, for root and for users with policies
-# Exits with 1 if HEAD, GET 4 KiB, PUT 4 KiB or DELETE takes over REGRESS_LIMIT percent (default: 3) more instructions than before,
+# Exits with 1 if an operation takes over REGRESS_LIMIT percent (default: 3) more instructions than before,
 # or, with --users, if authorization and quotas take more than 10 percent.
-# Counts from a different compiler or C library are printed but not checked. Uses one connection, because several would share batches unpredictably.
+# So that the counts do not depend on the host, the server has one core, one connection and its data in memory, and valgrind presents its own CPU.
+# If they still differ from the recorded ones by more than the limit, or the toolchain differs, --recorded builds the commit that recorded
+# them and compares with that.
 # Requires valgrind and curl. Instruction counts are not timings: callgrind lacks AVX-512 and SHA-NI, and counts each iteration of `rep movsb`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 limit=${REGRESS_LIMIT:-3}
 command -v valgrind >/dev/null || { echo "valgrind is not installed: apt-get install valgrind" >&2; exit 2; }
 [ $# -ge 1 ] || { sed -n '3,7s/^# *//p' "$0" >&2; exit 2; }
-target=${CARGO_TARGET_DIR:-$PWD/target}
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 work=$(mktemp -d)
+dir=$(mktemp -d -p /dev/shm)
 server=
-trap 'kill -9 $server 2>/dev/null || true; git worktree remove --force "$work/tree" 2>/dev/null || true; rm -rf "$work"' EXIT
+trap 'kill -9 $server 2>/dev/null || true; rm -rf "$work" "$dir"' EXIT
 
 build() { # COMMIT-or-empty DESTINATION
   if [ -z "$1" ]; then
     cargo build --release --locked --quiet -p minikv
     cp "$target/release/minikv" "$2"
   else
-    git worktree add --quiet --force --detach "$work/tree" "$1"
-    (cd "$work/tree" && CARGO_TARGET_DIR="$target" cargo build --release --locked --quiet -p minikv)
-    cp "$target/release/minikv" "$2"
-    git worktree remove --force "$work/tree"
+    local commit kept
+    commit=$(git rev-parse --verify "$1^{commit}")
+    kept=$target/regress/minikv-$commit
+    if [ ! -x "$kept" ]; then
+      # A separate target directory and fresh timestamps, so that cargo never mistakes one commit's crates for another's.
+      mkdir "$work/$commit"
+      git archive "$commit" | tar -x --touch -C "$work/$commit"
+      (cd "$work/$commit" && cargo build --release --locked --quiet -p minikv --target-dir "$target/regress")
+      mv "$target/regress/release/minikv" "$kept"
+    fi
+    cp "$kept" "$2"
   fi
 }
 
 recorded=bench/instructions.txt
-tools="# $(rustc -V), glibc $(ldd --version | awk 'NR == 1 { print $NF }'), $(uname -m) $(grep -m1 '^flags' /proc/cpuinfo | grep -owE 'avx2|bmi2|erms|fsrm' | tr '\n' ' ')"
+tools="# $(rustc -V), glibc $(ldd --version | awk 'NR == 1 { print $NF }'), $(uname -m)"
 if [ "$1" = --binaries ]; then
   before=$2 after=$3
 elif [ "$1" = --recorded ] || [ "$1" = --record ] || [ "$1" = --users ]; then
@@ -48,24 +58,29 @@ access=$MINIKV_ROOT_ACCESS_KEY secret=$MINIKV_ROOT_SECRET_KEY bucket=bench prefi
 load() { "$target/release/s3load" --endpoint http://127.0.0.1:19020 --access "$access" --secret "$secret" --bucket "$bucket" \
   --concurrency 1 --seed 7 --size 4KiB "$@"; }
 
-dir=$work/run
+keys() { # CURL-ARGUMENT...: one request for each of 300 keys, on one connection
+  curl -sSf --fail-early -u "$access:$secret" "$@" "http://127.0.0.1:19021/kv/v1/$bucket/keys-$round/[100-399]"
+}
+s3() { load --count "$times" "$@" --prefix "${prefix:-$round/}"; }
+
+core=$(awk '/^Cpus_allowed_list/ { print $2 + 0 }' /proc/self/status)
 start() { # BINARY
-  rm -rf "$dir" && mkdir "$dir"
+  rm -rf "${dir:?}"/*
   dumps=0
-  valgrind --tool=callgrind --instr-atstart=no --callgrind-out-file="$dir/out" "$1" server --data-dir "$dir/store" \
+  MINIKV_STORE_SEGMENT_MIB=8 taskset -c "$core" valgrind --tool=callgrind --instr-atstart=no --callgrind-out-file="$dir/out" "$1" server --data-dir "$dir/store" \
     --s3-addr 127.0.0.1:19020 --http-addr 127.0.0.1:19021 --rpc-addr 127.0.0.1:19022 >"$dir/log" 2>&1 &
   server=$!
   for _ in $(seq 400); do curl -sf http://127.0.0.1:19021/readyz >/dev/null && break; sleep 0.3; done
 }
 stop() { kill $server; wait $server || true; }
 
-one() { # NAME COUNT ARGS...: the minimum of four runs, since background work (timers, which fire more often per run on a slow machine) only adds
+one() { # NAME COUNT COMMAND...: the minimum of four runs, since background work (timers, which fire more often per run on a slow machine) only adds
   local name=$1 times=$2 least=
   shift 2
   for round in $rounds; do
     dumps=$((dumps + 1))
     callgrind_control -i on $server >/dev/null 2>&1
-    load --count "$times" "$@" --prefix "${prefix:-$round/}" >/dev/null
+    "$@" >/dev/null
     callgrind_control -i off $server >/dev/null 2>&1
     callgrind_control -d $server >/dev/null 2>&1
     least=$(awk -v times="$times" -v least="$least" '/^(totals|summary):/ { sum = $2 / times } END { printf "%.0f", least == "" || sum < least ? sum : least }' "$dir/out.$dumps")
@@ -76,10 +91,13 @@ one() { # NAME COUNT ARGS...: the minimum of four runs, since background work (t
 count() { # BINARY: prints one line per operation, with its instruction count
   start "$1"
   for round in 1 2 3 4; do load --create-bucket --op put --count 300 --prefix "$round/" >/dev/null; done
-  one HEAD 300 --op stat --no-preload --objects 300
-  one GET 300 --op get --no-preload --objects 300
-  one DELETE 300 --op delete --no-preload --objects 300
-  one PUT 300 --op put
+  one HEAD 300 s3 --op stat --no-preload --objects 300
+  one GET 300 s3 --op get --no-preload --objects 300
+  one LIST 10 s3 --op list --no-preload --objects 300
+  one DELETE 300 s3 --op delete --no-preload --objects 300
+  one PUT 300 s3 --op put
+  one KEY-PUT 300 keys -X PUT -d value
+  one KEY-GET 300 keys
   stop
 }
 
@@ -125,8 +143,8 @@ JSON
   for caller in $callers; do
     IFS=: read -r who access secret bucket <<<"$caller"
     prefix=read/
-    for operation in "HEAD 300 --op stat --no-preload --objects 300" "GET 300 --op get --no-preload --objects 300" "PUT 300 --op put"; do
-      [ "$operation" != "PUT 300 --op put" ] || prefix=written/
+    for operation in "HEAD 300 s3 --op stat --no-preload --objects 300" "GET 300 s3 --op get --no-preload --objects 300" "PUT 300 s3 --op put"; do
+      [ "$operation" != "PUT 300 s3 --op put" ] || prefix=written/
       # shellcheck disable=SC2086
       one $operation >"$work/one.txt"
       echo "$(cat "$work/one.txt") $(deciding $operation)" >>"$work/$who.txt"
@@ -141,36 +159,45 @@ JSON
   exit
 fi
 
-if [ "$1" = --recorded ]; then
-  grep -v '^#' $recorded >"$work/before.txt"
-  if ! grep -qxF "$tools" $recorded; then
-    echo "skipped: $recorded was recorded with a different toolchain, so the limit is not enforced"
-    limit=1000
-  fi
-elif [ "$1" != --record ]; then
-  count "$before" >"$work/before.txt"
-fi
-
-compare() {
-  paste -d' ' "$work/before.txt" "$work/after.txt" | awk -v limit="$limit" '
+compare() { # [either-way]: whether a decrease counts too
+  paste -d' ' "$work/before.txt" "$work/after.txt" | awk -v limit="$limit" -v either_way="${1:-}" '
     BEGIN { printf "%-8s %12s %12s\n", "", "before", "after" }
+    $1 != $3 || $2 <= 0 || $4 <= 0 { print "an operation was not counted: " $0; bad = 1; next }
     { more = ($4 / $2 - 1) * 100; note = ""
-      if (more > limit) { note = "  exceeds the limit"; bad = 1 }
+      if (more > limit || either_way && -more > limit) { note = "  exceeds the limit"; bad = 1 }
       printf "%-8s %12d %12d  %+.1f %%%s\n", $1, $2, $4, more, note }
-    END { if (NR != 4) { print "not all operations were counted" > "/dev/stderr"; bad = 1 } exit bad }'
+    END { exit bad || NR == 0 }'
 }
 
-count "$after" >"$work/after.txt"
 # Noise only increases a count, so measure again before reporting a regression or recording a baseline.
-for again in 1 2; do
-  [ "$1" != --record ] && compare >/dev/null && break
+count_again() {
   count "$after" >"$work/again.txt"
   paste -d' ' "$work/after.txt" "$work/again.txt" | awk '{ print $1, ($4 < $2 ? $4 : $2) }' >"$work/least.txt"
   mv "$work/least.txt" "$work/after.txt"
-done
+}
+
+count "$after" >"$work/after.txt"
 if [ "$1" = --record ]; then
-  { echo "$tools"; cat "$work/after.txt"; } >$recorded
-  cat $recorded
-else
-  compare
+  count_again
+  { echo "$tools"; cat "$work/after.txt"; } | tee $recorded
+  exit
 fi
+
+if [ "$1" = --recorded ]; then
+  if grep -qxF "$tools" $recorded; then
+    grep -v '^#' $recorded >"$work/before.txt"
+    compare >/dev/null || count_again
+    if compare either-way; then exit; fi
+  fi
+  base=$(git log -1 --format=%H -- $recorded)
+  # The first commit of a shallow clone appears to have added every file.
+  git rev-parse --quiet --verify "$base^" >/dev/null ||
+    { echo "error: cannot find the commit that recorded $recorded; run git fetch --unshallow" >&2; exit 1; }
+  echo "the counts or the toolchain differ from $recorded; comparing with a build of $base"
+  before=$work/before
+  build "$base" "$before"
+fi
+
+count "$before" >"$work/before.txt"
+for _ in 1 2; do compare >/dev/null || count_again; done
+compare

@@ -22,4 +22,4 @@ if [ -z "${MINIKV_BINARY:-}" ]; then
     MINIKV_BINARY=${CARGO_TARGET_DIR:-$PWD/target}/release/minikv
 fi
 export MINIKV_BINARY MINIKV_FULL_DIR=$dir
-cargo test --locked -p minikv --test integration disk_full:: -- --test-threads 1 --nocapture
+cargo test --locked --workspace --test integration disk_full:: -- --include-ignored --test-threads 1 --nocapture

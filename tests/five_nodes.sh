@@ -10,4 +10,4 @@ run() { cargo test --workspace --locked --test integration -- "$@"; }
 # By exact name: a filter such as `backup::` would also select `cluster::backup::`.
 mapfile -t tests < <(run --list | sed -n 's/: test$//p' | grep -E "^($(IFS='|' && echo "${suites[*]}"))::")
 [ "${#tests[@]}" -gt 0 ] || { echo "no tests found" >&2; exit 1; }
-run --exact "${tests[@]}"
+run --include-ignored --test-threads "$(nproc)" --exact "${tests[@]}"

@@ -9,6 +9,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # bench/regress.sh may build an earlier commit
       - uses: actions/setup-go@v5
         with:
           go-version: stable

@@ -212,6 +212,7 @@ fn api_needs_root_and_never_reads_the_servers_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_applies_on_five_nodes_create_each_item_once() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

@@ -113,6 +113,7 @@ fn restored_store_has_its_objects_users_and_quotas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backups_are_incremental_and_pruning_frees_space() {
     let store = Store::start();
     store.put("demo/stays", &value(1, 3 << 20));
@@ -155,6 +156,7 @@ fn unfinished_backup_is_resumed_and_never_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damage_in_any_backup_file_is_detected_and_never_restored() {
     let store = Store::start();
     store.put("demo/hit", &value(1, 2 << 20));

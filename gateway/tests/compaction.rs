@@ -157,6 +157,7 @@ async fn wait_until_small(known: &LoadHistory, setup: &Setup, scale: &Scale) -> 
 
 /// Kills in the middle of compaction lose nothing, and the space is freed in the end.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn kill_during_compaction_loses_nothing() {
     let scale = scale();
     let dir =

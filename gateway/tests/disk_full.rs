@@ -24,6 +24,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Small objects: their bytes are in Raft entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn disk_full_of_small_objects_loses_none_and_recovers() {
     match std::env::var_os("MINIKV_FULL_DIR") {
         Some(dir) => fill_and_empty(dir.into(), "small", 4096).await,
@@ -33,6 +34,7 @@ async fn disk_full_of_small_objects_loses_none_and_recovers() {
 
 /// Large objects: their bytes are in chunks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn disk_full_of_large_objects_loses_none_and_recovers() {
     match std::env::var_os("MINIKV_FULL_DIR") {
         Some(dir) => fill_and_empty(dir.into(), "large", 8 << 20).await,

@@ -76,6 +76,7 @@ async fn take_turns(engines: &[&str]) {
 /// One setting switches the engine of a store with data: after kills and clean stops, back and
 /// forth, and with a database that was left behind or removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn engine_can_change_at_every_start() {
     take_turns(&[
         "sled",

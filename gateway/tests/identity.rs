@@ -620,6 +620,7 @@ fn killed_server_leaves_no_partial_changes() {
 
 /// A request to another node right afterward is also rejected: no cache outlives a revocation.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn revocation_takes_effect_immediately_on_other_nodes() {
     let cluster = Cluster::start().await;
     let root = |node: usize, args: &[&str]| cluster.server(node).command(args).unwrap();

@@ -61,6 +61,7 @@ async fn markers_and_versions(s3: &S3, bucket: &str) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn kill_during_expiration_deletes_nothing_else() {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup {

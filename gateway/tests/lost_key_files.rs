@@ -73,12 +73,14 @@ fn lose_each_file(args: &[&str], expected_files: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn single_node_serves_or_names_the_lost_file() {
     let expected = ["keyring.toml", "users.toml", "credentials.toml", "ca.pem"];
     lose_each_file(&["--tls", "auto"], &expected);
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_node_serves_or_names_the_lost_file() {
     let address = format!("127.0.0.1:{}", minikv_tests::server::free_port());
     let args = ["--rpc-addr", &address, "--advertise-addr", &address];

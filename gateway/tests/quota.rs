@@ -141,6 +141,7 @@ async fn quota_holds_to_the_byte_under_40_clients_and_kills() {
 
 /// The same through all nodes of a cluster, while nodes are killed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn quota_holds_on_three_nodes_that_are_killed() {
     let mut cluster = Cluster::start().await;
     cluster.any().command(&["cluster", "upgrade"]).unwrap();
@@ -170,6 +171,7 @@ async fn quota_holds_on_three_nodes_that_are_killed() {
 /// An operator lowers, raises and removes the quota while 20 clients write. The only errors they
 /// get are QuotaExceeded and SlowDown.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn quota_can_change_while_clients_write() {
     let dir = tempfile::tempdir().unwrap();
     let setup = Setup {

@@ -11,6 +11,7 @@ use crate::process::damage;
 /// The server names the group and the command. The command shows the loss, does not run while the
 /// server is running, and keeps everything else.
 #[test]
+#[ignore = "slow"]
 fn messages_lead_the_user_from_damage_to_a_working_store() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
@@ -103,6 +104,7 @@ fn segment(dir: &Path, name: &str) -> PathBuf {
 
 /// The server does not start as an older store, and one command accepts the loss for all groups.
 #[test]
+#[ignore = "slow"]
 fn missing_meta_segment_blocks_startup_until_the_loss_is_accepted() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

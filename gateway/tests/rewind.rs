@@ -45,6 +45,7 @@ fn make_history(dir: &Path, server: &Server) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rewind_restores_a_prefix_survives_a_kill_and_can_be_undone() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

@@ -452,6 +452,7 @@ fn no_secret_is_in_logs_responses_or_files() {
 
 /// Tokens are stored in the settings of joining machines, and each node has a private key.
 #[test]
+#[ignore = "slow"]
 fn no_join_token_or_node_key_is_logged() {
     let home = tempfile::tempdir().unwrap();
     let dirs = ["founder", "joined", "refused"].map(|name| home.path().join(name));

@@ -169,6 +169,7 @@ fn compact_frees_the_space_of_overwritten_objects() {
 
 /// Another node has the bytes that were lost to a bad sector.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn repair_fetches_damaged_objects_from_other_nodes() {
     let cluster = Cluster::start().await;
     let words = "words that three disks have. ".repeat(20_000);
@@ -197,6 +198,7 @@ async fn repair_fetches_damaged_objects_from_other_nodes() {
 
 /// A node that returns leads no groups for about a minute, unless an operator rebalances.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn rebalance_returns_leadership_to_a_node_that_was_offline() {
     let mut cluster = Cluster::start().await;
     cluster.kill(1);

@@ -11,7 +11,7 @@ use minikv_tests::damaged::{DamageOutcome, by_kind, bytes_of, run_on_damaged, so
 use minikv_tests::phases::PreparedStore;
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn flipped_bit_never_causes_a_wrong_response() {
     let store = PreparedStore::new().unwrap();
     let most = std::env::var("MINIKV_FLIPS").map_or(4, |most| most.parse().unwrap());

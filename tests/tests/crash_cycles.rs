@@ -6,7 +6,7 @@
 use minikv_tests::crash_cycles::crash_cycles;
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn repeated_crashes_lose_no_acknowledged_write() {
     let seeds = std::env::var("MINIKV_LIVES_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {

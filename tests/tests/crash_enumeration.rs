@@ -44,7 +44,7 @@ fn assert_clean(tally: &Tally) {
 /// Tests the enumeration itself: it must find data loss on a disk that ignores fsyncs for one kind
 /// of file.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn ignored_fsyncs_are_detected_for_every_kind_of_file() {
     let store = PreparedStore::new().unwrap();
     let selection = selection(2, 0);
@@ -73,6 +73,7 @@ fn ignored_fsyncs_are_detected_for_every_kind_of_file() {
 
 /// After a power cut at any moment of its first start, a node starts again.
 #[test]
+#[ignore = "slow"]
 fn node_restarts_after_a_crash_during_its_first_start() {
     let selection = selection(7, 400);
     let mut walk = Walk::new(&selection);
@@ -83,7 +84,7 @@ fn node_restarts_after_a_crash_during_its_first_start() {
 /// A crash at any moment of one or two steps, followed by another at any moment of the recovery,
 /// loses nothing that was acknowledged and resurrects nothing that was deleted.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn crash_anywhere_loses_nothing_acknowledged() {
     let store = PreparedStore::new().unwrap();
     let selection = selection(97, 997);
@@ -99,6 +100,7 @@ fn crash_anywhere_loses_nothing_acknowledged() {
 /// A crash at any moment of prepare, commit, abort, finish or drop leaves all of a transaction or
 /// none of it, and the transaction finishes.
 #[test]
+#[ignore = "slow"]
 fn crash_anywhere_leaves_no_partial_transaction() {
     let store = PreparedStore::shaped(Shape::TWO_GROUPS).unwrap();
     let selection = selection(397, 4001);

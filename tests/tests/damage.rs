@@ -158,6 +158,7 @@ fn damaged_batch_table_hides_no_record() {
 // ---- records of groups ----
 
 #[test]
+#[ignore = "slow"]
 fn damaged_standing_record_is_harmless() {
     harmless(
         SpotKind::RecordHeader(Record::Standing),
@@ -315,12 +316,14 @@ fn damaged_truncation_is_read_from_its_batch_table() {
 // ---- items ----
 
 #[test]
+#[ignore = "slow"]
 fn damaged_frame_affects_one_object() {
     one_object(SpotKind::RecordHeader(Record::Frame), &HEADER);
     one_object(SpotKind::RecordPayload(Record::Frame), &BYTES);
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_record_moved_by_compaction_affects_one_object() {
     one_object(SpotKind::RecordHeader(Record::MovedPayload), &HEADER);
     one_object(SpotKind::RecordPayload(Record::MovedPayload), &BYTES);
@@ -333,6 +336,7 @@ fn damaged_record_moved_by_compaction_affects_one_object() {
 /// A read takes the block from the mirror copy, and the damaged file is repaired a few seconds
 /// later. A bit flipped afterwards in the same block of the mirror copy is therefore harmless too.
 #[test]
+#[ignore = "slow"]
 fn sstable_is_served_and_repaired_from_its_mirror_copy() {
     let repaired = std::cell::Cell::new(0);
     for spot in spots(SpotKind::Run) {
@@ -391,6 +395,7 @@ fn damaged_mirror_copy_of_an_sstable_is_harmless() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn manifest_or_current_is_repaired_at_startup() {
     for kind in [
         SpotKind::Manifest,
@@ -523,6 +528,7 @@ fn sstable_damaged_in_both_copies_is_named_in_read_errors() {
 /// The locations in that block are lost. Startup fails if it needs them. Otherwise, reads of those
 /// objects fail.
 #[test]
+#[ignore = "slow"]
 fn location_index_damaged_in_both_copies_is_named_in_errors() {
     let whole = many_rows();
     let kinds = by_kind(&whole.copy().0);

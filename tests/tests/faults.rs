@@ -126,24 +126,28 @@ fn every_operation(pick: impl Fn(OpKind) -> bool, fault: Fault, default_stride: 
 
 /// At worst, a request fails.
 #[test]
+#[ignore = "slow"]
 fn io_error_anywhere_loses_nothing_acknowledged() {
     every_operation(|kind| !is_sync(kind), Fault::Eio, 7);
 }
 
 /// At worst, a request fails.
 #[test]
+#[ignore = "slow"]
 fn no_space_anywhere_loses_nothing_acknowledged() {
     every_operation(|kind| !is_sync(kind), Fault::Enospc, 7);
 }
 
 /// A failed fsync is not retried, and the data that it covered is not acknowledged.
 #[test]
+#[ignore = "slow"]
 fn failed_fsync_anywhere_is_never_acknowledged() {
     every_operation(is_sync, Fault::Eio, 3);
 }
 
 /// The fsync takes five seconds. Responses are delayed, and the node continues.
 #[test]
+#[ignore = "slow"]
 fn hanging_fsync_anywhere_only_causes_a_delay() {
     every_operation(is_sync, Fault::Hang, 3);
 }

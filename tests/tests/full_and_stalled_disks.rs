@@ -48,6 +48,7 @@ fn full_leader_retries_the_transfer_until_another_node_leads() {
 
 /// Clients continue through all nodes, even if the full member is the leader.
 #[test]
+#[ignore = "slow"]
 fn full_member_does_not_stop_the_group() {
     for full in 1..=3 {
         Sim::new(10 + full).run(async {
@@ -70,6 +71,7 @@ fn full_member_does_not_stop_the_group() {
 
 /// Small objects would use up the reserved space of both, and then nothing could be deleted.
 #[test]
+#[ignore = "slow"]
 fn two_full_members_reject_writes_with_any_leader() {
     for with_room in 1..=3 {
         Sim::new(40 + with_room).run(async {
@@ -96,6 +98,7 @@ fn two_full_members_reject_writes_with_any_leader() {
 /// It stores the entries that the others commit until its reserved space runs out, and acknowledges
 /// none after that.
 #[test]
+#[ignore = "slow"]
 fn member_out_of_reserved_space_catches_up_once_space_is_freed() {
     Sim::new(50).run(async {
         let world = ThreeNodes::start(50).await;
@@ -126,6 +129,7 @@ fn member_out_of_reserved_space_catches_up_once_space_is_freed() {
 /// reads and writes continue through them. Its own clients' writes are rejected immediately, and
 /// their reads are served by the others. Afterwards it catches up.
 #[test]
+#[ignore = "slow"]
 fn stalled_disk_stops_only_its_own_node() {
     for hung in 1..=3 {
         Sim::new(20 + hung).run(async {

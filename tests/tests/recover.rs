@@ -223,6 +223,7 @@ fn lost_vote_is_replaced_by_a_vote_in_an_unused_term() {
 /// After a kill or a power cut at any disk operation, rerunning the command resumes it. The group
 /// never serves while partly recovered.
 #[test]
+#[ignore = "slow"]
 fn accepting_a_loss_may_crash_anywhere_and_be_repeated() {
     let (disk, _) = PreparedStore::aged().unwrap().copy();
     let entries = unapplied(&disk);

@@ -69,6 +69,7 @@ fn repair_survives_a_power_cut() {
 /// gets them from the third member. While that one is unreachable, a reader gets "unavailable", not
 /// "damaged".
 #[test]
+#[ignore = "slow"]
 fn payload_missing_from_a_snapshot_is_read_from_another_member() {
     const KEYS: std::ops::Range<u64> = 4_001..4_005;
     Sim::new(8).run(async {
@@ -182,6 +183,7 @@ fn rows_damaged_in_both_copies_come_from_another_member() {
 
 /// The member needs the damaged rows to apply committed entries, and for a while its disk fails whenever it switches to a snapshot.
 #[test]
+#[ignore = "slow"]
 fn damaged_rows_are_replaced_once_the_disk_allows_it() {
     Sim::new(5).run(async {
         let world = ThreeNodes::start(5).await;

@@ -32,7 +32,7 @@ fn cluster_keeps_its_guarantees_under_all_faults() {
 /// A node that was offline for longer than the others keep their log installs a snapshot, and has
 /// the same rows afterwards.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn node_that_was_offline_for_long_installs_a_snapshot() {
     let said = simulate(&[
         "--seeds",
@@ -52,7 +52,7 @@ fn node_that_was_offline_for_long_installs_a_snapshot() {
 
 /// A node whose disk was restored from an old copy or wiped no longer participates.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn node_that_lost_its_disk_is_rejected() {
     let said = simulate(&[
         "--seeds",
@@ -72,7 +72,7 @@ fn node_that_lost_its_disk_is_rejected() {
 
 /// Nodes join, drain, are removed and replaced while others crash and are cut off.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn nodes_join_and_leave_under_faults() {
     let said = simulate(&[
         "--seeds",
@@ -91,7 +91,7 @@ fn nodes_join_and_leave_under_faults() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn one_node_grows_to_three_under_faults() {
     let said = simulate(&[
         "--seeds",
@@ -112,7 +112,7 @@ fn one_node_grows_to_three_under_faults() {
 
 /// Without faults there is no election, and every request gets a response.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn cluster_without_faults_holds_no_election() {
     let said = simulate(&["--seeds", "1", "--storm", "15", "--faults", "none"]);
     assert!(said.contains("(0 of unknown outcome)"), "{said}");
@@ -120,6 +120,7 @@ fn cluster_without_faults_holds_no_election() {
 
 /// The same seed gives the same run, step by step, in two processes.
 #[test]
+#[ignore = "slow"]
 fn seed_is_reproducible() {
     let said = simulate(&["--seeds", "1", "--from", "7", "--storm", "6", "--twice"]);
     assert!(said.contains(" 0 differ"), "{said}");
@@ -127,7 +128,7 @@ fn seed_is_reproducible() {
 
 /// A minority of five nodes may fail.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn five_nodes_keep_the_same_guarantees() {
     let said = simulate(&[
         "--seeds", "1", "--from", "5", "--nodes", "5", "--storm", "8",
@@ -139,7 +140,7 @@ fn five_nodes_keep_the_same_guarantees() {
 /// late or never, and encounters a new leader. Transactions stay atomic, and nothing is left
 /// behind.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn transaction_driver_may_crash_at_any_step() {
     let aimed = "driver-death,driver-delay,gateway-death,gateway-delay,leader-moves,kill-then-power,frames-lost,late-replies";
     let said = simulate(&[
@@ -151,7 +152,7 @@ fn transaction_driver_may_crash_at_any_step() {
 /// Versions and buckets are linearizable, even while versioning changes and buckets are created and
 /// deleted.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn versions_and_buckets_are_linearizable() {
     let said = simulate(&[
         "--seeds",
@@ -174,7 +175,7 @@ fn versions_and_buckets_are_linearizable() {
 /// A lock holder never sees its lock expire early, even though clocks jump and leaders move. A lock
 /// that is not renewed expires.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn locks_last_for_their_ttl_despite_wrong_clocks() {
     let said = simulate(&[
         "--seeds",
@@ -193,7 +194,7 @@ fn locks_last_for_their_ttl_despite_wrong_clocks() {
 
 /// A watcher misses no change, even while nodes crash or lose their leaders.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn watchers_see_every_change_under_faults() {
     let said = simulate(&[
         "--seeds",
@@ -212,7 +213,7 @@ fn watchers_see_every_change_under_faults() {
 
 /// In this seed a node that hosts no group restarts, and the first peers that it knows of are dead.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn restarted_node_without_groups_serves_although_its_first_peers_are_dead() {
     let said = simulate_with(
         "swarm",
@@ -224,7 +225,7 @@ fn restarted_node_without_groups_serves_although_its_first_peers_are_dead() {
 /// In this seed, the location index has a payload in a lost segment that no row refers to and no
 /// other member has.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn unreferenced_item_does_not_keep_a_lost_segment_reported() {
     let said = simulate_with(
         "swarm",
@@ -235,7 +236,7 @@ fn unreferenced_item_does_not_keep_a_lost_segment_reported() {
 
 /// In this seed a follower reads a corrupt block while it applies an entry, and a merge then removes the corrupt file.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn replica_stopped_by_a_corrupt_row_restarts_after_the_file_is_gone() {
     let said = simulate_with(
         "swarm",
@@ -247,7 +248,7 @@ fn replica_stopped_by_a_corrupt_row_restarts_after_the_file_is_gone() {
 /// Drives fail, hang, fill up and lose data, in addition to all other faults. Afterwards the files on
 /// the drives match the rows.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn packs_survive_all_faults() {
     let said = simulate(&[
         "--seeds",

@@ -167,6 +167,7 @@ impl World {
 
 /// Across many callers, buckets and actions, `explain` predicts the outcome of the request.
 #[test]
+#[ignore = "slow"]
 fn explanation_and_request_never_disagree() {
     let world = World::start();
     let mut callers = vec![("anyone=true".to_owned(), None)];

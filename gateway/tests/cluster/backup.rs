@@ -8,6 +8,7 @@ use super::world::{Cluster, fill, setup, verify};
 
 /// The backup is taken while the first node is down, so its rows list missing copies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn cluster_backup_restores_to_a_new_cluster() {
     let vault = tempfile::tempdir().unwrap();
     let known = LoadHistory::default();

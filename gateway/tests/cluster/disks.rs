@@ -34,6 +34,7 @@ async fn refusal(setup: &Setup) -> String {
 
 /// A disk is destroyed and replaced with a new one. After that, any other node may fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn lost_disk_is_replaced_by_an_empty_one() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();
@@ -85,6 +86,7 @@ fn damage_rows(data_dir: &Path) -> usize {
 /// No copy on that disk has intact rows. Until the node gets them from its leaders, it returns
 /// errors, never wrong data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn damaged_rows_are_repaired_from_the_other_nodes() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();
@@ -118,6 +120,7 @@ async fn damaged_rows_are_repaired_from_the_other_nodes() {
 
 /// A copy of a data directory lacks what the node has acknowledged since, so it must not rejoin.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn disk_restored_from_an_old_copy_is_rejected() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();
@@ -142,6 +145,7 @@ async fn disk_restored_from_an_old_copy_is_rejected() {
 
 /// Two disks were put back into the wrong machines. Each keeps its node identity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn swapped_disks_keep_their_node_identities() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();

@@ -7,6 +7,7 @@ use minikv_tests::load::{self, BUCKET, LoadHistory};
 use super::world::{Cluster, fill, verify};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn any_node_can_be_exported_and_then_rejoin_its_cluster() {
     let known = LoadHistory::default();
     let mut cluster = Cluster::start().await;

@@ -97,6 +97,7 @@ async fn any_node_may_die_and_nothing_acknowledged_is_lost() {
 
 /// A paused process (VM migration, debugger) still considers itself the leader when it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn paused_leader_serves_no_stale_data() {
     let cluster = Cluster::start().await;
     let leader = cluster.status()["groups"][1]["leader"].as_u64().unwrap() as usize - 1;
@@ -139,6 +140,7 @@ async fn paused_leader_serves_no_stale_data() {
 /// The machines are updated one at a time. A client that retries after a 503 or a missing response
 /// sees no failure.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn rolling_restart_fails_no_retried_request() {
     let mut cluster = Cluster::start().await;
     let made = cluster.any().s3().create_bucket("probes").await;

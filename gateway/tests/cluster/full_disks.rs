@@ -60,6 +60,7 @@ async fn until(
 
 /// The leader's disk fills up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_full_disk_does_not_stop_the_cluster() {
     let Some(small) = apart() else { return };
     let mut cluster = start(&small, &[0]).await;
@@ -83,6 +84,7 @@ async fn one_full_disk_does_not_stop_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn two_full_disks_reject_uploads_but_allow_reads_and_deletes() {
     let Some(small) = apart() else { return };
     let (ok, full) = (StatusCode::OK, StatusCode::INSUFFICIENT_STORAGE);

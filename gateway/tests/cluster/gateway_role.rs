@@ -60,6 +60,7 @@ async fn wait_for_gateways(server: &Server, count: usize) {
 
 /// A gateway runs next to the application. Nodes fail, and the gateway may restart at any time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn gateway_serves_and_restarts_while_any_node_is_offline() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();

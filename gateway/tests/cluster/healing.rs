@@ -15,6 +15,7 @@ fn is_settled(status: &Value) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn lost_node_is_rebuilt_after_its_maintenance_and_refilled_when_it_returns() {
     let (nodes, groups) = if is_full() { (12, 16) } else { (4, 4) };
     let mut cluster = Cluster::start_with(move |node, data_dir| {
@@ -90,6 +91,7 @@ async fn lost_node_is_rebuilt_after_its_maintenance_and_refilled_when_it_returns
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn leaders_spread_over_the_nodes() {
     let cluster = Cluster::start().await;
     let is_spread = |status: &Value| {

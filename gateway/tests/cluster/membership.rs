@@ -87,6 +87,7 @@ fn refusal(setup: &minikv_tests::server::Setup) -> String {
 /// An unmounted disk looks like an empty directory. A cluster node must not create a new store
 /// there.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn node_with_a_cluster_id_creates_no_store_on_an_empty_disk() {
     let dir = tempfile::tempdir().unwrap();
     let first = setup(dir.path().join("node-0"));
@@ -108,6 +109,7 @@ async fn node_with_a_cluster_id_creates_no_store_on_an_empty_disk() {
 
 /// The address after the token is wrong, and the operator presses Ctrl-C.
 #[test]
+#[ignore = "slow"]
 fn server_waiting_to_join_can_be_stopped() {
     let dir = tempfile::tempdir().unwrap();
     // Accepts connections and never responds.
@@ -143,6 +145,7 @@ fn server_waiting_to_join_can_be_stopped() {
 /// An existing store has objects that the cluster does not have, and a guessed or modified token is
 /// invalid.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn only_an_empty_disk_with_a_genuine_token_joins() {
     let dir = tempfile::tempdir().unwrap();
     let first = setup(dir.path().join("node-0"));
@@ -170,6 +173,7 @@ async fn only_an_empty_disk_with_a_genuine_token_joins() {
 
 /// A machine is decommissioned: its data is moved first, and then it is removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn drained_node_can_be_removed_without_data_loss() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();
@@ -207,6 +211,7 @@ async fn drained_node_can_be_removed_without_data_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn three_copies_become_five_and_then_two_nodes_may_die() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();
@@ -227,6 +232,7 @@ async fn three_copies_become_five_and_then_two_nodes_may_die() {
 /// Starts nodes as a deployment tool does: all at once with the same settings, and again with an
 /// empty disk after one is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn machines_started_together_form_one_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let http = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));

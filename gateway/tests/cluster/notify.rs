@@ -37,6 +37,7 @@ fn delivering(cluster: &Cluster) -> Option<usize> {
 /// The rule is set through a gateway, which neither delivers events nor changes group 0 itself.
 /// Then the delivering node is killed twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn another_node_takes_over_when_the_delivering_node_is_killed() {
     let mut cluster = Cluster::start().await;
     cluster.any().command(&["cluster", "upgrade"]).unwrap();

@@ -103,6 +103,7 @@ const OTHERS: [Fault; 4] = [
 /// Clients write and read through every node. The majority side stays available, and the minority
 /// side returns 503 and no stale data. After healing, every node has everything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn isolated_node_serves_no_stale_data_and_the_majority_continues() {
     let Some(dir) = apart() else { return };
     let network = Network::new(&dir);

@@ -12,6 +12,7 @@ use super::world::{Cluster, invitation, set, setup, verify};
 /// was restarted earlier. A lost node that returns is rejected, and new nodes replace the lost
 /// ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn last_node_continues_after_the_others_are_lost() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();
@@ -70,6 +71,7 @@ async fn last_node_continues_after_the_others_are_lost() {
 /// The operator first restarts the last node, as is common. It then waits for a majority, but still
 /// accepts this one command.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn node_waiting_for_a_majority_accepts_recover() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();

@@ -90,6 +90,7 @@ async fn until_listed(cluster: &Cluster, since: Instant) -> Duration {
 
 /// Hard disks, or three nodes on one disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn slow_disks_slow_writes_but_cause_no_election_storm() {
     if !can_slow_disks() {
         return;
@@ -128,6 +129,7 @@ async fn slow_disks_slow_writes_but_cause_no_election_storm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_slow_disk_does_not_set_the_pace() {
     if !can_slow_disks() {
         return;
@@ -143,6 +145,7 @@ async fn one_slow_disk_does_not_set_the_pace() {
 
 /// Simulates a hanging disk or a swapping machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn paused_node_does_not_stall_the_others_for_long() {
     let cluster = Cluster::start().await;
     let load = Load::begin(&cluster).await;

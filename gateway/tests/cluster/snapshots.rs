@@ -48,6 +48,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn snapshot_transfer_continues_after_a_leader_change() {
     if !is_full() {
         return skipped::report("writes 1.6 GB; set MINIKV_CLUSTER_FAULTS=full");

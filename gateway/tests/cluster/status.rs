@@ -38,6 +38,7 @@ fn cluster_failures(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_node_and_gateway_reports_the_actual_state_of_the_cluster() {
     let mut cluster = Cluster::start().await;
     cluster.grow().await;

@@ -110,6 +110,7 @@ fn with_data_dir(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_node_survives_two_wiped_drives_with_its_data_directory_again_after_replacing_them() {
     let dir = tempfile::tempdir().unwrap();
     let dir = &dir.path().canonicalize().unwrap();
@@ -151,6 +152,7 @@ fn one_node_survives_two_wiped_drives_with_its_data_directory_again_after_replac
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_directory_leaves_a_drive_that_is_drained_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let dir = &dir.path().canonicalize().unwrap();
@@ -179,6 +181,7 @@ fn data_directory_leaves_a_drive_that_is_drained_and_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unmounted_foreign_cloned_and_minio_drives_are_named_and_left_alone() {
     let dir = tempfile::tempdir().unwrap();
     let dir = &dir.path().canonicalize().unwrap();
@@ -233,6 +236,7 @@ fn with_three_drives(data_dir: PathBuf) -> minikv_tests::server::Setup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn three_nodes_survive_a_lost_node_again_after_replacing_it() {
     let mut cluster = Cluster::start_with(|_, data_dir| with_three_drives(data_dir)).await;
     let wait = |cluster: &Cluster, is_reached: &dyn Fn(&Value) -> bool| {

@@ -108,6 +108,7 @@ fn repair_rebuilds_a_fragment_and_verify_names_unreadable_objects() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_stays_incremental_and_is_restored_with_and_without_drives() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
@@ -180,6 +181,7 @@ fn stopped_node_with_only_drives_is_exported_without_a_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_copy_of_the_data_directory_starts_after_recover() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
@@ -226,6 +228,7 @@ fn old_copy_of_the_data_directory_starts_after_recover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn cluster_recover_reports_unreadable_objects_before_it_acts() {
     let mut cluster = Cluster::start_with(|_, data_dir| {
         let drive = format!("{}-drive", data_dir.display());

@@ -173,6 +173,7 @@ fn secret_is_shown_on_demand_only() {
 
 /// Files in several parts, and input of unknown length.
 #[test]
+#[ignore = "slow"]
 fn large_files_and_streams_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -328,6 +329,7 @@ fn probes_are_open_and_the_rest_is_signed() {
 
 /// A client that stops in the middle of its body is cut off after 30 s, with S3's error, and nothing is stored.
 #[test]
+#[ignore = "slow"]
 fn slow_upload_is_cut_off() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path(), &["--demo"]);

@@ -81,6 +81,7 @@ async fn objects_written_at_the_destination_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn stopped_import_resumes() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.versioned_bucket("many").await;
@@ -117,6 +118,7 @@ async fn stopped_import_resumes() {
 
 /// Covers keys with fewer versions than fit on a page, and with more.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn prefix_is_imported_into_another_bucket() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.versioned_bucket("logs").await;

@@ -65,6 +65,7 @@ fn peak(pid: u32) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn memory_does_not_grow_with_the_number_of_objects() {
     let here = Store::start(&[]);
     let peak_of = |pages: u64| {

@@ -143,6 +143,7 @@ fn versions_metadata_tags_and_delete_markers_are_equal_on_both_sides() {
 /// The second site is offline for a while, and the first is killed in the middle of replicating. In
 /// the end, each version exists exactly once.
 #[test]
+#[ignore = "slow"]
 fn offline_site_catches_up_even_after_the_source_is_killed() {
     let mut pair = Pair::start();
     pair.here.put("/photos?replication", &everything("away"));
@@ -194,6 +195,7 @@ fn offline_site_catches_up_even_after_the_source_is_killed() {
 /// `MINIKV_SITE_AWAY` sets the outage in seconds. Meanwhile clients write, and the first server is
 /// restarted.
 #[test]
+#[ignore = "slow"]
 fn site_can_be_offline_for_as_long_as_changes_are_kept() {
     let away = std::env::var("MINIKV_SITE_AWAY").map_or(3, |text| text.parse().unwrap());
     let mut pair = Pair::start();
@@ -228,6 +230,7 @@ fn site_can_be_offline_for_as_long_as_changes_are_kept() {
 /// One single-part object of 65 MiB, and one multipart object. The server is killed during the
 /// transfer.
 #[test]
+#[ignore = "slow"]
 fn large_objects_arrive_intact_even_after_a_kill() {
     let mut pair = Pair::start();
     pair.here.run(&["bucket", "compression", "photos", "zstd"]);
@@ -270,6 +273,7 @@ fn large_objects_arrive_intact_even_after_a_kill() {
 /// An object that the destination can never accept is listed with the reason, and later objects
 /// still arrive.
 #[test]
+#[ignore = "slow"]
 fn permanently_rejected_object_blocks_no_others() {
     let pair = Pair::start();
     let (here, there) = (&pair.here, &pair.there);

@@ -200,6 +200,7 @@ fn sign_in_follows_key_rotation_and_an_outage_spares_existing_sessions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn session_from_a_gateway_is_shared_and_revoked_on_all_five_nodes() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

@@ -43,6 +43,7 @@ async fn join_with_the_drive_of(cluster: &ThreeNodes, node: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replacement_node_takes_over_the_drives_without_a_rebuild() {
     run(1, async {
         let cluster = packed(1).await;
@@ -73,6 +74,7 @@ fn replacement_node_takes_over_the_drives_without_a_rebuild() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clone_on_another_node_is_not_used() {
     run(2, async {
         let cluster = packed(2).await;
@@ -93,6 +95,7 @@ fn clone_on_another_node_is_not_used() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lagging_node_deletes_no_fragment() {
     run(3, async {
         let cluster = packed(3).await;

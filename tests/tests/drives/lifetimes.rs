@@ -238,6 +238,7 @@ fn run_lifetime(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packs_survive_random_faults_commands_and_crashes() {
     let seeds = std::env::var("MINIKV_DRIVE_SEEDS").unwrap_or_else(|_| "1..3".to_owned());
     let (from, to) = seeds.split_once("..").unwrap();
@@ -245,11 +246,13 @@ fn packs_survive_random_faults_commands_and_crashes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drive_wiped_while_it_is_attached_can_be_replaced() {
     run_lifetime(1476);
 }
 
 #[test]
+#[ignore = "slow"]
 fn drive_wiped_between_the_copies_of_its_label_is_rebuilt() {
     run_lifetime(1378);
 }

@@ -14,6 +14,7 @@ use minikv_tests::invariants::packs::{PackDemands, fragment_files};
 use super::machine::{COMPLETE, Machine, content, empty_disks, options};
 
 #[test]
+#[ignore = "slow"]
 fn any_m_drives_may_fail() {
     run(1, async {
         let machine = Machine::packed(options(6), 0..3).await;
@@ -128,6 +129,7 @@ fn download_follows_its_data_to_a_new_pack() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_that_retries_stores_three_times_the_capacity_of_the_data_directory() {
     run(6, async {
         let disks = empty_disks(3);
@@ -197,6 +199,7 @@ fn idle_node_does_not_access_its_drives() {
 
 /// `MINIKV_PACK_CRASHES=all` tries every state instead of a sample.
 #[test]
+#[ignore = "slow"]
 fn power_cut_at_any_step_of_packing_loses_nothing_and_leaves_no_file() {
     let is_full = std::env::var("MINIKV_PACK_CRASHES").is_ok_and(|value| value == "all");
     run(8, async move {

@@ -43,6 +43,7 @@ fn old_data_directory_does_not_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovery_reattaches_repacked_data_and_keeps_other_files_until_the_purge() {
     run(2, async {
         let disks = old_data_directory().await;
@@ -60,6 +61,7 @@ fn recovery_reattaches_repacked_data_and_keeps_other_files_until_the_purge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recovery_reattaches_data_whose_earlier_drives_were_replaced() {
     run(3, async {
         let machine = Machine::packed(options(3), 0..4).await;
@@ -96,6 +98,7 @@ fn recovery_reattaches_data_whose_earlier_drives_were_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dropping_a_pack_does_not_repeat_the_reattachment() {
     run(4, async {
         let disks = old_data_directory().await;

@@ -112,6 +112,7 @@ fn lose_on_one_of_two_holders(
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_meta_segment_cannot_elect_a_leader_that_lacks_writes() {
     for loss in [Loss::Removed, Loss::EndCut] {
         let newest = |disk: &SimDisk| Some((used_segments(disk, "meta").pop()?, loss));
@@ -132,13 +133,13 @@ fn enumerate(is_stopped_cleanly: bool) {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn every_lost_file_after_a_kill_is_repaired_or_prevents_startup() {
     enumerate(false);
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn every_lost_file_after_a_clean_stop_is_repaired_or_prevents_startup() {
     enumerate(true);
 }

@@ -128,13 +128,13 @@ fn enumerate(store: &PreparedStore) {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn every_lost_file_after_a_kill_leaves_complete_data_or_an_explicit_error() {
     enumerate(&store(false));
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn every_lost_file_after_a_clean_stop_leaves_complete_data_or_an_explicit_error() {
     enumerate(&store(true));
 }
@@ -174,6 +174,7 @@ fn lost_newest_segment_is_detected_without_a_manifest() {
 /// After a crash anywhere in `recover --accept-loss`, the store does not serve as if nothing were lost until the command has
 /// succeeded.
 #[test]
+#[ignore = "slow"]
 fn accepting_a_lost_segment_may_crash_anywhere() {
     let store = store(false);
     let newest = used_segments(&store.copy().0, "meta").pop().unwrap();
@@ -249,6 +250,7 @@ fn blob_segment_lost_before_indexing_can_be_restored_later() {
 
 /// Every file that holds data is open, so nothing is lost, and a power cut afterwards finds the files again.
 #[test]
+#[ignore = "slow"]
 fn files_removed_while_the_node_runs_are_reported_and_restored() {
     let store = store(false);
     for (path, loss) in all_losses(&store.copy().0) {

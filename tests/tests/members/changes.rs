@@ -51,6 +51,7 @@ fn one_node_grows_to_three_and_nothing_is_lost() {
 /// The group grows during an upload, and the new members get the frames sent before they joined.
 /// This also holds if a member leaves, deletes its frames and rejoins while another member is down.
 #[test]
+#[ignore = "slow"]
 fn upload_continues_while_members_change() {
     Sim::new(10).run(async {
         let world = Arc::new(World::start(10, 1).await);
@@ -121,6 +122,7 @@ fn pending_change_names_the_node_that_blocks_it() {
 
 /// Node 4 replaces node 3. Every acknowledged write is on the new three members.
 #[test]
+#[ignore = "slow"]
 fn member_is_replaced_while_clients_write() {
     for seed in seeds(2, 2) {
         Sim::new(seed).run(async move {
@@ -237,6 +239,7 @@ fn removed_node_that_restarts_does_not_participate() {
 /// The learner crashes before it has caught up, and is removed. The group continues, and another
 /// node replaces it.
 #[test]
+#[ignore = "slow"]
 fn learner_that_crashes_while_catching_up_is_canceled() {
     Sim::new(6).run(async {
         let world = World::start(6, 3).await;
@@ -270,7 +273,7 @@ fn learner_that_crashes_while_catching_up_is_canceled() {
 
 /// The leader crashes at each step of a membership change, and another one finishes it.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn membership_change_survives_a_leader_crash_at_every_step() {
     for seed in seeds(10, 8) {
         Sim::new(seed).run(async move {

@@ -15,6 +15,7 @@ use crate::members::world::World;
 /// nodes periodically, and must not release what they have just started to read. Found by seed
 /// 5002513.
 #[test]
+#[ignore = "slow"]
 fn full_disk_does_not_cut_off_a_download_through_another_node() {
     Sim::new(60).run(async {
         let world = World::start(60, 3).await;

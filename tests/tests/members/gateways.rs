@@ -85,6 +85,7 @@ pub fn allow(world: &World, node: u64, valid: &[u32]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gateway_serves_all_data_while_any_one_node_is_offline() {
     Sim::new(31).run(async {
         let world = World::start(31, 3).await;

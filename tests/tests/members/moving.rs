@@ -51,6 +51,7 @@ async fn client(
 /// Two nodes take turns hosting the groups. No request fails, whichever node receives it and
 /// whichever groups that node drops in the meantime.
 #[test]
+#[ignore = "slow"]
 fn no_request_fails_while_groups_move() {
     Sim::new(30).run(async {
         let world = Arc::new(World::start(30, 3).await);
@@ -86,6 +87,7 @@ fn no_request_fails_while_groups_move() {
 /// A download continues through a node that drops the group, for longer than deleted data is kept.
 /// That node notifies the leader that the data is still being read.
 #[test]
+#[ignore = "slow"]
 fn download_completes_although_its_node_drops_the_group() {
     /// It has twelve chunks.
     const VALUE: u64 = 4_035;

@@ -11,6 +11,7 @@ use crate::members::world::{CHANGE_TIMEOUT, VALUES, World, until};
 /// `back` rejoins with an empty log. The two must not elect a leader, because neither has the
 /// entries committed in the meantime.
 #[test]
+#[ignore = "slow"]
 fn member_that_rejoins_empty_does_not_elect_a_stale_candidate() {
     Sim::new(8).run(async {
         let world = World::start(8, 3).await;
@@ -76,7 +77,7 @@ fn member_that_rejoins_empty_does_not_elect_a_stale_candidate() {
 /// The log begins with the membership in which the founder was alone. With only that prefix of the
 /// log, it would be a majority by itself.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes without optimization")]
+#[ignore = "slow"]
 fn founder_that_rejoins_empty_does_not_lead_alone() {
     Sim::new(9).run(async {
         let world = World::start(9, 1).await;
@@ -134,6 +135,7 @@ async fn until_soon(what: &str, is_so: impl Fn() -> bool) {
 
 /// All founders are removed, and all other nodes restart. They still find each other, because they remember more nodes than the founders.
 #[test]
+#[ignore = "slow"]
 fn cluster_outlives_its_founders() {
     Sim::new(10).run(async {
         let world = World::start(10, 3).await;

@@ -18,6 +18,7 @@ use crate::members::world::{VALUES, World, get, until};
 /// With more nodes than replicas, no node has everything. Small and large objects are read, written
 /// and listed through each node.
 #[test]
+#[ignore = "slow"]
 fn node_serves_data_stored_on_other_nodes() {
     Sim::new(9).run(async {
         let world = World::start(9, 3).await;
@@ -84,6 +85,7 @@ async fn spread_out(seed: u64) -> World {
 
 /// The rows of one page exceed the size of a message between nodes. Every node can still list them.
 #[test]
+#[ignore = "slow"]
 fn long_listing_is_served_by_nodes_without_the_rows() {
     const OBJECTS: usize = 1_500;
     Sim::new(21).run(async {
@@ -120,6 +122,7 @@ fn long_listing_is_served_by_nodes_without_the_rows() {
 /// The part rows of an upload exceed the size of a message between nodes. Through every node, they
 /// are read as one snapshot, the upload is completed, and the object is read.
 #[test]
+#[ignore = "slow"]
 fn upload_with_many_parts_completes_through_nodes_without_its_rows() {
     const PARTS: u32 = 1_200;
     /// Parts that are written while others are read.
@@ -208,6 +211,7 @@ async fn list(kv: &Kv, bucket: &Bucket, prefix: &'static str) -> Result<Vec<Stri
 /// Reading a large object through a node without a copy waits for a dead member once, not for each
 /// piece.
 #[test]
+#[ignore = "slow"]
 fn remote_read_waits_for_a_dead_member_only_once() {
     Sim::new(11).run(async {
         let world = World::start(11, 3).await;

@@ -186,6 +186,7 @@ fn groups_of(seen: &Overview, node: u64) -> &[u16] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_cluster_is_quiet_and_heals_itself() {
     let count: u64 = std::env::var("MINIKV_SCALE_NODES").map_or(10, |count| count.parse().unwrap());
     Sim::new(1).run(async move {

@@ -81,6 +81,7 @@ fn act_as_older_build(world: &World, nodes: &'static [u64]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_node_sees_all_leaders_and_members_even_with_older_builds() {
     Sim::new(41).run(async {
         let (world, viewers) = start(41).await;
@@ -100,6 +101,7 @@ fn every_node_sees_all_leaders_and_members_even_with_older_builds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn draining_node_shows_its_groups_until_it_can_be_removed() {
     Sim::new(42).run(async {
         let (world, viewers) = start(42).await;
@@ -119,6 +121,7 @@ fn draining_node_shows_its_groups_until_it_can_be_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_and_silent_nodes_are_reported_promptly_even_without_a_quorum() {
     Sim::new(43).run(async {
         let (world, viewers) = start(43).await;

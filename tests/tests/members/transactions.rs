@@ -19,6 +19,7 @@ const VALUE: u64 = 4_005;
 /// Large values are staged before the transaction. By the time it commits, most members that stored
 /// them have left their groups.
 #[test]
+#[ignore = "slow"]
 fn staged_values_are_committed_although_the_members_have_changed() {
     Sim::new(40).run(async {
         let world = World::start(40, 3).await;

@@ -1,0 +1,148 @@
+# shellcheck shell=bash
+# The long steps of `.ci/run --full`. They use the variables and functions of steps.sh.
+
+step seeds-1 full 30 simulator
+step_seeds_1() { simulate --from 1001 --minutes 20; }
+step seeds-2 full 30 simulator
+step_seeds_2() { simulate --from 11001 --minutes 20; }
+step seeds-3 full 30 simulator
+step_seeds_3() { simulate --from 21001 --minutes 20; }
+
+step seeds-five-nodes full 30 simulator
+step_seeds_five_nodes() { simulate --from 5001 --minutes 15 --nodes 5; }
+
+step seeds-drives-1 full 30 simulator
+step_seeds_drives_1() { simulate --from 1001 --minutes 15 --drives 2; }
+step seeds-drives-2 full 30 simulator
+step_seeds_drives_2() { simulate --from 11001 --minutes 15 --drives 2; }
+
+step interleavings full 30
+step_interleavings() { cargo test -p minikv-storage -p minikv-cluster --locked --features interleave --lib interleaved; }
+
+# The slow tests again, with debug assertions and overflow checks.
+step checked-processes full 30
+step_checked_processes() { cargo test --workspace --locked --test integration -- --ignored --test-threads 2; }
+step checked-simulations full 30
+step_checked_simulations() {
+  CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo test --target-dir "$CARGO_TARGET_DIR/checked" -p minikv-tests --locked --test simulation -- --ignored
+}
+
+# In its own directory, so that the other steps never run a simulator with planted bugs.
+step planted-bugs full 30 simulator
+step_planted_bugs() {
+  CARGO_TARGET_DIR+=/planted
+  cargo clippy -p minikv-tests --bins --features planted --locked --quiet -- -D warnings
+  "$release/planted-bugs" --jobs "$(nproc)"
+}
+
+step crashes full 30 simulator
+step_crashes() {
+  "$release/crash-states" --full --threads "$(nproc)"
+  "$release/crash-cycles" --seeds 200
+}
+
+step bit-flips full 30 simulator
+step_bit_flips() { MINIKV_FLIPS=40 simulation_tests --include-ignored bit_flips:: damage::; }
+
+step membership full 30 simulator
+step_membership() { MINIKV_MEMBER_SEEDS=20 simulation_tests --include-ignored members::; }
+
+step drive-faults full 30 simulator
+step_drive_faults() { MINIKV_PACK_CRASHES=all MINIKV_DRIVE_SEEDS=1..3001 simulation_tests --include-ignored drives::; }
+
+step transaction-model full 30
+step_transaction_model() { MINIKV_MODEL_THOROUGH=1 cargo test --workspace --locked --lib -- --include-ignored txn::model; }
+
+step hundred-nodes full 30 simulator
+step_hundred_nodes() { MINIKV_SCALE_NODES=100 simulation_tests --include-ignored members::scale; }
+
+step kills full 30 release
+step_kills() {
+  MINIKV_KILL_ROUNDS=100 MINIKV_KILL_POINTS=20 MINIKV_COMPACTION=full process_tests --include-ignored --test-threads 2 kill:: compaction::
+}
+
+step full-disks full 30 release
+step_full_disks() {
+  MINIKV_BINARY=$minikv tests/disk_full.sh 2G
+  apt_install btrfs-progs xfsprogs
+  tests/full_file_systems.sh "$minikv"
+}
+
+step build-447e5fb full 30 release
+step_build_447e5fb() {
+  local sources
+  sources=$(mktemp -d)
+  git archive 447e5fb | tar -x -C "$sources"
+  cargo build --release --locked --quiet --manifest-path "$sources/Cargo.toml" --target-dir "$CARGO_TARGET_DIR/447e5fb" --bin minikv
+  rm -r "$sources"
+}
+
+# Every pair of drives, and an upgrade from version 0.2 to drives.
+step drive-pairs full 30 build-447e5fb
+step_drive_pairs() {
+  with_clients python compat-tests/drives.py "$minikv" --every-pair --earlier "$CARGO_TARGET_DIR/447e5fb/release/minikv"
+}
+
+step soak-one-node full 30 release
+step_soak_one_node() { bench/soak.sh --binary "$minikv" --seconds 1440 --nodes 1; }
+step soak-five-nodes full 30 release
+step_soak_five_nodes() { bench/soak.sh --binary "$minikv" --seconds 1440 --nodes 5; }
+
+step five-nodes full 30 release
+step_five_nodes() { tests/five_nodes.sh "$minikv"; }
+step five-nodes-clients full 30 release
+step_five_nodes_clients() { client_tests --five-nodes; }
+
+step cluster-faults full 30 release
+step_cluster_faults() { MINIKV_CLUSTER_KILLS=50 MINIKV_CLUSTER_FAULTS=full process_tests --include-ignored --test-threads 2 cluster::; }
+
+step signatures full 30 release
+step_signatures() {
+  MINIKV_CHANGES=1000000 process_tests --include-ignored changed_requests::
+  SIGNED_REQUESTS=10000 client_tests signatures
+}
+
+step console-phone full 30 release
+step_console_phone() { PROFILES=phone compat-tests/console.sh "$minikv"; }
+
+step openapi full 30 release
+step_openapi() { bash compat-tests/openapi.sh "$minikv"; }
+
+step traces full 30 release
+step_traces() { compat-tests/traces.sh "$minikv"; }
+
+step packages full 30 release
+step_packages() {
+  local packages
+  packages=$(mktemp -d)
+  packaging/build.sh "$minikv" "$packages" >/dev/null
+  packaging/check.sh "$packages"/minikv_*.deb
+  rm -r "$packages"
+}
+
+# Unlike `containers`, this fails on a machine that cannot run them.
+step kubernetes full 30 release
+step_kubernetes() { packaging/helm/run.sh --must "$minikv"; }
+
+step macos full 30
+step_macos() { .ci/platforms macos; }
+step arm full 30
+step_arm() { .ci/platforms arm; }
+step portable-io full 30
+step_portable_io() { .ci/platforms fallback; }
+
+step more-tools full 30 release
+step_more_tools() { bash compat-tests/install.sh --full; }
+
+step all-clients full 30 more-tools
+step_all_clients() { client_tests --full; }
+step clients-as-user full 30 more-tools
+step_clients_as_user() { client_tests --user aws-cli boto3 rclone mc restic s3cmd; }
+
+step minio-migration full 30 more-tools
+step_minio_migration() {
+  MINIKV_IMAGE=minikv with_clients docker/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/migration.py" "$minikv"
+}
+
+step authorization-cost full 30 simulator
+step_authorization_cost() { bench/regress.sh --users "$release/minikv"; }

@@ -1,0 +1,146 @@
+# shellcheck shell=bash
+# The steps that every change must pass. Read by .ci/run, which describes `step`.
+#
+# Always true: each profile is built with one set of features, because another `-p` would compile the dependencies again.
+
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci
+clients=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
+export CARGO_TARGET_DIR CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1
+release=$CARGO_TARGET_DIR/release
+# A copy, because cargo replaces the binary in `release` while the tests use it.
+minikv=$CARGO_TARGET_DIR/static/minikv
+release_packages=(--release --locked -p minikv -p minikv-tests -p s3load)
+
+apt_install() {
+  dpkg -s "$@" >/dev/null 2>&1 && return
+  apt-get update -q
+  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends "$@"
+}
+with_clients() { PATH=$clients/venv/bin:$clients/bin:$clients/minio/bin:$PATH "$@"; }
+client_tests() { MINIKV_BIN=$minikv bash compat-tests/run.sh "$@"; }
+process_tests() { MINIKV_BINARY=$minikv cargo test --workspace --locked --test integration -- "$@"; }
+simulation_tests() { cargo test "${release_packages[@]}" --test simulation -- --test-threads "$(nproc)" "$@"; }
+simulate() { "$release/simulate" --jobs "$(nproc)" "$@"; }
+
+step release background 25
+step_release() {
+  # Statically linked, as in the image.
+  cargo rustc --release --locked --quiet -p minikv --bin minikv -- -C target-feature=+crt-static
+  install -D "$release/minikv" "$minikv"
+}
+
+step simulator background 6 release
+step_simulator() {
+  cargo build "${release_packages[@]}" --quiet --bins --test simulation
+}
+
+step slow-simulations background 12 simulator
+step_slow_simulations() { simulation_tests --ignored; }
+
+step seeds background 10 simulator
+step_seeds() {
+  simulate --seeds 26 --twice-every 25
+  simulate --drives 2 --seeds 10 --twice-every 10
+}
+
+# Unoptimized, because optimizing these test programs takes longer than running them. The skipped ones are tools, not tests.
+step slow-unit-tests background 7 test-build
+step_slow_unit_tests() {
+  cargo test --workspace --locked --lib -- --ignored --test-threads "$(nproc)" --skip log::tests::figures --skip write_golden_files
+}
+
+step tools foreground 5
+step_tools() {
+  cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
+  cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+  apt_install curl iproute2 jq ldap-utils openssl shellcheck slapd strace valgrind zstd
+  PATH=$PATH:$cache/deny/bin command -v cargo-deny >/dev/null ||
+    micromamba create -y -q -p "$cache/deny" -c conda-forge cargo-deny=0.19.0 >/dev/null ||
+    cargo install --locked --quiet cargo-deny --version 0.20.2
+  bash compat-tests/install.sh
+  with_clients pip install --quiet --disable-pip-version-check \
+    ruff==0.17.8 mypy==2.5.0 kubernetes-validate==1.37.0 types-PyYAML==6.0.12.20261217
+}
+
+step lint foreground 6
+step_lint() {
+  cargo fmt --all --check
+  shellcheck --external-sources --check-sourced --severity warning .ci/run
+  with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
+  with_clients mypy --cache-dir /dev/null --strict compat-tests/{make_data,manual,metrics,recording,report}.py packaging/helm/check.py \
+    bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load}.py tests/released/api
+  PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
+  cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
+}
+
+step rust-api foreground 2
+step_rust_api() { tests/released/api/check.py; }
+
+step helm foreground 1
+step_helm() { packaging/helm/check.sh "$clients/venv/bin/python"; }
+
+step book foreground 1
+step_book() { docs/book.sh; }
+
+step test-build foreground 10
+step_test_build() { cargo test --workspace --locked --quiet --no-run; }
+
+step tests foreground 6 test-build
+step_tests() { cargo test --workspace --locked; }
+
+step slow-process-tests foreground 6 release
+step_slow_process_tests() { process_tests --ignored --test-threads 4; }
+
+step released-data foreground 2 release
+step_released_data() {
+  with_clients tests/released/check.sh "$minikv"
+  with_clients tests/released/backups.sh "$minikv"
+}
+
+step containers foreground 3 release
+step_containers() { docker/check.sh "$minikv"; }
+
+step manual foreground 2 release
+step_manual() {
+  bash tests/first_five_minutes.sh "$minikv"
+  with_clients python compat-tests/manual.py "$minikv"
+}
+
+step applications foreground 2 release
+step_applications() {
+  with_clients compat-tests/cases.sh "$minikv"
+  with_clients python compat-tests/metrics.py "$minikv"
+  with_clients python compat-tests/minio_admin.py "$minikv"
+}
+
+step drives foreground 3 release
+step_drives() { with_clients python compat-tests/drives.py "$minikv"; }
+
+step console foreground 6 release
+step_console() { PROFILES=desktop compat-tests/console.sh "$minikv"; }
+
+step clients foreground 7 release
+step_clients() {
+  client_tests
+  SCHEME=http client_tests --user boto3 signatures
+  client_tests --cluster boto3
+}
+
+# Large stores, full disks, missing files and five nodes.
+step wear foreground 4 release
+step_wear() {
+  local probe cases=()
+  probe=$(mktemp -d)
+  if ! { mount -t tmpfs -o size=1m tmpfs "$probe" 2>/dev/null && umount "$probe"; }; then
+    cases=(memory verify cluster lifecycle)
+    printf 'skipped: %s: cannot mount a tmpfs\n' "deletes on a full disk" "a start on a full disk"
+  fi
+  rmdir "$probe"
+  with_clients python compat-tests/cases/wear.py "$minikv" "${cases[@]}"
+  compat-tests/cases/lost-segment.sh "$minikv"
+  echo "1 passed, 0 failed"
+}
+
+step instructions foreground 2 simulator
+step_instructions() { bench/regress.sh --recorded "$release/minikv"; }
