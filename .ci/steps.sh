@@ -69,7 +69,8 @@ step_lint() {
   shellcheck --external-sources --check-sourced --severity warning .ci/run
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
   with_clients mypy --cache-dir /dev/null --strict compat-tests/{make_data,manual,metrics,recording,report}.py packaging/helm/check.py \
-    bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load}.py tests/released/api
+    bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load}.py
+  with_clients mypy --cache-dir /dev/null --strict tests/released/api
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
 }

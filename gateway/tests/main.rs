@@ -48,3 +48,4 @@ mod traces;
 mod upkeep;
 mod website;
 mod wire;
+mod wrong_server;

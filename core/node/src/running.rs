@@ -226,6 +226,12 @@ impl Node {
         self.kv.clone()
     }
 
+    /// The same on all nodes and gateways of a store. A restored backup has a new one.
+    #[doc(hidden)]
+    pub fn cluster_id(&self) -> u128 {
+        self.identity.cluster
+    }
+
     /// Resolves when the log has failed permanently. The process must exit, and recovers at its
     /// next start.
     pub fn failed(&self) -> impl Future<Output = LogError> + Send + 'static {

@@ -7,6 +7,7 @@
 //!     > the file that the server keeps in its data directory  > http://127.0.0.1:9000
 //! ```
 //! Always true:
+//! * a data directory that a flag names is never replaced by a later source;
 //! * the access key and the secret key come from the same source;
 //! * the keys record their source, so that an access denied error can name it.
 
@@ -20,6 +21,7 @@ use minikv_server::data_dir::locate;
 use super::client::endpoint::Endpoint;
 use super::client::trust::Trust;
 use super::exit::{Exit, Failure};
+use super::port_pair::{self, AddressSource, SourceKind};
 use super::server_profile;
 
 /// The region that most clients default to.
@@ -77,6 +79,14 @@ impl ConnectionArgs {
             .get("MINIKV_PROFILE")
             .filter(|name| !name.is_empty() && !names_server);
         self.profile.as_deref().or(variable)
+    }
+
+    pub(crate) fn addresses(&self) -> AddressSource<'_> {
+        AddressSource {
+            s3: self.endpoint.as_deref(),
+            http: self.http_endpoint.as_deref(),
+            kind: SourceKind::User,
+        }
     }
 
     pub(crate) fn keys(&self) -> Option<ClientCredentials> {
@@ -148,40 +158,23 @@ impl ServerConnection {
                 &cause,
             )
         })?;
-        // `--data-dir` is a flag, and flags take precedence.
-        let file_first = prefer == Prefer::DataDirectory || args.data_dir.is_some();
-
-        let variable = |names: &[&str]| {
-            names
-                .iter()
-                .filter(|name| prefer.reads(name))
-                .find_map(|name| environment.get(name))
-                .map(|value| value.to_owned())
+        let names_port = args.endpoint.is_some() || args.http_endpoint.is_some();
+        if args.data_dir.is_some() && file.is_none() && !names_port {
+            return Err(no_server_in(&data_dir));
+        }
+        let variables = addresses_in(environment, prefer);
+        let filed = AddressSource {
+            s3: file.as_ref().map(|file| &*file.s3_endpoint),
+            http: file.as_ref().map(|file| &*file.http_endpoint),
+            kind: SourceKind::Server,
         };
-        let choose =
-            |flag: &Option<String>, names: &[&str], filed: Option<&String>, default: &str| {
-                let (first, second) = if file_first {
-                    (filed.cloned(), variable(names))
-                } else {
-                    (variable(names), filed.cloned())
-                };
-                flag.clone()
-                    .or(first)
-                    .or(second)
-                    .unwrap_or_else(|| default.to_owned())
-            };
-        let s3 = choose(
-            &args.endpoint,
-            &["MINIKV_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"],
-            file.as_ref().map(|f| &f.s3_endpoint),
-            "http://127.0.0.1:9000",
-        );
-        let http = choose(
-            &args.http_endpoint,
-            &["MINIKV_HTTP_ENDPOINT"],
-            file.as_ref().map(|f| &f.http_endpoint),
-            "http://127.0.0.1:9001",
-        );
+        // `--data-dir` is a flag, and flags take precedence.
+        let sources = if prefer == Prefer::DataDirectory || args.data_dir.is_some() {
+            [args.addresses(), filed, variables]
+        } else {
+            [args.addresses(), variables, filed]
+        };
+        let (s3, http) = port_pair::choose(&sources)?;
         // With the flag, only that CA is trusted. Without it, the certificates of this machine's server are trusted too.
         let trust = match &args.ca_cert {
             Some(path) => Trust {
@@ -195,7 +188,6 @@ impl ServerConnection {
             },
         };
         let keys = find_keys(args, environment, file.as_ref(), prefer, &data_dir)?;
-        let (s3, http): (Endpoint, Endpoint) = (s3.parse()?, http.parse()?);
         let named = args.endpoint.is_some() && args.http_endpoint.is_none();
         Ok(ServerConnection {
             misses_http: named && s3.host() != http.host(),
@@ -277,6 +269,34 @@ impl ServerConnection {
             .fix("run this command where the server was started, or specify its data directory with --data-dir DIR")
         })
     }
+}
+
+fn addresses_in(environment: &Environment, prefer: Prefer) -> AddressSource<'_> {
+    let variable = |name| {
+        environment
+            .get(name)
+            .filter(|value| prefer.reads(name) && !value.is_empty())
+    };
+    let own = variable("MINIKV_ENDPOINT");
+    AddressSource {
+        s3: own
+            .or(variable("AWS_ENDPOINT_URL_S3"))
+            .or(variable("AWS_ENDPOINT_URL")),
+        http: variable("MINIKV_HTTP_ENDPOINT"),
+        kind: own.map_or(SourceKind::AwsVariable, |_| SourceKind::User),
+    }
+}
+
+fn no_server_in(data_dir: &std::path::Path) -> Failure {
+    let file = credentials::path(data_dir);
+    Failure::new(
+        Exit::Denied,
+        format!(
+            "no server has started in this data directory: {} does not exist",
+            file.display()
+        ),
+    )
+    .fix("correct --data-dir, or name the server with --endpoint and --http-endpoint")
 }
 
 /// In a mirrored data directory, the copy that the file names may have moved to another drive.
@@ -449,12 +469,13 @@ mod tests {
 
     #[test]
     fn missing_keys_error_suggests_data_dir() {
-        let args = ConnectionArgs {
-            data_dir: Some("/nonexistent".into()),
-            ..ConnectionArgs::default()
-        };
-        let target =
-            ServerConnection::find(&args, &Environment::default(), Prefer::Environment).unwrap();
+        let environment = Environment::of(&[("MINIKV_DATA_DIR", "/nonexistent")]);
+        let target = ServerConnection::find(
+            &ConnectionArgs::default(),
+            &environment,
+            Prefer::Environment,
+        )
+        .unwrap();
         let failure = target.keys().unwrap_err();
         assert_eq!(failure.exit, Exit::Denied);
         assert!(failure.text().contains("--data-dir"), "{}", failure.text());

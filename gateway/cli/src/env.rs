@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use minikv_model::config::Environment;
 use minikv_model::config::client_snippets::shell_quoted;
 
+use super::client::endpoint::Evidence;
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::Failure;
 use super::output::Output;
@@ -32,14 +33,19 @@ pub fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
         &Environment::of_process(),
         Prefer::DataDirectory,
     )?;
-    let (environment, mut variables) = (Environment::of_process(), variables(&target)?);
-    // Otherwise admin commands would reach another server than S3 commands.
-    if (args.target.profile_name(&environment).is_some()
-        || environment.get("MINIKV_HTTP_ENDPOINT").is_some())
-        && !target.misses_http
-    {
-        variables.push(("MINIKV_HTTP_ENDPOINT", target.http.to_string()));
-    }
+    let mut variables = variables(&target)?;
+    // An unchecked address is not exported, because later commands would take it as the user's choice.
+    let is_guess = target
+        .http
+        .doubt
+        .as_ref()
+        .is_some_and(|doubt| doubt.evidence != Evidence::NoConflict);
+    let http = if is_guess {
+        String::new()
+    } else {
+        target.http.to_string()
+    };
+    variables.push(("MINIKV_HTTP_ENDPOINT", http));
     print(args, &variables, output)
 }
 
@@ -76,7 +82,10 @@ pub fn variables(target: &ServerConnection) -> Result<Vec<(&'static str, String)
     if let Some(ca) = target.ca_for_clients() {
         variables.push(("AWS_CA_BUNDLE", ca));
     }
-    // It would take precedence over these variables.
+    // These would take precedence over the variables above.
+    if Environment::of_process().get("MINIKV_ENDPOINT").is_some() {
+        variables.push(("MINIKV_ENDPOINT", target.s3.to_string()));
+    }
     if Environment::of_process().get("MINIKV_PROFILE").is_some() {
         variables.push(("MINIKV_PROFILE", String::new()));
     }

@@ -30,7 +30,15 @@ pub async fn run(args: HealthArgs, output: Output) -> Result<(), Failure> {
         &args.target,
         &Environment::of_process(),
         Prefer::Environment,
-    )?;
+    )
+    .map_err(|failure| match failure.exit {
+        // The server writes its credentials file when it first becomes ready.
+        Exit::Denied => Failure {
+            exit: Exit::Unavailable,
+            ..failure
+        },
+        _ => failure,
+    })?;
     let call = ClientCall::new(Method::GET)
         .path("/readyz")
         .query("verbose", "");

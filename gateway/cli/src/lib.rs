@@ -56,6 +56,7 @@ mod notify_target;
 mod object_listing;
 mod path_flags;
 mod policy;
+mod port_pair;
 mod profile;
 mod put;
 mod quota;

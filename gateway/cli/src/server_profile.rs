@@ -18,6 +18,7 @@ use super::client::endpoint::Endpoint;
 use super::connection::{ClientCredentials, ConnectionArgs, DEFAULT_REGION, ServerConnection};
 use super::exit::{Exit, Failure};
 use super::output::Output;
+use super::port_pair::{self, AddressSource, SourceKind};
 use super::{identity, login, value_file};
 
 #[derive(Args, Debug)]
@@ -156,18 +157,15 @@ pub fn connection(
         session_token: None,
         from: format!("profile {name}"),
     });
-    let s3 = flags
-        .endpoint
-        .as_ref()
-        .unwrap_or(&profile.endpoint)
-        .parse()?;
+    let saved = AddressSource {
+        s3: Some(&profile.endpoint),
+        http: Some(&profile.http_endpoint),
+        kind: SourceKind::User,
+    };
+    let (s3, http) = port_pair::choose(&[flags.addresses(), saved])?;
     let ca_cert = flags.ca_cert.as_deref().or(profile.ca_cert.as_deref());
     Ok(ServerConnection {
-        http: flags
-            .http_endpoint
-            .as_ref()
-            .unwrap_or(&profile.http_endpoint)
-            .parse()?,
+        http,
         misses_http: flags.endpoint.is_some() && flags.http_endpoint.is_none(),
         data_dir,
         ..ServerConnection::other(s3, keys, profile.region, ca_cert, environment)

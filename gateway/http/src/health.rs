@@ -9,10 +9,20 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use axum::http::{StatusCode, Uri};
+use axum::http::{HeaderName, HeaderValue, StatusCode, Uri};
 use minikv_node::Node;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// In the liveness responses of both ports, so that a client can tell whether they serve one store.
+pub const STORE_HEADER: HeaderName = HeaderName::from_static("x-minikv-store");
+
+/// The value of [`STORE_HEADER`]. It is public, so it is only a hash of the cluster's ID.
+pub fn store_tag(node: &Node) -> HeaderValue {
+    let hash = Sha256::digest(node.cluster_id().to_le_bytes());
+    u64::from_le_bytes(std::array::from_fn(|index| hash[index])).into()
+}
 
 #[derive(Clone)]
 pub struct Probes {

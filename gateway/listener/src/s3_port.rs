@@ -21,7 +21,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Either, Full};
 use minikv_base::steps;
 use minikv_cluster::kv::{Credentials, Kv};
-use minikv_http::health::Probes;
+use minikv_http::health::{Probes, STORE_HEADER, store_tag};
 use minikv_http::kv::default_bucket;
 use minikv_http::metrics::Metrics;
 use minikv_http::peer::is_local;
@@ -260,7 +260,12 @@ impl S3Port {
             return answer(StatusCode::METHOD_NOT_ALLOWED, String::new());
         }
         match request.uri().path() {
-            "/minio/health/live" | "/_minikv/livez" => answer(StatusCode::OK, String::new()),
+            "/minio/health/live" | "/_minikv/livez" => {
+                let mut response = answer(StatusCode::OK, String::new());
+                let tag = store_tag(self.probes.node());
+                response.headers_mut().insert(STORE_HEADER, tag);
+                response
+            }
             "/minio/health/ready"
             | "/minio/health/cluster"
             | "/minio/health/cluster/read"

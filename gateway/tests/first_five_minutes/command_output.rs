@@ -58,7 +58,17 @@ fn root_sees_all_buckets_with_their_owners() {
 
     // Without the HTTP port, the command uses S3's response, which lists no other owners.
     let elsewhere = format!("http://{}", server.s3);
-    let done = run(dir, &["bucket", "ls", "--http-endpoint", &elsewhere]);
+    let done = run(
+        dir,
+        &[
+            "bucket",
+            "ls",
+            "--endpoint",
+            &elsewhere,
+            "--http-endpoint",
+            &elsewhere,
+        ],
+    );
     assert!(
         text(&done.stdout).ends_with("  demo\n"),
         "{}",

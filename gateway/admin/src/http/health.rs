@@ -7,13 +7,23 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
-pub use minikv_http::health::{Check, Probes, is_ready};
+use minikv_http::health::store_tag;
+pub use minikv_http::health::{Check, Probes, STORE_HEADER, is_ready};
 
 use super::HttpState;
 
-/// `/livez`.
+/// The body of `/livez`.
 pub async fn live() -> &'static str {
     "ok\n"
+}
+
+/// `/livez`.
+pub(super) async fn liveness(State(state): State<Arc<HttpState>>) -> Response {
+    (
+        [(STORE_HEADER, store_tag(state.probes.node()))],
+        live().await,
+    )
+        .into_response()
 }
 
 /// `/readyz`.

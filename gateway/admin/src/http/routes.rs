@@ -78,11 +78,11 @@ const BYTES: &str = "application/octet-stream";
 
 /// Each row is `METHOD path => handler, permission, served by, OpenAPI entry;`.
 pub static ROUTES: &[Route] = routes! {
-    GET "/livez" => health::live, Public, All,
+    GET "/livez" => health::liveness, Public, All,
         operation("live", "Check that the process is alive");
     GET "/readyz" => health::ready, Public, All,
         operation("ready", "Check that the server can serve requests").or(&[503]);
-    GET "/health/live" => health::live, Public, All,
+    GET "/health/live" => health::liveness, Public, All,
         operation("healthLive", "Same as /livez");
     GET "/health/ready" => health::ready, Public, All,
         operation("healthReady", "Same as /readyz").or(&[503]);

@@ -8,12 +8,48 @@ use minikv_service::outbound::address::TargetUrl;
 use crate::exit::{Exit, Failure};
 
 /// `http://host:port`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct Endpoint {
     https: bool,
     host: String,
     port: u16,
+    /// Set if this address might not belong to the server that the user means.
+    pub(crate) doubt: Option<Box<Doubt>>,
 }
+
+/// Why an address is checked before it is used.
+#[derive(Clone, Debug)]
+pub(crate) struct Doubt {
+    pub port: Port,
+    /// The address of the other port, which must serve the same store.
+    pub other: Endpoint,
+    pub evidence: Evidence,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Port {
+    S3,
+    Http,
+}
+
+/// What the two ports must show.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Evidence {
+    /// The user named only the other port.
+    SameStore,
+    /// Only an AWS variable names the other port, and it may be meant for another S3 product.
+    SameStoreOrOtherProduct,
+    /// The user named both ports, and may be able to reach only one.
+    NoConflict,
+}
+
+impl PartialEq for Endpoint {
+    fn eq(&self, other: &Endpoint) -> bool {
+        (self.https, &self.host, self.port) == (other.https, &other.host, other.port)
+    }
+}
+
+impl Eq for Endpoint {}
 
 impl Endpoint {
     /// The host name or IP address. An IPv6 address has no brackets.
@@ -93,6 +129,7 @@ impl FromStr for Endpoint {
             https,
             host: host.to_owned(),
             port,
+            doubt: None,
         })
     }
 }

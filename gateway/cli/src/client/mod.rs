@@ -12,11 +12,13 @@ pub mod body;
 mod call;
 pub mod endpoint;
 mod error_response;
+mod same_store;
 pub mod trust;
 
 #[cfg(test)]
 mod tests;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,6 +52,8 @@ pub struct CliClient {
     trust: Trust,
     keys: Option<ClientCredentials>,
     store: RemoteStore,
+    /// Whether a doubtful endpoint has passed its check.
+    is_confirmed: AtomicBool,
 }
 
 impl CliClient {
@@ -116,6 +120,7 @@ impl CliClient {
             side,
             endpoint,
             trust: target.trust,
+            is_confirmed: AtomicBool::new(false),
             keys,
         }
     }
@@ -145,7 +150,18 @@ impl CliClient {
         Ok(self.ask(call.request()?.response_limit(limit)).await?.1)
     }
 
+    async fn confirm_server(&self) -> Result<(), Failure> {
+        if let Some(doubt) = &self.endpoint.doubt
+            && !self.is_confirmed.load(Ordering::Relaxed)
+        {
+            Box::pin(same_store::check(&self.endpoint, doubt, &self.trust)).await?;
+            self.is_confirmed.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     async fn ask(&self, request: StoreRequest) -> Result<(HeaderMap, Bytes), Failure> {
+        self.confirm_server().await?;
         let was_retried = request.is_retried();
         let answer = Box::pin(self.store.call(request)).await;
         let answer = answer.map_err(|error| self.failure(&error, was_retried))?;
@@ -194,6 +210,7 @@ impl CliClient {
     /// Returns the response once its head has arrived; the caller reads the body. Any status other
     /// than success is an error.
     pub async fn open(&self, call: ClientCall) -> Result<Response<Incoming>, Failure> {
+        self.confirm_server().await?;
         let request = call.request()?;
         let was_retried = request.is_retried();
         let response = Box::pin(self.store.open(request)).await;
@@ -217,6 +234,10 @@ impl CliClient {
 
     /// Sends the request once, and returns the response even if it has an error status.
     pub async fn try_once(&self, call: &ClientCall) -> Result<(StatusCode, Bytes), Failure> {
+        // A health check must not depend on another port.
+        if self.keys.is_some() {
+            self.confirm_server().await?;
+        }
         let response = self.store.try_once(call.request()?).await;
         let (status, answer) = response.map_err(|error| self.not_sent(&error))?;
         Ok((status, answer.body))

@@ -1,0 +1,147 @@
+//! Checks that a doubtful address serves the same store as the one that the user named.
+//!
+//! Always true: the check sends no credentials.
+//!
+//! Elsewhere: which addresses are doubtful (`port_pair`).
+
+use std::time::Duration;
+
+use futures::future::join;
+use http::{HeaderValue, Method};
+use minikv_admin::http::health::STORE_HEADER;
+use minikv_service::outbound::proxy::Proxies;
+use minikv_service::outbound::retry::RetryPolicy;
+use minikv_service::outbound::store::RemoteStore;
+
+use super::endpoint::{Doubt, Endpoint, Evidence, Port};
+use super::trust::Trust;
+use super::{ClientCall, connections};
+use crate::connection::DEFAULT_REGION;
+use crate::exit::{Exit, Failure};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What is behind a port.
+#[derive(PartialEq, Debug)]
+enum Found {
+    Store(HeaderValue),
+    OtherProduct,
+    /// An earlier version, a node that waits for a majority, or a proxy.
+    Unidentified,
+    Unreachable(String),
+}
+
+pub(super) async fn check(
+    endpoint: &Endpoint,
+    doubt: &Doubt,
+    trust: &Trust,
+) -> Result<(), Failure> {
+    let (path, other_path, fix) = match doubt.port {
+        Port::S3 => (
+            "/_minikv/livez",
+            "/livez",
+            "name the S3 port of the server that you mean: --endpoint URL",
+        ),
+        Port::Http => (
+            "/livez",
+            "/_minikv/livez",
+            "name the HTTP port of the server that you mean: --http-endpoint URL",
+        ),
+    };
+    let (here, there) = join(
+        probe(endpoint, path, trust),
+        probe(&doubt.other, other_path, trust),
+    )
+    .await;
+    judge(endpoint, doubt, &here?, &there?).map_err(|failure| failure.fix(fix))
+}
+
+fn judge(endpoint: &Endpoint, doubt: &Doubt, here: &Found, there: &Found) -> Result<(), Failure> {
+    let other = &doubt.other;
+    let unreachable = |address: &Endpoint, why| {
+        Failure::new(Exit::Unavailable, format!("cannot reach {address}: {why}"))
+    };
+    match (here, there, doubt.evidence) {
+        (Found::Store(_), Found::Store(_), _) if here != there => Err(Failure::new(
+            Exit::Usage,
+            format!("{other} and {endpoint} belong to different stores"),
+        )),
+        (Found::Store(_), Found::Store(_), _)
+        | (_, _, Evidence::NoConflict)
+        | (_, Found::OtherProduct, Evidence::SameStoreOrOtherProduct) => Ok(()),
+        (_, Found::Unreachable(why), _) => Err(unreachable(other, why)),
+        (Found::Unreachable(why), _, _) => Err(unreachable(endpoint, why)),
+        _ => Err(Failure::new(
+            Exit::Usage,
+            format!("cannot confirm that {endpoint} belongs to the same store as {other}"),
+        )),
+    }
+}
+
+async fn probe(endpoint: &Endpoint, path: &str, trust: &Trust) -> Result<Found, Failure> {
+    let client = connections(endpoint, trust, Duration::ZERO, Proxies::default());
+    let store = RemoteStore::with(
+        client,
+        None,
+        DEFAULT_REGION.to_owned(),
+        RetryPolicy::INTERACTIVE,
+    );
+    let request = ClientCall::new(Method::GET).path(path).request()?;
+    Ok(
+        match tokio::time::timeout(TIMEOUT, store.try_once(request)).await {
+            Ok(Ok((status, response))) => match response.headers.get(STORE_HEADER) {
+                Some(tag) => Found::Store(tag.clone()),
+                // Every version of minikv serves this path. Other products take it for an object.
+                None if status.is_client_error()
+                    && response.headers.contains_key("x-amz-request-id") =>
+                {
+                    Found::OtherProduct
+                }
+                None => Found::Unidentified,
+            },
+            Ok(Err(error)) => Found::Unreachable(error.to_string()),
+            Err(_) => Found::Unreachable(format!("no response within {} s", TIMEOUT.as_secs())),
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn port_that_was_not_named_needs_positive_evidence() {
+        let store = |tag: u64| Found::Store(tag.into());
+        let all = [
+            Evidence::SameStore,
+            Evidence::SameStoreOrOtherProduct,
+            Evidence::NoConflict,
+        ];
+        for (here, there, expected) in [
+            (store(1), store(1), [true, true, true]),
+            (store(1), store(2), [false, false, false]),
+            (store(1), Found::OtherProduct, [false, true, true]),
+            (
+                store(1),
+                Found::Unreachable("refused".into()),
+                [false, false, true],
+            ),
+            (
+                Found::Unidentified,
+                Found::Unidentified,
+                [false, false, true],
+            ),
+        ] {
+            let accepted = all.map(|evidence| {
+                let doubt = Doubt {
+                    port: Port::Http,
+                    other: "named:9000".parse().unwrap(),
+                    evidence,
+                };
+                judge(&"local:9001".parse().unwrap(), &doubt, &here, &there).is_ok()
+            });
+            assert_eq!(accepted, expected, "{here:?} {there:?}");
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! A command that names one server never acts on another, even if both have the same root key.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use tempfile::TempDir;
+
+use crate::process::{Server, minikv, ok, text};
+
+/// A server with the object `shared/key` and the user `alice`.
+struct Store {
+    server: Server,
+    home: TempDir,
+}
+
+impl Store {
+    fn start() -> Store {
+        let home = tempfile::tempdir().unwrap();
+        let keys = [
+            ("MINIKV_ROOT_ACCESS_KEY", "same-root"),
+            ("MINIKV_ROOT_SECRET_KEY", "the-same-secret-on-both"),
+        ];
+        let server = Server::spawn(home.path(), &[], &keys).unwrap();
+        for line in [
+            "bucket create shared",
+            "put shared/key value",
+            "user create alice",
+        ] {
+            assert_eq!(run(home.path(), line, &[]).0, 0);
+        }
+        Store { server, home }
+    }
+
+    fn env(&self) -> Vec<(String, String)> {
+        let printed = ok(self.home.path(), &["env", "--json"]);
+        let variables: BTreeMap<String, String> = serde_json::from_str(&printed).unwrap();
+        variables.into_iter().collect()
+    }
+
+    fn is_intact(&self) -> bool {
+        run(self.home.path(), "get shared/key", &[]).0 == 0
+            && ok(self.home.path(), &["user", "ls"]).contains("alice")
+    }
+}
+
+/// Returns the exit code and standard error.
+fn run(dir: &Path, line: &str, variables: &[(String, String)]) -> (i32, String) {
+    let arguments: Vec<&str> = line.split(' ').collect();
+    let output = minikv(dir, &arguments)
+        .envs(variables.iter().cloned())
+        .output()
+        .unwrap();
+    (output.status.code().unwrap(), text(&output.stderr))
+}
+
+#[test]
+fn ports_of_two_stores_are_never_combined() {
+    let (local, other) = (Store::start(), Store::start());
+    let Server { s3, http, .. } = &other.server;
+    let variable = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
+    for (line, variables) in [
+        (
+            format!("bucket delete shared --force --endpoint {s3}"),
+            vec![],
+        ),
+        (format!("user delete alice --endpoint {s3}"), local.env()),
+        (
+            format!("rm -r shared/ --yes --http-endpoint {http}"),
+            vec![],
+        ),
+        (
+            "user delete alice".to_owned(),
+            variable("AWS_ENDPOINT_URL", s3),
+        ),
+        (
+            "user delete alice".to_owned(),
+            [local.env(), variable("MINIKV_ENDPOINT", s3)].concat(),
+        ),
+        (
+            "rm shared/key".to_owned(),
+            variable("MINIKV_HTTP_ENDPOINT", http),
+        ),
+    ] {
+        let (code, error) = run(local.home.path(), &line, &variables);
+        assert!(
+            code == 2 && error.contains("different stores"),
+            "{line}: {code}: {error}"
+        );
+    }
+    assert!(local.is_intact() && other.is_intact());
+}
+
+#[test]
+fn unreachable_endpoint_does_not_select_the_local_server() {
+    let local = Store::start();
+    let port = minikv_tests::server::free_port();
+    let line = format!("bucket delete shared --force --endpoint 127.0.0.1:{port}");
+    let (code, error) = run(local.home.path(), &line, &[]);
+    assert_eq!(code, 6, "{error}");
+    assert!(local.is_intact());
+}
+
+#[test]
+fn env_selects_the_server_for_admin_commands() {
+    let (local, other) = (Store::start(), Store::start());
+    let (code, error) = run(local.home.path(), "user delete alice", &other.env());
+    assert_eq!(code, 0, "{error}");
+    assert!(local.is_intact() && !other.is_intact());
+}
+
+#[test]
+fn mistyped_data_dir_does_not_fall_back_to_the_environment() {
+    let store = Store::start();
+    let (dir, variables) = (store.home.path(), store.env());
+    let (code, error) = run(dir, "rm -r shared/ --yes --data-dir minikv-dta", &variables);
+    assert!(code != 0 && error.contains("minikv-dta"), "{error}");
+    assert_eq!(run(dir, "health --data-dir minikv-dta", &variables).0, 6);
+    assert!(store.is_intact());
+}
