@@ -122,7 +122,10 @@ step_packages() {
 
 # Unlike `containers`, this fails on a machine that cannot run them.
 step kubernetes full 30 release
-step_kubernetes() { packaging/helm/run.sh --must "$minikv"; }
+step_kubernetes() {
+  docker/check.sh --must "$minikv"
+  packaging/helm/run.sh --must "$minikv"
+}
 
 step macos full 30
 step_macos() { .ci/platforms macos; }

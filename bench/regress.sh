@@ -29,7 +29,7 @@ build() { # COMMIT-or-empty DESTINATION
   else
     local commit kept
     commit=$(git rev-parse --verify "$1^{commit}")
-    kept=$target/regress/minikv-$commit
+    kept=$target/regress/minikv-$commit-$(md5sum <<<"$tools" | cut -c1-8)
     if [ ! -x "$kept" ]; then
       # A separate target directory and fresh timestamps, so that cargo never mistakes one commit's crates for another's.
       mkdir "$work/$commit"

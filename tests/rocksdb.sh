@@ -8,5 +8,5 @@ cd "$(dirname "$0")/.."
 command -v c++ >/dev/null || { echo "a C++ compiler is missing: apt-get install g++" >&2; exit 2; }
 # Use the release profile throughout, so that the C++ is built only once; the benchmarks need it optimized.
 cargo test --release --locked -p minikv-storage --features rocksdb --lib engine::conformance
-cargo test --release --locked -p minikv --features rocksdb --test integration engines::
+cargo test --release --locked -p minikv --features rocksdb --test integration engines:: -- --include-ignored
 echo "rocksdb: all passed, $(date -u +%F), commit $(git rev-parse --short HEAD)"

@@ -52,7 +52,8 @@ fn on_a_disk_of_its_own(size: &str) {
         .args(["--mount", "sh", "-c", &script, "sh"])
         .arg(dir.path())
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", &rerun::current_test(), "--nocapture"])
+        .args(["--exact", &rerun::current_test()])
+        .args(["--include-ignored", "--nocapture"])
         .env("MINIKV_FULL_DIR", dir.path())
         .env("MINIKV_FULL_ROUNDS", "2")
         .output();

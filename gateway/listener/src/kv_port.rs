@@ -1,7 +1,7 @@
 //! Key-value API requests. They do the same work as S3 requests, so they are admitted, measured,
 //! logged and audited in the same way.
 //!
-//! Elsewhere: handling them (`http/kv`, `grpc`).
+//! Elsewhere: handling them (`minikv_http::kv`, `grpc`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;

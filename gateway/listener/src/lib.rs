@@ -1,5 +1,5 @@
-//! The path of a request from the socket to its API: connections, TLS, HTTP, admission and
-//! measurement.
+//! The path of a request from the socket to its API: connections, TLS, HTTP, admission,
+//! measurement and logging.
 //!
 //! Elsewhere: which ports a server opens, and when (`minikv-server`).
 #![allow(
@@ -19,6 +19,7 @@ mod http2;
 pub mod http_port;
 mod kv_port;
 pub mod listener;
+pub mod logging;
 pub mod measure;
 pub mod s3_port;
 pub mod shutdown;

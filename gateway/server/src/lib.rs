@@ -25,7 +25,6 @@ pub mod error;
 mod http_handler;
 pub mod keyring;
 pub mod lock_holder;
-pub mod logging;
 pub mod node_options;
 pub mod offline;
 mod open_store;
@@ -50,7 +49,8 @@ use data_dir::DataDir;
 pub use error::ServeError;
 use futures::future::BoxFuture;
 pub use minikv_listener::{
-    admission, body, connection, http_port, listener, measure, s3_port, shutdown, socket, timeouts,
+    admission, body, connection, http_port, listener, logging, measure, s3_port, shutdown, socket,
+    timeouts,
 };
 use minikv_model::config::{LoadedConfig, ServerRole, check};
 use open_store::OpenStore;

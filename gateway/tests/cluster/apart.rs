@@ -29,7 +29,8 @@ pub fn apart() -> Option<PathBuf> {
         .args(["--mount", "--net", "sh", "-c", &script, "sh"])
         .arg(dir.path())
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", &rerun::current_test(), "--nocapture"])
+        .args(["--exact", &rerun::current_test()])
+        .args(["--include-ignored", "--nocapture"])
         .env(DIR, dir.path())
         .output();
     rerun::check(ran);

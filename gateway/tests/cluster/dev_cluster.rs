@@ -51,7 +51,6 @@ fn run(node: &Path, args: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "slow"]
 fn dev_cluster_restarts_on_a_different_base_port() {
     let dir = tempfile::tempdir().unwrap();
     let (first, last) = (dir.path().join("node-0"), dir.path().join("node-2"));

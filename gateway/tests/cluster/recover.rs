@@ -12,7 +12,6 @@ use super::world::{Cluster, invitation, set, setup, verify};
 /// was restarted earlier. A lost node that returns is rejected, and new nodes replace the lost
 /// ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn last_node_continues_after_the_others_are_lost() {
     let mut cluster = Cluster::start().await;
     let known = LoadHistory::default();

@@ -32,7 +32,6 @@ async fn exchange(cluster: &mut Cluster, load: &Load, node: usize, is_next: bool
 /// Until the operator finalizes the upgrade, a node may go back to the old version. After that, the
 /// old version is rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn rolling_upgrade_can_be_rolled_back_until_finalized() {
     let mut cluster = Cluster::start_with(|_, data_dir| {
         let mut setup = setup(data_dir);

@@ -5,6 +5,7 @@
 //!   point_in_time  finds one point in time for all groups, and queries the nodes that hold it
 //!   holds          state that a node holds for a backup: rows, and the locations of their data
 //!   items          which bytes a row needs
+//!   messages       requests and responses as bytes
 //!   restore        a new data directory from rows and bytes
 //!   onto_drives    the second half of a restore with drives: packs the bytes as they arrive
 //! ```
@@ -13,6 +14,7 @@
 
 mod holds;
 mod items;
+pub mod messages;
 mod onto_drives;
 mod point_in_time;
 mod restore;

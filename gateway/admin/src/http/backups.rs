@@ -11,8 +11,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use minikv_cluster::kv::KvError;
 use minikv_model::object::etag::hex;
-use minikv_proto::backup::Read;
-use prost::Message;
+use minikv_node::backup::messages::{decode_read, encode_answer};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +91,7 @@ pub async fn read(
     Path(backup): Path<u64>,
     body: Bytes,
 ) -> Response {
-    let Some(read) = Read::decode(body).ok().filter(|read| read.node != 0) else {
+    let Some(read) = decode_read(body).ok().filter(|read| read.node != 0) else {
         let why =
             "the body must be a minikv.backup.Read message (backup.proto) that specifies a node";
         return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
@@ -100,7 +99,7 @@ pub async fn read(
     match state.probes.node().read_backup(backup, read).await {
         Ok(found) => {
             let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
-            (kind, found.encode_to_vec()).into_response()
+            (kind, encode_answer(&found)).into_response()
         }
         Err(error) => failed(&error),
     }

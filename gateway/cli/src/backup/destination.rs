@@ -89,7 +89,7 @@ impl BackupDestination {
         match self {
             BackupDestination::Bucket(bucket) => bucket.write(file, bytes).await,
             BackupDestination::Dir(dir) => {
-                on_file("write", dir.join(file), move |at| write(at, &bytes)).await
+                on_file("write", dir.join(file), move |at| write(at, bytes)).await
             }
         }
     }
@@ -154,9 +154,9 @@ fn make_dir(dir: &Path) -> io::Result<()> {
     File::open(parent(dir))?.sync_all()
 }
 
-fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write(path: &Path, bytes: Bytes) -> io::Result<()> {
     make_dir(parent(path))?;
-    atomic_file::write(path, bytes, 0o600)
+    atomic_file::write_buffer(path.into(), bytes, 0o600)
 }
 
 fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Bytes> {

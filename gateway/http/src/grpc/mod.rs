@@ -1,7 +1,7 @@
 //! The HTTP port's gRPC services: the key-value API, health and reflection.
 //!
 //! ```text
-//!   /minikv.kv.v1.KeyValue/…        `calls`: the same functions as `http/kv` calls
+//!   /minikv.kv.v1.KeyValue/…        `calls`: the same functions as `minikv_http::kv` calls
 //!   /grpc.health.v1.Health/…        `health`: public, like /readyz
 //!   /grpc.reflection.v1…/…          the .proto files of these services: public
 //! ```
@@ -12,7 +12,7 @@
 //!   limit;
 //! * only a Get response can exceed 4 MiB, the default limit of clients.
 //!
-//! Elsewhere: HTTP/2 (`serve/http2`); admission, metrics and the audit trail (`serve/kv_port`).
+//! Elsewhere: HTTP/2 (`serve/http2`); admission, metrics and the audit trail (`minikv_listener::kv_port`).
 
 mod calls;
 mod field_limit;

@@ -10,7 +10,7 @@
 //!   proxied requests and requests whose Host header names another host. The Host check stops a
 //!   site that resolves its own name to 127.0.0.1 (DNS rebinding).
 //!
-//! Elsewhere: serving the rewritten request, like any other key-value call (`http/kv`).
+//! Elsewhere: serving the rewritten request, like any other key-value call (`minikv_http::kv`).
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};

@@ -15,7 +15,7 @@
 //! * an unknown parameter or header that could change the operation is rejected;
 //! * values are streamed; JSON documents are limited to 1 MiB, or 16 MiB if they contain values.
 //!
-//! Elsewhere: admission, metrics and the audit trail (`serve/kv_port`).
+//! Elsewhere: admission, metrics and the audit trail (`minikv_listener::kv_port`).
 
 pub mod anonymous_port;
 pub mod call_record;

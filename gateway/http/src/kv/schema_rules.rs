@@ -1,5 +1,5 @@
 //! Constraints on key-value documents beyond their types. They are only for the OpenAPI
-//! description; `http/kv` does the validation.
+//! description; `minikv_http::kv` does the validation.
 
 use serde_json::{Value, json};
 

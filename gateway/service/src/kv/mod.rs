@@ -11,7 +11,7 @@
 //! * a revision identifies one write of a key and increases with every write, even across deletes;
 //! * an error says whether anything was changed.
 //!
-//! Elsewhere: authentication (`http/kv`), authorization (`ops/authorize`).
+//! Elsewhere: authentication (`minikv_http::kv`), authorization (`ops/authorize`).
 
 mod default_bucket;
 mod error;

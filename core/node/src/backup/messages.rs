@@ -1,0 +1,15 @@
+//! Decodes backup requests and encodes their responses.
+//!
+//! prost's functions are generic, so the admin API would compile them without optimization.
+
+use bytes::Bytes;
+use minikv_proto::backup::{Answer, Read};
+use prost::{DecodeError, Message};
+
+pub fn decode_read(body: Bytes) -> Result<Read, DecodeError> {
+    Read::decode(body)
+}
+
+pub fn encode_answer(answer: &Answer) -> Vec<u8> {
+    answer.encode_to_vec()
+}
