@@ -80,6 +80,10 @@ fn ports_of_two_stores_are_never_combined() {
             "rm shared/key".to_owned(),
             variable("MINIKV_HTTP_ENDPOINT", http),
         ),
+        (
+            "rm shared/key".to_owned(),
+            [local.env(), variable("MINIKV_HTTP_ENDPOINT", http)].concat(),
+        ),
     ] {
         let (code, error) = run(local.home.path(), &line, &variables);
         assert!(
@@ -97,6 +101,11 @@ fn unreachable_endpoint_does_not_select_the_local_server() {
     let line = format!("bucket delete shared --force --endpoint 127.0.0.1:{port}");
     let (code, error) = run(local.home.path(), &line, &[]);
     assert_eq!(code, 6, "{error}");
+    let mut variables = local.env();
+    variables.push(("MINIKV_ENDPOINT".into(), format!("127.0.0.1:{port}")));
+    for line in ["bucket delete shared --force", "health"] {
+        assert_eq!(run(local.home.path(), line, &variables).0, 6, "{line}");
+    }
     assert!(local.is_intact());
 }
 

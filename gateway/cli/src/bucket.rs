@@ -143,7 +143,7 @@ async fn list(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
             Ok(all) => return print_with_owners(&all, output),
             Err(failure) => output.hint(
                 &format!("only root's own buckets are listed: {}", failure.what),
-                "also specify the server's HTTP port: minikv bucket ls --http-endpoint URL",
+                "specify both ports: minikv bucket ls --endpoint URL --http-endpoint URL",
             ),
         }
     }

@@ -7,7 +7,7 @@
 //!     > the file that the server keeps in its data directory  > http://127.0.0.1:9000
 //! ```
 //! Always true:
-//! * a data directory that a flag names is never replaced by a later source;
+//! * if only `--data-dir` names the server, no later source replaces it;
 //! * the access key and the secret key come from the same source;
 //! * the keys record their source, so that an access denied error can name it.
 
@@ -283,7 +283,7 @@ fn addresses_in(environment: &Environment, prefer: Prefer) -> AddressSource<'_> 
             .or(variable("AWS_ENDPOINT_URL_S3"))
             .or(variable("AWS_ENDPOINT_URL")),
         http: variable("MINIKV_HTTP_ENDPOINT"),
-        kind: own.map_or(SourceKind::AwsVariable, |_| SourceKind::User),
+        kind: own.map_or(SourceKind::AwsVariable, |_| SourceKind::Variable),
     }
 }
 

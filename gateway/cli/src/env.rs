@@ -4,7 +4,6 @@ use clap::{Args, ValueEnum};
 use minikv_model::config::Environment;
 use minikv_model::config::client_snippets::shell_quoted;
 
-use super::client::endpoint::Evidence;
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::Failure;
 use super::output::Output;
@@ -34,13 +33,8 @@ pub fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
         Prefer::DataDirectory,
     )?;
     let mut variables = variables(&target)?;
-    // An unchecked address is not exported, because later commands would take it as the user's choice.
-    let is_guess = target
-        .http
-        .doubt
-        .as_ref()
-        .is_some_and(|doubt| doubt.evidence != Evidence::NoConflict);
-    let http = if is_guess {
+    // Later commands check that these variables name one store.
+    let http = if target.misses_http {
         String::new()
     } else {
         target.http.to_string()

@@ -21,9 +21,11 @@ pub struct AddressSource<'a> {
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub enum SourceKind {
-    /// Flags, a profile, or minikv's own variables.
+    /// Flags or a profile.
     #[default]
     User,
+    /// minikv's own variables. Either may be left over from another server.
+    Variable,
     /// Variables, with the S3 port in one of AWS's.
     AwsVariable,
     /// The server itself wrote both addresses.
@@ -68,24 +70,26 @@ pub fn choose(sources: &[AddressSource<'_>]) -> Result<(Endpoint, Endpoint), Fai
     if is_from_server || (is_from_one_source && is_adjacent) || (is_default && !has_other_source) {
         return Ok((s3, http));
     }
-    let (port, evidence) = if first.s3.is_none() {
-        (Port::S3, Evidence::SameStore)
-    } else if is_from_one_source {
-        (Port::Http, Evidence::NoConflict)
-    } else if first.kind == SourceKind::AwsVariable {
-        (Port::Http, Evidence::SameStoreOrOtherProduct)
-    } else {
-        (Port::Http, Evidence::SameStore)
+    let doubt = |port, other: &Endpoint, evidence| {
+        Some(Box::new(Doubt {
+            port,
+            other: other.clone(),
+            evidence,
+        }))
     };
-    let (doubtful, other) = match port {
-        Port::S3 => (&mut s3, http.clone()),
-        Port::Http => (&mut http, s3.clone()),
+    if first.s3.is_none() {
+        s3.doubt = doubt(Port::S3, &http, Evidence::SameStore);
+        return Ok((s3, http));
+    }
+    let evidence = match first.kind {
+        SourceKind::User if names_both(first) => Evidence::NoConflict,
+        SourceKind::AwsVariable => Evidence::SameStoreOrOtherProduct,
+        _ => Evidence::SameStore,
     };
-    doubtful.doubt = Some(Box::new(Doubt {
-        port,
-        other,
-        evidence,
-    }));
+    http.doubt = doubt(Port::Http, &s3, evidence);
+    if first.kind != SourceKind::User && first.http.is_some() {
+        s3.doubt = doubt(Port::S3, &http, Evidence::NoConflict);
+    }
     Ok((s3, http))
 }
 

@@ -41,6 +41,11 @@ impl ClientCall {
         }
     }
 
+    /// Whether the call leaves objects and settings unchanged.
+    pub(super) fn is_read(&self) -> bool {
+        self.method.is_safe() || self.path.starts_with(minikv_admin::http::backups::ROUTE)
+    }
+
     /// The path must need no escaping.
     pub fn path(mut self, path: &str) -> ClientCall {
         self.path = path.to_owned();

@@ -35,9 +35,9 @@ pub(crate) enum Port {
 /// What the two ports must show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Evidence {
-    /// The user named only the other port.
+    /// Only the other port is known to be meant.
     SameStore,
-    /// Only an AWS variable names the other port, and it may be meant for another S3 product.
+    /// An AWS variable names the other port. If that is another S3 product, reads are allowed.
     SameStoreOrOtherProduct,
     /// The user named both ports, and may be able to reach only one.
     NoConflict,

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use call::ClientCall;
-use endpoint::Endpoint;
+use endpoint::{Doubt, Endpoint, Evidence};
 use error_response::ServerErrorResponse;
 pub use error_response::Side;
 use http::{HeaderMap, Response, StatusCode};
@@ -54,6 +54,7 @@ pub struct CliClient {
     store: RemoteStore,
     /// Whether a doubtful endpoint has passed its check.
     is_confirmed: AtomicBool,
+    is_confirmed_for_writes: AtomicBool,
 }
 
 impl CliClient {
@@ -121,6 +122,7 @@ impl CliClient {
             endpoint,
             trust: target.trust,
             is_confirmed: AtomicBool::new(false),
+            is_confirmed_for_writes: AtomicBool::new(false),
             keys,
         }
     }
@@ -142,26 +144,42 @@ impl CliClient {
 
     /// Returns headers and body. Any status other than success is an error.
     pub async fn send(&self, call: ClientCall) -> Result<(HeaderMap, Bytes), Failure> {
+        self.confirm_server(&call).await?;
         self.ask(call.request()?).await
     }
 
     /// Like `send`, for an object of up to `limit` bytes.
     pub async fn download(&self, call: ClientCall, limit: usize) -> Result<Bytes, Failure> {
+        self.confirm_server(&call).await?;
         Ok(self.ask(call.request()?.response_limit(limit)).await?.1)
     }
 
-    async fn confirm_server(&self) -> Result<(), Failure> {
-        if let Some(doubt) = &self.endpoint.doubt
-            && !self.is_confirmed.load(Ordering::Relaxed)
-        {
-            Box::pin(same_store::check(&self.endpoint, doubt, &self.trust)).await?;
-            self.is_confirmed.store(true, Ordering::Relaxed);
+    async fn confirm_server(&self, call: &ClientCall) -> Result<(), Failure> {
+        let Some(doubt) = &self.endpoint.doubt else {
+            return Ok(());
+        };
+        // A health check must not depend on variables that may be meant for other programs.
+        if self.keys.is_none() && doubt.evidence != Evidence::SameStore {
+            return Ok(());
+        }
+        let (is_confirmed, evidence) = match doubt.evidence {
+            Evidence::SameStoreOrOtherProduct if !call.is_read() => {
+                (&self.is_confirmed_for_writes, Evidence::SameStore)
+            }
+            evidence => (&self.is_confirmed, evidence),
+        };
+        if !is_confirmed.load(Ordering::Relaxed) {
+            let doubt = Doubt {
+                evidence,
+                ..Doubt::clone(doubt)
+            };
+            Box::pin(same_store::check(&self.endpoint, &doubt, &self.trust)).await?;
+            is_confirmed.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
 
     async fn ask(&self, request: StoreRequest) -> Result<(HeaderMap, Bytes), Failure> {
-        self.confirm_server().await?;
         let was_retried = request.is_retried();
         let answer = Box::pin(self.store.call(request)).await;
         let answer = answer.map_err(|error| self.failure(&error, was_retried))?;
@@ -210,7 +228,7 @@ impl CliClient {
     /// Returns the response once its head has arrived; the caller reads the body. Any status other
     /// than success is an error.
     pub async fn open(&self, call: ClientCall) -> Result<Response<Incoming>, Failure> {
-        self.confirm_server().await?;
+        self.confirm_server(&call).await?;
         let request = call.request()?;
         let was_retried = request.is_retried();
         let response = Box::pin(self.store.open(request)).await;
@@ -234,10 +252,7 @@ impl CliClient {
 
     /// Sends the request once, and returns the response even if it has an error status.
     pub async fn try_once(&self, call: &ClientCall) -> Result<(StatusCode, Bytes), Failure> {
-        // A health check must not depend on another port.
-        if self.keys.is_some() {
-            self.confirm_server().await?;
-        }
+        self.confirm_server(call).await?;
         let response = self.store.try_once(call.request()?).await;
         let (status, answer) = response.map_err(|error| self.not_sent(&error))?;
         Ok((status, answer.body))

@@ -23,10 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What is behind a port.
 #[derive(PartialEq, Debug)]
-enum Found {
+enum ProbeResult {
     Store(HeaderValue),
     OtherProduct,
-    /// An earlier version, a node that waits for a majority, or a proxy.
+    /// An earlier version, or a proxy.
     Unidentified,
     Unreachable(String),
 }
@@ -40,12 +40,12 @@ pub(super) async fn check(
         Port::S3 => (
             "/_minikv/livez",
             "/livez",
-            "name the S3 port of the server that you mean: --endpoint URL",
+            "specify the server's S3 port with --endpoint, use --data-dir, or check MINIKV_HTTP_ENDPOINT",
         ),
         Port::Http => (
             "/livez",
             "/_minikv/livez",
-            "name the HTTP port of the server that you mean: --http-endpoint URL",
+            "specify the server's HTTP port with --http-endpoint, use --data-dir, or check MINIKV_ENDPOINT, AWS_ENDPOINT_URL_S3 and AWS_ENDPOINT_URL",
         ),
     };
     let (here, there) = join(
@@ -53,24 +53,29 @@ pub(super) async fn check(
         probe(&doubt.other, other_path, trust),
     )
     .await;
-    judge(endpoint, doubt, &here?, &there?).map_err(|failure| failure.fix(fix))
+    compare(endpoint, doubt, &here?, &there?).map_err(|failure| failure.fix(fix))
 }
 
-fn judge(endpoint: &Endpoint, doubt: &Doubt, here: &Found, there: &Found) -> Result<(), Failure> {
+fn compare(
+    endpoint: &Endpoint,
+    doubt: &Doubt,
+    here: &ProbeResult,
+    there: &ProbeResult,
+) -> Result<(), Failure> {
     let other = &doubt.other;
     let unreachable = |address: &Endpoint, why| {
         Failure::new(Exit::Unavailable, format!("cannot reach {address}: {why}"))
     };
     match (here, there, doubt.evidence) {
-        (Found::Store(_), Found::Store(_), _) if here != there => Err(Failure::new(
+        (ProbeResult::Store(_), ProbeResult::Store(_), _) if here != there => Err(Failure::new(
             Exit::Usage,
             format!("{other} and {endpoint} belong to different stores"),
         )),
-        (Found::Store(_), Found::Store(_), _)
+        (ProbeResult::Store(_), ProbeResult::Store(_), _)
         | (_, _, Evidence::NoConflict)
-        | (_, Found::OtherProduct, Evidence::SameStoreOrOtherProduct) => Ok(()),
-        (_, Found::Unreachable(why), _) => Err(unreachable(other, why)),
-        (Found::Unreachable(why), _, _) => Err(unreachable(endpoint, why)),
+        | (_, ProbeResult::OtherProduct, Evidence::SameStoreOrOtherProduct) => Ok(()),
+        (_, ProbeResult::Unreachable(why), _) => Err(unreachable(other, why)),
+        (ProbeResult::Unreachable(why), _, _) => Err(unreachable(endpoint, why)),
         _ => Err(Failure::new(
             Exit::Usage,
             format!("cannot confirm that {endpoint} belongs to the same store as {other}"),
@@ -78,7 +83,7 @@ fn judge(endpoint: &Endpoint, doubt: &Doubt, here: &Found, there: &Found) -> Res
     }
 }
 
-async fn probe(endpoint: &Endpoint, path: &str, trust: &Trust) -> Result<Found, Failure> {
+async fn probe(endpoint: &Endpoint, path: &str, trust: &Trust) -> Result<ProbeResult, Failure> {
     let client = connections(endpoint, trust, Duration::ZERO, Proxies::default());
     let store = RemoteStore::with(
         client,
@@ -90,17 +95,19 @@ async fn probe(endpoint: &Endpoint, path: &str, trust: &Trust) -> Result<Found, 
     Ok(
         match tokio::time::timeout(TIMEOUT, store.try_once(request)).await {
             Ok(Ok((status, response))) => match response.headers.get(STORE_HEADER) {
-                Some(tag) => Found::Store(tag.clone()),
+                Some(tag) => ProbeResult::Store(tag.clone()),
                 // Every version of minikv serves this path. Other products take it for an object.
                 None if status.is_client_error()
                     && response.headers.contains_key("x-amz-request-id") =>
                 {
-                    Found::OtherProduct
+                    ProbeResult::OtherProduct
                 }
-                None => Found::Unidentified,
+                None => ProbeResult::Unidentified,
             },
-            Ok(Err(error)) => Found::Unreachable(error.to_string()),
-            Err(_) => Found::Unreachable(format!("no response within {} s", TIMEOUT.as_secs())),
+            Ok(Err(error)) => ProbeResult::Unreachable(error.to_string()),
+            Err(_) => {
+                ProbeResult::Unreachable(format!("no response within {} s", TIMEOUT.as_secs()))
+            }
         },
     )
 }
@@ -112,7 +119,7 @@ mod tests {
 
     #[test]
     fn port_that_was_not_named_needs_positive_evidence() {
-        let store = |tag: u64| Found::Store(tag.into());
+        let store = |tag: u64| ProbeResult::Store(tag.into());
         let all = [
             Evidence::SameStore,
             Evidence::SameStoreOrOtherProduct,
@@ -121,15 +128,15 @@ mod tests {
         for (here, there, expected) in [
             (store(1), store(1), [true, true, true]),
             (store(1), store(2), [false, false, false]),
-            (store(1), Found::OtherProduct, [false, true, true]),
+            (store(1), ProbeResult::OtherProduct, [false, true, true]),
             (
                 store(1),
-                Found::Unreachable("refused".into()),
+                ProbeResult::Unreachable("refused".into()),
                 [false, false, true],
             ),
             (
-                Found::Unidentified,
-                Found::Unidentified,
+                ProbeResult::Unidentified,
+                ProbeResult::Unidentified,
                 [false, false, true],
             ),
         ] {
@@ -139,7 +146,7 @@ mod tests {
                     other: "named:9000".parse().unwrap(),
                     evidence,
                 };
-                judge(&"local:9001".parse().unwrap(), &doubt, &here, &there).is_ok()
+                compare(&"local:9001".parse().unwrap(), &doubt, &here, &there).is_ok()
             });
             assert_eq!(accepted, expected, "{here:?} {there:?}");
         }

@@ -15,7 +15,7 @@ use minikv_model::config::Environment;
 use serde::Serialize;
 
 use super::client::endpoint::Endpoint;
-use super::connection::{ConnectionArgs, Prefer, ServerConnection};
+use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::{Output, visible};
 
@@ -92,12 +92,15 @@ impl Finding {
     }
 }
 
-pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
-    let target = ServerConnection::find(
-        &args.target,
-        &Environment::of_process(),
-        Prefer::Environment,
-    )?;
+async fn examine(args: &DoctorArgs) -> Result<Vec<Finding>, Failure> {
+    let target = match (args.target.connection(), &args.target.data_dir) {
+        // No server has started in this directory, but its disk can be checked.
+        (Err(failure), Some(dir)) if failure.exit == Exit::Denied => {
+            let server = Finding::fails("server", &failure);
+            return Ok(machine::look(dir).into_iter().chain([server]).collect());
+        }
+        (target, _) => target?,
+    };
     let mut findings = Vec::new();
     // Checks of this machine say nothing about a remote server.
     let is_remote = args
@@ -112,6 +115,11 @@ pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
     findings.extend(cluster::look(&target).await);
     findings.extend(drives::look(&target).await);
     findings.extend(policies::look(&target).await);
+    Ok(findings)
+}
+
+pub async fn run(args: DoctorArgs, output: Output) -> Result<(), Failure> {
+    let findings = examine(&args).await?;
     let fail = findings
         .iter()
         .filter(|finding| finding.verdict == Verdict::Fails);

@@ -17,7 +17,7 @@ use http::{Method, Request, Response, StatusCode};
 use minikv_admin::http::access::{self, Gate};
 use minikv_admin::http::bearer::Tokens;
 use minikv_admin::http::cluster::{ClusterStatus, StatusOptions};
-use minikv_admin::http::health::Probes;
+use minikv_admin::http::health::{Probes, STORE_HEADER, store_tag};
 use minikv_admin::http::recover;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::{Credentials, KvError};
@@ -85,7 +85,12 @@ impl Handler for Waiting {
             };
         }
         match request.uri().path() {
-            "/livez" | "/health/live" | "/minio/health/live" => text(StatusCode::OK, "ok\n".into()),
+            "/livez" | "/health/live" | "/minio/health/live" | "/_minikv/livez" => {
+                let mut response = text(StatusCode::OK, "ok\n".into());
+                let tag = store_tag(self.probes.node());
+                response.headers_mut().insert(STORE_HEADER, tag);
+                response
+            }
             "/readyz" | "/health/ready" | "/minio/health/ready" | "/minio/health/cluster" => {
                 let (_, words) = self.probes.ready(request.uri());
                 text(StatusCode::SERVICE_UNAVAILABLE, words)
