@@ -30,15 +30,15 @@ step_release() {
   install -D "$release/minikv" "$minikv"
 }
 
-step simulator background 6 release
+step simulator background 5 release
 step_simulator() {
   cargo build "${release_packages[@]}" --quiet --bins --test simulation
 }
 
-step slow-simulations background 12 simulator
+step slow-simulations background 4 simulator
 step_slow_simulations() { simulation_tests --ignored; }
 
-step seeds background 10 simulator
+step seeds background 4 simulator
 step_seeds() {
   simulate --seeds 26 --twice-every 25
   simulate --drives 2 --seeds 10 --twice-every 10
@@ -63,7 +63,7 @@ step_tools() {
     ruff==0.17.8 mypy==2.5.0 kubernetes-validate==1.37.0 types-PyYAML==6.0.12.20261217
 }
 
-step lint foreground 6
+step lint foreground 7
 step_lint() {
   cargo fmt --all --check
   shellcheck --external-sources --check-sourced --severity warning .ci/run
@@ -115,13 +115,13 @@ step_applications() {
   with_clients python compat-tests/minio_admin.py "$minikv"
 }
 
-step drives foreground 3 release
+step drives foreground 2 release
 step_drives() { with_clients python compat-tests/drives.py "$minikv"; }
 
-step console foreground 6 release
+step console foreground 5 release
 step_console() { PROFILES=desktop compat-tests/console.sh "$minikv"; }
 
-step clients foreground 7 release
+step clients foreground 4 release
 step_clients() {
   client_tests
   SCHEME=http client_tests --user boto3 signatures
@@ -129,7 +129,7 @@ step_clients() {
 }
 
 # Large stores, full disks, missing files and five nodes.
-step wear foreground 4 release
+step wear foreground 2 release
 step_wear() {
   local probe cases=()
   probe=$(mktemp -d)

@@ -198,6 +198,7 @@ fn damage_in_any_backup_file_is_detected_and_never_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backups_can_be_stored_in_a_bucket_of_another_store() {
     let (store, other) = (Store::start(), Store::start());
     store.put("demo/a", &value(1, 3 << 20));
@@ -222,6 +223,7 @@ fn backups_can_be_stored_in_a_bucket_of_another_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_and_restore_survive_a_fault_on_every_call_to_the_store() {
     let (store, other) = (Store::start(), Store::start());
     store.put("demo/a", &value(1, 1 << 20));

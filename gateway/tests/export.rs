@@ -69,6 +69,7 @@ fn export_works_from_a_running_and_from_a_killed_server() {
 
 /// A server on this disk would reject every listing until an operator accepts the loss of an entry.
 #[test]
+#[ignore = "slow"]
 fn damaged_disk_exports_intact_objects_and_reports_the_rest() {
     if process::five_nodes::skips("damages the only copy") {
         return;

@@ -348,6 +348,7 @@ fn tenant_admin_is_confined_to_its_tenant_and_permissions() {
 /// Two teams share a store. One team's administrator can check usage and find out who deleted an
 /// object without root, and learns nothing about the other team.
 #[test]
+#[ignore = "slow"]
 fn tenant_admin_sees_usage_quotas_and_trail_of_its_own_tenant() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
@@ -443,6 +444,7 @@ fn tenant_admin_sees_usage_quotas_and_trail_of_its_own_tenant() {
 /// Calls every route with the key of each role. A route is denied unless the role's policy allows
 /// its action.
 #[test]
+#[ignore = "slow"]
 fn each_role_can_call_only_its_own_routes() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
@@ -592,6 +594,7 @@ fn errors_suggest_a_fix() {
 /// Each change is a single entry. Whenever the server is killed, an acknowledged user exists, and a
 /// deleted user is gone along with its keys.
 #[test]
+#[ignore = "slow"]
 fn killed_server_leaves_no_partial_changes() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

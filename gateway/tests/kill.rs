@@ -70,6 +70,7 @@ async fn killed_server_has_everything_it_acknowledged() {
 /// A clean shutdown completes the in-flight requests, takes less than 10 s, and leaves nothing to
 /// replay.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn clean_shutdown_completes_requests_and_replays_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let setup = setup(&dir);

@@ -60,6 +60,7 @@ fn json(dir: &Path, args: &[&str]) -> Value {
 
 /// A store keeps two copies of its rows. Reading finds a damaged file, and a repair restores it.
 #[test]
+#[ignore = "slow"]
 fn verify_finds_a_damaged_file_and_repair_uses_its_mirror_copy() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

@@ -21,12 +21,13 @@ impl Store {
             ("MINIKV_ROOT_SECRET_KEY", "the-same-secret-on-both"),
         ];
         let server = Server::spawn(home.path(), &[], &keys).unwrap();
+        std::fs::write(home.path().join("value"), "kept").unwrap();
         for line in [
             "bucket create shared",
             "put shared/key value",
             "user create alice",
         ] {
-            assert_eq!(run(home.path(), line, &[]).0, 0);
+            assert_eq!(run(home.path(), line, &[]).0, 0, "{line}");
         }
         Store { server, home }
     }

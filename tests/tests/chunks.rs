@@ -52,6 +52,7 @@ fn crashed_member_fetches_the_chunks_it_missed() {
 
 /// All chunks of an object are damaged on one disk. A read through that node gets the right bytes and repairs them there.
 #[test]
+#[ignore = "slow"]
 fn damaged_chunks_are_read_from_another_member_and_repaired() {
     Sim::new(3).run(async {
         let world = ThreeNodes::start(3).await;
@@ -80,6 +81,7 @@ fn damaged_small_object_is_read_from_another_member() {
 
 /// If the wall clock jumps ahead by an hour, a freed chunk is not released early.
 #[test]
+#[ignore = "slow"]
 fn clock_jump_does_not_release_chunks_being_read() {
     Sim::new(6).run(async {
         let world = ThreeNodes::start(6).await;
@@ -108,6 +110,7 @@ fn clock_jump_does_not_release_chunks_being_read() {
 
 /// With only one of three members reachable, the upload fails and leaves nothing behind.
 #[test]
+#[ignore = "slow"]
 fn minority_cannot_store_an_object() {
     Sim::new(5).run(async {
         let world = ThreeNodes::start(5).await;

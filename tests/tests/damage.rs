@@ -129,6 +129,7 @@ fn live(kind: SpotKind) -> Vec<Spot> {
 
 /// The header page holds two copies of the header.
 #[test]
+#[ignore = "slow"]
 fn segment_header_is_read_from_its_second_copy_and_repaired() {
     each(spots(SpotKind::SegmentHeader), |spot, outcome| {
         assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
@@ -146,11 +147,13 @@ fn segment_header_is_read_from_its_second_copy_and_repaired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_batch_header_hides_no_record() {
     harmless(SpotKind::BatchHeader, ": a batch header");
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_batch_table_hides_no_record() {
     harmless(SpotKind::BatchTable, ": the table of a batch");
 }
@@ -171,6 +174,7 @@ fn damaged_standing_record_is_harmless() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_purge_is_read_from_its_batch_table() {
     harmless(SpotKind::RecordHeader(Record::Purge), ": a purge");
 }
@@ -255,6 +259,7 @@ fn entry(kind: SpotKind, words: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_entry_header_loses_its_payload_or_stops_the_group() {
     entry(
         SpotKind::RecordHeader(Record::Entry),
@@ -263,6 +268,7 @@ fn damaged_entry_header_loses_its_payload_or_stops_the_group() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_command_stops_the_group_only_if_not_yet_applied() {
     entry(
         SpotKind::RecordHead(Record::Entry),
@@ -271,6 +277,7 @@ fn damaged_command_stops_the_group_only_if_not_yet_applied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_inline_payload_affects_one_object() {
     one_object(SpotKind::RecordPayload(Record::Entry), &BYTES);
 }
@@ -387,6 +394,7 @@ fn sstable_is_served_and_repaired_from_its_mirror_copy() {
 
 /// The mirror copy is only read when the first copy is damaged.
 #[test]
+#[ignore = "slow"]
 fn damaged_mirror_copy_of_an_sstable_is_harmless() {
     each(spots(SpotKind::RunTwin), |spot, outcome| {
         assert!(outcome.serves_everything(), "{spot:?}: {outcome:?}");
@@ -468,6 +476,7 @@ fn many_rows() -> PreparedStore {
 /// across them fail with an error that names the SSTable, never with "not found". The group's other
 /// keys are served.
 #[test]
+#[ignore = "slow"]
 fn sstable_damaged_in_both_copies_is_named_in_read_errors() {
     let whole = many_rows();
     let kinds = by_kind(&whole.copy().0);
@@ -569,6 +578,7 @@ fn location_index_damaged_in_both_copies_is_named_in_errors() {
 // ---- small files ----
 
 #[test]
+#[ignore = "slow"]
 fn identity_and_boot_number_are_repaired_from_mirror_copies() {
     for (kind, file) in [
         (SpotKind::Identity, "identity"),

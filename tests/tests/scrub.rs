@@ -24,6 +24,7 @@ const SCRUBBED: Duration = Duration::from_secs(30);
 
 /// The damaged contents are never read, and `status` reports the repair.
 #[test]
+#[ignore = "slow"]
 fn damage_on_one_member_is_repaired_without_a_reader() {
     Sim::new(1).run(async {
         let world = ThreeNodes::start(1).await;
@@ -46,6 +47,7 @@ fn damage_on_one_member_is_repaired_without_a_reader() {
 
 /// The restarted node finds the repaired copy, not the damaged one.
 #[test]
+#[ignore = "slow"]
 fn repair_survives_a_power_cut() {
     Sim::new(2).run(async {
         let world = ThreeNodes::start(2).await;
@@ -139,6 +141,7 @@ fn payload_missing_from_a_snapshot_is_read_from_another_member() {
 
 /// The member installs a snapshot, and keeps voting in the meantime.
 #[test]
+#[ignore = "slow"]
 fn rows_damaged_in_both_copies_come_from_another_member() {
     Sim::new(3).run(async {
         let world = ThreeNodes::start(3).await;
@@ -260,6 +263,7 @@ async fn restart_with_a_damaged_log(world: &ThreeNodes) {
 /// A member that lost votes and entries does not participate when it starts. The leader repairs it,
 /// and afterwards the group can lose another member.
 #[test]
+#[ignore = "slow"]
 fn member_with_a_damaged_log_is_repaired_and_votes_again() {
     Sim::new(4).run(async {
         let world = ThreeNodes::start(4).await;
@@ -293,6 +297,7 @@ fn member_with_a_damaged_log_is_repaired_and_votes_again() {
 
 /// Seed 8002968: the member's disk hung for longer than a leader keeps the checkpoint that it has offered.
 #[test]
+#[ignore = "slow"]
 fn repair_restarts_immediately_if_its_checkpoint_is_gone() {
     Sim::new(4).run(async {
         let world = ThreeNodes::start(4).await;

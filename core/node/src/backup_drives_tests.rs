@@ -136,6 +136,7 @@ fn all_files(machine: &SimMounts) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_completes_although_its_pack_is_deleted() {
     run(1, async {
         let (machine, node) = six_drives(1).await;
@@ -190,6 +191,7 @@ fn backup_on_a_follower_keeps_the_leader_from_releasing_packed_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_fails_if_its_packed_data_is_released() {
     run(3, async {
         let (_machine, node) = six_drives(3).await;
@@ -209,6 +211,7 @@ fn backup_fails_if_its_packed_data_is_released() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packing_and_repacking_do_not_change_the_items_of_a_backup() {
     run(4, async {
         let (_machine, node) = six_drives(4).await;
@@ -230,6 +233,7 @@ fn packing_and_repacking_do_not_change_the_items_of_a_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backup_copies_the_readable_objects_while_too_many_drives_are_offline() {
     run(5, async {
         let (machine, node) = six_drives(5).await;
@@ -318,6 +322,7 @@ fn interrupted_restore_onto_drives_is_never_served_and_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_rejects_drives_that_are_in_use_or_too_small() {
     run(8, async {
         let (machine, node) = six_drives(8).await;

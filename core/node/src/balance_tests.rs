@@ -67,6 +67,7 @@ fn leaders_spread_without_failing_a_write_and_then_stay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_node_is_given_no_group_until_it_has_space() {
     run(2, async {
         let nodes = unbalanced(2).await;
@@ -104,6 +105,7 @@ fn node_that_keeps_losing_its_connections_is_given_no_group() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_that_is_shutting_down_is_given_no_group() {
     run(4, async {
         let nodes = unbalanced(4).await;
@@ -127,6 +129,7 @@ fn leader_does_not_offer_a_group_to_a_voter_that_it_cannot_reach() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leaders_stay_while_fsyncs_are_slow() {
     run(6, async {
         let nodes = unbalanced(6).await;

@@ -141,6 +141,7 @@ async fn rows_read_to_repair(count: usize) -> u64 {
 /// Repair time grows linearly, not quadratically, with the number of lost objects. The same search
 /// tells a leader whether a learner is complete, however often the leader polls.
 #[test]
+#[ignore = "slow"]
 fn twice_as_many_missing_objects_cost_about_twice_the_reads() {
     let read = |count| run(1, async move { rows_read_to_repair(count).await });
     let (some, twice) = (read(100), read(200));

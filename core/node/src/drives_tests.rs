@@ -144,6 +144,7 @@ fn packed_objects_survive_two_wiped_drives_and_are_rebuilt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn converted_and_deleted_packs_leave_no_files() {
     run(2, async {
         let (machine, node) = six_drives(2).await;

@@ -11,6 +11,7 @@ use super::cluster_tests::Nodes;
 use super::tests::{make_bucket, new, put};
 
 #[test]
+#[ignore = "slow"]
 fn many_keys_are_found_on_every_node_in_the_time_of_a_few_lookups() {
     run(1, async {
         let nodes = Nodes::five_with_three_replicas(1, |_| {}).await;

@@ -173,6 +173,7 @@ fn put_that_races_with_expiration_survives() {
 /// A node is killed or loses power during expiration. Due objects expire exactly once, and all
 /// others are kept.
 #[test]
+#[ignore = "slow"]
 fn crashes_during_expiration_neither_repeat_nor_lose_anything() {
     for seed in 1..=3 {
         run(seed, async move {

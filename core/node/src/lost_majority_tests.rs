@@ -162,6 +162,7 @@ fn value(key: u64) -> Bytes {
 /// while all were online. The lost nodes reappear and are rejected. New nodes join, and every group
 /// has three replicas again.
 #[test]
+#[ignore = "slow"]
 fn last_of_three_nodes_recovers_the_cluster() {
     run(1, async {
         let mut world = World::start(31, 3).await;

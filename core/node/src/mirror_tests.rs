@@ -52,6 +52,7 @@ async fn start(mirror: &Arc<MirroredDisk>) -> Arc<Node> {
 
 /// In each life, two drives with legs are lost under load, and the power fails while or after they are replaced.
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_lost_drives_and_power_cuts() {
     run(1, async {
         let (mut machine, history) = (machine(), History::default());

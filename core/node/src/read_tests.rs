@@ -33,6 +33,7 @@ fn read_is_retried_when_the_round_that_it_joined_fails() {
 
 /// The nodes without a member respond at once, and so respond last.
 #[test]
+#[ignore = "slow"]
 fn failed_remote_read_reports_the_error_of_a_member() {
     run(1, async {
         let nodes = Nodes::five_with_three_replicas(1, |_| {}).await;
@@ -106,6 +107,7 @@ fn listing_reads_all_groups_in_one_round_trip() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cached_bucket_shows_a_change_at_once_on_every_node() {
     run(3, async {
         let nodes = Nodes::five_with_three_replicas(3, |_| {}).await;

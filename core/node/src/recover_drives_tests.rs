@@ -115,6 +115,7 @@ fn preview_counts_the_objects_with_too_few_surviving_fragments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn last_node_has_all_objects_if_packs_are_plain_copies() {
     run(2, async {
         let net = SimNet::new(2);

@@ -234,6 +234,7 @@ fn write_is_neither_acknowledged_nor_visible_before_fsync() {
 
 /// Objects are overwritten many times. The old bytes are freed, and the new ones stay readable.
 #[test]
+#[ignore = "slow"]
 fn overwritten_objects_are_reclaimed() {
     run(4, async {
         let disk = disk(4);
@@ -297,6 +298,7 @@ fn overwritten_objects_are_reclaimed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn same_seed_gives_the_same_run() {
     let simulate = |seed| {
         run(seed, async move {
@@ -476,6 +478,7 @@ fn unreferenced_payload_copy_is_not_kept() {
 /// The same block of the location index is damaged in both copies. Objects whose locations were in
 /// it are deleted, and the group still makes checkpoints. Otherwise its log would grow forever.
 #[test]
+#[ignore = "slow"]
 fn checkpoints_continue_when_locations_are_lost() {
     run(10, async {
         let disk = disk(10);

@@ -84,6 +84,7 @@ fn expiring_ttl_wakes_a_sleeping_group() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_groups_sleep_through_reads_and_wake_for_a_write() {
     run(1, async {
         let (nodes, bucket) = asleep(1).await;
@@ -108,6 +109,7 @@ fn idle_groups_sleep_through_reads_and_wake_for_a_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn silent_leader_of_sleeping_groups_is_replaced() {
     let mut times = [1, 2, 3, 4, 5].map(|seed| {
         run(seed, async move {
@@ -162,6 +164,7 @@ fn one_follower_that_is_refused_cannot_depose_the_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_is_stable_at_150_ms_each_way() {
     run(8, async {
         let (nodes, bucket) = asleep(8).await;

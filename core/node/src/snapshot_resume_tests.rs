@@ -144,6 +144,7 @@ impl Transfer {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transfer_continues_under_the_new_leader() {
     for writes_since_the_snapshot in [0, 10] {
         run(1, async move {

@@ -132,6 +132,7 @@ fn repair_rebuilds_missing_and_corrupt_fragments() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn offline_drives_are_reported_and_nothing_is_given_up() {
     run(3, async {
         let (machine, node, bucket) = packed_store(3).await;

@@ -46,6 +46,7 @@ fn entries(nodes: &Nodes) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn batch_takes_few_entries_and_each_value_outlives_the_others() {
     run(1, async {
         let nodes = Nodes::five_with_three_replicas(1, |_| {}).await;

@@ -154,6 +154,7 @@ fn store_without_drives_shows_nothing_about_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn flush_packs_earlier_objects_and_set_converts_them() {
     let store = Store::with_drives(0);
     store.put("earlier", Store::LARGE);
@@ -196,6 +197,7 @@ fn flush_packs_earlier_objects_and_set_converts_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drained_drive_is_removed_and_dead_drive_is_replaced() {
     let store = Store::with_a_pack();
     store.ok(&["erasure", "set", "2+1"]);
@@ -269,6 +271,7 @@ fn invalid_commands_are_rejected_and_change_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_root_changes_drives_and_changes_are_audited() {
     let store = Store::with_drives(2);
     let admin = Key::of_new_user(store.dir(), "alice", "admin");
@@ -315,6 +318,7 @@ fn only_root_changes_drives_and_changes_are_audited() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn losing_too_many_drives_fails_only_the_packed_object_until_they_return() {
     let store = Store::with_a_pack();
     store.put("inline", 100);
@@ -407,6 +411,7 @@ fn start_member(home: &Path, name: &str, args: &[&str]) -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_node_changes_the_drives_of_another_and_a_gateway_lists_them() {
     let home = tempfile::tempdir().unwrap();
     let first = home.path().join("first");

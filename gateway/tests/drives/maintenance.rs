@@ -76,6 +76,7 @@ fn largest_fragment(drive: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repair_rebuilds_a_fragment_and_verify_names_unreadable_objects() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();

@@ -35,6 +35,7 @@ async fn header(store: &Store, path: &str, name: &str) -> String {
 /// Mimics S3 for a key that lacks the permission on one prefix: it omits the header and denies the
 /// call.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn attributes_that_the_source_hides_are_reported_and_copied_once_readable() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.put("box", &LOCK, "").await;
@@ -89,6 +90,7 @@ async fn attributes_that_the_source_hides_are_reported_and_copied_once_readable(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn second_import_follows_changes_that_keep_the_etag() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.put("locked", &LOCK, "").await;

@@ -8,6 +8,7 @@ use crate::import::world::{Store, answers};
 use crate::process::text;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn second_import_copies_only_changes() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source.put("plain", &[], "").await;

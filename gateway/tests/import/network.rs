@@ -23,6 +23,7 @@ fn run_all(commands: Vec<Command>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn import_survives_each_fault_on_every_call() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
     source

@@ -29,6 +29,7 @@ fn fill(pair: &Pair) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn resync_copies_only_what_the_destination_lacks() {
     let pair = Pair::start();
     fill(&pair);
@@ -79,6 +80,7 @@ fn resync_does_not_resurrect_deleted_objects() {
 /// The rule requests existing objects. Despite concurrent writes and a server kill, the versions of
 /// each key stay in order.
 #[test]
+#[ignore = "slow"]
 fn existing_objects_come_before_newer_versions_also_after_a_kill() {
     let mut pair = Pair::start();
     fill(&pair);

@@ -59,6 +59,7 @@ fn drives_may_change_places() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drives_of_minio_and_of_another_store_are_not_touched() {
     run(4, async {
         let foreign = Machine::packed(options(2), 0..1)

@@ -63,6 +63,7 @@ fn data_returns_with_its_drives_after_more_than_m_have_failed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hanging_drive_delays_neither_reads_nor_writes() {
     run(3, async {
         let machine = Machine::packed(options(6), 0..12).await;
@@ -85,6 +86,7 @@ fn hanging_drive_delays_neither_reads_nor_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn scrub_finds_and_rebuilds_a_corrupt_fragment() {
     run(4, async {
         let mut options = options(3);

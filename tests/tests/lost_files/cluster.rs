@@ -121,6 +121,7 @@ fn lost_meta_segment_cannot_elect_a_leader_that_lacks_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn member_without_its_log_directory_is_repaired() {
     let log = |_: &SimDisk| Some((Path::new("/data/log").to_owned(), Loss::Removed));
     assert!(lose_on_one_of_two_holders(false, log));
@@ -174,6 +175,7 @@ fn blob_segment_truncated_at_runtime_is_repaired_from_other_members() {
 /// The follower's disk reports fsyncs that it does not perform, so the follower cannot know what it
 /// has lost.
 #[test]
+#[ignore = "slow"]
 fn leader_detects_and_repairs_a_follower_whose_log_went_backward() {
     Sim::new(3).run(async {
         let world = ThreeNodes::start(3).await;

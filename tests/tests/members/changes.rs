@@ -21,6 +21,7 @@ fn seeds(first: u64, usual: u64) -> Range<u64> {
 
 /// Two nodes join a single one. Afterwards every object is on all three: chunks, and inline contents from the log and from a checkpoint.
 #[test]
+#[ignore = "slow"]
 fn one_node_grows_to_three_and_nothing_is_lost() {
     Sim::new(1).run(async {
         let world = World::start(1, 1).await;
@@ -92,6 +93,7 @@ fn upload_continues_while_members_change() {
 
 /// An operator who waits for a drain can see which node is blocking it.
 #[test]
+#[ignore = "slow"]
 fn pending_change_names_the_node_that_blocks_it() {
     Sim::new(40).run(async {
         let world = World::start(40, 3).await;
@@ -170,6 +172,7 @@ fn member_is_replaced_while_clients_write() {
 
 /// A node can be removed once it is drained and has no data, but not before.
 #[test]
+#[ignore = "slow"]
 fn drained_node_can_be_removed() {
     Sim::new(4).run(async {
         let world = World::start(4, 3).await;
@@ -208,6 +211,7 @@ fn drained_node_can_be_removed() {
 /// A force-removed node restarts with all its data. It learns that it was removed and does not
 /// participate. The same applies to an empty disk under its ID.
 #[test]
+#[ignore = "slow"]
 fn removed_node_that_restarts_does_not_participate() {
     Sim::new(5).run(async {
         let world = World::start(5, 3).await;

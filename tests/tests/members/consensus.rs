@@ -131,6 +131,7 @@ fn restarted_leader_does_not_continue_its_term() {
 
 /// Either survivor may campaign first, so several seeds are tried.
 #[test]
+#[ignore = "slow"]
 fn follower_that_missed_a_write_is_not_elected() {
     for seed in 1..=4 {
         Sim::new(seed).run(async move {

@@ -46,6 +46,7 @@ fn missing_copy_stays_listed_until_it_is_fetched() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn frame_that_arrives_after_its_object_was_released_is_not_kept() {
     Sim::new(1).run(async {
         let world = ThreeNodes::start(1).await;

@@ -11,6 +11,7 @@ use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 
 #[test]
+#[ignore = "slow"]
 fn isolated_leader_serves_no_read() {
     Sim::new(1).run(async {
         let world = ThreeNodes::start(1).await;
@@ -24,6 +25,7 @@ fn isolated_leader_serves_no_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn isolated_node_serves_no_listing() {
     Sim::new(1).run(async {
         let world = ThreeNodes::start(1).await;

@@ -297,6 +297,7 @@ impl World {
 /// is written until the operator upgrades the cluster. After that, the older build is rejected with
 /// the reason.
 #[test]
+#[ignore = "slow"]
 fn cluster_is_upgraded_node_by_node() {
     Sim::new(15).run(async {
         let world = World::start(15, 3).await;
