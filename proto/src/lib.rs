@@ -22,6 +22,13 @@ pub mod peer {
     include!("generated/minikv.peer.rs");
 }
 
+/// Requests between nodes that are not part of the public API.
+#[doc(hidden)]
+#[allow(clippy::all, reason = "generated")]
+pub mod control {
+    include!("generated/minikv.control.rs");
+}
+
 /// Backup requests and pages.
 #[allow(clippy::all, reason = "generated")]
 pub mod backup {

@@ -10,8 +10,9 @@ use std::path::Path;
 
 use prost::Message;
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
     "minikv/backup.proto",
+    "minikv/control.proto",
     "minikv/drive.proto",
     "minikv/row.proto",
     "minikv/entry.proto",

@@ -176,13 +176,23 @@ impl Gateways {
         what: &ask::What,
         needed: ClusterVersion,
     ) -> Result<(), NotServed> {
+        self.is_admitted(from, needed)?;
+        if serves_clients(group, what) {
+            Ok(())
+        } else {
+            Err(NotServed::NotForClients)
+        }
+    }
+
+    /// Checks that the gateway has greeted this node and may still serve.
+    pub(super) fn is_admitted(
+        &self,
+        from: NodeId,
+        needed: ClusterVersion,
+    ) -> Result<(), NotServed> {
         let reads = self.heard.lock().get(&from).map(|heard| heard.greet.newest);
         let reads = reads.ok_or(NotServed::NotKnownYet)?;
-        self.check(from, ClusterVersion(reads), needed)?;
-        match serves_clients(group, what) {
-            true => Ok(()),
-            false => Err(NotServed::NotForClients),
-        }
+        self.check(from, ClusterVersion(reads), needed)
     }
 
     /// On a gateway: records the gateways that a node has reported.

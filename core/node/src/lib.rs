@@ -29,6 +29,7 @@ mod cluster;
 mod cluster_tests;
 mod complete_copies;
 mod consistency_check;
+mod control_requests;
 #[cfg(test)]
 mod copies_tests;
 #[cfg(test)]

@@ -21,6 +21,7 @@ use minikv_cluster::leader::balance;
 use minikv_cluster::raft::types::voters_of;
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::SnapshotError;
+use minikv_cluster::replica::peers::PeerError;
 use minikv_proto::drive;
 use minikv_proto::peer::{self, ask, proposed, reply};
 use minikv_proto::{backup, row};
@@ -74,7 +75,8 @@ fn not_sent(error: SnapshotError) -> reply::What {
 /// The response to a request type from a newer build.
 pub(super) fn not_known_here(node: NodeId) -> reply::What {
     failed(format!(
-        "not known here: node {} runs an older minikv that does not support this request",
+        "{}: node {} runs an older minikv that does not support this request",
+        PeerError::UNSUPPORTED,
         node.0
     ))
 }

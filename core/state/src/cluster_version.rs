@@ -16,6 +16,7 @@
 //!   version 9   `ExpireBatch`
 //!   version 10  user groups, identity providers, and new fields of users and access keys
 //!   version 11  website configurations of buckets
+//!   version 12  corrections of a group's time
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -37,7 +38,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(11);
+    pub const NEWEST: ClusterVersion = ClusterVersion(12);
 }
 
 impl std::fmt::Display for ClusterVersion {

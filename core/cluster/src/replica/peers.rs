@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
+use minikv_proto::control;
 use minikv_proto::peer::{ask, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::Mutex;
@@ -21,6 +22,18 @@ const ASK_LAST_FOR: Duration = Duration::from_secs(10);
 pub struct PeerError {
     pub node: NodeId,
     pub why: String,
+}
+
+impl PeerError {
+    /// The start of the response to a request type from a newer build.
+    #[doc(hidden)]
+    pub const UNSUPPORTED: &str = "not known here";
+
+    /// Whether the node is reachable, but runs a build that lacks the request.
+    #[doc(hidden)]
+    pub fn is_unsupported(&self) -> bool {
+        self.why.starts_with(Self::UNSUPPORTED)
+    }
 }
 
 pub trait Peers: Send + Sync + 'static {
@@ -45,6 +58,17 @@ pub trait Peers: Send + Sync + 'static {
         what: ask::What,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<reply::What, PeerError>>;
+
+    /// Sends a control request to node `to`. It does not wait behind entries or object data.
+    fn control(
+        &self,
+        to: NodeId,
+        _request: control::request::What,
+        _timeout: Duration,
+    ) -> BoxFuture<'static, Result<control::response::What, PeerError>> {
+        let why = "this node has no peers".to_owned();
+        Box::pin(std::future::ready(Err(PeerError { node: to, why })))
+    }
 }
 
 /// The `Peers` of a standalone node.

@@ -21,37 +21,40 @@
 //! * a removed node is told that it was removed, and its messages are otherwise ignored. The same
 //!   applies to a node that was given up when the cluster lost its quorum.
 //!
-//! Elsewhere: request handlers (`peer_requests`), boot confirmation (`boot::exchange`).
+//! Elsewhere: request handlers (`peer_requests`, `control_requests`), boot confirmation
+//! (`boot::exchange`).
+
+mod client;
+#[cfg(test)]
+mod tests;
+mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use minikv_base::buffers;
 use minikv_base::env::clock::Instant;
 use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, task};
-use minikv_base::ids::{GroupId, NodeId};
+use minikv_base::ids::NodeId;
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
-use minikv_cluster::replica::peers::{PeerError, Peers};
-use minikv_proto::backup;
-use minikv_proto::drive::ask::What as DriveAsk;
+use minikv_cluster::replica::peers::Peers;
 use minikv_proto::peer::{self, ask, message::Content, reply};
-use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use tokio::sync::oneshot;
 
+use self::client::TransportPeers;
+use self::wire::{Request, Response};
 use super::boot::exchange::BootExchange;
 use super::gateways::{self, Gateways, NotServed};
 use super::peer_requests::{self, NodeService};
 use super::proposal_dedup::ProposalDedup;
-use super::round_trips::{self, RoundTrips};
+use super::round_trips::RoundTrips;
 
 /// The timeout for requests that do not specify one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,7 +77,7 @@ pub(super) struct Inner {
     pub(super) boots: Arc<BootExchange>,
     next_number: AtomicU64,
     /// Pending requests by number, each with its receiver.
-    waiting: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<reply::What>)>>,
+    waiting: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<Response>)>>,
     round_trips: RoundTrips,
     heard: Mutex<ProposalDedup>,
     /// The replicas that serve requests on this node; `None` until the groups are open.
@@ -236,7 +239,7 @@ impl Inner {
                 .collect();
             for (_, (_, waiting)) in pending {
                 // The request may have just timed out.
-                let _ = waiting.send(peer_requests::failed("connection refused"));
+                let _ = waiting.send(Response::Peer(peer_requests::failed("connection refused")));
             }
             let groups = self.groups.read().clone();
             for group in groups.iter().flat_map(|groups| groups.all()) {
@@ -248,8 +251,8 @@ impl Inner {
         }
     }
 
-    fn receive(self: &Arc<Self>, from: NodeId, message: Bytes) {
-        let Ok(message) = peer::Message::decode(message) else {
+    fn receive(self: &Arc<Self>, from: NodeId, bytes: Bytes) {
+        let Ok(message) = peer::Message::decode(bytes.clone()) else {
             tracing::warn!(from = from.0, "dropped a message that could not be decoded");
             return;
         };
@@ -282,7 +285,7 @@ impl Inner {
                     boot: message.boot,
                     deadline: clock::now() + time_left(within_ms),
                 };
-                task::spawn(inner.answer_in_time(question, group, what));
+                task::spawn(inner.answer_in_time(question, group, Request::from_wire(what, bytes)));
             }
             Some(Content::Reply(_))
                 if self.boots.refuses(from)
@@ -295,7 +298,11 @@ impl Inner {
             Some(Content::Reply(_)) if from.is_gateway() => {
                 tracing::warn!(from = from.0, "dropped a response from a gateway");
             }
-            Some(Content::Reply(peer::Reply { what: Some(what) })) => {
+            Some(Content::Reply(peer::Reply { what })) => {
+                let Some(response) = Response::from_wire(what, bytes) else {
+                    tracing::warn!(from = from.0, "dropped a response without content");
+                    return;
+                };
                 let own = self.boots.own().number;
                 let is_ours = minikv_base::planted!(
                     "reply-to-another-run",
@@ -304,7 +311,7 @@ impl Inner {
                 );
                 if is_ours && let Some((_, waiting)) = self.waiting.lock().remove(&message.number) {
                     // The request may have just timed out.
-                    let _ = waiting.send(what);
+                    let _ = waiting.send(response);
                 }
             }
             _ => tracing::warn!(from = from.0, "dropped a message without content"),
@@ -336,7 +343,7 @@ impl Inner {
         self: Arc<Self>,
         question: PeerRequest,
         group: u32,
-        what: Option<ask::What>,
+        request: Option<Request>,
     ) {
         let PeerRequest {
             from,
@@ -344,26 +351,37 @@ impl Inner {
             boot,
             deadline,
         } = question;
-        let lane = what.as_ref().map_or(TrafficClass::Log, lane_of);
-        let is_given_up = what.as_ref().is_some_and(only_looks_up);
-        let answer = async {
-            match what {
-                Some(what) => self.answer(from, boot, group, what).await,
+        let lane = request.as_ref().map_or(TrafficClass::Log, Request::lane);
+        let is_read_only = request.as_ref().is_some_and(Request::is_read_only);
+        let handler = async {
+            match request {
+                Some(Request::Peer(what)) => {
+                    Response::Peer(self.answer(from, boot, group, what).await)
+                }
+                Some(Request::Control(what)) => Box::pin(self.handle_control(from, what))
+                    .await
+                    .map_or_else(Response::Peer, Response::Control),
                 // The request comes from a newer build. Respond, so that the sender does not wait
                 // for its timeout.
-                None => peer_requests::not_known_here(self.node),
+                None => Response::Peer(peer_requests::not_known_here(self.node)),
             }
         };
-        let what = match is_given_up {
-            true => match clock::timeout_at(deadline, answer).await {
-                Ok(what) => what,
+        let response = if is_read_only {
+            match clock::timeout_at(deadline, handler).await {
+                Ok(response) => response,
                 Err(_) => return,
-            },
-            false => answer.await,
+            }
+        } else {
+            handler.await
         };
+        let (what, envelope) = response.into_wire();
         let mut message = self.message(number, boot);
-        message.content = Some(Content::Reply(peer::Reply { what: Some(what) }));
-        let sent = clock::timeout_at(deadline, self.send(from, lane, &mut message, deadline)).await;
+        message.content = Some(Content::Reply(peer::Reply { what }));
+        let sent = clock::timeout_at(
+            deadline,
+            self.send(from, lane, &mut message, &envelope, deadline),
+        )
+        .await;
         if let Ok(Err(error)) = sent {
             tracing::debug!(to = from.0, %error, "could not send a response");
         }
@@ -386,6 +404,7 @@ impl Inner {
         to: NodeId,
         lane: TrafficClass,
         message: &mut peer::Message,
+        envelope: &[u8],
         deadline: Instant,
     ) -> Result<(), NotSent> {
         loop {
@@ -393,7 +412,7 @@ impl Inner {
                 let left = deadline.since(clock::now()).as_millis() as u64;
                 ask.within_ms = left.max(1);
             }
-            let sent = self.net.send(to.0, lane, encode(message)?);
+            let sent = self.net.send(to.0, lane, wire::encode(message, envelope)?);
             if sent != Err(NotSent::Full) {
                 return sent;
             }
@@ -402,18 +421,6 @@ impl Inner {
             task::yield_now().await;
         }
     }
-}
-
-fn encode(message: &peer::Message) -> Result<Bytes, NotSent> {
-    let len = message.encoded_len();
-    if len < buffers::MIN_POOLED_MESSAGE {
-        return Ok(message.encode_to_vec().into());
-    }
-    let mut buffer = buffers::for_message(len);
-    message
-        .encode(&mut &mut buffer[..])
-        .map_err(|_| NotSent::TooLong)?;
-    Ok(buffer.into())
 }
 
 /// A request from a peer.
@@ -433,53 +440,6 @@ fn time_left(within_ms: u64) -> Duration {
     }
 }
 
-/// A response uses the same lane as its request.
-fn lane_of(what: &ask::What) -> TrafficClass {
-    use ask::What;
-    match what {
-        What::Vote(_) | What::PreVote(_) | What::Transfer(_) => TrafficClass::Urgent,
-        What::Boot(_) | What::Greet(_) | What::Report(_) => TrafficClass::Urgent,
-        What::Heartbeat(_) | What::ReadTerms(_) => TrafficClass::Urgent,
-        What::Append(append) if append.entries.is_empty() => TrafficClass::Urgent,
-        What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => TrafficClass::Bulk,
-        What::Piece(_) | What::Payloads(_) => TrafficClass::Bulk,
-        What::Drive(asked) => match asked.what {
-            Some(
-                DriveAsk::Read(_)
-                | DriveAsk::ReadTrailer(_)
-                | DriveAsk::Write(_)
-                | DriveAsk::List(_),
-            ) => TrafficClass::Bulk,
-            _ => TrafficClass::Log,
-        },
-        What::Backup(asked) if matches!(asked.what, Some(backup::ask::What::Read(_))) => {
-            TrafficClass::Bulk
-        }
-        _ => TrafficClass::Log,
-    }
-}
-
-/// Whether this request is read-only, so that its handler can be canceled at any point.
-fn only_looks_up(what: &ask::What) -> bool {
-    use ask::What;
-    if let What::Drive(asked) = what {
-        return matches!(
-            asked.what,
-            Some(DriveAsk::Read(_) | DriveAsk::ReadTrailer(_))
-        );
-    }
-    matches!(
-        what,
-        What::ReadIndex(_)
-            | What::ReadTerms(_)
-            | What::FetchFrame(_)
-            | What::FetchPayload(_)
-            | What::Piece(_)
-            | What::Payloads(_)
-            | What::Rows(_)
-    )
-}
-
 fn asks_about_boots(content: &Content) -> bool {
     matches!(
         content,
@@ -488,278 +448,4 @@ fn asks_about_boots(content: &Content) -> bool {
             ..
         })
     )
-}
-
-/// The client through which groups send requests to their peers.
-struct TransportPeers(Arc<Inner>);
-
-/// An entry in the table of pending requests; removed when dropped.
-struct PendingRequestGuard {
-    inner: Arc<Inner>,
-    number: u64,
-}
-
-impl Drop for PendingRequestGuard {
-    fn drop(&mut self) {
-        self.inner.waiting.lock().remove(&self.number);
-    }
-}
-
-impl Peers for TransportPeers {
-    fn nodes(&self) -> Vec<NodeId> {
-        let mut nodes: BTreeSet<NodeId> = self.0.boots.founders().collect();
-        nodes.extend(
-            self.0
-                .cluster_cache
-                .with(|known| known.present().collect::<Vec<_>>()),
-        );
-        nodes.into_iter().collect()
-    }
-
-    fn may_write(&self, version: ClusterVersion) -> bool {
-        self.0.cluster_cache.may_write(version)
-    }
-
-    fn is_boot_confirmed(&self, group: GroupId) -> bool {
-        self.0
-            .member(group)
-            .is_some_and(|member| self.0.may_take_part(&member))
-    }
-
-    fn round_trip(&self, node: NodeId) -> Option<Duration> {
-        self.0.round_trips.get(node)
-    }
-
-    fn ask(
-        &self,
-        to: NodeId,
-        group: GroupId,
-        what: ask::What,
-        timeout: Duration,
-    ) -> BoxFuture<'static, Result<reply::What, PeerError>> {
-        let inner = self.0.clone();
-        let mut what = what;
-        if let ask::What::Propose(propose) = &mut what {
-            propose.to_boot = inner.boots.newest_known(to);
-        }
-        Box::pin(async move {
-            let failed = |why: String| PeerError { node: to, why };
-            if !inner.may_ask(group, &what) {
-                return Err(failed("this boot is not confirmed yet".to_owned()));
-            }
-            let number = inner.next_number.fetch_add(1, Ordering::Relaxed);
-            let (sender, answer) = oneshot::channel();
-            inner.waiting.lock().insert(number, (to, sender));
-            let waiting = PendingRequestGuard {
-                inner: inner.clone(),
-                number,
-            };
-            let (lane, is_sample) = (lane_of(&what), round_trips::is_sample(&what));
-            let mut message = inner.message(number, 0);
-            message.content = Some(Content::Ask(peer::Ask {
-                group: u32::from(group.0),
-                what: Some(what),
-                within_ms: 0,
-            }));
-            let sent_at = clock::now();
-            let deadline = sent_at + timeout;
-            let answered = clock::timeout(timeout, async {
-                inner.send(to, lane, &mut message, deadline).await?;
-                drop(message);
-                Ok::<_, NotSent>(answer.await)
-            });
-            let answer = answered.await;
-            drop(waiting);
-            match answer {
-                Ok(Ok(Ok(reply::What::Failed(peer::Failed { why })))) => Err(failed(why)),
-                Ok(Ok(Ok(what))) => {
-                    if is_sample {
-                        inner.round_trips.record(to, sent_at.elapsed());
-                    }
-                    Ok(what)
-                }
-                Ok(Ok(Err(_))) => Err(failed("this node is shutting down".to_owned())),
-                Ok(Err(not_sent)) => Err(failed(not_sent.to_string())),
-                Err(_) => Err(failed("no response in time".to_owned())),
-            }
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use std::path::Path;
-    use std::sync::atomic::AtomicBool;
-
-    use minikv_sim::{SimDisk, run};
-    use tokio::sync::Notify;
-
-    use super::*;
-    use crate::boot::number::BootHistory;
-
-    /// A network with one peer that never responds, and whose send queue can be full.
-    #[derive(Default)]
-    struct Narrow {
-        is_full: AtomicBool,
-        room: Arc<Notify>,
-        sent: Mutex<Vec<(TrafficClass, peer::Message)>>,
-    }
-
-    impl Net for Narrow {
-        fn send(&self, _: u64, lane: TrafficClass, message: Bytes) -> Result<(), NotSent> {
-            if self.is_full.load(Ordering::Relaxed) {
-                return Err(NotSent::Full);
-            }
-            let message = peer::Message::decode(message).unwrap();
-            self.sent.lock().push((lane, message));
-            Ok(())
-        }
-
-        fn room(&self, _: u64, _: TrafficClass) -> BoxFuture<'static, ()> {
-            let room = self.room.clone();
-            Box::pin(async move { room.notified().await })
-        }
-
-        fn receive(&self) -> BoxFuture<'_, (u64, Bytes)> {
-            Box::pin(futures::future::pending())
-        }
-    }
-
-    fn transport(net: Arc<Narrow>) -> Transport {
-        let disk = SimDisk::new(1);
-        disk.plant_dir("/data").unwrap();
-        let boots = BootHistory::of(1, &[1]);
-        let (disk, dir) = (disk.env().disk, Path::new("/data"));
-        let boots = BootExchange::open(disk, dir, NodeId(1), boots, BTreeSet::new()).unwrap();
-        let (cache, gateways) = Default::default();
-        Transport::start(net, 7, NodeId(1), boots, cache, gateways, [])
-    }
-
-    /// The peer must know how long a response is useful, even if the request was queued on this
-    /// side.
-    #[test]
-    fn queued_request_carries_its_remaining_timeout() {
-        run(1, async {
-            let net = Arc::new(Narrow::default());
-            let peers = transport(net.clone()).peers();
-            let ask = || {
-                let what = ask::What::ReadIndex(peer::ReadIndex {});
-                let timeout = Duration::from_millis(1_000);
-                task::spawn(peers.ask(NodeId(2), GroupId(1), what, timeout))
-            };
-            net.is_full.store(true, Ordering::Relaxed);
-            let (start, asked) = (clock::now(), ask());
-            clock::sleep(Duration::from_millis(400)).await;
-            assert!(net.sent.lock().is_empty());
-            net.is_full.store(false, Ordering::Relaxed);
-            net.room.notify_one();
-            assert!(asked.await.unwrap().is_err());
-            assert_eq!(start.elapsed().as_millis(), 1_000);
-            let (lane, message) = net.sent.lock().pop().unwrap();
-            assert_eq!(lane, TrafficClass::Log);
-            let Some(Content::Ask(ask)) = message.content else {
-                panic!("{message:?}");
-            };
-            assert_eq!(ask.within_ms, 600);
-        });
-    }
-
-    #[test]
-    fn request_on_a_full_lane_times_out() {
-        run(1, async {
-            let net = Arc::new(Narrow::default());
-            net.is_full.store(true, Ordering::Relaxed);
-            let peers = transport(net.clone()).peers();
-            let what = ask::What::Touch(peer::Touch::default());
-            let start = clock::now();
-            let asked = peers.ask(NodeId(2), GroupId(1), what, Duration::from_secs(3));
-            assert!(asked.await.unwrap_err().why.contains("in time"));
-            assert_eq!(start.elapsed().as_secs(), 3);
-            assert!(net.sent.lock().is_empty());
-        });
-    }
-
-    #[test]
-    fn gateway_cannot_respond_on_behalf_of_a_node() {
-        run(1, async {
-            let net = Arc::new(Narrow::default());
-            let transport = transport(net.clone());
-            let what = ask::What::ReadIndex(peer::ReadIndex {});
-            let timeout = Duration::from_secs(1);
-            let asked = transport.peers().ask(NodeId(2), GroupId(1), what, timeout);
-            let asked = task::spawn(asked);
-            clock::sleep(Duration::from_millis(100)).await;
-            let number = net.sent.lock()[0].1.number;
-            for (from, index) in [(NodeId::of_gateway(1, &[7; 32]), 9), (NodeId(2), 5)] {
-                let outcome = Some(peer::read_at::Outcome::Index(index));
-                let what = Some(reply::What::ReadAt(peer::ReadAt { outcome }));
-                let answer = peer::Message {
-                    from: from.0,
-                    content: Some(Content::Reply(peer::Reply { what })),
-                    ..transport.inner.message(number, 1)
-                };
-                let answer = answer.encode_to_vec().into();
-                transport.inner.receive(from, answer);
-            }
-            let Ok(reply::What::ReadAt(answer)) = asked.await.unwrap() else {
-                panic!("no response");
-            };
-            assert_eq!(answer.outcome, Some(peer::read_at::Outcome::Index(5)));
-        });
-    }
-
-    /// Every boot of a node numbers its requests from the same start.
-    #[test]
-    fn response_to_another_boot_is_ignored() {
-        run(1, async {
-            let net = Arc::new(Narrow::default());
-            let transport = transport(net.clone());
-            let what = ask::What::ReadIndex(peer::ReadIndex {});
-            let timeout = Duration::from_secs(1);
-            let asked = task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout));
-            clock::sleep(Duration::from_millis(100)).await;
-            let number = net.sent.lock()[0].1.number;
-            let this_run = transport.inner.boots.own().number;
-            for (asked_in_boot, index) in [(this_run - 1, 9), (this_run, 5)] {
-                let outcome = Some(peer::read_at::Outcome::Index(index));
-                let what = Some(reply::What::ReadAt(peer::ReadAt { outcome }));
-                let response = peer::Message {
-                    from: 2,
-                    content: Some(Content::Reply(peer::Reply { what })),
-                    ..transport.inner.message(number, asked_in_boot)
-                };
-                transport
-                    .inner
-                    .receive(NodeId(2), response.encode_to_vec().into());
-            }
-            let Ok(reply::What::ReadAt(response)) = asked.await.unwrap() else {
-                panic!("no response");
-            };
-            assert_eq!(response.outcome, Some(peer::read_at::Outcome::Index(5)));
-        });
-    }
-
-    /// An election must not wait behind object data.
-    #[test]
-    fn votes_and_heartbeats_never_wait_behind_entries_or_frames() {
-        use ask::What;
-        let entry = peer::LogEntry::default();
-        let entries = peer::Append {
-            entries: vec![entry],
-            ..Default::default()
-        };
-        for (what, lane) in [
-            (What::Vote(Default::default()), TrafficClass::Urgent),
-            (What::PreVote(Default::default()), TrafficClass::Urgent),
-            (What::Append(Default::default()), TrafficClass::Urgent),
-            (What::Boot(Default::default()), TrafficClass::Urgent),
-            (What::Append(entries), TrafficClass::Log),
-            (What::Propose(Default::default()), TrafficClass::Log),
-            (What::StoreFrame(Default::default()), TrafficClass::Bulk),
-            (What::FetchPayload(Default::default()), TrafficClass::Bulk),
-        ] {
-            assert_eq!(lane_of(&what), lane, "{what:?}");
-        }
-    }
 }

@@ -1,0 +1,46 @@
+//! Handles the requests of `control.proto`.
+//!
+//! Always true: removed nodes are rejected, and a gateway may make only the requests that it needs
+//! to serve its clients.
+//!
+//! Elsewhere: all other requests (`peer_requests`).
+
+use minikv_base::ids::NodeId;
+use minikv_proto::control::{request, response};
+use minikv_proto::peer::reply;
+
+use super::gateways::NotServed;
+use super::peer_requests::{failed, not_known_here};
+use super::transport::Inner;
+
+fn is_open_to_gateways(request: &request::What) -> bool {
+    matches!(request, request::What::ReadTime(_))
+}
+
+impl Inner {
+    /// The error is the `failed` response to send.
+    pub(super) async fn handle_control(
+        &self,
+        from: NodeId,
+        request: request::What,
+    ) -> Result<response::What, reply::What> {
+        if from.is_gateway() {
+            let version = self.cluster_cache.version();
+            self.gateways.is_admitted(from, version).map_err(failed)?;
+            if !is_open_to_gateways(&request) {
+                return Err(failed(NotServed::NotForClients));
+            }
+        }
+        if self.boots.refuses(from) || self.cluster_cache.with(|known| known.is_gone(from)) {
+            return Err(failed(format!(
+                "node {} was removed from the cluster",
+                from.0
+            )));
+        }
+        match request {
+            request::What::ReadPositions(_) => Err(not_known_here(self.node)),
+
+            request::What::ReadTime(_) => Err(not_known_here(self.node)),
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! How requests and responses are encoded, and which lane carries them. Pure.
+
+use bytes::Bytes;
+use minikv_base::buffers;
+use minikv_base::env::net::{NotSent, TrafficClass};
+use minikv_proto::drive::ask::What as DriveAsk;
+use minikv_proto::peer::{self, ask, reply};
+use minikv_proto::{backup, control};
+use prost::Message;
+
+pub(super) enum Request {
+    Peer(ask::What),
+    Control(control::request::What),
+}
+
+impl Request {
+    /// The request in `message`, of which `what` is already decoded. `None` if it comes from a newer
+    /// build.
+    pub(super) fn from_wire(what: Option<ask::What>, message: Bytes) -> Option<Request> {
+        let control = || control::Envelope::decode(message).ok()?.request?.what;
+        what.map(Request::Peer)
+            .or_else(|| control().map(Request::Control))
+    }
+
+    /// The content of the `peer::Ask`, and the encoded envelope that follows the message.
+    pub(super) fn into_wire(self) -> (Option<ask::What>, Vec<u8>) {
+        match self {
+            Request::Peer(what) => (Some(what), Vec::new()),
+            Request::Control(what) => {
+                let envelope = control::Envelope {
+                    request: Some(control::Request { what: Some(what) }),
+                    response: None,
+                };
+                (None, envelope.encode_to_vec())
+            }
+        }
+    }
+
+    /// A response uses the same lane as its request.
+    pub(super) fn lane(&self) -> TrafficClass {
+        match self {
+            Request::Peer(what) => lane_of(what),
+            Request::Control(_) => TrafficClass::Urgent,
+        }
+    }
+
+    /// Whether the handler can be canceled at any point.
+    pub(super) fn is_read_only(&self) -> bool {
+        matches!(self, Request::Peer(what) if only_looks_up(what))
+    }
+}
+
+pub(super) enum Response {
+    Peer(reply::What),
+    Control(control::response::What),
+}
+
+impl Response {
+    pub(super) fn from_wire(what: Option<reply::What>, message: Bytes) -> Option<Response> {
+        let control = || control::Envelope::decode(message).ok()?.response?.what;
+        what.map(Response::Peer)
+            .or_else(|| control().map(Response::Control))
+    }
+
+    pub(super) fn into_wire(self) -> (Option<reply::What>, Vec<u8>) {
+        match self {
+            Response::Peer(what) => (Some(what), Vec::new()),
+            Response::Control(what) => {
+                let envelope = control::Envelope {
+                    request: None,
+                    response: Some(control::Response { what: Some(what) }),
+                };
+                (None, envelope.encode_to_vec())
+            }
+        }
+    }
+}
+
+pub(super) fn encode(message: &peer::Message, envelope: &[u8]) -> Result<Bytes, NotSent> {
+    let len = message.encoded_len();
+    if len < buffers::MIN_POOLED_MESSAGE || !envelope.is_empty() {
+        let mut bytes = message.encode_to_vec();
+        bytes.extend_from_slice(envelope);
+        return Ok(bytes.into());
+    }
+    let mut buffer = buffers::for_message(len);
+    message
+        .encode(&mut &mut buffer[..])
+        .map_err(|_| NotSent::TooLong)?;
+    Ok(buffer.into())
+}
+
+fn lane_of(what: &ask::What) -> TrafficClass {
+    use ask::What;
+    match what {
+        What::Vote(_) | What::PreVote(_) | What::Transfer(_) => TrafficClass::Urgent,
+        What::Boot(_) | What::Greet(_) | What::Report(_) => TrafficClass::Urgent,
+        What::Heartbeat(_) | What::ReadTerms(_) => TrafficClass::Urgent,
+        What::Append(append) if append.entries.is_empty() => TrafficClass::Urgent,
+        What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => TrafficClass::Bulk,
+        What::Piece(_) | What::Payloads(_) => TrafficClass::Bulk,
+        What::Drive(asked) => match asked.what {
+            Some(
+                DriveAsk::Read(_)
+                | DriveAsk::ReadTrailer(_)
+                | DriveAsk::Write(_)
+                | DriveAsk::List(_),
+            ) => TrafficClass::Bulk,
+            _ => TrafficClass::Log,
+        },
+        What::Backup(asked) if matches!(asked.what, Some(backup::ask::What::Read(_))) => {
+            TrafficClass::Bulk
+        }
+        _ => TrafficClass::Log,
+    }
+}
+
+fn only_looks_up(what: &ask::What) -> bool {
+    use ask::What;
+    if let What::Drive(asked) = what {
+        return matches!(
+            asked.what,
+            Some(DriveAsk::Read(_) | DriveAsk::ReadTrailer(_))
+        );
+    }
+    matches!(
+        what,
+        What::ReadIndex(_)
+            | What::ReadTerms(_)
+            | What::FetchFrame(_)
+            | What::FetchPayload(_)
+            | What::Piece(_)
+            | What::Payloads(_)
+            | What::Rows(_)
+    )
+}
