@@ -64,7 +64,7 @@ step_kills() {
 step full-disks full 30 release
 step_full_disks() {
   MINIKV_BINARY=$minikv tests/disk_full.sh 2G
-  apt_install btrfs-progs xfsprogs
+  apt_install btrfs-progs
   tests/full_file_systems.sh "$minikv"
 }
 
@@ -82,6 +82,16 @@ step drive-pairs full 30 build-447e5fb
 step_drive_pairs() {
   with_clients python compat-tests/drives.py "$minikv" --every-pair --earlier "$CARGO_TARGET_DIR/447e5fb/release/minikv"
 }
+
+step accidents-nodes full 30 simulator
+step_accidents_nodes() { accident_tests --full clocks: restores:; }
+step accidents-disks full 30 simulator
+step_accidents_disks() { accident_tests --full space: drives: mirror:; }
+
+step operator-one-node full 30 simulator
+step_operator_one_node() { operator_test --nodes 1 --minutes 20; }
+step operator-five-nodes full 30 simulator
+step_operator_five_nodes() { operator_test --nodes 5 --minutes 20; }
 
 step soak-one-node full 30 release
 step_soak_one_node() { bench/soak.sh --binary "$minikv" --seconds 1440 --nodes 1; }

@@ -22,6 +22,9 @@ client_tests() { MINIKV_BIN=$minikv bash compat-tests/run.sh "$@"; }
 process_tests() { MINIKV_BINARY=$minikv cargo test --workspace --locked --test integration -- "$@"; }
 simulation_tests() { cargo test "${release_packages[@]}" --test simulation -- --test-threads "$(nproc)" "$@"; }
 simulate() { "$release/simulate" --jobs "$(nproc)" "$@"; }
+# With the dynamically linked binary of the step `simulator`, because faketime has no effect on a static one.
+accident_tests() { PYTHONPATH=compat-tests with_clients python -m accidents.run "$release/minikv" --patience 3 "$@"; }
+operator_test() { PYTHONPATH=compat-tests with_clients python -m accidents.operator "$release/minikv" "$@"; }
 
 step release background 25
 step_release() {
@@ -54,7 +57,7 @@ step tools foreground 5
 step_tools() {
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-  apt_install curl iproute2 jq ldap-utils openssl shellcheck slapd strace valgrind zstd
+  apt_install curl e2fsprogs faketime iproute2 jq ldap-utils openssl shellcheck slapd strace valgrind xfsprogs zstd
   PATH=$PATH:$cache/deny/bin command -v cargo-deny >/dev/null ||
     micromamba create -y -q -p "$cache/deny" -c conda-forge cargo-deny=0.19.0 >/dev/null ||
     cargo install --locked --quiet cargo-deny --version 0.20.2
@@ -70,6 +73,7 @@ step_lint() {
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
   with_clients mypy --cache-dir /dev/null --strict compat-tests/{make_data,manual,metrics,recording,report}.py packaging/helm/check.py \
     bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load}.py
+  with_clients mypy --cache-dir /dev/null --strict compat-tests/accidents
   with_clients mypy --cache-dir /dev/null --strict tests/released/api
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
@@ -142,6 +146,10 @@ step_wear() {
   compat-tests/cases/lost-segment.sh "$minikv"
   echo "1 passed, 0 failed"
 }
+
+# Wrong clocks, restored nodes, and drives that move, fail or fill up.
+step accidents foreground 5 simulator
+step_accidents() { accident_tests; }
 
 step instructions foreground 2 simulator
 step_instructions() { bench/regress.sh --recorded "$release/minikv"; }

@@ -25,7 +25,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 import boto3
-from harness import free_ports, responds, until
+from harness import Server, free_ports, until
 
 ACCESS, SECRET = "drives-access-key", "drives-secret-key-for-one-run"
 MIB = 1 << 20
@@ -46,47 +46,21 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
 PORTS = free_ports()
 
 
-class Node:
+class Node(Server):
     def __init__(self, stack, home, name):
-        self.home, self.name, self.process = home, name, None
-        self.s3, self.http, self.rpc = (f"127.0.0.1:{next(PORTS)}" for _ in range(3))
+        super().__init__(home, name, PORTS, ENVIRONMENT)
         stack.callback(self.kill)
 
     def start(self, binary, *arguments):
-        self.binary = binary
-        line = [binary, "server", "--quiet", "--s3-addr", self.s3, "--http-addr", self.http, "--rpc-addr", self.rpc, *arguments]
-        with (self.home / f"{self.name}.log").open("ab") as log:
-            self.process = subprocess.Popen(line, cwd=self.home, env=ENVIRONMENT, stdout=log, stderr=log)
+        self.spawn(binary, "--quiet", *arguments)
         until(f"{self.name} is ready", self.is_ready)
 
     def start_in_cluster(self, binary, *arguments):
         self.start(binary, "--data-dir", self.name, "--advertise-addr", self.rpc, "--zone", self.name, *arguments)
 
-    def is_ready(self):
-        assert self.process.poll() is None, f"{self.name} has exited"
-        return responds(f"http://{self.http}/readyz")
-
-    def kill(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-
-    def stop(self):
-        self.process.terminate()
-        assert self.process.wait(120) == 0
-
-    def run(self, *arguments):
-        line = [self.binary, *arguments, "--json", "--http-endpoint", f"http://{self.http}"]
-        return subprocess.run(line, env=ENVIRONMENT, capture_output=True, text=True, check=False)
-
-    def command(self, *arguments):
-        done = self.run(*arguments)
-        assert done.returncode == 0, f"minikv {' '.join(arguments)}: {done.stdout}{done.stderr}"
-        return json.loads(done.stdout)
-
     def status(self, topic="erasure"):
         """The exit code is not 0 while something is degraded."""
-        done = self.run(topic, "status")
+        done = self.run(topic, "status", "--json")
         assert done.stdout, done.stderr
         return json.loads(done.stdout)
 
