@@ -128,3 +128,47 @@ fn lagging_node_deletes_no_fragment() {
         assert_eq!(compare(nodes, PackDemands::Readable), [""; 0]);
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn old_data_directories_on_all_nodes_delete_no_newer_fragment() {
+    run(4, async {
+        let cluster = packed(4).await;
+        let nodes = &cluster.nodes;
+        let restart = async |is_rolled_back: bool| {
+            (1..=3).for_each(|node| nodes.crash(node, None));
+            for node in 1..=3 {
+                assert!(!is_rolled_back || nodes.restore_disk(node));
+                nodes.start(node);
+            }
+            clock::sleep(Duration::from_secs(20)).await;
+        };
+        let write = async |name: &str, count: u64| {
+            for n in 0..count {
+                cluster
+                    .put(1, &cluster.key_in(1, &format!("{name}{n}")), LARGE)
+                    .await;
+            }
+            flush(nodes, 1).await.unwrap();
+        };
+        let files = |node| nodes.drives(node, |drives| fragment_files(&drives.disks()[0]));
+        restart(false).await;
+        write("lost", 4).await;
+        settle(nodes, COMPLETE).await.unwrap();
+        let before = [1, 2, 3].map(files);
+
+        restart(true).await;
+        // The files stay protected after the group has reused their indexes.
+        write("later", 8).await;
+        restart(false).await;
+        for (node, before) in (1..).zip(before) {
+            assert!(
+                before.iter().all(|file| files(node).contains(file)),
+                "node {node}"
+            );
+        }
+        assert_eq!(cluster.get(1, "a").await, content(LARGE));
+        let status = nodes.command(1, |node| async move { node.drives().status().await });
+        assert!(status.await.unwrap().unwrap().orphan_bytes > 0);
+    });
+}

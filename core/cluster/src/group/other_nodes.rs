@@ -184,6 +184,15 @@ impl Group {
         }
     }
 
+    /// An index that is at least that of every state which `query` has read so far.
+    #[doc(hidden)]
+    pub fn newest_index_read(&self) -> u64 {
+        let remote = self
+            .others()
+            .map_or(0, |others| others.seen.load(Ordering::Relaxed));
+        remote.max(self.replica.applied())
+    }
+
     /// Whether requests on this node may have seen rows from other nodes that the local replica
     /// does not have yet. If so, those rows must not be used together with the local replica,
     /// because it might lack data that they reference.

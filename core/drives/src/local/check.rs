@@ -153,6 +153,7 @@ impl DriveChecker<'_> {
             .compared_at
             .is_none_or(|at| at.elapsed() >= self.node.limits.check_every);
         if everything || is_due {
+            self.path.rollback.reset().await;
             progress.compared_at = Some(clock::now());
             progress.to_compare = (0..=u8::MAX).map(VShard).collect();
         }
@@ -205,6 +206,9 @@ impl DriveChecker<'_> {
                 "{} has damaged rows",
                 group.id
             )));
+        }
+        if self.node.options.read_only.is_none() {
+            self.path.rollback.run(&self.path.drive, &group).await?;
         }
         minikv_base::planted!("verdict-from-a-lagging-replica" => if !group.is_remote() {
             return look(&*group.replica.view()).map_err(minikv_storage::engine::unreadable);

@@ -7,12 +7,14 @@
 //! | `open` | formats and attaches drives, and detects a data directory that is older than they are |
 //! | `register` | keeps their rows in group 0 up to date |
 //! | `check` | compares their files with the rows, and scrubs them |
+//! | `rollback` | keeps the files of entries that a whole group has lost |
 
 pub(crate) mod check;
 mod identify;
 pub(crate) mod known;
 pub(crate) mod open;
 pub(crate) mod register;
+mod rollback;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,6 +48,7 @@ pub(crate) struct DrivePath {
     scrubbed_ms: AtomicU64,
     /// Files and bytes that are kept after a recovery.
     orphans: Mutex<BTreeMap<VShard, (u64, u64)>>,
+    rollback: rollback::RollbackCheck,
     checker: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -130,6 +133,7 @@ impl LocalDrives {
                 is_removed: AtomicBool::new(false),
                 scrubbed_ms: AtomicU64::new(0),
                 orphans: Mutex::default(),
+                rollback: rollback::RollbackCheck::default(),
                 checker: Mutex::default(),
             });
             self.paths.lock().push(added.clone());

@@ -248,9 +248,10 @@ pub enum FileVerdict {
         /// The row says already that it must be rebuilt.
         damaged: bool,
     },
-    /// It is being written.
+    /// It is being written, or belongs on another drive and may be the only copy.
     Pending,
-    /// No row refers to it, but a recovery may have discarded the entries that did.
+    /// No row refers to it, but a recovery may have discarded the entries that did, or the group
+    /// does not own the shard.
     Orphan,
     /// No row refers to it, and none ever will.
     Garbage,
@@ -263,7 +264,6 @@ pub fn file_verdict(
     drive: DriveId,
     name: &FragmentName,
 ) -> Result<FileVerdict, EngineError> {
-    let group: row::Group = row(view, &keys::the_group())?.unwrap_or_default();
     if let Some(pack) = pack(view, name.vshard, name.pack)? {
         let slot = usize::from(name.slot);
         if pack.row.sealed && pack.file(slot) == Some((drive, *name)) {
@@ -271,11 +271,16 @@ pub fn file_verdict(
                 damaged: pack.row.slots[slot].damaged,
             });
         }
-        let is_pending = pack.live_files().any(|file| file == (drive, *name));
+        let is_pending = pack.live_files().any(|(_, live)| live == *name);
         if minikv_base::planted!("pending-fragment-is-garbage", false, is_pending) {
             return Ok(FileVerdict::Pending);
         }
     }
+    // The absence of a row proves nothing in a group that does not have the shard's rows.
+    let is_owned = super::vshard(view, name.vshard)?.is_some_and(|shard| !shard.frozen);
+    let Some(group) = row::<row::Group>(view, &keys::the_group())?.filter(|_| is_owned) else {
+        return Ok(FileVerdict::Orphan);
+    };
     let is_judged = name.incarnation == group.incarnation
         || (name.incarnation < group.incarnation && group.purged == group.incarnation);
     if minikv_base::planted!("orphans-deleted-after-recovery", true, is_judged) {

@@ -49,7 +49,7 @@ fn file_is_live_from_the_entry_that_names_it() {
     let pack = s.open("2+1", 100, &[11, 12, 13]);
     let old = s.pack(pack).file(0).unwrap();
     assert_eq!(s.verdict(old), Pending);
-    assert_eq!(s.verdict((DriveId(14), old.1)), Garbage);
+    assert_eq!(s.verdict((DriveId(14), old.1)), Pending);
     s.change(Some(pack), Change::Seal(s.sealing(pack)));
     assert_eq!(s.verdict(old), CURRENT);
 
@@ -63,6 +63,17 @@ fn file_is_live_from_the_entry_that_names_it() {
     s.move_slots(pack, &[(0, 11)]);
     assert_eq!((s.verdict(old), s.verdict(new)), (Garbage, Garbage));
     s.check();
+}
+
+#[test]
+fn group_gives_up_no_file_of_a_shard_that_it_does_not_own() {
+    let mut s = Shard::new();
+    let pack = s.open("2+1", 100, &[11, 12, 13]);
+    let mut file = s.pack(pack).file(0).unwrap();
+    s.change(Some(pack), DROP);
+    assert_eq!(s.verdict(file), Garbage);
+    file.1.vshard = VShard(1);
+    assert_eq!(s.verdict(file), Orphan);
 }
 
 #[test]

@@ -1,0 +1,77 @@
+//! Detects that a whole group is older than a drive, as after restoring every node's data directory.
+//!
+//! A fragment is written only after the entry in its name is committed. If the group has not reached
+//! that entry, it has lost entries, and would judge their files to be garbage. Raising its incarnation
+//! makes them orphans on all nodes, exactly as after `minikv recover`.
+//!
+//! Always true: a group is compared with its newest file on a drive before it judges any file there.
+//!
+//! Elsewhere: a single node, which refuses to start (`open`); the use of orphans (`leader::reattach`).
+
+use std::collections::BTreeMap;
+
+use minikv_base::ids::GroupId;
+use minikv_base::types::KvError;
+use minikv_cluster::group::Group;
+use minikv_proto::entry::RaiseIncarnation;
+use minikv_state::entry::Body;
+use minikv_state::read;
+use minikv_storage::drive::Drive;
+use tokio::sync::Mutex;
+
+use crate::node::{commit, drive_failed};
+
+/// For each group, the incarnation and index of the entry that placed its newest file.
+type NewestEntries = BTreeMap<GroupId, (u32, u64)>;
+
+/// The groups that have not been compared with one drive yet. `None` until the drive is listed.
+#[derive(Default)]
+pub(super) struct RollbackCheck(Mutex<Option<NewestEntries>>);
+
+impl RollbackCheck {
+    /// Call when the drive may have gained files that this process did not write.
+    pub(super) async fn reset(&self) {
+        *self.0.lock().await = None;
+    }
+
+    /// Succeeds once `group` may judge the files of `drive`.
+    pub(super) async fn run(&self, drive: &Drive, group: &Group) -> Result<(), KvError> {
+        let mut guard = self.0.lock().await;
+        let unchecked = match &mut *guard {
+            Some(unchecked) => unchecked,
+            unlisted => unlisted.insert(newest_entries(drive).await?),
+        };
+        let Some(&newest) = unchecked.get(&group.id) else {
+            return Ok(());
+        };
+        let incarnation = group.query(read::incarnation).await?;
+        let incarnation = incarnation
+            .ok_or_else(|| KvError::Unavailable(format!("{} is not formed yet", group.id)))?;
+        if newest > (incarnation, group.newest_index_read()) {
+            let incarnation = newest.0.saturating_add(1);
+            commit(
+                group,
+                Body::RaiseIncarnation(RaiseIncarnation { incarnation }),
+            )
+            .await?;
+            tracing::error!(
+                group = %group.id,
+                path = %drive.path().display(),
+                "a drive is newer than the data directories, which are probably old copies; its \
+                 files are kept. Put the current directories back, or run `minikv drive purge` to \
+                 give up the newer data"
+            );
+        }
+        unchecked.remove(&group.id);
+        Ok(())
+    }
+}
+
+async fn newest_entries(drive: &Drive) -> Result<NewestEntries, KvError> {
+    let mut entries = NewestEntries::new();
+    for file in drive.newest_files().await.map_err(drive_failed)? {
+        let newest = entries.entry(file.pack.0.group).or_default();
+        *newest = (file.incarnation, file.index).max(*newest);
+    }
+    Ok(entries)
+}
