@@ -24,7 +24,7 @@ pub(super) const LOCK: &str = "lock";
 
 /// Everything that the core creates in a data directory. A small file may have a mirror copy and a
 /// temporary file: `boot`, `boot.twin`, `boot.new`.
-const NAMES: [&str; 10] = [
+pub(super) const NAMES: [&str; 10] = [
     "identity", "boot", "boots", "hosted", "log", "places", "groups", "incoming", "sled", "rocksdb",
 ];
 

@@ -5,7 +5,7 @@
 //!   lock ─ marker ─ rows and bytes, in any order ─ digests compared ─ checkpoints ─ logs start after them ─ identity ─ marker removed
 //! ```
 //! Always true:
-//! * only an empty directory, or one with an interrupted restore, is filled. The same holds for drives;
+//! * only an empty directory, or one with nothing but an interrupted restore, is filled. The same holds for drives;
 //! * no server starts while the marker exists, and everything is durable before it is removed;
 //! * each group has exactly the backup's rows: their digest matches the group's original digest.
 //!
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_base::env::disk::{DirLock, Disk, Open};
+use minikv_base::env::disk::{DirLock, Disk, File, Open};
 use minikv_base::env::{Env, task};
 use minikv_base::ids::GroupId;
 use minikv_cluster::group::Group;
@@ -39,12 +39,11 @@ use crate::boot::number;
 use crate::cluster::group_data::remove_all;
 use crate::recover::written;
 use crate::start::{lock, make_directory, make_inner_directories};
-use crate::start_cleanup::{LOCK, StartCleanup};
+use crate::start_cleanup::{LOCK, NAMES, StartCleanup};
 use crate::storage::{Storage, check_room_for_new};
 use crate::{ClusterVersion, NodeOptions, StartError};
 
-/// Marks the directory as incomplete. The next restore deletes everything next to it, so no other
-/// program may use this name.
+/// Marks the directory as incomplete, and holds the ID of the cluster that is being created.
 pub(crate) const MARKER: &str = "minikv-restore.unfinished";
 
 #[derive(Debug, thiserror::Error)]
@@ -105,19 +104,24 @@ pub(super) struct Claim {
 }
 
 impl Claim {
-    async fn take(disk: Arc<dyn Disk>, options: &NodeOptions) -> Result<Claim, RestoreError> {
+    async fn take(
+        disk: Arc<dyn Disk>,
+        options: &NodeOptions,
+        cluster: u128,
+    ) -> Result<Claim, RestoreError> {
         let dir = &options.data_dir;
         let footprint = StartCleanup::before(&*disk, dir);
         make_directory(&*disk, dir).await?;
         let lock = lock(&*disk, dir)?;
         let marker = dir.join(MARKER);
-        if disk.open(&marker, Open::Read).is_err() {
-            if !files_in(&*disk, dir)?.is_empty() {
+        let marker = match disk.open(&marker, Open::ReadWrite) {
+            Ok(marker) if holds_only_leftovers(&*disk, dir, &*marker)? => marker,
+            Err(_) if files_in(&*disk, dir)?.is_empty() => disk.open(&marker, Open::CreateNew)?,
+            _ => {
                 footprint.remove(&*disk, Some(lock)).await;
                 return Err(RestoreError::NotEmpty(dir.to_owned()));
             }
-            disk.open(&marker, Open::CreateNew)?.sync_data().await?;
-        }
+        };
         let dir = dir.to_owned();
         let claim = Claim {
             disk,
@@ -127,6 +131,15 @@ impl Claim {
             lock,
         };
         claim.clear().await?;
+        let id = [Bytes::copy_from_slice(&cluster.to_be_bytes())];
+        let recorded = async {
+            marker.write_at(&id, 0).await?;
+            marker.sync_data().await
+        };
+        if let Err(error) = recorded.await {
+            claim.give_back().await;
+            return Err(error.into());
+        }
         Ok(claim)
     }
 
@@ -174,6 +187,29 @@ impl Claim {
     }
 }
 
+/// Whether everything in `dir` is from the restore that wrote `marker`. An operator may have given up
+/// on that restore, and copied a store or other files there.
+fn holds_only_leftovers(
+    disk: &dyn Disk,
+    dir: &Path,
+    marker: &dyn File,
+) -> Result<bool, RestoreError> {
+    let mut cluster = [0; 16];
+    marker.read_at(&mut cluster, 0)?;
+    let stored = identity::stored_node(disk, dir)?;
+    let is_leftover = |(path, _): &(PathBuf, bool)| {
+        let stem = path.file_prefix().unwrap_or_default();
+        NAMES
+            .iter()
+            .chain(&["drives", "complete", "keyring"])
+            .any(|name| stem == *name)
+    };
+    Ok(
+        stored.is_none_or(|node| node.cluster.to_be_bytes() == cluster)
+            && files_in(disk, dir)?.iter().all(is_leftover),
+    )
+}
+
 /// The entries in `dir`, each with whether it is a directory. Excludes the lock, the marker and
 /// `lost+found`.
 fn files_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
@@ -199,7 +235,8 @@ impl Restore {
         if count < groups.len().max(2) {
             return Err(RestoreError::OtherRows(count as u32));
         }
-        let claim = Claim::take(env.disk.clone(), &options).await?;
+        let identity = identity::draw(count as u16 - 1, None, &[]);
+        let claim = Claim::take(env.disk.clone(), &options, identity.cluster).await?;
         let storage = match open_storage(&env, &options).await {
             Ok(storage) => storage,
             Err(error) => {
@@ -212,7 +249,7 @@ impl Restore {
             options: options.clone(),
             run_bytes: 0,
             claim,
-            identity: identity::draw(count as u16 - 1, None, &[]),
+            identity,
             version,
             merging: Some(task::spawn_thread("merge", storage.merger.clone().run())),
             storage,

@@ -232,3 +232,24 @@ fn partial_restore_is_never_served_and_can_be_repeated() {
         assert!(matches!(again, Err(RestoreError::NotEmpty(_))));
     });
 }
+
+#[test]
+fn files_copied_into_an_interrupted_restore_are_not_erased() {
+    run(1, async {
+        let (node, _) = one_object().await;
+        let backup = read_all(&node, node.begin_backup().await.unwrap()).await;
+        let other = disk(3);
+        let _other = Node::start(other.env(), options()).await.unwrap();
+        let identity = other.contents("/data/identity").unwrap();
+        for path in ["/data/identity", "/data/thesis.txt"] {
+            let new = disk(2);
+            drop(filled(backup.clone(), &new).await.unwrap());
+            let new = new.after_kill();
+            new.plant(path, &identity).unwrap();
+            let before = new.files();
+            let again = filled(backup.clone(), &new).await;
+            assert!(matches!(again, Err(RestoreError::NotEmpty(_))), "{path}");
+            assert_eq!(new.files(), before);
+        }
+    });
+}
