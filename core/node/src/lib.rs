@@ -51,6 +51,7 @@ mod lost_majority_tests;
 #[cfg(test)]
 mod mirror_tests;
 mod options;
+mod owner_mark;
 mod pack_rows;
 mod peer_requests;
 mod proposal_dedup;

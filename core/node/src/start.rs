@@ -49,6 +49,7 @@ use super::cluster::hosted_file::{HostedGroups, Hosting};
 use super::cluster::hosting::GroupHost;
 use super::cluster::{founding, group_data};
 use super::gateways::Gateways;
+use super::owner_mark::DirectoryOwner;
 use super::running::{Node, NodeComponents, stop_groups};
 use super::start_cleanup::{LOCK, StartCleanup};
 use super::storage::{self, Storage, checkpoint_limits, is_place_of};
@@ -242,6 +243,9 @@ async fn open_directory(
     };
     let storage = Arc::new(Storage::open(&env, &options).await?);
     begun.log = Some(storage.log.clone());
+    let owner = DirectoryOwner::from(&identity);
+    owner.mark(disk, &dir.join("log")).await?;
+    owner.mark(disk, &dir.join("places")).await?;
     for (file, repaired) in [("identity", opened.repaired), ("boot", boot_repaired)] {
         if let Some(what) = repaired {
             let what = format!("{file}: {what}; restored from its mirror copy");

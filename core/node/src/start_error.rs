@@ -128,7 +128,7 @@ pub enum StartError {
     },
     /// The log was purged up to a checkpoint that is missing.
     #[error(
-        "the state cannot be read: {0}: the log was purged beyond the newest checkpoint; an SSTable or manifest is missing"
+        "the state cannot be read: {0}: the log was purged beyond the newest checkpoint; an SSTable or manifest is missing, or the group's directory is an old copy"
     )]
     CheckpointMissing(GroupId),
     /// A group failed to start.

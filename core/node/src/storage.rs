@@ -33,7 +33,7 @@ use minikv_storage::engine::merge::Merger;
 use minikv_storage::engine::native::Native;
 #[cfg(feature = "rocksdb")]
 use minikv_storage::engine::rocksdb_table::RocksDb;
-use minikv_storage::engine::run_store::{IfMissing, StoreOptions};
+use minikv_storage::engine::run_store::{IfMissing, RunStore, StoreOptions};
 use minikv_storage::engine::sled_table::Sled;
 use minikv_storage::engine::table::Database;
 use minikv_storage::engine::{Engine, EngineError};
@@ -46,6 +46,7 @@ use tokio::sync::Notify;
 
 use super::boot::identity::{Identity, stored_node};
 use super::cluster::hosted_file::HostedGroups;
+use super::owner_mark::DirectoryOwner;
 use super::{EngineKind, NodeOptions, StartError};
 
 /// Limits merges, to leave disk bandwidth for requests.
@@ -129,6 +130,11 @@ impl Storage {
     ) -> BoxFuture<'a, Result<Storage, StartError>> {
         Box::pin(async move {
             let dir = &options.data_dir;
+            // A restore writes the identity last.
+            if let Some(stored) = stored_node(&*env.disk, dir)? {
+                let (cluster, node) = (stored.cluster, stored.node);
+                DirectoryOwner { cluster, node }.check(&*env.disk, dir, stored.data_groups)?;
+            }
             let limits = &options.limits;
             let space = env
                 .disk
@@ -269,9 +275,10 @@ impl Storage {
         Box::pin(async move {
             let purged = self.log.log_state(id).purged;
             let name = id.to_string();
+            let dir = options.data_dir.join("groups").join(&name);
             let store = StoreOptions {
                 disk: self.disk.clone(),
-                dir: options.data_dir.join("groups").join(&name),
+                dir: dir.clone(),
                 twins: true,
                 if_missing: match purged {
                     Some(_) => IfMissing::Fail,
@@ -279,6 +286,15 @@ impl Storage {
                 },
                 cache: self.cache.clone(),
             };
+            if let Some(purged) = purged {
+                // Opening an outdated checkpoint would remove the files of the newer one.
+                let stored =
+                    RunStore::stored_applied(store.clone()).map_err(StartError::state(id))?;
+                let mark = AppliedMark::decode(stored.as_ref()).map_err(StartError::state(id))?;
+                if mark.at.is_none_or(|at| at.index < purged.index) {
+                    return Err(StartError::CheckpointMissing(id));
+                }
+            }
             let engine: Arc<dyn Engine> = match options.engine {
                 EngineKind::Native => {
                     let native = Native::open(store, self.budget.clone(), self.merger.clone());
@@ -306,6 +322,9 @@ impl Storage {
             if purged.map(|at| at.index) > applied {
                 return Err(StartError::CheckpointMissing(id));
             }
+            DirectoryOwner::from(identity)
+                .mark(&*self.disk, &dir)
+                .await?;
             if self.log.group_damage(id).tail_lost {
                 let forgotten = self.store.forget_lost_entries(id, applied.unwrap_or(0));
                 forgotten.map_err(StartError::state("places"))?;

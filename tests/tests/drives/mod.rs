@@ -5,5 +5,6 @@ mod cluster;
 mod identity;
 mod lifetimes;
 mod machine;
+mod misplaced;
 mod packs;
 mod recovery;

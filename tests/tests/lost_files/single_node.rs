@@ -257,6 +257,8 @@ fn files_removed_while_the_node_runs_are_reported_and_restored() {
         let case = path.display().to_string();
         let is_restored = ["/data/groups", "/data/places", "/data/log."];
         let is_restored = is_restored.iter().any(|prefix| case.starts_with(prefix));
+        // An owner mark holds no data, and returns at the next start.
+        let is_restored = is_restored && !case.contains("/owner-");
         if loss != Loss::Removed || !(is_restored || used_by_log(&store, &path)) {
             continue;
         }

@@ -49,7 +49,7 @@ pub enum IfMissing {
 #[derive(Clone)]
 pub struct StoreOptions {
     pub disk: Arc<dyn Disk>,
-    /// The store's directory. Nothing else may be stored in it.
+    /// The store's directory. No other store may use it.
     pub dir: PathBuf,
     /// Whether every file has a mirror copy.
     pub twins: bool,

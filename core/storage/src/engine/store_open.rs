@@ -46,27 +46,20 @@ struct CurrentManifest {
 }
 
 impl RunStore {
-    /// Opens the store and removes files that its manifest does not list. Succeeds despite damaged
-    /// SSTables (see `damage`), but fails on a damaged manifest.
-    pub async fn open(
-        options: StoreOptions,
-        kind: StoreKind,
-    ) -> Result<Arc<RunStore>, EngineError> {
+    fn unopened(options: StoreOptions, kind: StoreKind) -> RunStore {
         let StoreOptions {
             disk,
             dir,
             twins,
-            if_missing,
+            if_missing: _,
             cache,
         } = options;
         let damage_list = Arc::new(DamageList::default());
-        disk.create_dir_all(&dir)
-            .map_err(io_error("create the store's directory"))?;
         let empty = RunSet {
             manifest: EngineManifest::empty(kind),
             runs: Vec::new(),
         };
-        let mut store = RunStore {
+        RunStore {
             disk,
             dir,
             twins,
@@ -78,7 +71,36 @@ impl RunStore {
             rewriting: RewriteLock::default(),
             by_checkpoints: AtomicU64::new(0),
             by_merges: AtomicU64::new(0),
+        }
+    }
+
+    /// The applied mark of the checkpoint that `open` would use. Changes nothing.
+    #[doc(hidden)]
+    pub fn stored_applied(options: StoreOptions) -> Result<Option<Bytes>, EngineError> {
+        let if_missing = options.if_missing;
+        let store = RunStore::unopened(options, StoreKind::Rows);
+        let names = match store.names() {
+            Err(EngineError::Io { cause, .. }) if cause.kind() == io::ErrorKind::NotFound => {
+                Vec::new()
+            }
+            names => names?,
         };
+        let current = store.find_manifest(&names, if_missing)?;
+        Ok(current.and_then(|current| current.manifest.applied))
+    }
+
+    /// Opens the store and removes files that its manifest does not list. Succeeds despite damaged
+    /// SSTables (see `damage`), but fails on a damaged manifest.
+    pub async fn open(
+        options: StoreOptions,
+        kind: StoreKind,
+    ) -> Result<Arc<RunStore>, EngineError> {
+        let if_missing = options.if_missing;
+        let mut store = RunStore::unopened(options, kind);
+        store
+            .disk
+            .create_dir_all(&store.dir)
+            .map_err(io_error("create the store's directory"))?;
         let names = store.names()?;
         match store.find_manifest(&names, if_missing)? {
             None => {
