@@ -316,3 +316,33 @@ fn permanently_rejected_object_blocks_no_others() {
         }
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn destination_that_was_recreated_without_versioning_loses_no_object() {
+    for method in ["PUT", "DELETE"] {
+        let pair = Pair::start();
+        let (here, there) = (&pair.here, &pair.there);
+        here.put("/photos?replication", &everything("away"));
+        there.delete("/photos");
+        there.run(&["bucket", "create", "photos"]);
+        there.put("/photos/a", "the only copy");
+        assert!(here.s3(method, "/photos/a", "").0 < 300);
+        until("the cause is reported", || {
+            let status = pair.status().to_string();
+            status
+                .contains("versioning is not enabled")
+                .then_some(())
+                .ok_or(status)
+        });
+        assert_eq!(there.s3("GET", "/photos/a", "").1, "the only copy");
+
+        let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        there.put("/photos?versioning", enabled);
+        until("the change arrives", || {
+            (there.versions("a").len() == 2)
+                .then_some(())
+                .ok_or_else(|| pair.status().to_string())
+        });
+    }
+}

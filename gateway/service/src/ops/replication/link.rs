@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use http::Method;
+use minikv_base::env::clock::{self, Instant};
 use minikv_cluster::kv::{Bucket, FeedToken};
 use minikv_model::auth::caller::{Caller, RequestFacts};
 use minikv_model::auth::principal::Principal;
@@ -18,6 +20,7 @@ use super::SiteCounts;
 use super::failure::ReplicateError;
 use super::worker::Tries;
 use crate::ops::OpContext;
+use crate::outbound::client::SendError;
 use crate::outbound::store::{RemoteStore, StoreError, StoreRequest, StoreResponse};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::own_name;
@@ -28,6 +31,8 @@ const TURNS: usize = 1024;
 /// For this long after this node takes over, a new change might already have been replicated by
 /// another node.
 const OVERLAP_MS: u64 = 10_000;
+/// How long the destination is assumed to keep versioning enabled.
+const VERSIONING_TTL: Duration = Duration::from_secs(5);
 
 pub struct ReplicationLink {
     pub ctx: OpContext,
@@ -41,6 +46,8 @@ pub struct ReplicationLink {
     pub(super) tries: Mutex<Tries>,
     rules: RwLock<Arc<Vec<BucketReplicationRule>>>,
     takes_locks: OnceCell<bool>,
+    /// When the destination last reported that versioning is enabled.
+    versioned_at: Mutex<Option<Instant>>,
     /// Storage classes that the destination does not support.
     pub(super) rejected_classes: Mutex<BTreeSet<String>>,
     /// Serializes the versions of each key.
@@ -71,6 +78,7 @@ impl ReplicationLink {
             tries: Mutex::default(),
             rules: RwLock::default(),
             takes_locks: OnceCell::new(),
+            versioned_at: Mutex::default(),
             rejected_classes: Mutex::default(),
             turns: (0..TURNS).map(|_| tokio::sync::Mutex::default()).collect(),
             resyncs: Mutex::default(),
@@ -118,6 +126,34 @@ impl ReplicationLink {
     /// Locks a key, so that no other task replicates its versions concurrently.
     pub async fn turn(&self, key: &[u8]) -> MutexGuard<'_, ()> {
         self.turns[xxh3_64(key) as usize % TURNS].lock().await
+    }
+
+    /// Fails unless the destination keeps old versions; otherwise a PUT or DELETE would destroy one. Its
+    /// bucket may have been recreated since the rule was accepted. The failure is retried without limit.
+    pub(super) async fn require_versioning(&self) -> Result<(), ReplicateError> {
+        if self
+            .versioned_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < VERSIONING_TTL)
+        {
+            return Ok(());
+        }
+        let bucket = &self.to.bucket;
+        let ask = StoreRequest::bucket(Method::GET, bucket).query("versioning", "");
+        let why = match self.ask(ask).await.map_err(ReplicateError::from) {
+            Ok(answer) if answer.xml().text_of("Status") == "Enabled" => {
+                *self.versioned_at.lock() = Some(clock::now());
+                return Ok(());
+            }
+            Ok(_) => format!(
+                "versioning is not enabled on the destination bucket {bucket}; enable it to resume"
+            ),
+            Err(error) if error.most_tries().is_none() => return Err(error),
+            Err(error) => {
+                format!("GetBucketVersioning failed for the destination bucket {bucket}: {error}")
+            }
+        };
+        Err(StoreError::from(SendError::Store(why)).into())
     }
 
     /// Whether the destination bucket has object lock. Queried once.

@@ -195,6 +195,7 @@ impl ReplicationLink {
         let Some(rule) = rule_for(rules, source.key.as_bytes(), &tags) else {
             return Ok(false);
         };
+        self.require_versioning().await?;
         let lock = match head.lock.retention.is_some() || head.lock.hold.is_some() {
             true if self.takes_locks().await? => Some(&head.lock),
             _ => None,

@@ -211,6 +211,7 @@ impl ReplicationLink {
 
     /// Creates a delete marker at the destination.
     pub async fn hide(&self, key: &str) -> Result<bool, ReplicateError> {
+        self.require_versioning().await?;
         // Not retried, because each DELETE creates another marker.
         self.ask(StoreRequest::key(Method::DELETE, &self.to.bucket, key).once())
             .await?;
