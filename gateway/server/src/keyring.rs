@@ -7,7 +7,8 @@
 //! * every change holds a lock on the directory, so concurrent `minikv key` commands cannot lose a
 //!   key. A mirrored directory needs none, because only one process can open it;
 //! * if the file becomes unreadable, a running server keeps its current ring, and the `key-ring`
-//!   job reports a failure until the file can be read again.
+//!   job reports a failure until the file can be read again;
+//! * a running server forgets no key. If the file loses one, that job fails too, and the key only decrypts.
 
 use std::fs::File;
 use std::io;
@@ -210,6 +211,7 @@ fn version(path: &Path) -> Option<(u64, i64, i64)> {
 pub async fn watch(path: PathBuf, ops: OpContext) {
     let job = ops.outbound().kv().jobs().register("key-ring");
     let mut loaded = version(&path);
+    let mut all_loaded = KeyRing::clone(&ops.ring());
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = version(&path);
@@ -220,6 +222,18 @@ pub async fn watch(path: PathBuf, ops: OpContext) {
         loaded = None;
         let why = match read(&path) {
             Ok(Some(ring)) => {
+                all_loaded.merge(&ring);
+                if let Some(id) = ring.first_missing(&all_loaded) {
+                    // New objects must not depend on a key that is only in memory.
+                    ops.replace_ring(ring.opening(&all_loaded));
+                    job.failed(JobError::persistent(format!(
+                        "the key ring {} no longer has the key {id}, so data that it encrypted \
+                         will be unreadable after a restart; put the key back, or restart if you \
+                         removed it on purpose",
+                        path.display()
+                    )));
+                    continue;
+                }
                 tracing::info!(path = %path.display(), "using the changed key ring");
                 ops.replace_ring(ring);
                 loaded = now;

@@ -115,3 +115,28 @@ async fn changed_key_ring_is_reloaded_without_a_restart() {
     watching.abort();
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn older_or_foreign_key_ring_takes_no_key_from_a_running_server() {
+    let world = World::with_bucket().await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = keyring::path(dir.path(), None);
+    let older = KeyRing::clone(&world.ops.ring());
+    world.ops.replace_ring(rotated(&older, "main"));
+    let body = noise(1_000);
+    store(&world, "/bucket/key", &body, Kind::S3).await;
+    let watching = tokio::spawn(keyring::watch(file.clone(), world.ops.clone()));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for ring in [older, KeyRing::new("main", new_key()).unwrap()] {
+        keyring::change(&file, |_| Ok(ring.clone())).unwrap();
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        assert_eq!(world.ops.ring().keys(), ring.keys());
+        expect(&world, "/bucket/key", &body, Kind::S3).await;
+        let jobs = world.ops.outbound().kv().jobs().statuses();
+        let job = jobs.iter().find(|job| job.name == "key-ring").unwrap();
+        assert_eq!(job.failing.len(), 1, "{job:?}");
+    }
+    watching.abort();
+    world.stop().await;
+}

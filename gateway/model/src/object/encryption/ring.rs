@@ -223,6 +223,13 @@ impl KeyRing {
         }
     }
 
+    /// A key version of `other` with which this ring cannot decrypt.
+    #[doc(hidden)]
+    pub fn first_missing(&self, other: &KeyRing) -> Option<MasterKeyId> {
+        let mut ids = other.keys.iter().flat_map(NamedKey::ids);
+        ids.find(|id| self.master(*id).is_none())
+    }
+
     /// The name of the current key.
     pub fn current_name(&self) -> &str {
         &self.current
