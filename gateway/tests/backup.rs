@@ -285,3 +285,55 @@ fn restore_never_overwrites_a_store_or_other_files() {
     assert_eq!(store.fails("restore vault --data-dir vault").0, 5);
     assert_eq!(store.vault(), before);
 }
+
+#[test]
+fn unreadable_manifest_stops_pruning() {
+    let store = Store::start();
+    store.put("demo/a", b"old");
+    store.json("backup vault");
+    let before = store.vault();
+    fs::write(&files(&store.dir().join("vault/backups"))[0], "").unwrap();
+    let (_, error) = store.fails("backup vault --keep 1");
+    assert!(error.contains("cannot free any space"), "{error}");
+    assert!(before.iter().all(|file| file.exists()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn backup_of_an_old_copy_or_with_an_old_key_ring_replaces_no_better_one() {
+    if process::five_nodes::skips("replaces files in the data directory") {
+        return;
+    }
+    let stop = |store: Store| {
+        assert_eq!(store.server.stop().0, Some(0));
+        store.home
+    };
+    for (part, reason) in [
+        ("minikv-data", "changes that the server lacks"),
+        ("minikv-data/keyring.toml", "master key"),
+    ] {
+        let home = stop(Store::start());
+        let [path, old, aside] = [part, "old", "aside"].map(|name| home.path().join(name));
+        let copied = std::process::Command::new("cp")
+            .arg("-a")
+            .args([&path, &old])
+            .status();
+        assert!(copied.unwrap().success());
+        ok(home.path(), &["key", "rotate"]);
+        let store = Store::start_in(home);
+        (0..20).for_each(|_| store.put("demo/a", b"new"));
+        store.json("backup vault");
+        let before = store.vault();
+        let home = stop(store);
+        fs::rename(&path, aside).unwrap();
+        fs::rename(old, path).unwrap();
+
+        let store = Store::start_in(home);
+        let done = run(store.dir(), &["backup", "vault", "--keep", "1"]);
+        assert!(
+            done.status.success() && text(&done.stderr).contains(reason),
+            "{done:?}"
+        );
+        assert!(before.iter().all(|file| file.exists()));
+    }
+}
