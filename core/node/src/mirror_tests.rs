@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use minikv_base::env::disk::{Disk, Open};
 use minikv_base::env::{Env, clock, random, task};
 use minikv_sim::{Latency, MountHealth, PowerCut, Scope, SimDisk, SimMounts, run};
 use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
@@ -103,6 +104,94 @@ fn acknowledged_writes_survive_lost_drives_and_power_cuts() {
     });
 }
 
+/// Damages about half of the files of a leg, each in a random way.
+fn damage_leg(disk: &SimDisk) {
+    for (path, len) in disk.files() {
+        if !path.starts_with("/mirror/data") || path.ends_with("ballast") || len == 0 {
+            continue;
+        }
+        let bytes = disk.contents(&path).unwrap();
+        let used = 1 + bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64;
+        let at = random::below(used);
+        let resize = |len| disk.open(&path, Open::ReadWrite)?.set_len(len);
+        let damaged = match random::below(12) {
+            0 => disk.flip_bit(&path, at, 3),
+            1 => disk.overwrite(&path, at, &vec![0; (used - at) as usize]),
+            2 => disk.overwrite(&path, 0, &vec![0x55; used as usize]),
+            3 => resize(at),
+            4 => resize(len + 100),
+            5 => disk.remove(&path),
+            _ => Ok(()),
+        };
+        damaged.unwrap();
+    }
+}
+
+/// A node with two legs crashes under load, and one of its legs is damaged each time. Finally that leg's drive hangs or
+/// is lost, so that the other must have everything. No write may fail.
+async fn crash_with_a_damaged_leg() {
+    const LIVES: u64 = 5;
+    let (mut machine, history) = (machine(), History::default());
+    let bad = drives().swap_remove(random::below(2) as usize);
+    for life in 1..=LIVES {
+        let scope = Scope::new(format!("life {life}"));
+        let begun = scope.enter({
+            let (machine, history, bad) = (machine.clone(), history.clone(), bad.clone());
+            async move {
+                let mirror = open(&machine).await;
+                if life == 1 {
+                    mirror.maintain(&drives(), 2).await.unwrap();
+                }
+                let mut options = options();
+                // Until then, the node must not add a third leg.
+                if life >= LIVES - 1 {
+                    options.drives.mirror = Some(mirror.clone());
+                    options.drives.paths = drives();
+                }
+                let node = Node::start(Env::alone(mirror), options).await.unwrap();
+                let kv = node.kv();
+                let bucket = match kv.bucket("b").await.unwrap() {
+                    Some(bucket) => bucket,
+                    None => make_bucket(&kv, "b").await,
+                };
+                check(&kv, &bucket, &history).await;
+                assert_eq!(node.status().await.damage, Vec::<String>::new());
+                if life == LIVES - 1 && random::below(2) == 0 {
+                    machine.set_health(bad, MountHealth::Hanging).unwrap();
+                    put(&kv, &bucket, "frozen", vec![1; 90_000].into()).await;
+                }
+                for number in 0..3 {
+                    task::spawn(writer(kv.clone(), bucket.clone(), number, history.clone()));
+                }
+                node
+            }
+        });
+        let node = begun.await.unwrap();
+        clock::sleep(Duration::from_millis(random::below(900))).await;
+        scope.kill();
+        drop(node);
+        machine = if random::below(3) == 0 {
+            machine.after_kill()
+        } else {
+            machine.after_power_cut(|_, _| PowerCut::Random(random::u64()))
+        };
+        damage_leg(&machine.disk(&bad).unwrap());
+        if life == LIVES - 1 {
+            machine.wipe(&bad).unwrap();
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn damage_on_one_leg_never_reaches_the_other() {
+    let seeds = std::env::var("MIRROR_SEEDS").map_or(10, |count| count.parse().unwrap());
+    for seed in 1..=seeds {
+        println!("seed {seed}");
+        run(seed, crash_with_a_damaged_leg());
+    }
+}
+
 #[test]
 fn damaged_object_is_read_from_another_leg() {
     run(1, async {
@@ -140,7 +229,6 @@ fn damaged_sstables_are_read_from_another_leg() {
     run(1, async {
         let machine = machine();
         let mirror = open(&machine).await;
-        // With three legs, the next start would repair small files by a vote.
         mirror.maintain(&drives(), 2).await.unwrap();
         let node = start(&mirror).await;
         let bucket = make_bucket(&node.kv(), "b").await;

@@ -41,6 +41,7 @@ use minikv_storage::log::{
     CompleteUpTo, Damage, DamageScope, IfRecordsLost, Log, LogError, LogItem, LogOptions, Position,
     Recovered, Stream, has_manifest,
 };
+use minikv_storage::mirror::MAX_LAG;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -69,12 +70,14 @@ fn overlay_bytes(options: &NodeOptions, capacity: u64) -> u64 {
 
 fn log_options(options: &NodeOptions, overlay: u64) -> LogOptions {
     let limits = &options.limits;
+    // A mirror gives up on a hanging drive by itself, so requests wait for that instead of failing.
+    let failover = MAX_LAG * 4 * u32::from(options.drives.mirror.is_some());
     LogOptions {
         fsync: options.fsync,
         segment_bytes: limits.segment_bytes,
         overlay_budget: overlay,
         empty_batch_delay: limits.empty_batch_delay,
-        stall_timeout: limits.stall_timeout,
+        stall_timeout: limits.stall_timeout + failover,
         meta_queue_bytes: limits.propose_window_bytes,
         blob_queue_bytes: limits.frame_window_bytes,
         ..LogOptions::default()

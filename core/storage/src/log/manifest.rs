@@ -198,6 +198,11 @@ impl LogManifest {
     }
 }
 
+/// Whether these bytes are a manifest that passes its checksum.
+pub(crate) fn is_intact_manifest(bytes: &[u8]) -> bool {
+    LogManifest::decode(bytes) != Err(DecodeError::Corrupt)
+}
+
 /// Whether a log has ever been opened in `dir`, even if the directory is gone.
 pub fn has_manifest(disk: &dyn Disk, dir: &Path) -> bool {
     let exists = |path: &PathBuf| disk.open(path, Open::Read).is_ok();

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * the bytes from D to the truncation point are rewritten in place, unchanged, and fsynced before
-//!   anything is appended;
+//!   anything is appended. This also makes the copies of a mirrored log equal;
 //! * nothing is written to a segment before its directory entry is durable;
 //! * after a lost tail, the stream continues in a new segment, so no position is reused and the
 //!   evidence of the loss remains;
@@ -195,6 +195,13 @@ async fn rewrite(segments: &SegmentsByNumber, end: &ScanEnd) -> Result<u64, LogE
         // record still passes verification.
         if file.len().map_err(io)? < u64::from(stop.offset()) {
             file.set_len(u64::from(stop.offset())).map_err(io)?;
+        }
+        // These come first, or the rewrite could spread one copy's damage to the others.
+        for (at, intact) in &end.from_mirror {
+            if at.segment() == stop.segment() {
+                let written = file.write_at(std::slice::from_ref(intact), at.offset().into());
+                written.await.map_err(io)?;
+            }
         }
         copy_range(file, file, from..stop.offset())
             .await

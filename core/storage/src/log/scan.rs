@@ -102,6 +102,8 @@ pub(super) struct ScanEnd {
     pub ends: Vec<Position>,
     /// Every segment from the start of the scan on.
     pub segments: BTreeMap<u32, ScannedSegment>,
+    /// The ranges between D and `position` that were taken from another copy of a mirrored file.
+    pub from_mirror: Vec<(Position, Bytes)>,
 }
 
 pub(super) struct Scan<'a> {
@@ -118,6 +120,7 @@ pub(super) struct Scan<'a> {
     any: bool,
     scanned: u64,
     unreadable: Vec<Position>,
+    from_mirror: Vec<(Position, Bytes)>,
     /// Where the batches of each segment end.
     ends: Vec<Position>,
     report: &'a mut dyn FnMut(ScanEvent) -> Result<(), LogError>,
@@ -151,6 +154,7 @@ impl<'a> Scan<'a> {
             any: false,
             scanned: 0,
             unreadable: Vec::new(),
+            from_mirror: Vec::new(),
             ends: Vec::new(),
             report,
         }
@@ -174,7 +178,7 @@ impl<'a> Scan<'a> {
             };
             let mut window = Window::new(segment, self.stream);
             let stop = self.segment(segment, &mut window, first, &mut gap)?;
-            self.unreadable.append(&mut window.unreadable);
+            self.take_findings(&mut window);
             self.scanned += window.read;
             let scanned = ScannedSegment {
                 truncated_to: inspected.truncated_to,
@@ -206,6 +210,12 @@ impl<'a> Scan<'a> {
         self.finish(end, sealed, rest)
     }
 
+    fn take_findings(&mut self, window: &mut Window<'_>) {
+        self.unreadable.append(&mut window.unreadable);
+        self.from_mirror.append(&mut window.from_mirror);
+        self.from_mirror.retain(|(at, _)| *at >= self.durable_end);
+    }
+
     /// Scans one segment. `None`: it has no valid batch.
     fn segment(
         &mut self,
@@ -219,13 +229,7 @@ impl<'a> Scan<'a> {
         let mut any = false;
         loop {
             let here = Position::new(segment.number, at);
-            // Not in `batch_at`, which is also called where no batch is expected.
-            let is_batch = |bytes: &[u8]| {
-                let header = BatchHeader::decode(bytes, self.stream, here, self.log_id);
-                header.is_ok_and(|header| self.continues(&header, segment))
-            };
-            window.get_intact(at, batch::HEADER, is_batch).map_err(io)?;
-            let found = match self.batch_at(window, segment, at)? {
+            let found = match self.batch_in_any_copy(window, segment, at)? {
                 Some(header) => Some(header),
                 None => self.find_batch(window, segment, at).map_err(io)?,
             };
@@ -259,6 +263,23 @@ impl<'a> Scan<'a> {
                 }));
             }
         }
+    }
+
+    /// Like `batch_at`, but also tries the other copies of a mirrored file, which is slow.
+    fn batch_in_any_copy(
+        &self,
+        window: &mut Window<'_>,
+        segment: &Segment,
+        at: u32,
+    ) -> Result<Option<BatchHeader>, LogError> {
+        let here = Position::new(segment.number, at);
+        let is_batch = |bytes: &[u8]| {
+            let header = BatchHeader::decode(bytes, self.stream, here, self.log_id);
+            header.is_ok_and(|header| self.continues(&header, segment))
+        };
+        let read = window.get_intact(at, batch::HEADER, is_batch);
+        read.map_err(|error| io_error("reading", &segment.path, error))?;
+        self.batch_at(window, segment, at)
     }
 
     /// The batch at `at`, if it is valid and continues the batches before.
@@ -370,6 +391,11 @@ impl<'a> Scan<'a> {
                 })?;
                 continue;
             }
+            if let Some(newer) = self.batch_in_any_copy(window, segment, at.offset())?
+                && newer.incarnation > header.incarnation
+            {
+                return Ok(at.offset());
+            }
             if let Some(newer) = self.find_batch(window, segment, at.offset()).map_err(io)?
                 && newer.incarnation > header.incarnation
                 && newer.position != end
@@ -479,6 +505,7 @@ impl<'a> Scan<'a> {
                 "the disk returned an error",
             ));
         }
+        self.from_mirror.retain(|(at, _)| *at < position);
         Ok(ScanEnd {
             position,
             durable_end: self.durable_end,
@@ -490,6 +517,7 @@ impl<'a> Scan<'a> {
             any: self.any,
             ends,
             segments: self.segments,
+            from_mirror: self.from_mirror,
         })
     }
 
@@ -514,7 +542,7 @@ impl<'a> Scan<'a> {
         let segment = open.insert(segment);
         let mut window = Window::new(segment, self.stream);
         let good = self.parts(&mut window, header, true)?.2;
-        self.unreadable.append(&mut window.unreadable);
+        self.take_findings(&mut window);
         Ok(good)
     }
 }

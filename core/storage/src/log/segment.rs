@@ -254,6 +254,14 @@ pub(super) async fn copy_range(
     Ok(())
 }
 
+/// The length of the segment that starts with this page, if its header is readable.
+pub(crate) fn segment_length(page: &[u8]) -> Option<u64> {
+    match SegmentHeader::of_page(page.get(..FIRST_BATCH as usize)?) {
+        HeaderPage::Good(header) | HeaderPage::Half(header) => Some(header.length.into()),
+        HeaderPage::Newer { .. } | HeaderPage::Bad => None,
+    }
+}
+
 #[derive(Debug)]
 pub(super) enum CreateError {
     /// The disk is full. The caller can retry later.

@@ -11,6 +11,8 @@
 
 use std::io;
 
+use bytes::Bytes;
+
 use super::location::{Position, Stream};
 use super::segment::Segment;
 
@@ -27,6 +29,8 @@ pub(super) struct Window<'a> {
     pub read: u64,
     /// Pages that could not be read.
     pub unreadable: Vec<Position>,
+    /// Ranges that were taken from another copy of a mirrored file.
+    pub from_mirror: Vec<(Position, Bytes)>,
 }
 
 impl<'a> Window<'a> {
@@ -43,6 +47,7 @@ impl<'a> Window<'a> {
             buf: Vec::new(),
             read: 0,
             unreadable: Vec::new(),
+            from_mirror: Vec::new(),
         }
     }
 
@@ -73,6 +78,8 @@ impl<'a> Window<'a> {
         {
             let from = at as usize - self.start;
             self.buf[from..from + len].copy_from_slice(&intact);
+            self.from_mirror
+                .push((Position::new(self.segment.number, at), intact));
         }
         self.get(at, len)
     }
@@ -172,7 +179,6 @@ mod tests {
 
     use std::sync::Arc;
 
-    use bytes::Bytes;
     use minikv_base::env::disk::{Disk, Open, RealDisk};
 
     use super::*;

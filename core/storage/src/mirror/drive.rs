@@ -22,10 +22,10 @@ use super::label::{BadLabel, DriveId, FILE_BYTES, Label};
 use super::rules::Tree;
 use super::workers::{Job, Workers};
 
-const MIRROR: &str = "mirror";
-const DATA: &str = "data";
-const LOCK: &str = "lock";
-const LABELS: [&str; 2] = ["label", "label.twin"];
+pub(super) const MIRROR: &str = "mirror";
+pub(super) const DATA: &str = "data";
+pub(super) const LOCK: &str = "lock";
+pub(super) const LABELS: [&str; 2] = ["label", "label.twin"];
 
 /// What was found at a drive's path.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -56,7 +56,7 @@ impl Contents {
     }
 }
 
-fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -247,6 +247,19 @@ impl Drive {
                 file.sync_data().await?;
             }
             drive.check(&dir)
+        })
+    }
+
+    /// Fails if the drive is gone, unreadable or mounted read-only. Writes nothing.
+    pub(super) fn probe(self: &Arc<Self>) -> Job<()> {
+        self.job(|drive, dir| async move {
+            let read = |name| {
+                drive
+                    .disk
+                    .open(&dir.join(name), Open::ReadWrite)?
+                    .read_uncached_at(&mut [0], 0)
+            };
+            read(LABELS[0]).or_else(|_| read(LABELS[1])).map(drop)
         })
     }
 

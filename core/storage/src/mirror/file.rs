@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::drive::Leg;
+use super::evidence;
 use super::label::DriveId;
 use super::legs::{Mirror, Targets};
 use super::rules::{Effect, Outcome, PAGE};
@@ -25,6 +26,8 @@ use super::workers::{self, Job};
 
 /// The maximum total size of the repairs that are waiting. Further damage is found again by a later read.
 const MAX_PATCH_BYTES: usize = 64 << 20;
+/// The same for their number in one file, because each read looks at all of them.
+const MAX_PATCHES: usize = 4096;
 
 /// What the handles of one file share.
 pub(super) struct Inode {
@@ -32,6 +35,7 @@ pub(super) struct Inode {
     pub writing: tokio::sync::Mutex<()>,
     /// Held while the length is set.
     pub resizing: Mutex<()>,
+    is_sstable: bool,
     state: Mutex<InodeState>,
 }
 
@@ -59,6 +63,28 @@ impl Patch {
     fn overlap(&self, range: &Range<u64>) -> Range<u64> {
         self.at.max(range.start)..(self.at + self.bytes.len() as u64).min(range.end)
     }
+
+    /// The parts before and after `range`.
+    fn without(self, range: &Range<u64>) -> Vec<Patch> {
+        let cut = self.overlap(range);
+        if cut.is_empty() {
+            return vec![self];
+        }
+        let parts = [
+            0..(cut.start - self.at) as usize,
+            (cut.end - self.at) as usize..self.bytes.len(),
+        ];
+        let patch = |part: Range<usize>| Patch {
+            at: self.at + part.start as u64,
+            bytes: self.bytes.slice(part),
+            drives: self.drives.clone(),
+        };
+        parts
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .map(patch)
+            .collect()
+    }
 }
 
 /// A change in progress.
@@ -75,6 +101,7 @@ impl Inode {
         Arc::new(Inode {
             writing: tokio::sync::Mutex::default(),
             resizing: Mutex::default(),
+            is_sstable: evidence::is_sstable(path),
             state: Mutex::new(InodeState {
                 path: Some(path.to_owned()),
                 ..InodeState::default()
@@ -110,9 +137,9 @@ impl Inode {
     fn begin_change(&self, range: Range<u64>) -> Change<'_> {
         let mut state = self.state.lock();
         state.begun += 1;
-        state
-            .patches
-            .retain(|patch| patch.overlap(&range).is_empty());
+        // The rest of a patch must stay, or a caller that rewrites a range in pieces would copy damage to all legs.
+        let patches = std::mem::take(&mut state.patches).into_iter();
+        state.patches = patches.flat_map(|patch| patch.without(&range)).collect();
         Change(self)
     }
 
@@ -238,6 +265,20 @@ impl MirroredFile {
         })
     }
 
+    /// Writes or fsyncs on each leg. That can take long for an SSTable, but no request waits for it.
+    fn run<J: Fn(&Arc<Leg>) -> Job<()>>(
+        &self,
+        targets: &Targets,
+        job: J,
+    ) -> impl Future<Output = Vec<io::Result<()>>> + use<J> {
+        let deadline = if self.inode.is_sstable {
+            self.mirror.deadline(targets.in_sync)
+        } else {
+            self.mirror.urgent(targets.in_sync)
+        };
+        workers::run(targets.legs.iter().map(job).collect(), deadline)
+    }
+
     /// The result of the first leg on which `query` succeeds, and the drives on which it failed before.
     fn first<T: Send + 'static>(
         &self,
@@ -264,7 +305,7 @@ impl MirroredFile {
     }
 
     /// A leg with an unreadable sector stays in sync, because it may have the only good copy of another range.
-    pub(super) fn read(&self, at: u64, len: usize, uncached: bool) -> io::Result<Vec<u8>> {
+    fn read(&self, at: u64, len: usize, uncached: bool) -> io::Result<Vec<u8>> {
         let ended = self.inode.ended();
         let (bytes, drives) = self.first(move |file| read_bytes(file, at, len, uncached))?;
         let mut bytes = Vec::from(bytes);
@@ -282,6 +323,32 @@ impl MirroredFile {
         Ok(bytes)
     }
 
+    /// The next piece with data at or after `at`, and its offset. Takes it from `source` if that leg is in sync and works.
+    pub(super) fn next_piece(
+        &self,
+        source: Option<DriveId>,
+        at: u64,
+        len: usize,
+    ) -> io::Result<Option<(u64, Vec<u8>)>> {
+        let read = move |file: &dyn File| -> io::Result<_> {
+            let Some(next) = file.next_data(at)? else {
+                return Ok(None);
+            };
+            let at = at.max(next / PAGE as u64 * PAGE as u64);
+            Ok(Some((at, Vec::from(read_bytes(file, at, len, true)?))))
+        };
+        let legs = self.readers().legs;
+        let source = legs.iter().find(|leg| Some(leg.drive.id) == source);
+        let job = source.map(|leg| self.job(leg, move |file| async move { read(&*file) }));
+        let Some(Ok(mut piece)) = job.map(|job| job.call(self.mirror.options.deadline)) else {
+            return read(self);
+        };
+        if let Some((at, bytes)) = &mut piece {
+            self.inode.apply_patches(bytes, *at);
+        }
+        Ok(piece)
+    }
+
     fn read_into(&self, buf: &mut [u8], at: u64, uncached: bool) -> io::Result<usize> {
         let bytes = self.read(at, buf.len(), uncached)?;
         buf[..bytes.len()].copy_from_slice(&bytes);
@@ -294,7 +361,9 @@ impl MirroredFile {
         let waiting: usize = mirror.damaged.iter().map(|inode| inode.patch_bytes()).sum();
         let mut state = self.inode.state.lock();
         let is_current = state.begun == ended && !state.patches.contains(&patch);
-        if !is_current || patch.bytes.is_empty() || waiting + patch.bytes.len() > MAX_PATCH_BYTES {
+        let fits =
+            waiting + patch.bytes.len() <= MAX_PATCH_BYTES && state.patches.len() < MAX_PATCHES;
+        if !is_current || patch.bytes.is_empty() || !fits {
             return;
         }
         let file = state.path.as_deref().unwrap_or(Path::new("")).display();
@@ -414,12 +483,9 @@ impl MirroredFile {
         let _writing = self.inode.writing.lock().await;
         let targets = self.writers()?;
         let len: usize = parts.iter().map(Bytes::len).sum();
-        // An append may also zero the rest of its last block.
-        let _change = self
-            .inode
-            .begin_change(at..(at + len as u64).next_multiple_of(PAGE as u64));
+        let _change = self.inode.begin_change(at..at + len as u64);
         let parts: Arc<[Bytes]> = parts.into();
-        let results = self.mirror.run(&targets, |leg| {
+        let results = self.run(&targets, |leg| {
             let parts = parts.clone();
             self.job(
                 leg,
@@ -440,7 +506,7 @@ impl MirroredFile {
     pub(super) async fn sync(&self) -> io::Result<()> {
         let ended = self.inode.ended();
         let targets = self.among(self.mirror.targets());
-        let results = self.mirror.run(&targets, |leg| {
+        let results = self.run(&targets, |leg| {
             let (inode, checked) = (self.inode.clone(), leg.clone());
             self.job(leg, move |file| async move {
                 file.sync_data().await?;

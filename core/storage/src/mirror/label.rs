@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use bytes::{Buf, BufMut};
+use minikv_base::env::random;
 
 const MAGIC: &[u8; 8] = b"minikvMR";
 const FORMAT: u32 = 1;
@@ -31,7 +32,7 @@ pub(super) enum Phase {
     Creating = 0,
     /// The legs may differ in changes that were not fsynced.
     Open = 1,
-    /// The other legs are being made equal to the first.
+    /// The other legs are being overwritten with the first. Only earlier versions write this.
     Recovering = 2,
     /// The legs are equal.
     Closed = 3,
@@ -72,6 +73,21 @@ pub(super) enum BadLabel {
 }
 
 impl Layout {
+    /// The first layout of a new mirror.
+    pub(super) fn new(members: Vec<Member>) -> Layout {
+        Layout {
+            store: u128::from(random::u64()) << 64 | u128::from(random::u64()),
+            epoch: Epoch {
+                start: 1,
+                ..Epoch::default()
+            },
+            phase: Phase::Creating,
+            members,
+            legs: Vec::new(),
+            outdated: Vec::new(),
+        }
+    }
+
     pub(super) fn member(&self, id: DriveId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }

@@ -7,7 +7,8 @@
 //! * every leg in `State::legs` has all changes that were reported as done. The last leg is never struck out;
 //! * a label that reached only some drives may be the one that the next start finds. It therefore stays binding until a
 //!   later one is recorded, and so does each set of members that was attempted;
-//! * locks are taken in the order `maintenance`, `labels`, a file's `writing`, `names`, a file's `resizing`, `state`.
+//! * locks are taken in the order `maintenance`, `checksums`, `labels`, a file's `writing`, `names`, a file's
+//!   `resizing`, `state`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,6 +21,7 @@ use minikv_base::env::disk::Disk;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
+use super::checksums::Checksums;
 use super::drive::{Drive, Leg};
 use super::error::Problems;
 use super::file::{Inode, MirroredFile};
@@ -37,6 +39,7 @@ pub(super) struct Mirror {
     /// Held while labels are written or the members change.
     pub labels: tokio::sync::Mutex<()>,
     pub maintenance: tokio::sync::Mutex<()>,
+    pub checksums: tokio::sync::Mutex<Checksums>,
 }
 
 pub(super) struct State {
@@ -60,6 +63,8 @@ pub(super) struct State {
     /// Kept when a drive goes offline, because they know whether it still hangs.
     pub workers: BTreeMap<PathBuf, Arc<Workers>>,
     pub stopped: Option<String>,
+    /// Whether the start is complete.
+    pub is_serving: bool,
     pub is_closing: bool,
     /// Whether the legs may differ although none was struck out.
     pub may_differ: bool,
@@ -67,6 +72,8 @@ pub(super) struct State {
     pub last_handle: u64,
     /// Counts the starts and ends of renames and removals.
     pub unlinks: u64,
+    /// Small files that were renamed into place, until their directory is fsynced.
+    pub renamed: BTreeSet<PathBuf>,
     pub locked: BTreeSet<PathBuf>,
     pub without_copy_on_write: BTreeSet<PathBuf>,
     /// Files with damage to repair.
@@ -107,11 +114,13 @@ impl State {
             troubles: BTreeMap::new(),
             workers: BTreeMap::new(),
             stopped: None,
+            is_serving: false,
             is_closing: false,
             may_differ: false,
             handles: BTreeMap::new(),
             last_handle: 0,
             unlinks: 0,
+            renamed: BTreeSet::new(),
             locked: BTreeSet::new(),
             without_copy_on_write: BTreeSet::new(),
             damaged: Vec::new(),
@@ -166,6 +175,7 @@ impl Mirror {
             state: Mutex::new(state),
             names: Mutex::default(),
             labels: tokio::sync::Mutex::default(),
+            checksums: tokio::sync::Mutex::default(),
             maintenance: tokio::sync::Mutex::default(),
         })
     }
@@ -174,6 +184,20 @@ impl Mirror {
         Deadline {
             after: self.options.deadline,
             pacers,
+            dispensable: 0,
+        }
+    }
+
+    /// The deadline of an operation that requests wait for. It gives up early on as many drives as the labels can spare.
+    pub(super) fn urgent(&self, pacers: usize) -> Deadline {
+        let state = self.state.lock();
+        let spare = state
+            .drives
+            .len()
+            .saturating_sub(state.layout.members.len().div_ceil(2));
+        Deadline {
+            dispensable: if state.is_serving { spare } else { 0 },
+            ..self.deadline(pacers)
         }
     }
 
@@ -213,7 +237,7 @@ impl Mirror {
     ) -> Vec<io::Result<T>> {
         workers::call(
             targets.legs.iter().map(job).collect(),
-            self.deadline(targets.in_sync),
+            self.urgent(targets.in_sync),
         )
     }
 
@@ -225,7 +249,7 @@ impl Mirror {
     ) -> impl Future<Output = Vec<io::Result<T>>> + use<T, J> {
         workers::run(
             targets.legs.iter().map(job).collect(),
-            self.deadline(targets.in_sync),
+            self.urgent(targets.in_sync),
         )
     }
 
@@ -408,7 +432,13 @@ impl Mirror {
             })
         };
         let jobs = drives.iter().map(write).collect();
-        let results = workers::run(jobs, self.deadline(0)).await;
+        // A majority is also half of the previous members. Drives that are asleep get the time to spin up.
+        let majority = layout.members.len().max(drives.len()) / 2 + 1;
+        let mut deadline = self.urgent(0);
+        deadline.dispensable = deadline
+            .dispensable
+            .min(drives.len().saturating_sub(majority));
+        let results = workers::run(jobs, deadline).await;
         let (mut written, mut failed) = (Vec::new(), Vec::new());
         for (drive, result) in drives.into_iter().zip(results) {
             match result {

@@ -40,6 +40,14 @@ impl Goal {
         self.usable.contains(&drive.path)
     }
 
+    /// The leg that the next new one replaces, if any. Each surplus leg has already replaced one.
+    fn next_to_leave(&self, state: &State) -> Option<DriveId> {
+        let mut leaving = state.legs.iter().filter(|leg| !self.is_usable(&leg.drive));
+        leaving
+            .nth(state.legs.len().saturating_sub(self.copies))
+            .map(|leg| leg.drive.id)
+    }
+
     fn usable_legs(&self, state: &State) -> usize {
         state
             .legs
@@ -179,7 +187,9 @@ pub(super) async fn run(mirror: Arc<Mirror>, goal: Goal) -> Result<(), MirrorErr
             Step::Repair => repair(&mirror).await?,
             Step::AddLeg(candidates) => {
                 let drive = choose_drive(&mirror, candidates);
-                note_result(&mirror, &drive.path, resync::add_leg(&mirror, &drive).await);
+                let source = goal.next_to_leave(&mirror.state.lock());
+                let added = resync::add_leg(&mirror, &drive, source).await;
+                note_result(&mirror, &drive.path, added);
                 if mirror.state.lock().leftovers.contains(&drive.id) {
                     erase_leftovers(&mirror, &drive).await;
                 }
@@ -375,6 +385,17 @@ async fn repair(mirror: &Arc<Mirror>) -> Result<(), MirrorError> {
                 return Err(error.into());
             }
         }
+    }
+    Ok(())
+}
+
+pub(super) async fn release_if_failed(
+    mirror: Arc<Mirror>,
+    drive: Arc<Drive>,
+) -> Result<(), MirrorError> {
+    let probed = drive.probe().call(mirror.options.deadline);
+    if let (rules::Outcome::Failed, Err(error)) = (rules::Outcome::of(&probed), probed) {
+        mirror.detach(&drive, &error.to_string());
     }
     Ok(())
 }

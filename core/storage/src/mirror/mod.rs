@@ -13,14 +13,17 @@
 //! * an fsync returns when every in-sync leg has the data. A leg that fails is first struck out in the labels of at
 //!   least half of the drives;
 //! * a start writes only if it finds the labels of more than half of the drives, or if the operator accepts a loss;
-//! * after a crash, the legs are made equal before anything is read;
+//! * a start reconciles the legs before anything is read, and overwrites no copy without evidence against it;
 //! * a new leg counts only after a complete, durable copy;
 //! * nothing outside `DRIVE/mirror` is written, except by callers: other paths pass through to the underlying disk.
 //!
 //! Elsewhere: the format ([mirror.md](../../../../docs/formats/mirror.md)), the decisions (`rules`).
 
+mod checksums;
+mod convert;
 mod drive;
 mod error;
+mod evidence;
 mod file;
 mod label;
 mod legs;
@@ -40,6 +43,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use convert::{UNFINISHED_MIRROR, convert_to_mirror};
 pub use error::MirrorError;
 #[doc(hidden)]
 pub use label::reencode_label;
@@ -49,6 +53,8 @@ use minikv_base::env::task;
 
 /// The maximum number of legs, except while one is being moved.
 pub const MAX_COPIES: usize = 3;
+/// How long requests wait for a drive that hangs, if the others are fast and suffice.
+pub const MAX_LAG: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug)]
 pub struct MirrorOptions {
@@ -65,7 +71,8 @@ pub struct MirrorOptions {
     pub accept_loss: bool,
     /// How the operator sets `accept_loss`, for error messages.
     pub accept_loss_hint: String,
-    /// How long a leg may lag behind the fastest one in a single operation before it is struck out.
+    /// How long a leg may lag behind the fastest one in a single operation before it is struck out. The limit is
+    /// lower while requests wait, if the other drives suffice.
     pub deadline: Duration,
     /// The delay before a failed drive is tried again. It doubles with each failure, up to 32 times this value.
     pub retry_after: Duration,
@@ -114,7 +121,7 @@ pub struct MirrorStatus {
     pub has_quorum: bool,
     /// Why writes are rejected, if they are.
     pub stopped: Option<String>,
-    /// Whether this start compared the legs in full.
+    /// Whether this start followed a crash, or found legs with different files.
     pub recovered: bool,
     /// Bytes copied and bytes in total, while a leg is being copied.
     pub copying: Option<(u64, u64)>,
@@ -196,6 +203,16 @@ impl MirroredDisk {
             absolute_path(path)?,
         ))
         .await
+    }
+
+    /// Tests the drive at `path`. If it has failed, closes its files so that it can be unmounted.
+    #[doc(hidden)]
+    pub async fn release_if_failed(&self, path: &Path) -> Result<(), MirrorError> {
+        let path = absolute_path(path)?;
+        let Some(drive) = self.mirror.state.lock().drive_at(&path).cloned() else {
+            return Ok(());
+        };
+        on_thread(maintenance::release_if_failed(self.mirror.clone(), drive)).await
     }
 
     /// Makes everything durable, records that the legs are equal, and releases the drives. Stop the node first: later

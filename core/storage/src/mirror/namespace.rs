@@ -14,12 +14,13 @@ use futures::future::BoxFuture;
 use minikv_base::env::disk::{DirEntry, DirLock, Disk, File, Open, Space};
 use rustix::io::Errno;
 
-use super::MirroredDisk;
 use super::drive::Leg;
+use super::evidence::FileKind;
 use super::file::{Inode, MirroredFile};
 use super::legs::{Mirror, Targets};
 use super::rules::{Effect, Outcome, Tree};
 use super::workers::Job;
+use super::{MirroredDisk, checksums};
 
 type Names = BTreeMap<PathBuf, Arc<Inode>>;
 
@@ -83,6 +84,14 @@ impl Mirror {
             }
         }
         concluded.map(drop)
+    }
+
+    pub(super) fn open_path(
+        self: &Arc<Self>,
+        path: &Path,
+        how: Open,
+    ) -> io::Result<Arc<MirroredFile>> {
+        self.open_file(&mut self.names.lock(), path, how, FILE_MODE)
     }
 
     fn open_file(
@@ -204,6 +213,9 @@ impl Mirror {
             let to = leg.root.join(to);
             leg.job(from, |disk, from| async move { disk.rename(&from, &to) })
         })?;
+        if FileKind::new(to, 0) == FileKind::Whole {
+            self.state.lock().renamed.insert(to.to_owned());
+        }
         names.extend(kept.map(|inode| (to.to_owned(), inode)));
         let below = names.range(from.to_owned()..).map(|(path, _)| path);
         let moved: Vec<_> = below
@@ -231,6 +243,9 @@ impl Mirror {
             .rev()
             .max_by_key(Vec::len)
             .unwrap_or_default();
+        if dir.as_os_str().is_empty() {
+            entries.retain(|entry| !entry.path.ends_with(checksums::NAME));
+        }
         for entry in &mut entries {
             let name = entry.path.file_name().unwrap_or_default();
             entry.path = self.options.data_dir.join(dir).join(name);
@@ -296,7 +311,7 @@ impl Disk for MirroredDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>> {
         let mirror = &self.mirror;
         match mirror.relative(path)? {
-            Some(path) => Ok(mirror.open_file(&mut mirror.names.lock(), path, how, FILE_MODE)?),
+            Some(path) => Ok(mirror.open_path(path, how)?),
             None => mirror.disk.open(path, how),
         }
     }
@@ -375,7 +390,16 @@ impl Disk for MirroredDisk {
                 return self.mirror.disk.sync_dir(dir).await;
             };
             self.mirror.check_writable()?;
-            self.mirror.sync_dir(dir).await
+            let is_inside = |path: &PathBuf| path.parent() == Some(dir);
+            let renamed: Vec<_> = self
+                .mirror
+                .state
+                .lock()
+                .renamed
+                .extract_if(.., is_inside)
+                .collect();
+            self.mirror.sync_dir(dir).await?;
+            checksums::record(&self.mirror, &renamed).await
         }
         .boxed()
     }

@@ -1,267 +1,361 @@
-//! Makes the legs equal after a crash, before the mirror is used.
+//! Reconciles the legs at every start, before the mirror is used
+//! ([why](../../../../docs/decisions/mirror-recovery.md)).
 //!
-//! The first leg decides which files exist and how long they are. Every leg has all fsynced changes, so any of them is
-//! a state that a crash of a single disk could have left.
+//! Afterward, all legs have the same names, the same small files, and segments and SSTables of the same lengths. The
+//! blocks of those are not compared: an SSTable is used only after its fsync on all legs, and the log rewrites its tail.
 //!
 //! Always true:
-//! * a file is removed from a leg only after all of the first leg's files are durable there;
-//! * afterward, everything in all legs is durable.
+//! * a file that any leg has is kept. Its owner removes leftovers, as after a crash on one disk;
+//! * nothing is overwritten or truncated without evidence against it.
 //!
-//! Elsewhere: which leg is first, and the vote on pages that differ (`rules`).
+//! Elsewhere: what counts as evidence (`evidence`).
 
-use std::io;
-use std::path::Path;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use minikv_base::env::disk::{File, Open};
+use minikv_base::env::disk::{Disk, File, Open};
 
 use super::MirrorError;
-use super::drive::{self, Leg};
+use super::checksums::{self, Checksums};
+use super::drive::{self, Leg, if_found};
+use super::evidence::{self, FileKind, Verdict};
 use super::file::read_bytes;
 use super::legs::{Mirror, Targets};
-use super::rules::{self, PAGE, Tree};
-use super::workers::{self, Job};
+use super::resync::{PIECE, PIECES_PER_SYNC};
+use super::rules::Tree;
+use super::workers::Job;
+use crate::mirrored_file::is_full;
 
-/// The number of bytes that are read at once.
-pub(super) const PIECE: usize = 1 << 20;
-/// Files up to this length are compared at every start, because some of them have no checksum.
-const SMALL_FILE: u64 = 64 << 10;
+/// The name of a copy until it is complete.
+const DRAFT: &str = "mirror-copy.new";
 
-/// A leg that failed, by its position.
-struct Failure(usize, io::Error);
+enum Failure {
+    /// The leg at this position has failed.
+    Leg(usize, io::Error),
+    /// The copies of this file with keys differ, and none is known to be right.
+    Keys(PathBuf),
+}
 
 fn all<T>(results: Vec<io::Result<T>>) -> Result<Vec<T>, Failure> {
     let numbered = results.into_iter().enumerate();
     numbered
-        .map(|(leg, result)| result.map_err(|error| Failure(leg, error)))
+        .map(|(leg, result)| result.map_err(|error| Failure::Leg(leg, error)))
         .collect()
 }
 
-/// Returns false if a recovery can repair a small file. That takes three legs: with two, it could destroy the good copy.
-pub(super) fn small_files_agree(mirror: &Mirror, tree: &Tree) -> bool {
-    let targets = mirror.in_sync();
-    let mut agree = true;
-    for (path, _) in tree
-        .iter()
-        .filter(|(_, len)| len.is_some_and(|len| len <= SMALL_FILE))
-    {
-        let copies = mirror.call(&targets, |leg| {
-            leg.job(path, |disk, path| async move {
-                read_bytes(
-                    &*disk.open(&path, Open::Read)?,
-                    0,
-                    SMALL_FILE as usize,
-                    false,
-                )
-            })
-        });
-        if copies
-            .iter()
-            .any(|copy| copy.as_ref().ok() != copies[0].as_ref().ok())
-        {
-            tracing::warn!(file = %path.display(), "the copies of a file in the data directory differ");
-            agree = false;
-        }
-    }
-    agree || targets.in_sync < 3
-}
-
-pub(super) fn make_equal(mirror: &Mirror) -> BoxFuture<'_, Result<(), MirrorError>> {
+pub(super) fn reconcile(mirror: &Arc<Mirror>) -> BoxFuture<'_, Result<(), MirrorError>> {
     Box::pin(async move {
         loop {
-            let targets = mirror.in_sync();
-            tracing::info!(
-                copies = targets.in_sync,
-                "comparing the copies of the data directory"
-            );
-            let Err(Failure(number, error)) = attempt(mirror, &targets).await else {
-                return Ok(());
-            };
-            let leg = &targets.legs[number];
-            if !mirror.strike(leg, &error.to_string()) {
-                return Err(MirrorError::drive(&leg.drive.path)(error));
+            let legs = Legs::new(mirror);
+            let recorded = legs.recorded_checksums();
+            match legs.reconcile(&recorded).await {
+                Ok(current) => {
+                    let mut stored = mirror.checksums.lock().await;
+                    *stored = recorded;
+                    return Ok(checksums::replace(mirror, &mut stored, current).await?);
+                }
+                Err(Failure::Keys(path)) => return Err(legs.undecided(&path)),
+                Err(Failure::Leg(number, error)) => {
+                    let leg = &legs.targets.legs[number];
+                    if !mirror.strike(leg, &error.to_string()) {
+                        return Err(MirrorError::drive(&leg.drive.path)(error));
+                    }
+                    mirror.record().await?;
+                }
             }
-            mirror.record().await?;
         }
     })
 }
 
-async fn attempt(mirror: &Mirror, targets: &Targets) -> Result<(), Failure> {
-    let trees = all(mirror.call(targets, Leg::walk))?;
-    let source = &trees[0];
-    let dirs = drive::directories(source);
-    for dir in &dirs {
-        all(mirror.call(targets, |leg| {
-            leg.job(dir, |disk, dir| async move { disk.create_dir_all(&dir) })
-        }))?;
-    }
-    for (path, len) in source {
-        if let Some(len) = len {
-            make_file_equal(mirror, targets, &trees, path, *len).await?;
-        }
-    }
-    sync_dirs(mirror, targets, &dirs).await?;
-    let mut removed = false;
-    for (number, (leg, tree)) in targets.legs.iter().zip(&trees).enumerate() {
-        for extra in tree.keys().rev().filter(|path| !source.contains_key(*path)) {
-            let remove = leg.job(extra, |disk, path| async move { disk.remove(&path) });
-            remove
-                .call(mirror.options.deadline)
-                .map_err(|error| Failure(number, error))?;
-            removed = true;
-        }
-    }
-    if removed {
-        sync_dirs(mirror, targets, &dirs).await?;
-    }
-    Ok(())
-}
-
-async fn sync_dirs(
-    mirror: &Mirror,
-    targets: &Targets,
-    dirs: &[std::path::PathBuf],
-) -> Result<(), Failure> {
-    for dir in dirs {
-        all(mirror.run(targets, |leg| leg.sync_dir(dir)).await)?;
-    }
-    Ok(())
-}
-
-/// One file on all legs.
-struct Copies<'a> {
-    mirror: &'a Mirror,
-    targets: &'a Targets,
-    files: Vec<Arc<dyn File>>,
-}
-
-impl Copies<'_> {
-    async fn each<T: Send + 'static, F>(
-        &self,
-        work: impl Fn(usize, Arc<dyn File>) -> F,
-    ) -> Vec<io::Result<T>>
-    where
-        F: Future<Output = io::Result<T>> + Send + 'static,
-    {
-        let mut jobs: Vec<Job<T>> = Vec::new();
-        for (number, file) in self.files.iter().enumerate() {
-            jobs.push(
-                self.targets.legs[number]
-                    .drive
-                    .workers
-                    .job(work(number, file.clone())),
-            );
-        }
-        // A leg that needs no write finishes at once, so it says nothing about how long the others may take.
-        let pacers = usize::from(jobs.len() == 1);
-        workers::run(jobs, self.mirror.deadline(pacers)).await
-    }
-}
-
-async fn make_file_equal(
-    mirror: &Mirror,
-    targets: &Targets,
-    trees: &[Tree],
-    path: &Path,
-    len: u64,
-) -> Result<(), Failure> {
-    let files = all(mirror.call(targets, |leg| {
-        leg.job(path, move |disk, path| async move {
-            let file = drive::open_or_create(&*disk, &path)?;
-            match file.len()?.cmp(&len) {
-                std::cmp::Ordering::Less => file.allocate(len)?,
-                std::cmp::Ordering::Equal => {}
-                std::cmp::Ordering::Greater => file.set_len(len)?,
+/// For a read-only mirror: the position of the leg whose small files need the least repair. Keys count first.
+pub(super) fn best_leg(mirror: &Mirror, tree: &Tree) -> usize {
+    let legs = Legs::new(mirror);
+    let recorded = legs.recorded_checksums();
+    let mut faults = vec![(0, 0); legs.targets.in_sync];
+    for (path, _) in files(tree).filter(|(_, kind)| *kind == FileKind::Whole) {
+        let (copies, verdict) = legs.judge(path, recorded.get(path));
+        if let Verdict::Verified(right) | Verdict::Agreed(right) = verdict {
+            for (copy, (in_keys, in_all)) in copies.iter().zip(&mut faults) {
+                if copy.as_ref().ok() != Some(&right) {
+                    *in_keys += usize::from(evidence::holds_keys(path));
+                    *in_all += 1;
+                }
             }
-            Ok(file)
-        })
-    }))?;
-    let copies = Copies {
-        mirror,
-        targets,
-        files,
-    };
-    // If a leg's directory differs from the first leg's, it may have another file under this name.
-    let siblings = |tree: &Tree| -> Vec<_> {
-        tree.keys()
-            .filter(|other| other.parent() == path.parent())
-            .cloned()
-            .collect()
-    };
-    let is_same_file =
-        |tree: &Tree| tree.get(path) == Some(&Some(len)) && siblings(tree) == siblings(&trees[0]);
-
-    let (mut at, mut voters) = (0, None::<Vec<bool>>);
-    while at < len && trees.len() > 1 {
-        let next = all(copies
-            .each(|_, file| async move { file.next_data(at) })
-            .await)?;
-        let Some(next) = next.into_iter().flatten().min() else {
-            break;
-        };
-        at = at.max(next / PAGE as u64 * PAGE as u64);
-        // The page cache may hold bytes that a failed fsync did not write.
-        let mut pieces = copies
-            .each(|_, file| async move { read_bytes(&*file, at, PIECE, true) })
-            .await;
-        let is_like_first = |piece: &io::Result<Bytes>| {
-            piece.is_ok() && piece.as_ref().ok() == pieces[0].as_ref().ok()
-        };
-        if !pieces.iter().all(is_like_first) {
-            let voters = voters.get_or_insert_with(|| trees.iter().map(is_same_file).collect());
-            let votes = pieces
-                .iter()
-                .zip(voters.iter())
-                .filter(|(_, votes)| **votes);
-            let votes: Vec<&[u8]> = votes
-                .filter_map(|(piece, _)| piece.as_deref().ok())
-                .collect();
-            let Some(merged) = rules::merge(&votes).map(Bytes::from) else {
-                return all(vec![pieces.swap_remove(0)]).map(drop);
-            };
-            let write = |number: usize, file| {
-                write_differences(
-                    file,
-                    at,
-                    merged.clone(),
-                    pieces[number].as_ref().ok().cloned(),
-                )
-            };
-            all(copies.each(write).await)?;
         }
-        at += PIECE as u64;
     }
-    all(mirror
-        .run(targets, |leg| {
-            let number = targets
-                .legs
-                .iter()
-                .position(|other| Arc::ptr_eq(other, leg))
-                .unwrap_or(0);
-            let file = copies.files[number].clone();
-            leg.drive.workers.job(async move { file.sync_data().await })
-        })
-        .await)
-    .map(drop)
+    (0..faults.len())
+        .min_by_key(|leg| faults[*leg])
+        .unwrap_or(0)
 }
 
-/// Writes the range of pages in which `wanted` differs from `found`, which is `None` if it was unreadable.
-async fn write_differences(
-    file: Arc<dyn File>,
-    at: u64,
-    wanted: Bytes,
-    found: Option<Bytes>,
-) -> io::Result<()> {
-    let page = |start: usize| start..wanted.len().min(start + PAGE);
-    let differs = |start: &usize| {
-        found.as_ref().and_then(|found| found.get(page(*start))) != Some(&wanted[page(*start)])
+fn files(tree: &Tree) -> impl Iterator<Item = (&PathBuf, FileKind)> {
+    tree.iter()
+        .filter_map(|(path, len)| Some((path, FileKind::new(path, (*len)?))))
+}
+
+/// The in-sync legs during one attempt.
+struct Legs<'a> {
+    mirror: &'a Mirror,
+    targets: Targets,
+}
+
+impl Legs<'_> {
+    fn new(mirror: &Mirror) -> Legs<'_> {
+        Legs {
+            mirror,
+            targets: mirror.in_sync(),
+        }
+    }
+
+    /// Returns the checksums to record.
+    async fn reconcile(&self, recorded: &Checksums) -> Result<Checksums, Failure> {
+        let (mirror, targets) = (self.mirror, &self.targets);
+        let trees = all(mirror.call(targets, Leg::walk))?;
+        let mut union = Tree::new();
+        for (path, len) in trees.iter().flatten() {
+            if !path.ends_with(DRAFT) {
+                union.entry(path.clone()).or_insert(*len);
+            }
+        }
+        let dirs = drive::directories(&union);
+        for dir in &dirs {
+            all(mirror.call(targets, |leg| {
+                leg.job(dir, |disk, dir| async move {
+                    disk.create_dir_all(&dir)?;
+                    if_found(disk.remove(&dir.join(DRAFT)))
+                })
+            }))?;
+        }
+        let mut current = Checksums::default();
+        for (path, kind) in files(&union) {
+            let lengths: Vec<_> = trees.iter().map(|tree| *tree.get(path)?).collect();
+            match kind {
+                FileKind::Whole => {
+                    current.set(path, self.reconcile_whole(path, recorded.get(path)).await?)
+                }
+                _ if lengths.iter().all(|len| *len == lengths[0]) => {}
+                FileKind::Reserve => self.shrink_reserve(path, &lengths).await?,
+                FileKind::Blocks => self.level_lengths(path, &lengths).await?,
+            }
+        }
+        for dir in &dirs {
+            all(mirror.run(targets, |leg| leg.sync_dir(dir)).await)?;
+        }
+        Ok(current)
+    }
+
+    async fn on<T: Send + 'static>(
+        &self,
+        number: usize,
+        job: impl FnOnce(&Arc<Leg>) -> Job<T>,
+    ) -> Result<T, Failure> {
+        let result = job(&self.targets.legs[number])
+            .run(self.mirror.options.deadline)
+            .await;
+        result.map_err(|error| Failure::Leg(number, error))
+    }
+
+    /// Each leg's copy of a small file, and the verdict on them.
+    fn judge(&self, path: &Path, recorded: Option<u64>) -> (Vec<io::Result<Bytes>>, Verdict) {
+        let copies = self.mirror.call(&self.targets, |leg| {
+            leg.job(path, |disk, path| async move {
+                let file = disk.open(&path, Open::Read)?;
+                let len = file.len()?;
+                if FileKind::new(&path, len) != FileKind::Whole {
+                    return Err(ErrorKind::FileTooLarge.into());
+                }
+                // The page cache may hold bytes that a failed fsync did not write.
+                read_bytes(&*file, 0, len as usize, true)
+            })
+        });
+        let readable: Vec<Bytes> = copies.iter().flatten().cloned().collect();
+        (copies, evidence::judge(&readable, recorded))
+    }
+
+    fn recorded_checksums(&self) -> Checksums {
+        match self.judge(Path::new(checksums::NAME), None).1 {
+            Verdict::Verified(bytes) => Checksums::decode(&bytes).unwrap_or_default(),
+            Verdict::Agreed(_) | Verdict::Undecided => Checksums::default(),
+        }
+    }
+
+    /// Returns the checksum to record for the file.
+    async fn reconcile_whole(
+        &self,
+        path: &Path,
+        recorded: Option<u64>,
+    ) -> Result<Option<u64>, Failure> {
+        let (copies, verdict) = self.judge(path, recorded);
+        let right = match (&verdict, copies.iter().flatten().next()) {
+            (Verdict::Verified(right) | Verdict::Agreed(right), _) => right,
+            // The file's reader reports that it is unreadable.
+            (Verdict::Undecided, None) => return Ok(recorded),
+            (Verdict::Undecided, Some(_)) if evidence::holds_keys(path) => {
+                return Err(Failure::Keys(path.to_owned()));
+            }
+            (Verdict::Undecided, Some(first)) => first,
+        };
+        let (mut sum, is_after_crash) = (
+            checksums::needed_for(right),
+            self.mirror.state.lock().recovered,
+        );
+        for (number, copy) in copies.iter().enumerate() {
+            let may_replace = match copy {
+                Ok(copy) if copy == right => {
+                    if is_after_crash {
+                        self.on(number, |leg| leg.job(path, sync)).await?;
+                    }
+                    continue;
+                }
+                Ok(_) => verdict != Verdict::Undecided,
+                Err(error) => {
+                    error.kind() == ErrorKind::NotFound || matches!(verdict, Verdict::Verified(_))
+                }
+            };
+            let file = self.targets.legs[number].root.join(path);
+            if may_replace {
+                tracing::warn!(file = %file.display(), "restoring a damaged or incomplete file from another drive");
+                let bytes = right.clone();
+                self.on(number, |leg| {
+                    leg.job(path, |disk, path| replace(disk, path, bytes))
+                })
+                .await?;
+            } else {
+                tracing::warn!(file = %file.display(), "the copies of a file differ, and none is known to be right; keeping all");
+                sum = recorded;
+            }
+        }
+        Ok(sum)
+    }
+
+    fn undecided(&self, path: &Path) -> MirrorError {
+        let line = |leg: &Arc<Leg>| format!("\n  {}", leg.root.join(path).display());
+        let copies: String = self.targets.legs.iter().map(line).collect();
+        MirrorError::Io(io::Error::other(format!(
+            "the copies of {} differ, and no checksum shows which is right, so none was changed{copies}\n  fix: compare \
+             them with your own copy, move the damaged one off its drive, and start again",
+            path.display()
+        )))
+    }
+
+    /// The log grows the file again when there is space.
+    async fn shrink_reserve(&self, path: &Path, lengths: &[Option<u64>]) -> Result<(), Failure> {
+        let shortest = lengths.iter().copied().min().flatten().unwrap_or(0);
+        let shrunk = self.mirror.run(&self.targets, |leg| {
+            leg.job(path, move |disk, path| async move {
+                let file = drive::open_or_create(&*disk, &path)?;
+                file.set_len(shortest)?;
+                file.sync_data().await
+            })
+        });
+        all(shrunk.await).map(drop)
+    }
+
+    /// Gives all copies of a segment or SSTable the length that one of them confirms, or else the greatest.
+    async fn level_lengths(&self, path: &Path, lengths: &[Option<u64>]) -> Result<(), Failure> {
+        let confirmed = self.mirror.call(&self.targets, |leg| {
+            leg.job(path, |disk, path| async move {
+                evidence::confirms_length(&path, &*disk.open(&path, Open::Read)?)
+            })
+        });
+        let is_confirmed = |leg: usize| matches!(confirmed[leg], Ok(true));
+        let source = (0..lengths.len())
+            .max_by_key(|leg| (is_confirmed(*leg), lengths[*leg]))
+            .unwrap_or(0);
+        let len = lengths[source].unwrap_or(0);
+        for target in (0..lengths.len()).filter(|leg| lengths[*leg] != Some(len)) {
+            let file = self.targets.legs[target].root.join(path);
+            tracing::warn!(file = %file.display(), "restoring a damaged or incomplete file from another drive");
+            // A copy that confirms another length is an unused segment that was being replaced by a longer one.
+            if let Some(own) = lengths[target].filter(|_| !is_confirmed(target)) {
+                self.copy((source, path), (target, path), own..len).await?;
+                continue;
+            }
+            let draft = path.with_file_name(DRAFT);
+            self.copy((source, path), (target, &draft), 0..len).await?;
+            self.on(target, |leg| {
+                leg.job(
+                    &draft,
+                    |disk, draft| async move { disk.rename(&draft, &file) },
+                )
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Durably copies a range from one leg to another, where the file then ends with that range.
+    async fn copy(
+        &self,
+        (source, from): (usize, &Path),
+        (target, to): (usize, &Path),
+        range: Range<u64>,
+    ) -> Result<(), Failure> {
+        let (mut at, len, mut pieces) = (range.start, range.end, 0);
+        while at < len {
+            let read = self.on(source, |leg| {
+                leg.job(from, move |disk, path| async move {
+                    let file = disk.open(&path, Open::Read)?;
+                    let start = file.next_data(at)?.map_or(len, |next| next.max(at));
+                    Ok((start, read_bytes(&*file, start, PIECE, true)?))
+                })
+            });
+            let (start, piece) = match read.await {
+                // If its drive still works, a leg with an unreadable sector is better than one without the file.
+                Err(Failure::Leg(_, error)) => {
+                    self.on(source, |leg| leg.drive.probe()).await?;
+                    return Err(Failure::Leg(target, error));
+                }
+                read => read?,
+            };
+            (at, pieces) = (start + PIECE as u64, pieces + 1);
+            let write = move |disk: Arc<dyn Disk>, path: PathBuf| async move {
+                let file = drive::open_or_create(&*disk, &path)?;
+                file.write_at(&[piece], start).await?;
+                if pieces % PIECES_PER_SYNC == 0 {
+                    file.sync_data().await?;
+                }
+                Ok(())
+            };
+            self.on(target, |leg| leg.job(to, write)).await?;
+        }
+        let finish = move |disk: Arc<dyn Disk>, path: PathBuf| async move {
+            let file = drive::open_or_create(&*disk, &path)?;
+            // The log relies on the allocated space.
+            file.allocate(len)?;
+            file.set_len(len)?;
+            file.sync_data().await
+        };
+        self.on(target, |leg| leg.job(to, finish)).await
+    }
+}
+
+async fn sync(disk: Arc<dyn Disk>, path: PathBuf) -> io::Result<()> {
+    disk.open(&path, Open::ReadWrite)?.sync_data().await
+}
+
+/// Replaces a file atomically, or in place if the drive is full.
+async fn replace(disk: Arc<dyn Disk>, path: PathBuf, bytes: Bytes) -> io::Result<()> {
+    let draft = path.with_file_name(DRAFT);
+    let renamed = async {
+        fill(&*disk.open(&draft, Open::CreateNew)?, &bytes).await?;
+        disk.rename(&draft, &path)
     };
-    let differing: Vec<usize> = (0..wanted.len()).step_by(PAGE).filter(differs).collect();
-    let (Some(first), Some(last)) = (differing.first(), differing.last()) else {
-        return Ok(());
-    };
-    let parts = [wanted.slice(*first..page(*last).end)];
-    file.write_at(&parts, at + *first as u64).await
+    match renamed.await {
+        Err(error) if is_full(&error) => {
+            if_found(disk.remove(&draft))?;
+            fill(&*drive::open_or_create(&*disk, &path)?, &bytes).await
+        }
+        renamed => renamed,
+    }
+}
+
+async fn fill(file: &dyn File, bytes: &Bytes) -> io::Result<()> {
+    file.write_at(std::slice::from_ref(bytes), 0).await?;
+    file.set_len(bytes.len() as u64)?;
+    file.sync_data().await
 }

@@ -10,19 +10,21 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use minikv_base::env::disk::{File, Open};
 
-use super::MirrorError;
 use super::drive::{self, Drive, Leg};
 use super::file::{Inode, MirroredFile};
+use super::label::DriveId;
 use super::legs::Mirror;
 use super::namespace::inode_at;
-use super::recovery::PIECE;
-use super::rules::PAGE;
+use super::{MAX_LAG, MirrorError};
 
+/// The number of bytes that are copied at once.
+pub(super) const PIECE: usize = 1 << 20;
 /// The copy is fsynced after this many pieces, so that no fsync comes close to the deadline.
-const PIECES_PER_SYNC: u64 = 16;
+pub(super) const PIECES_PER_SYNC: u64 = 16;
 
 /// Removes the files of a former leg.
 pub(super) async fn erase(mirror: &Mirror, drive: &Arc<Drive>) -> Result<(), MirrorError> {
@@ -50,11 +52,17 @@ pub(super) async fn erase(mirror: &Mirror, drive: &Arc<Drive>) -> Result<(), Mir
     Ok(())
 }
 
-pub(super) async fn add_leg(mirror: &Arc<Mirror>, drive: &Arc<Drive>) -> Result<(), MirrorError> {
+/// A leg that replaces another is copied from that one, its `source`. Otherwise undetected damage on the leg that stays
+/// would end up in all copies.
+pub(super) async fn add_leg(
+    mirror: &Arc<Mirror>,
+    drive: &Arc<Drive>,
+    source: Option<DriveId>,
+) -> Result<(), MirrorError> {
     erase(mirror, drive).await?;
     tracing::info!(drive = %drive.path.display(), "copying the data directory to a drive");
     let leg = Leg::new(drive.clone());
-    let copied = copy(mirror, &leg).await;
+    let copied = copy(mirror, &leg, source).await;
     let is_added = {
         let mut state = mirror.state.lock();
         state.copying = None;
@@ -77,11 +85,16 @@ pub(super) async fn add_leg(mirror: &Arc<Mirror>, drive: &Arc<Drive>) -> Result<
     Ok(())
 }
 
+/// The deadline of a step that holds a lock which requests need.
+fn while_requests_wait(mirror: &Mirror) -> Duration {
+    mirror.options.deadline.min(2 * MAX_LAG)
+}
+
 fn interrupted() -> io::Error {
     io::Error::other("the copy of the data directory was interrupted")
 }
 
-async fn copy(mirror: &Arc<Mirror>, leg: &Arc<Leg>) -> io::Result<()> {
+async fn copy(mirror: &Arc<Mirror>, leg: &Arc<Leg>, source: Option<DriveId>) -> io::Result<()> {
     let deadline = mirror.options.deadline;
     mirror.state.lock().leftovers.insert(leg.drive.id);
     leg.drive.create_leg().run(deadline).await?;
@@ -89,7 +102,7 @@ async fn copy(mirror: &Arc<Mirror>, leg: &Arc<Leg>) -> io::Result<()> {
     minikv_base::planted!("mirror-leg-counts-before-its-copy" => return Ok(()));
     for inode in inodes {
         if let Some(file) = mirror.reopen(&inode)? {
-            while !copy_file(mirror, leg, &file).await? {}
+            while !copy_file(mirror, leg, &file, source).await? {}
         }
     }
     loop {
@@ -111,7 +124,7 @@ async fn copy(mirror: &Arc<Mirror>, leg: &Arc<Leg>) -> io::Result<()> {
 
 /// Gives the leg the same names and open files as the others, and makes it the joining leg. Returns the files to copy.
 fn join(mirror: &Mirror, leg: &Arc<Leg>) -> io::Result<Vec<Arc<Inode>>> {
-    let deadline = mirror.options.deadline;
+    let deadline = while_requests_wait(mirror);
     let mut names = mirror.names.lock();
     let tree = mirror.tree()?;
     let bytes: u64 = tree.values().flatten().sum();
@@ -172,7 +185,12 @@ fn join(mirror: &Mirror, leg: &Arc<Leg>) -> io::Result<Vec<Arc<Inode>>> {
 }
 
 /// Returns false if the file was truncated meanwhile and must be copied again.
-async fn copy_file(mirror: &Mirror, leg: &Arc<Leg>, file: &MirroredFile) -> io::Result<bool> {
+async fn copy_file(
+    mirror: &Mirror,
+    leg: &Arc<Leg>,
+    file: &MirroredFile,
+    source: Option<DriveId>,
+) -> io::Result<bool> {
     let deadline = mirror.options.deadline;
     let check = || {
         mirror.check_writable()?;
@@ -195,7 +213,7 @@ async fn copy_file(mirror: &Mirror, leg: &Arc<Leg>, file: &MirroredFile) -> io::
         let reset = file.job(leg, move |copy| async move {
             copy.set_len(0).and_then(|()| copy.allocate(len))
         });
-        reset.call(deadline)?;
+        reset.call(while_requests_wait(mirror))?;
         (len, file.inode.truncations())
     };
     // Bytes beyond `len` are written later, and therefore reach the leg directly.
@@ -203,11 +221,10 @@ async fn copy_file(mirror: &Mirror, leg: &Arc<Leg>, file: &MirroredFile) -> io::
     while at < len {
         let writing = file.inode.writing.lock().await;
         check()?;
-        let Some(next) = file.next_data(at)? else {
+        let Some((start, mut piece)) = file.next_piece(source, at, PIECE)? else {
             break;
         };
-        at = at.max(next / PAGE as u64 * PAGE as u64);
-        let mut piece = file.read(at, PIECE, true)?;
+        at = start;
         let used = piece
             .iter()
             .rposition(|byte| *byte != 0)
@@ -217,7 +234,7 @@ async fn copy_file(mirror: &Mirror, leg: &Arc<Leg>, file: &MirroredFile) -> io::
             let write = file.job(leg, move |copy| async move {
                 copy.write_at(&[piece.into()], at).await
             });
-            write.run(deadline).await?;
+            write.run(while_requests_wait(mirror)).await?;
         }
         drop(writing);
         (at, pieces) = (at + PIECE as u64, pieces + 1);

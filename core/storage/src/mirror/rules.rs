@@ -7,9 +7,9 @@ use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-use super::label::{DriveId, Epoch};
+use super::label::{DriveId, Epoch, Layout, Phase};
 
-/// The unit in which legs are compared.
+/// The unit in which files are read and written.
 pub(super) const PAGE: usize = 4096;
 
 /// The contents of a leg: each relative path with its length, or `None` for a directory.
@@ -105,7 +105,7 @@ pub(super) fn judge(outcomes: &[Outcome], effect: Effect) -> (Outcome, Vec<bool>
     )
 }
 
-/// The leg to recover from, given each one's contents and the epoch in its own label. A crash leaves every leg valid,
+/// The leg to read first, given each one's contents and the epoch in its own label. A crash leaves every leg valid,
 /// so this only avoids one that has lost files or was put back from a snapshot.
 pub(super) fn choose_source(legs: &[(&Tree, Epoch)]) -> usize {
     let holders = |path: &PathBuf| {
@@ -123,19 +123,12 @@ pub(super) fn choose_source(legs: &[(&Tree, Epoch)]) -> usize {
     (0..legs.len()).min_by_key(rank).unwrap_or(0)
 }
 
-/// The bytes that all legs get after a crash: those of the first copy, except for pages on which two other copies agree.
-/// Either version of a page that was not fsynced is valid, and the vote keeps bit rot from spreading.
-pub(super) fn merge(copies: &[&[u8]]) -> Option<Vec<u8>> {
-    let mut merged = copies.first()?.to_vec();
-    if let [_, second, third, ..] = copies {
-        let others = second.chunks(PAGE).zip(third.chunks(PAGE));
-        for (page, (second, third)) in merged.chunks_mut(PAGE).zip(others) {
-            if second == third && second.len() == page.len() {
-                page.copy_from_slice(second);
-            }
-        }
-    }
-    Some(merged)
+/// Whether a leg was put back from an image of the same run, given the epoch in its own label. A crash explains one
+/// missed label, but not different files after a clean stop.
+pub(super) fn is_old_image(own: Epoch, newest: &Layout, has_same_files: bool) -> bool {
+    let missed = newest.epoch.change.saturating_sub(own.change);
+    let allowed = u64::from(has_same_files || newest.phase != Phase::Closed);
+    own.start == newest.epoch.start && missed > allowed
 }
 
 #[cfg(test)]

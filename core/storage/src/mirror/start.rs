@@ -1,14 +1,14 @@
 //! Opens or creates a mirror.
 //!
 //! ```text
-//!   survey ─ lock ─ quorum? ─ reserve a start number ─ choose the legs ─ [label: recovering ─ make them equal] ─ label: open
+//!   survey ─ lock ─ quorum? ─ reserve a start number ─ choose the legs ─ label: open ─ reconcile the legs
 //! ```
 //! Reserving the number is the first phase of Paxos. A label that an interrupted start or run left on a few drives can
 //! therefore never outrank the labels of a later start.
 //!
 //! Always true: no label or leg is changed before the quorum is checked.
 //!
-//! Elsewhere: reading the labels (`survey`), making the legs equal (`recovery`).
+//! Elsewhere: reading the labels (`survey`), reconciling the legs (`recovery`).
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,7 +19,7 @@ use minikv_base::env::disk::Disk;
 use minikv_base::env::random;
 
 use super::drive::{Access, Drive, Leg};
-use super::label::{DriveId, Epoch, Label, Layout, Member, Phase};
+use super::label::{DriveId, Label, Layout, Member, Phase};
 use super::legs::{Mirror, State, Targets};
 use super::rules::{self, Tree};
 use super::survey::{Store, Survey};
@@ -128,24 +128,11 @@ async fn create(
         let created = leg.drive.create_leg().run(options.deadline).await;
         created.map_err(MirrorError::drive(&leg.drive.path))?;
     }
-    let mut state = State::new(Layout {
-        store: u128::from(random::u64()) << 64 | u128::from(random::u64()),
-        epoch: Epoch {
-            incarnation: 0,
-            start: 1,
-            change: 0,
-        },
-        phase: Phase::Creating,
-        members: drives
-            .iter()
-            .map(|drive| Member {
-                id: drive.id,
-                path: drive.path.clone(),
-            })
-            .collect(),
-        legs: Vec::new(),
-        outdated: Vec::new(),
+    let members = drives.iter().map(|drive| Member {
+        id: drive.id,
+        path: drive.path.clone(),
     });
+    let mut state = State::new(Layout::new(members.collect()));
     state.legs = legs;
     state.drives = drives.into_iter().map(|drive| (drive.id, drive)).collect();
     state.workers = survey.workers;
@@ -157,6 +144,7 @@ async fn create(
         })
         .await?;
     }
+    mirror.state.lock().is_serving = true;
     Ok(mirror)
 }
 
@@ -261,9 +249,9 @@ fn walk(mirror: &Mirror, legs: Vec<Arc<Leg>>) -> Vec<(Arc<Leg>, Tree)> {
 
 /// The legs that a start uses.
 struct Chosen {
-    /// The one to recover from comes first.
+    /// The one to read from comes first.
     legs: Vec<Arc<Leg>>,
-    tree: Tree,
+    trees: Vec<Tree>,
     /// Whether the mirror was closed cleanly, and the legs still have the same files.
     are_equal: bool,
     is_outdated: bool,
@@ -308,10 +296,21 @@ fn choose_legs(mirror: &Mirror, labels: &Labels) -> Result<Chosen, MirrorError> 
             .map(|label| label.layout.epoch)
             .unwrap_or_default()
     };
-    // An interrupted recovery has left the other legs partly changed.
+    // An interrupted recovery of an earlier version has left the other legs partly changed.
     let resumes =
         layout.phase == Phase::Recovering && layout.legs.first() == Some(&walked[0].0.drive.id);
-    if !resumes {
+    if resumes {
+        walked.truncate(1);
+    } else {
+        if let Some((_, current)) = walked
+            .iter()
+            .find(|(leg, _)| own_epoch(leg) == layout.epoch)
+            .cloned()
+        {
+            walked.retain(|(leg, tree)| {
+                !rules::is_old_image(own_epoch(leg), &layout, *tree == current)
+            });
+        }
         let legs: Vec<_> = walked
             .iter()
             .map(|(leg, tree)| (tree, own_epoch(leg)))
@@ -322,21 +321,21 @@ fn choose_legs(mirror: &Mirror, labels: &Labels) -> Result<Chosen, MirrorError> 
     let is_equal =
         |(leg, tree): &(Arc<Leg>, Tree)| own_epoch(leg) == layout.epoch && *tree == walked[0].1;
     let are_equal = layout.phase == Phase::Closed && !is_outdated && walked.iter().all(is_equal);
-    let legs = walked.iter().map(|(leg, _)| leg.clone()).collect();
+    let (legs, trees) = walked.into_iter().unzip();
     Ok(Chosen {
         legs,
-        tree: walked.swap_remove(0).1,
+        trees,
         are_equal,
         is_outdated,
     })
 }
 
 fn open_for_reading(mirror: &Mirror, labels: &Labels) -> Result<(), MirrorError> {
-    let mut chosen = choose_legs(mirror, labels)?;
-    if !chosen.are_equal {
-        chosen.legs.truncate(1);
-    }
-    mirror.state.lock().legs = chosen.legs;
+    let Chosen { legs, trees, .. } = choose_legs(mirror, labels)?;
+    mirror.state.lock().legs = legs;
+    let best = recovery::best_leg(mirror, &trees.into_iter().flatten().collect());
+    // The other legs still serve the blocks that are damaged on this one.
+    mirror.state.lock().legs[..=best].rotate_right(1);
     Ok(())
 }
 
@@ -356,7 +355,7 @@ fn check_quorum(mirror: &Mirror) -> Result<bool, MirrorError> {
 }
 
 async fn open_for_writing(
-    mirror: &Mirror,
+    mirror: &Arc<Mirror>,
     store: &Store,
     labels: &Labels,
 ) -> Result<(), MirrorError> {
@@ -388,13 +387,12 @@ async fn open_for_writing(
     }
     adopt(mirror, &chosen, start, has_quorum);
 
-    let are_equal = chosen.are_equal && recovery::small_files_agree(mirror, &chosen.tree);
-    if !minikv_base::planted!("mirror-legs-not-compared", true, are_equal) {
-        enter(mirror, Phase::Recovering, rules::is_majority).await?;
-        recovery::make_equal(mirror).await?;
-        mirror.state.lock().recovered = true;
-    }
-    enter(mirror, Phase::Open, rules::is_majority).await
+    mirror.state.lock().recovered = !chosen.are_equal;
+    enter(mirror, Phase::Open, rules::is_majority).await?;
+    minikv_base::planted!("mirror-legs-not-compared" => return Ok(()));
+    recovery::reconcile(mirror).await?;
+    mirror.state.lock().is_serving = true;
+    Ok(())
 }
 
 /// Sets the layout of this start.

@@ -53,6 +53,7 @@ impl Survey {
         let deadline = Deadline {
             after: options.deadline,
             pacers: 0,
+            dispensable: 0,
         };
         let mut survey = Survey {
             disk,

@@ -17,10 +17,15 @@ use futures::{FutureExt, StreamExt};
 use minikv_base::env::{clock, sim, task};
 use parking_lot::{Condvar, Mutex};
 
+use super::MAX_LAG;
 use super::rules::Outcome;
 
 /// A thread exits after this long without work.
 const IDLE: Duration = Duration::from_secs(10);
+/// How often an operation checks whether another one has given up on the drive that it waits for.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A drive may also lag by this multiple of the time that the others took, because then all of them are busy.
+const LAG_FACTOR: u32 = 4;
 
 /// The threads of one drive.
 #[derive(Default)]
@@ -49,6 +54,8 @@ pub(super) struct Deadline {
     /// The time starts once one of the first `pacers` jobs has completed on a working drive, or all of them have
     /// failed. This way, legs that are all slow are not struck out. With 0, it starts immediately.
     pub pacers: usize,
+    /// Once all but this many jobs have completed on working drives, the rest get only about `MAX_LAG`.
+    pub dispensable: usize,
 }
 
 impl Workers {
@@ -114,6 +121,7 @@ struct Pending<T> {
     results: Vec<Option<io::Result<T>>>,
     tokens: Vec<(Arc<Workers>, Weak<()>)>,
     deadline: Deadline,
+    started: clock::Instant,
     expires: Option<clock::Instant>,
 }
 
@@ -145,23 +153,32 @@ impl<T: Send + 'static> Pending<T> {
             results,
             tokens,
             deadline,
+            started: clock::now(),
             expires: None,
         }
     }
 
-    fn is_complete(&self) -> bool {
-        self.results.iter().all(Option::is_some)
-    }
-
-    fn time_left(&mut self) -> Duration {
-        let pacers = &self.results[..self.deadline.pacers];
-        let works = |result: &io::Result<T>| Outcome::of(result) != Outcome::Failed;
-        if pacers.iter().all(Option::is_some) || pacers.iter().flatten().any(works) {
-            self.expires
-                .get_or_insert(clock::now() + self.deadline.after);
+    /// How long to wait for the next result. `None` if all are there, or the rest are overdue.
+    fn next_wait(&mut self) -> Option<Duration> {
+        if self.results.iter().all(Option::is_some) {
+            return None;
         }
-        self.expires
-            .map_or(Duration::MAX, |expires| expires - clock::now())
+        let pacers = &self.results[..self.deadline.pacers];
+        let works = |result: &&io::Result<T>| Outcome::of(result) != Outcome::Failed;
+        if pacers.iter().any(Option::is_none)
+            && !pacers.iter().flatten().any(|result| works(&result))
+        {
+            return Some(Duration::MAX);
+        }
+        let now = clock::now();
+        let expires = self.expires.get_or_insert(now + self.deadline.after);
+        let working = self.results.iter().flatten().filter(works).count();
+        if working > 0 && self.results.len() - working <= self.deadline.dispensable {
+            *expires = (*expires).min(now + MAX_LAG + (now - self.started) * LAG_FACTOR);
+        }
+        let mut jobs = self.results.iter().zip(&self.tokens);
+        let has_hope = jobs.any(|(result, (workers, _))| result.is_none() && !workers.is_hanging());
+        (has_hope && now < *expires).then(|| (*expires - now).min(CHECK_INTERVAL))
     }
 
     fn finish(self) -> Vec<io::Result<T>> {
@@ -186,15 +203,16 @@ pub(super) async fn run<T: Send + 'static>(
     }
     let mut tasks = FuturesUnordered::new();
     let mut pending = Pending::start(jobs, deadline, |_, work| tasks.push(task::spawn(work)));
-    while !pending.is_complete() {
-        let next = match pending.time_left() {
+    while let Some(wait) = pending.next_wait() {
+        let next = match wait {
             Duration::MAX => Ok(tasks.next().await),
-            left => clock::timeout(left, tasks.next()).await,
+            wait => clock::timeout(wait, tasks.next()).await,
         };
-        let Ok(Some(Ok((number, result)))) = next else {
-            break;
-        };
-        pending.results[number] = Some(result);
+        match next {
+            Ok(Some(Ok((number, result)))) => pending.results[number] = Some(result),
+            Ok(_) => break,
+            Err(_) => {}
+        }
     }
     pending.finish()
 }
@@ -213,10 +231,15 @@ pub(super) fn call<T: Send + 'static>(jobs: Vec<Job<T>>, deadline: Deadline) -> 
         }
     });
     drop(sender);
-    while !pending.is_complete() {
-        let Ok((number, result)) = receiver.recv_timeout(pending.time_left()) else {
-            break;
-        };
+    while let Some(wait) = pending.next_wait() {
+        match receiver.recv_timeout(wait) {
+            Ok((number, result)) => pending.results[number] = Some(result),
+            Err(mpsc::RecvTimeoutError::Disconnected) => break,
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+        }
+    }
+    // This process may have been paused while results arrived.
+    for (number, result) in receiver.try_iter() {
         pending.results[number] = Some(result);
     }
     pending.finish()
@@ -225,12 +248,28 @@ pub(super) fn call<T: Send + 'static>(jobs: Vec<Job<T>>, deadline: Deadline) -> 
 impl<T: Send + 'static> Job<T> {
     /// Runs a job that writes or fsyncs.
     pub(super) async fn run(self, after: Duration) -> io::Result<T> {
-        let mut results = run(vec![self], Deadline { after, pacers: 0 }).await;
+        let mut results = run(
+            vec![self],
+            Deadline {
+                after,
+                pacers: 0,
+                dispensable: 0,
+            },
+        )
+        .await;
         results.swap_remove(0)
     }
 
     /// Runs a job that does not await anything.
     pub(super) fn call(self, after: Duration) -> io::Result<T> {
-        call(vec![self], Deadline { after, pacers: 0 }).swap_remove(0)
+        call(
+            vec![self],
+            Deadline {
+                after,
+                pacers: 0,
+                dispensable: 0,
+            },
+        )
+        .swap_remove(0)
     }
 }

@@ -128,3 +128,37 @@ fn crash_during_a_change_of_drives_never_serves_old_data() {
         assert!(started > 50, "{started}");
     });
 }
+
+#[test]
+fn interrupted_conversion_of_a_data_directory_is_completed() {
+    run(1, async {
+        let (machine, names) = (machine(2), ["boot", "identity", "log/1.seg"]);
+        for name in names {
+            machine
+                .disk("/d1")
+                .unwrap()
+                .plant(format!("/{name}"), name.as_bytes())
+                .unwrap();
+        }
+        let convert = async |machine: &SimMounts| {
+            crate::mirror::convert_to_mirror(Arc::new(machine.clone()), &drive(1))
+                .await
+                .unwrap();
+        };
+        for state in states_during(&machine, convert(&machine)).await {
+            for crashed in crashes(&state) {
+                let has = |name: &str| crashed.open(&drive(1).join(name), Open::Read).is_ok();
+                assert!(!has("identity") || names.into_iter().all(has));
+                if !has("mirror/label") {
+                    convert(&crashed).await;
+                }
+                let mirror = open(&crashed, 2).await;
+                mirror.maintain(&drives(1..=2), 2).await.unwrap();
+                assert_equal_legs(&crashed, &mirror, 2);
+                for name in names {
+                    assert_eq!(get(&mirror, name), name.as_bytes());
+                }
+            }
+        }
+    });
+}

@@ -125,3 +125,121 @@ fn start_outvotes_bit_rot_on_the_first_leg() {
         }
     });
 }
+
+const KEY_RING: &str = "/mirror/data/keyring.toml";
+
+#[test]
+fn damaged_file_without_a_checksum_is_restored_from_the_other_leg() {
+    run(1, async {
+        let running = machine(2);
+        let mirror = open(&running, 2).await;
+        put(&mirror, "keyring.toml", b"old keys").await.unwrap();
+        put(&mirror, "keyring.toml", b"new keys").await.unwrap();
+        let killed = running.after_kill();
+        mirror.close().await.unwrap();
+        for (stopped, number) in [(&killed, 1), (&killed, 2), (&running, 1), (&running, 2)] {
+            for damage in [
+                "new keyz",
+                "\0\0\0\0\0\0\0\0",
+                "",
+                "new keys and more",
+                "old keys",
+            ] {
+                let machine = stopped.after_kill();
+                let disk = machine.disk(drive(number)).unwrap();
+                disk.remove(Path::new(KEY_RING)).unwrap();
+                disk.plant(KEY_RING, damage.as_bytes()).unwrap();
+                for read_only in [true, false] {
+                    let options = MirrorOptions {
+                        read_only,
+                        ..MirrorOptions::default()
+                    };
+                    let mirror = open_with(&machine, &drives(1..=2), options).await.unwrap();
+                    assert_eq!(get(&mirror, "keyring.toml"), b"new keys");
+                    mirror.close().await.unwrap();
+                }
+                assert_eq!(disk.contents(KEY_RING).unwrap(), b"new keys");
+            }
+        }
+    });
+}
+
+#[test]
+fn key_rings_that_cannot_be_judged_are_kept_and_stop_the_start() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let disks = [1, 2].map(|number| machine.disk(drive(number)).unwrap());
+        disks[0].plant(KEY_RING, b"gold").unwrap();
+        disks[1].plant(KEY_RING, b"good").unwrap();
+        let error = try_open(&machine, 2).await.unwrap_err().to_string();
+        assert!(error.contains("/d2/mirror/data/keyring.toml"), "{error}");
+        assert_eq!(disks[0].contents(KEY_RING).unwrap(), b"gold");
+        disks[0].remove(Path::new(KEY_RING)).unwrap();
+        assert_eq!(get(&open(&machine, 2).await, "keyring.toml"), b"good");
+        // That start has recorded a checksum.
+        disks[0].flip_bit(KEY_RING, 0, 0).unwrap();
+        assert_eq!(
+            get(&open(&machine.after_kill(), 2).await, "keyring.toml"),
+            b"good"
+        );
+    });
+}
+
+#[test]
+fn start_after_a_crash_neither_reads_nor_overwrites_segments() {
+    run(1, async {
+        let machine = machine(2);
+        let mirror = open(&machine, 2).await;
+        put(&mirror, "1.seg", &[7; 100_000]).await.unwrap();
+        let machine = machine.after_kill();
+        for (_, disk) in machine.mounts() {
+            disk.count_reads(true);
+        }
+        assert!(open(&machine, 2).await.status().recovered);
+        for (_, disk) in machine.mounts() {
+            assert!(disk.history().iter().any(|op| op.kind == OpKind::Read));
+            assert!(!disk.history().iter().any(|op| op.path.ends_with("1.seg")));
+        }
+    });
+}
+
+#[test]
+fn moving_the_only_good_copy_keeps_it() {
+    run(1, async {
+        for usable in [[1, 3], [3, 4]] {
+            let machine = machine(4);
+            let mirror = open(&machine, 2).await;
+            put(&mirror, "1.seg", b"good").await.unwrap();
+            machine
+                .disk("/d1")
+                .unwrap()
+                .flip_bit("/mirror/data/1.seg", 0, 0)
+                .unwrap();
+            mirror.maintain(&drives(usable), 2).await.unwrap();
+            let file = mirror
+                .open(&mirror.data_dir().join("1.seg"), Open::Read)
+                .unwrap();
+            assert!(file.read_intact(0, 4, &|bytes| bytes == b"good").is_some());
+        }
+    });
+}
+
+#[test]
+fn rewriting_the_tail_of_the_log_does_not_spread_damage() {
+    run(1, async {
+        let machine = machine(2);
+        let mirror = open(&machine, 2).await;
+        let (log, _) = open_log(&mirror).await;
+        let entries = vec![harness::entry(1, 1, 40, 9_000)];
+        log.appended(G1, entries.clone()).await.unwrap();
+        let mut machine = machine.after_kill();
+        // The second round reads what the first has written to the good leg.
+        for _ in 0..2 {
+            damage_segments(&machine, 1);
+            let (log, recovered) = open_log(&open(&machine, 2).await).await;
+            assert!(recovered.damage.is_empty(), "{:?}", recovered.damage);
+            assert_eq!(log.all(G1).await.unwrap(), entries);
+            machine = machine.after_kill();
+        }
+    });
+}

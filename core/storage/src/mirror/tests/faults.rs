@@ -54,10 +54,7 @@ fn hanging_leg_delays_one_fsync_and_rejoins_later() {
         for version in 0..5 {
             put(&mirror, "a", &[version]).await.unwrap();
         }
-        assert_eq!(
-            start.elapsed().as_secs(),
-            MirrorOptions::default().deadline.as_secs()
-        );
+        assert_eq!(start.elapsed().as_secs(), crate::mirror::MAX_LAG.as_secs());
         clock::sleep(Duration::from_secs(60)).await;
         let error = mirror
             .maintain(&drives(1..=3), 3)
@@ -158,5 +155,46 @@ fn failure_of_all_legs_stops_writes_until_the_next_start() {
         let mirror = open(&machine, 2).await;
         assert!(mirror.status().recovered);
         assert_equal_legs(&machine, &mirror, 2);
+    });
+}
+
+#[test]
+fn hanging_drive_without_a_leg_delays_a_label_only_briefly() {
+    run(1, async {
+        let machine = stopped_store(4).await;
+        let mirror = open(&machine, 4).await;
+        machine.set_health("/d4", MountHealth::Hanging).unwrap();
+        let start = clock::now();
+        mirror.maintain(&drives(1..=3), 2).await.unwrap();
+        assert_eq!(start.elapsed().as_secs(), crate::mirror::MAX_LAG.as_secs());
+    });
+}
+
+#[test]
+fn slow_leg_is_kept_if_the_labels_need_its_drive() {
+    run(1, async {
+        let machine = stopped_store(3).await;
+        machine.unmount("/d3").unwrap();
+        let mirror = open(&machine, 3).await;
+        machine
+            .set_health("/d1", MountHealth::Slow(Duration::from_secs(10)))
+            .unwrap();
+        put(&mirror, "a", b"second").await.unwrap();
+        assert_equal_legs(&machine, &mirror, 2);
+    });
+}
+
+#[test]
+fn only_a_failed_drive_is_released() {
+    run(1, async {
+        let machine = stopped_store(5).await;
+        let mirror = open(&machine, 5).await;
+        machine.set_health("/d5", MountHealth::Failing).unwrap();
+        for path in drives(4..=5) {
+            mirror.release_if_failed(&path).await.unwrap();
+        }
+        machine.heal("/d5").unwrap();
+        assert!(machine.lock(Path::new("/d4/mirror/lock")).is_err());
+        assert!(machine.lock(Path::new("/d5/mirror/lock")).is_ok());
     });
 }

@@ -230,3 +230,17 @@ fn second_process_is_rejected_but_can_locate_a_copy() {
         assert_eq!(changes(&machine), before);
     });
 }
+
+#[test]
+fn leg_from_an_image_of_the_last_run_is_not_used() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let mirror = open(&machine, 2).await;
+        let image = machine.disk("/d1").unwrap().after_kill();
+        put(&mirror, "b", b"later").await.unwrap();
+        mirror.close().await.unwrap();
+        machine.unmount("/d1").unwrap();
+        machine.mount("/d1", image).unwrap();
+        assert_eq!(open(&machine, 2).await.status().in_sync(), drives([2]));
+    });
+}

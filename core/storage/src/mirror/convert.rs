@@ -1,0 +1,94 @@
+//! Turns a plain data directory into the only drive of a mirror, without copying it.
+//!
+//! ```text
+//!   write labels in mirror.new ─ move the identity into mirror.new/data ─ move the rest ─ rename mirror.new to mirror
+//! ```
+//! Always true:
+//! * the identity moves first, so no server of any version starts on a part of the files;
+//! * until the last rename there is no mirror, and the conversion can be repeated.
+//!
+//! Elsewhere: adding further drives and legs, as for any mirror (`maintenance`).
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use minikv_base::env::disk::Disk;
+use minikv_base::env::random;
+
+use super::MirrorError;
+use super::drive::{DATA, LABELS, LOCK, MIRROR, open_or_create};
+use super::label::{FILE_BYTES, Label, Layout, Member, Phase};
+
+/// The mirror's directory while a data directory is being moved into it.
+pub const UNFINISHED_MIRROR: &str = "mirror.new";
+
+/// Converts the data directory `dir`, or completes an interrupted conversion.
+pub async fn convert_to_mirror(disk: Arc<dyn Disk>, dir: &Path) -> Result<(), MirrorError> {
+    let dir = super::absolute_path(dir)?;
+    super::on_thread(async move {
+        convert(&*disk, &dir)
+            .await
+            .map_err(|error| match error.kind() {
+                ErrorKind::WouldBlock => MirrorError::InUse(dir.clone()),
+                _ => MirrorError::drive(&dir)(error),
+            })
+    })
+    .await
+}
+
+async fn convert(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let _lock = disk.lock(&dir.join(LOCK))?;
+    let mut names = disk.names(dir)?;
+    if names.iter().any(|name| name == MIRROR) {
+        return Err(io::Error::other("it already contains a mirror"));
+    }
+    let unfinished = dir.join(UNFINISHED_MIRROR);
+    let leg = unfinished.join(DATA);
+    disk.create_dir_all(&leg)?;
+    write_labels(disk, &unfinished, dir.to_owned()).await?;
+    disk.sync_dir(dir).await?;
+
+    names.retain(|name| !matches!(name.to_str(), Some(LOCK | UNFINISHED_MIRROR | "lost+found")));
+    let (identity, rest): (Vec<_>, Vec<_>) = names
+        .into_iter()
+        .partition(|name| name == "identity" || name == "identity.twin");
+    for names in [identity, rest] {
+        for name in names {
+            disk.rename(&dir.join(&name), &leg.join(&name))?;
+        }
+        disk.sync_dir(&leg).await?;
+        disk.sync_dir(dir).await?;
+    }
+    disk.rename(&unfinished, &dir.join(MIRROR))?;
+    disk.sync_dir(dir).await
+}
+
+async fn write_labels(disk: &dyn Disk, dir: &Path, path: PathBuf) -> io::Result<()> {
+    if let Err(error) = disk.disable_copy_on_write(dir) {
+        tracing::warn!(drive = %path.display(), %error, "cannot disable copy-on-write for the mirror");
+    }
+    let id = random::u64();
+    let layout = Layout {
+        phase: Phase::Open,
+        legs: vec![id],
+        ..Layout::new(vec![Member { id, path }])
+    };
+    let label = Label {
+        drive: id,
+        reserved: layout.epoch.start,
+        layout,
+    };
+    let parts = [label
+        .encode()
+        .map(Bytes::from)
+        .ok_or(ErrorKind::InvalidFilename)?];
+    for name in LABELS {
+        let file = open_or_create(disk, &dir.join(name))?;
+        file.allocate(FILE_BYTES as u64)?;
+        file.write_at(&parts, 0).await?;
+        file.sync_data().await?;
+    }
+    disk.sync_dir(dir).await
+}
