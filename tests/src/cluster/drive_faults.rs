@@ -21,6 +21,7 @@ pub(super) struct DriveFaults {
     nodes: Nodes,
     trace: Trace,
     rng: Rng,
+    remounts: Rng,
     /// The node whose drives lose data.
     pub damaged: Option<u64>,
 }
@@ -34,6 +35,7 @@ impl DriveFaults {
             nodes: nodes.clone(),
             trace: trace.clone(),
             rng,
+            remounts: Rng::named(seed, "remounts"),
         }
     }
 
@@ -43,12 +45,25 @@ impl DriveFaults {
             clock::sleep(Duration::from_millis(self.rng.below(2_000))).await;
             let node = 1 + self.rng.below(self.nodes.count());
             let drive = self.rng.below(self.nodes.drives_per_node() as u64) as usize;
+            self.maybe_remount(node, drive);
             match self.rng.below(10) {
                 0..=1 => self.interrupt(node, drive),
                 2..=3 => self.nodes.drives(node, |drives| drives.heal()),
                 4..=5 => self.damage(drive),
                 _ => self.command(node, drive),
             }
+        }
+    }
+
+    fn maybe_remount(&mut self, node: u64, drive: usize) {
+        let other = self.remounts.below(self.nodes.drives_per_node() as u64) as usize;
+        // The audit replaces a wiped drive at its last known path.
+        if self.remounts.percent(15) && other != drive && self.damaged != Some(node) {
+            self.nodes
+                .drives(node, |drives| drives.exchange(drive, other));
+            self.trace.say(format!(
+                "drives {drive} and {other} of node {node} change places"
+            ));
         }
     }
 

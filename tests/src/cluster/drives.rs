@@ -112,6 +112,21 @@ impl NodeDrives {
         self.unmount(&path(drive));
     }
 
+    /// Pulls the cables of two drives, and mounts each at the other's path. One that was unmounted stays so.
+    pub fn exchange(&mut self, one: usize, other: usize) {
+        let healths = [
+            (one, self.bays[other].health),
+            (other, self.bays[one].health),
+        ];
+        self.unplug(one);
+        self.unplug(other);
+        self.bays.swap(one, other);
+        for (drive, health) in healths {
+            self.bays[drive].health = health;
+            self.mount(drive);
+        }
+    }
+
     /// Mounts another disk in this drive's place.
     pub fn swap(&mut self, drive: usize, disk: SimDisk) {
         self.unmount(&path(drive));

@@ -1,8 +1,9 @@
 //! A drive is identified by its label, never by its path.
 
+use minikv_core::drives::DriveCondition;
 use minikv_core::env::sim::SimDisk;
 use minikv_sim::run;
-use minikv_tests::cluster::drives::path;
+use minikv_tests::cluster::drives::{empty_drive, path};
 
 use super::machine::{Machine, empty_disks, options};
 
@@ -78,5 +79,60 @@ fn drives_of_minio_and_of_another_store_are_not_touched() {
         assert!(machine.problem(2).await.contains("another minikv cluster"));
         assert!(machine.problem(3).await.contains("MinIO"));
         assert_eq!((foreign.digest(), minio.digest()), before);
+    });
+}
+
+#[test]
+fn drive_at_the_path_of_a_removed_drive_is_used() {
+    run(5, async {
+        let machine = Machine::packed(options(4), 0..4).await;
+        let drives = machine.status().await.drives;
+        let first = drives.iter().find(|drive| path(0) == *drive.path).unwrap();
+        machine
+            .node
+            .drives()
+            .remove(first.number.unwrap(), true)
+            .await
+            .unwrap();
+        machine.problem(0).await;
+        let disks = machine.kill();
+        disks.unmount(path(0)).unwrap();
+        disks
+            .mount(path(0), disks.unmount(path(3)).unwrap())
+            .unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        machine.problem(0).await;
+        let drives = machine.status().await.drives.into_iter();
+        assert_eq!(
+            drives
+                .filter(|drive| drive.condition == DriveCondition::Online)
+                .count(),
+            3
+        );
+        machine.read_all(0..4).await;
+    });
+}
+
+#[test]
+fn new_path_is_formatted_only_once_no_drive_is_missing() {
+    run(6, async {
+        let mut disks = Machine::packed(options(3), 0..4).await.kill();
+        // Another drive takes the path of the missing one, which must not make the node forget it.
+        let missing = disks.unmount(path(0)).unwrap();
+        disks
+            .mount(path(0), disks.unmount(path(1)).unwrap())
+            .unwrap();
+        disks.mount(path(3), empty_drive(9)).unwrap();
+        for _ in 0..2 {
+            let machine = Machine::start(disks, options(4)).await.unwrap();
+            let problem = machine.problem(3).await;
+            assert!(problem.contains("which is missing"), "{problem}");
+            machine.node.drives().add(None, &path(1)).await.unwrap_err();
+            disks = machine.kill();
+            assert_eq!(disks.disk(path(3)).unwrap().files(), []);
+        }
+        let machine = Machine::start(disks, options(4)).await.unwrap();
+        machine.disks.mount(path(1), missing).unwrap();
+        assert_eq!(machine.problem(3).await, "");
     });
 }

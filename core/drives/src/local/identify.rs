@@ -2,7 +2,8 @@
 //!
 //! Always true:
 //! * a drive is identified by its label, never by its path;
-//! * a path is formatted only if it is empty and the node has never had a drive there;
+//! * a path is formatted only if it is empty, the node has never had a drive there, and none of its
+//!   drives is missing;
 //! * a label is used once. Of two paths with the same label, the one where it was seen before wins.
 
 use std::collections::BTreeMap;
@@ -26,12 +27,13 @@ pub(super) enum PathAction {
     Reject(String),
 }
 
-/// `attached` has the path of each drive that is in use, other than these. `name` gives the number
-/// by which operators know a drive.
+/// `attached` has the path of each drive that is in use, other than these. Nothing is formatted unless
+/// all of `required` are found. `number` gives the number by which operators know a drive.
 pub(super) fn identify(
     paths: &[InspectedPath],
     cluster: u128,
     mut attached: BTreeMap<DriveId, String>,
+    required: &[DriveId],
     number: impl Fn(DriveId) -> Option<u64>,
 ) -> Vec<PathAction> {
     let own_label = |one: &InspectedPath| match &one.contents {
@@ -47,6 +49,7 @@ pub(super) fn identify(
             attached.entry(id).or_insert_with(|| one.path.clone());
         }
     }
+    let missing = required.iter().find(|id| !attached.contains_key(id));
     let action = |one: &InspectedPath| {
         match (&one.contents, own_label(one)) {
         (Err(error), _) => PathAction::Reject(error.to_string()),
@@ -59,8 +62,13 @@ pub(super) fn identify(
                 None => PathAction::Attach(label.clone()),
             }
         }
-        (Ok(DriveContents::Empty), _) => match minikv_base::planted!("unmounted-drive-formatted", None, one.expected) {
+        (Ok(DriveContents::Empty), _) => match minikv_base::planted!("unmounted-drive-formatted", None, one.expected.or(missing.copied())) {
             None => PathAction::Format,
+            Some(id) if one.expected.is_none() => PathAction::Reject(format!(
+                "the directory is empty, and may be the mount point of {}, which is missing; mount that drive, or run `minikv drive add {}` if this is a new disk",
+                number(id).map_or_else(|| "another drive".to_owned(), |number| format!("drive {number}")),
+                one.path
+            )),
             Some(id) => PathAction::Reject(match (attached.get(&id), number(id)) {
                 (Some(now), _) => format!("the directory is empty, and the drive that it held is now at {now}"),
                 (None, Some(number)) => format!(

@@ -2,6 +2,7 @@
 //!
 //! Without it, the mount point of an unmounted disk would look like a new, empty drive.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -48,8 +49,9 @@ pub fn behind_incarnation(disk: &dyn Disk, dir: &Path) -> io::Result<u32> {
 /// The paths of the drives that the node with this data directory uses, including unlisted ones.
 pub fn paths_in_use(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<std::path::PathBuf>> {
     let drives = read(disk, dir)?.drives.into_iter();
+    let mut seen = BTreeSet::new();
     Ok(drives
-        .filter(|one| !one.removed)
+        .filter(|one| seen.insert(one.path.clone()) && !one.removed)
         .map(|one| one.path.into())
         .collect())
 }
@@ -70,12 +72,32 @@ pub(crate) fn record(
         scrub_from: earlier.map_or(0, |one| one.scrub_from),
     };
     // A listed path keeps its record, because its own disk may be unmounted.
-    let stays = |one: &KnownDrive| one.drive != drive.0 || is_listed(Path::new(&one.path));
-    known.drives.retain(|one| one.path == path || stays(one));
-    match known.drives.iter_mut().find(|one| one.path == path) {
-        Some(one) => *one = record,
-        None => known.drives.push(record),
+    known
+        .drives
+        .retain(|one| one.drive != drive.0 || one.path == path || is_listed(Path::new(&one.path)));
+    let first = known.drives.iter().position(|one| one.path == path);
+    known
+        .drives
+        .insert(first.unwrap_or(known.drives.len()), record);
+}
+
+/// The first record of a path names the drive that is there. A later one remembers a drive whose place was taken, until
+/// that drive is found or removed.
+fn drop_superseded(known: &mut KnownDrives) {
+    let mut paths = BTreeSet::new();
+    let (mut kept, displaced): (Vec<_>, Vec<_>) = known
+        .drives
+        .drain(..)
+        .partition(|one| paths.insert(one.path.clone()));
+    for one in displaced {
+        if !one.removed
+            && kept.len() < MAX_DRIVES
+            && kept.iter().all(|other| other.drive != one.drive)
+        {
+            kept.push(one);
+        }
     }
+    known.drives = kept;
 }
 
 impl LocalDrives {
@@ -87,6 +109,7 @@ impl LocalDrives {
     ) -> io::Result<()> {
         let mut changed = known.clone();
         change(&mut changed);
+        drop_superseded(&mut changed);
         changed
             .drives
             .retain(|one| !one.removed || self.is_listed(Path::new(&one.path)));

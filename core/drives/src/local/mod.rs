@@ -16,7 +16,7 @@ pub(crate) mod open;
 pub(crate) mod register;
 mod rollback;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,6 +34,8 @@ pub(crate) struct LocalDrives {
     paths: Mutex<Vec<Arc<DrivePath>>>,
     /// The contents of the file `drives`. Held while drives are opened or registered.
     pub known: tokio::sync::Mutex<KnownDrives>,
+    /// The drives in that file that have not been removed.
+    in_use: Mutex<BTreeSet<DriveId>>,
     /// Mistakes in the options.
     warnings: Vec<String>,
 }
@@ -88,6 +90,7 @@ impl LocalDrives {
             node: node.clone(),
             paths: Mutex::default(),
             known: tokio::sync::Mutex::default(),
+            in_use: Mutex::default(),
             warnings: Vec::new(),
         };
         for path in &node.options.paths {
@@ -147,6 +150,8 @@ impl LocalDrives {
 
     /// Updates the paths from the file `drives`. Forgets those that are neither listed nor in use.
     pub(crate) fn follow(&self, known: &KnownDrives) {
+        let in_use = known.drives.iter().filter(|one| !one.removed);
+        *self.in_use.lock() = in_use.map(|one| DriveId(one.drive)).collect();
         let mut paths = self.paths.lock();
         paths.retain(|path| {
             let record = known.drives.iter().find(|one| one.path == path.text());

@@ -17,7 +17,9 @@ use futures::future::join_all;
 use minikv_base::env::{random, task};
 use minikv_base::ids::{DriveId, GroupId};
 use minikv_cluster::group::damaged_log;
+use minikv_cluster::pack::DriveMap;
 use minikv_proto::drive::{KnownDrives, Label};
+use minikv_proto::row::DriveState;
 use minikv_state::read;
 use minikv_storage::drive::{DriveContents, DriveError};
 
@@ -45,18 +47,19 @@ pub(crate) struct Inspection(Vec<(Arc<DrivePath>, PathAction)>);
 
 impl LocalDrives {
     /// The paths that are not in full service. A drive that is read-only is attached again to find
-    /// out whether it has recovered.
+    /// out whether it has recovered, and another drive may be mounted where a removed one was.
     pub(crate) fn unattached(&self) -> Vec<Arc<DrivePath>> {
         let mut paths = self.paths();
         paths.retain(|path| {
             let health = path.drive.health();
-            !path.is_removed() && (health.offline.is_some() || health.read_only.is_some())
+            health.offline.is_some()
+                || (health.read_only.is_some() && !path.drive.has_hanging_write())
         });
         paths
     }
 
     /// Finds out what these paths hold, without writing to them. `may_format` permits formatting a
-    /// path that has held a drive.
+    /// path that has held a drive, or while a drive is missing.
     pub(crate) async fn inspect(&self, paths: Vec<Arc<DrivePath>>, may_format: bool) -> Inspection {
         let inspected = paths.iter().map(|path| async move {
             InspectedPath {
@@ -73,8 +76,26 @@ impl LocalDrives {
         let attached = others.filter_map(|other| Some((other.drive.online_id()?, other.text())));
         let map = self.node.drives().map();
         let number = |id| map.drives.get(&id).map(|row| row.number);
-        let actions = identify(&inspected, self.node.cluster, attached.collect(), number);
-        Inspection(paths.into_iter().zip(actions).collect())
+        let is_own = |id: &DriveId| {
+            map.drives
+                .get(id)
+                .is_none_or(|row| row.node == self.node.id.0 && row.state() != DriveState::Removed)
+        };
+        let mut required = Vec::from_iter(self.in_use.lock().iter().copied());
+        required.retain(|id| !may_format && is_own(id));
+        let actions = identify(
+            &inspected,
+            self.node.cluster,
+            attached.collect(),
+            &required,
+            number,
+        );
+        let planned = paths.into_iter().zip(actions);
+        Inspection(
+            planned
+                .filter(|(path, action)| may_format || !stays_removed(path, action))
+                .collect(),
+        )
     }
 
     fn incarnation(&self, group: GroupId) -> u32 {
@@ -230,9 +251,9 @@ impl LocalDrives {
         let mut known = self.known.lock().await;
         // An operator may have replaced or removed a drive in the meantime.
         let unattached = self.unattached();
-        inspection
-            .0
-            .retain(|(path, _)| unattached.iter().any(|other| Arc::ptr_eq(path, other)));
+        inspection.0.retain(|(path, action)| {
+            unattached.iter().any(|other| Arc::ptr_eq(path, other)) && !stays_removed(path, action)
+        });
         self.open_checked(&mut known, inspection).await
     }
 
@@ -249,6 +270,21 @@ impl LocalDrives {
         checked
     }
 
+    /// The number of a drive of this node that is online at no path.
+    pub(crate) fn missing_drive(&self, map: &DriveMap) -> Option<u64> {
+        let paths = self.paths();
+        let is_online = |id| {
+            paths
+                .iter()
+                .any(|path| path.drive.online_id() == Some(DriveId(id)))
+        };
+        let mut rows = map.drives.values();
+        let missing = rows.find(|row| {
+            row.node == self.node.id.0 && row.state() != DriveState::Removed && !is_online(row.id)
+        });
+        missing.map(|row| row.number)
+    }
+
     /// Whether the path holds a label, and which drive that is.
     pub(crate) async fn label_at(&self, path: &DrivePath) -> Option<DriveId> {
         match path.drive.inspect().await {
@@ -256,6 +292,12 @@ impl LocalDrives {
             _ => None,
         }
     }
+}
+
+/// Whether the drive at this path was removed, and no other drive of the store has taken its place.
+fn stays_removed(path: &DrivePath, action: &PathAction) -> bool {
+    let holds_another = matches!(action, PathAction::Attach(label) if Some(DriveId(label.drive)) != path.expected());
+    path.is_removed() && !holds_another
 }
 
 fn reject(path: &DrivePath, why: String) {

@@ -78,7 +78,6 @@ impl LocalDrives {
     /// Updates the rows, and closes the drives that an operator has removed. `is_first` also applies
     /// the parity from the options.
     pub(crate) async fn register(&self, is_first: bool) -> Result<(), JobError> {
-        let mut known = self.known.lock().await;
         let mut map = self.node.drives().refresh_map().await?;
         let is_removed = |map: &DriveMap, id| {
             map.drives
@@ -91,12 +90,12 @@ impl LocalDrives {
                 self.outdated_choice(map).filter(|_| is_first),
             )
         };
-        let removes = |path: &DrivePath| {
-            !path.is_removed() && path.expected().is_some_and(|id| is_removed(&map, id))
-        };
-        if changes(&map) == (Vec::new(), None) && !self.paths().iter().any(|path| removes(path)) {
+        let removes = self.in_use.lock().iter().any(|id| is_removed(&map, *id));
+        if changes(&map) == (Vec::new(), None) && !removes {
             return Ok(());
         }
+        // Only now, because status commands call this too, and the holder may be waiting for a drive.
+        let mut known = self.known.lock().await;
         self.node
             .router
             .require_version(DRIVES)

@@ -254,6 +254,15 @@ impl DriveManager {
                     "{text} held drive {number}, which is missing; mount it, or run `minikv drive replace {number} {text}`"
                 ));
             }
+            if earlier.is_some()
+                && replaces.is_none()
+                && let Some(number) = self.local.missing_drive(&map)
+                && self.local.label_at(&path).await.is_none()
+            {
+                return rejected(format!(
+                    "{text} has held a drive, and may be the mount point of drive {number}, which is missing; mount it, or run `minikv drive replace {number} {text}`"
+                ));
+            }
             let inspection = self.local.inspect(vec![path.clone()], true).await;
             let opened = self.local.open_checked(known, inspection).await;
             opened.map_err(|error| DriveCommandError::Rejected(error.to_string()))?;

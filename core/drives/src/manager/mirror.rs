@@ -2,7 +2,8 @@
 //!
 //! Always true:
 //! * a copy is placed only on a drive that is online, writable, and neither draining nor removed;
-//! * a removed drive that still works keeps its copy until the other drives have enough.
+//! * a removed drive that still works keeps its copy until the other drives have enough;
+//! * a copy is never erased because of its path: the label there must not be that of a drive in use.
 //!
 //! Elsewhere: copying, and the quorum of labels (`storage::mirror`).
 
@@ -12,9 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::clock;
+use minikv_base::ids::DriveId;
 use minikv_base::jobs::{JobError, JobProgress};
 use minikv_proto::drive::NodeDrives;
 use minikv_proto::row::DriveState;
+use minikv_storage::drive::{Drive, DriveContents};
 use minikv_storage::mirror::{MAX_COPIES, MirrorError, MirrorStatus, MirroredDisk};
 
 use super::DriveManager;
@@ -65,8 +68,40 @@ impl DriveManager {
             .await?;
         for drive in removed.iter().filter(|drive| drive.online) {
             // Copying takes a while, and the drive may have been added again.
-            if !self.usable_for_copies().contains(&drive.path) {
+            if self.holds_drive_in_use(&drive.path).await {
+                mirror.release_if_failed(&drive.path).await?;
+            } else {
                 mirror.forget(&drive.path).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A label that cannot be read counts as in use.
+    async fn holds_drive_in_use(&self, path: &Path) -> bool {
+        let unlisted = || Arc::new(Drive::new(self.node.disk.clone(), path.to_owned()));
+        let drive = self
+            .local
+            .find(path)
+            .map_or_else(unlisted, |known| known.drive.clone());
+        match drive.inspect().await {
+            Ok(DriveContents::Labeled(label)) => {
+                let map = self.node.drives().map();
+                map.drives
+                    .get(&DriveId(label.drive))
+                    .is_none_or(|row| row.state() != DriveState::Removed)
+            }
+            Ok(DriveContents::Empty | DriveContents::Unusable(_)) => false,
+            Err(_) => true,
+        }
+    }
+
+    /// The mirror rarely uses a drive without a copy, and would keep its files open after it has failed.
+    pub(super) async fn release_failed_drives(&self) -> Result<(), JobError> {
+        if let Some(mirror) = &self.node.options.mirror {
+            for path in self.local.unattached() {
+                let released = mirror.release_if_failed(path.drive.path()).await;
+                released.map_err(JobError::transient)?;
             }
         }
         Ok(())

@@ -169,6 +169,7 @@ impl DriveManager {
         if self.local.unattached().len() < offline {
             self.wake_monitor.notify_one();
         }
+        self.release_failed_drives().await?;
         registered.map(|()| JobProgress::Idle)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * all I/O, including `open` and `statvfs`, runs on the drive's own threads and has a deadline;
-//! * an error takes only this drive out of service;
+//! * an error takes only this drive out of service, and an offline drive has no open files;
 //! * a file counts as missing or corrupt only if the drive's label is readable at that moment.
 //!   Otherwise an unmounted disk would look like the loss of all its files.
 //!
@@ -162,7 +162,7 @@ impl Drive {
         self.state.health.lock().id = Some(id);
         let was_offline = self.online_id().is_none();
         let open = async move {
-            state.lock.lock().take();
+            state.close_files();
             state.probe()?;
             match state.disk.lock(&state.path.join(label::LOCK)) {
                 Ok(lock) => *state.lock.lock() = Some(lock),
@@ -182,7 +182,12 @@ impl Drive {
                 };
                 prepared.await.map_err(|error| state.write_failed(&error))
             };
-            if self.on_write_thread(Box::pin(prepare)).await.is_ok() {
+            let prepared = self.on_write_thread(Box::pin(prepare)).await;
+            if self.state.lock.lock().is_none() {
+                // It has failed again in the meantime.
+                return self.require_online();
+            }
+            if prepared.is_ok() {
                 self.state.health.lock().read_only = None;
             }
         }
@@ -204,7 +209,6 @@ impl Drive {
     /// Takes the drive out of service, and closes its files so that it can be unmounted.
     pub fn detach(&self, why: String) {
         self.state.take_offline(why);
-        self.state.lock.lock().take();
     }
 
     /// Like `detach`, without a warning.
@@ -274,6 +278,12 @@ impl Drive {
         }
     }
 
+    /// Whether a write is still running after its deadline. Does no I/O.
+    #[doc(hidden)]
+    pub fn has_hanging_write(&self) -> bool {
+        self.writes.is_busy_for(WRITE_TIMEOUT)
+    }
+
     fn read_timed_out(&self) -> DriveError {
         self.state.health.lock().errors += 1;
         self.state.take_offline(NOT_RESPONDING.to_owned())
@@ -326,8 +336,16 @@ impl DriveState {
         if self.health.lock().offline.replace(why.clone()).is_none() {
             tracing::warn!(path = %self.path.display(), why, "a drive went offline");
         }
-        self.files.clear();
+        self.close_files();
         DriveError::Unavailable(why)
+    }
+
+    /// Any open file would keep the disk from being unmounted.
+    fn close_files(&self) {
+        self.files.clear();
+        self.uploads.close();
+        let lock = self.lock.lock().take();
+        drop(lock);
     }
 
     /// Classifies a file that could not be read or verified.

@@ -44,6 +44,14 @@ impl IoQueue {
         IoQueue { sender, busy_since }
     }
 
+    pub(super) fn is_busy_for(&self, time: Duration) -> bool {
+        let busy_since = self.busy_since.lock();
+        busy_since
+            .iter()
+            .flatten()
+            .any(|since| since.elapsed() >= time)
+    }
+
     /// Whether some work has been running for longer than `timeout`. Each is reported once.
     pub(super) fn take_overdue(&self, timeout: Duration) -> bool {
         let mut busy_since = self.busy_since.lock();

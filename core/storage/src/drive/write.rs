@@ -83,10 +83,16 @@ fn create_again_if_empty(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
 }
 
 impl Uploads {
+    /// Gives up all unfinished files.
+    pub(super) fn close(&self) {
+        let closed = std::mem::take(&mut *self.open.lock());
+        drop(closed);
+    }
+
     /// Deletes the unfinished files of an earlier process, or of this one before the drive went
     /// offline.
     pub(super) async fn reset(&self, drive: &DriveState) -> io::Result<()> {
-        self.open.lock().clear();
+        self.close();
         let mut directories = self.directories.lock().await;
         directories.clear();
         let (disk, tmp) = (&*drive.disk, drive.path.join(TMP));
