@@ -4,6 +4,7 @@
 //!   a data directory is given     there
 //!   only drives are given         where the drives already have it; otherwise mirrored over them on a single node,
 //!                                 and in FIRST-DRIVE/minikv-data on a cluster member
+//!   one drive is a data directory it becomes the first copy of a mirror (`grow`)
 //! ```
 //! A command's `--data-dir` may be such a list of drives, or one of them.
 //!
@@ -24,6 +25,7 @@ use minikv_storage::mirror::{MirrorOptions, MirroredDisk};
 use super::cluster::membership::{MemberError, given};
 use super::drives::{self, DriveSurvey, SURVEY_TIMEOUT};
 use super::error::ServeError;
+use super::grow;
 
 /// How long a client command waits for a drive. Those with the data directory never sleep.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,6 +34,8 @@ const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 enum DataDirLocation {
     Plain(PathBuf),
     Mirrored(Vec<PathBuf>),
+    /// This one of the listed drives is a plain data directory.
+    Unmirrored(PathBuf),
     /// These drives hold no data directory yet.
     Absent(Vec<PathBuf>),
 }
@@ -50,7 +54,10 @@ impl DataDirLocation {
             )),
             (Some(one), None) => Ok(DataDirLocation::Plain(one.path.join(DATA_DIR_ON_DRIVE))),
             (None, _) if mirrors > 0 => Ok(DataDirLocation::Mirrored(paths)),
-            (None, _) => Ok(DataDirLocation::Absent(paths)),
+            (None, _) => Ok(match drives.iter().find(|drive| drive.is_data_dir) {
+                Some(drive) => DataDirLocation::Unmirrored(drive.path.clone()),
+                None => DataDirLocation::Absent(paths),
+            }),
         }
     }
 
@@ -90,7 +97,7 @@ impl DataDirLocation {
 /// `credentials.toml`. It may be a copy in a mirror, so never write there.
 pub fn locate(path: &Path) -> Result<PathBuf, MirrorError> {
     match DataDirLocation::named_by(path, LOCATE_TIMEOUT)? {
-        DataDirLocation::Plain(dir) => Ok(dir),
+        DataDirLocation::Plain(dir) | DataDirLocation::Unmirrored(dir) => Ok(dir),
         DataDirLocation::Absent(_) => Ok(path.to_owned()),
         DataDirLocation::Mirrored(drives) => {
             let options = MirrorOptions {
@@ -130,12 +137,17 @@ impl DataDir {
     /// The data directory of a server.
     pub async fn of_server(loaded: &LoadedConfig) -> Result<DataDir, ServeError> {
         if !loaded.drives.hold_data_dir {
+            grow::require_plain(&loaded.config)?;
             return Ok(DataDir::plain(&loaded.config.data_dir));
         }
         let found = drives::survey(&loaded.drives.paths, SURVEY_TIMEOUT);
         let paths = match DataDirLocation::on(&found)? {
             DataDirLocation::Plain(dir) => return Ok(DataDir::plain(&dir)),
             DataDirLocation::Mirrored(paths) => paths,
+            DataDirLocation::Unmirrored(dir) => {
+                grow::into_mirror(loaded, &dir, &found).await?;
+                loaded.drives.paths.clone()
+            }
             DataDirLocation::Absent(paths) => match place_new(loaded, &found)? {
                 Some(dir) => return Ok(DataDir::plain(&dir)),
                 None => paths,
@@ -151,7 +163,9 @@ impl DataDir {
     /// The data directory of a stopped node. A plain directory is opened in the same way for any access.
     pub async fn of_stopped_node(path: &Path, access: Access) -> Result<DataDir, MirrorError> {
         match DataDirLocation::named_by(path, SURVEY_TIMEOUT)? {
-            DataDirLocation::Plain(dir) => Ok(DataDir::plain(&dir)),
+            DataDirLocation::Plain(dir) | DataDirLocation::Unmirrored(dir) => {
+                Ok(DataDir::plain(&dir))
+            }
             DataDirLocation::Mirrored(drives) | DataDirLocation::Absent(drives) => {
                 let options = MirrorOptions {
                     create: access == Access::Create,
@@ -196,7 +210,7 @@ impl DataDir {
         Env::alone(self.root.disk.clone())
     }
 
-    /// Call this once nothing writes any more. Otherwise the next start of a mirror compares its copies in full.
+    /// Call this once nothing writes any more.
     pub async fn close(&self) -> Result<(), MirrorError> {
         match &self.mirror {
             Some(mirror) => mirror.close().await,

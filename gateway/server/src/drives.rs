@@ -16,6 +16,7 @@ use minikv_model::config::{ConfigError, LoadedConfig};
 use minikv_node::drives::plan::scheme::why_not;
 use minikv_node::drives::plan::topology::Topology;
 use minikv_node::drives::{SchemeChoice, paths_in_use};
+use minikv_storage::mirror::UNFINISHED_MIRROR;
 
 use super::error::ServeError;
 
@@ -42,6 +43,8 @@ pub(crate) struct DriveSurvey {
     pub has_mirror: bool,
     /// The data directory of a cluster member.
     pub has_data_dir: bool,
+    /// Whether the path is itself a data directory, or is being converted from one.
+    pub is_data_dir: bool,
     pub has_minio_files: bool,
     /// Why a new data directory must not be created here.
     pub obstacle: Option<String>,
@@ -91,6 +94,7 @@ fn look(path: &Path) -> io::Result<DriveSurvey> {
                 survey.has_mirror = has("label")? || has("label.twin")?
             }
             DATA_DIR_ON_DRIVE => survey.has_data_dir = has("identity")? || has("node.pem")?,
+            "identity" | "identity.twin" | UNFINISHED_MIRROR => survey.is_data_dir = true,
             ".minio.sys" => survey.has_minio_files = true,
             "label.new" | "lock" | "lost+found" | "fragments" | "tmp" => {}
             name => {

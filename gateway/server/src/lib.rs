@@ -22,6 +22,7 @@ mod declared;
 pub mod descriptors;
 pub mod drives;
 pub mod error;
+mod grow;
 mod http_handler;
 pub mod keyring;
 pub mod lock_holder;
@@ -92,7 +93,7 @@ pub fn run_in(
             {
                 tracing::warn!(
                     error,
-                    "the data directory was not closed cleanly; the next start compares its copies"
+                    "the data directory was not closed cleanly; the next start recovers as after a crash"
                 );
             }
         }

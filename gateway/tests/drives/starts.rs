@@ -98,3 +98,38 @@ fn mirror_with_half_of_its_drives_starts_only_when_the_loss_is_accepted() {
     assert_eq!(ok(dir, &["get", "key", "--data-dir", "d2"]), "kept");
     assert!(names(&dir.join("d1")).is_empty());
 }
+
+#[test]
+fn store_on_one_disk_grows_into_a_mirror() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = start(dir, &["d1"]);
+    std::fs::write(dir.join("value"), "kept").unwrap();
+    ok(dir, &["put", "key", "./value", "--data-dir", "d1"]);
+    assert!(refusal(dir, &["d1", "d2"], &[]).contains("in use"));
+    server.stop();
+    std::fs::create_dir(dir.join("d2")).unwrap();
+    for foreign in ["d1/notes", "d2/notes"] {
+        std::fs::write(dir.join(foreign), "").unwrap();
+        let words = refusal(dir, &["d1", "d2"], &[]);
+        assert!(
+            words.contains("cannot grow") && words.contains("notes"),
+            "{words}"
+        );
+        std::fs::remove_file(dir.join(foreign)).unwrap();
+    }
+    assert!(dir.join("d1/identity").exists());
+
+    let server = start(dir, &["d2", "d1"]);
+    let is_copied = (0..300).any(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        dir.join("d2/mirror/data").exists()
+            && !ok(dir, &["erasure", "status", "--data-dir", "d1,d2"]).contains("1 of 2 copies")
+    });
+    assert!(is_copied);
+    server.stop();
+    assert!(refusal(dir, &["d1"], &[]).contains("list all of its drives"));
+    wipe(&dir.join("d1"));
+    let _server = start(dir, &["d1", "d2", "--accept-data-loss"]);
+    assert_eq!(ok(dir, &["get", "key", "--data-dir", "d2"]), "kept");
+}

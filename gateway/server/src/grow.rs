@@ -1,0 +1,165 @@
+//! Grows a store on one disk into a mirror: `minikv server d1`, and later `minikv server d1 d2`.
+//!
+//! Always true: nothing is changed unless the other drives are empty and the server can run on the result.
+//!
+//! Elsewhere: moving the files (`storage::mirror`), copying them to the new drives (the job `data-mirror`).
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use minikv_base::env::disk::RealDisk;
+use minikv_model::config::{Config, Engine, LoadedConfig, ServerRole};
+use minikv_storage::mirror::{MirrorError, UNFINISHED_MIRROR, convert_to_mirror};
+
+use super::cluster::membership::given;
+use super::drives::{self, DriveSurvey};
+use super::error::ServeError;
+
+/// What a data directory contains besides drafts, and files that have a twin.
+const OWN_ENTRIES: [&str; 13] = [
+    "audit",
+    "checksums",
+    "credentials.toml",
+    "groups",
+    "incoming",
+    "keyring.toml",
+    "lock",
+    "log",
+    "lost+found",
+    "places",
+    "tls",
+    "usage-history.json",
+    "users.toml",
+];
+
+/// Converts `dir`, which is one of the drives in `found`.
+pub(crate) async fn into_mirror(
+    loaded: &LoadedConfig,
+    dir: &Path,
+    found: &[DriveSurvey],
+) -> Result<(), ServeError> {
+    let failed = |cause| MirrorError::Drive {
+        path: dir.to_owned(),
+        cause,
+    };
+    let mut others = found.iter().filter(|drive| drive.path != dir);
+    let obstacle = obstacle_in_settings(&loaded.config, dir)
+        .or_else(|| others.find_map(obstacle_on_new_drive))
+        .or(obstacle_in_store(dir).map_err(failed)?);
+    if let Some(why) = obstacle {
+        let why = format!("it holds a store, which cannot grow into a mirror because {why}");
+        return Err(failed(io::Error::other(why)).into());
+    }
+    drives::check_parity(loaded, &[found.len()])?;
+    convert_to_mirror(Arc::new(RealDisk), dir).await?;
+    tracing::info!(drive = %dir.display(), "the data directory is now mirrored, and is copied to the new drives in the background");
+    Ok(())
+}
+
+fn keep_separate(dir: &Path) -> String {
+    format!(
+        "keep it as a separate data directory: minikv server --data-dir {} --drives OTHER-DRIVES",
+        dir.display()
+    )
+}
+
+fn obstacle_in_settings(config: &Config, dir: &Path) -> Option<String> {
+    let is_clustered = dir.join("node.pem").exists()
+        || config
+            .join
+            .as_ref()
+            .is_some_and(|join| !join.expose().is_empty())
+        || !config.initial_nodes.is_empty()
+        || given(&config.advertise_addr).is_some();
+    if is_clustered {
+        return Some(format!(
+            "a cluster member has no mirror\n  fix: {}",
+            keep_separate(dir)
+        ));
+    }
+    if matches!(config.engine, Engine::Sled | Engine::Rocksdb) {
+        return Some(format!(
+            "sled and RocksDB cannot run on one\n  fix: use the default engine, or {}",
+            keep_separate(dir)
+        ));
+    }
+    let dir = dir.canonicalize().ok()?;
+    let files = [&config.keyring, &config.tls_cert, &config.tls_key];
+    let inside = files
+        .into_iter()
+        .flatten()
+        .find(|file| file.canonicalize().is_ok_and(|file| file.starts_with(&dir)))?;
+    Some(format!(
+        "a setting names {}, which would move\n  fix: copy that file to another directory, and change the setting",
+        inside.display()
+    ))
+}
+
+fn obstacle_on_new_drive(drive: &DriveSurvey) -> Option<String> {
+    let why = if drive.is_data_dir {
+        "it holds a store too"
+    } else if drive.has_label {
+        "it is a drive of a store with a separate data directory"
+    } else if drive.has_minio_files {
+        "it holds MinIO's files"
+    } else {
+        drive.obstacle.as_deref()?
+    };
+    Some(format!(
+        "{} cannot be added: {why}\n  fix: list only empty drives beside it",
+        drive.path.display()
+    ))
+}
+
+/// Everything in the directory is moved, which would break a path that something else relies on.
+fn obstacle_in_store(dir: &Path) -> io::Result<Option<String>> {
+    let (device, moved) = (
+        dir.metadata()?.dev(),
+        dir.join(UNFINISHED_MIRROR).join("data"),
+    );
+    for entry in dir.read_dir()? {
+        let entry = entry?;
+        let (name, metadata) = (
+            entry.file_name().to_string_lossy().into_owned(),
+            entry.metadata()?,
+        );
+        let has_twin = |dir: &Path| dir.join(format!("{name}.twin")).exists();
+        let is_own = OWN_ENTRIES.contains(&&*name)
+            || name.ends_with(".twin")
+            || name.ends_with(".new")
+            || has_twin(dir)
+            || has_twin(&moved);
+        if !is_own {
+            return Ok(Some(format!(
+                "a mirror has no use for {name:?}\n  fix: if minikv did not create it, or it is `sled` or `rocksdb`, move it to \
+                 another directory; otherwise start and stop the server once with only this directory"
+            )));
+        }
+        if metadata.is_symlink() || (metadata.is_dir() && metadata.dev() != device) {
+            return Ok(Some(format!(
+                "{name:?} is a link or a mount point\n  fix: {}",
+                keep_separate(dir)
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// Rejects a drive of a mirror as a server's only directory.
+pub(crate) fn require_plain(config: &Config) -> Result<(), MirrorError> {
+    let has = |name| config.data_dir.join(name).exists();
+    let is_drive = (has("mirror/label") || has(UNFINISHED_MIRROR))
+        && !has("identity")
+        && !has("identity.twin");
+    if config.role == ServerRole::Node && is_drive {
+        return Err(MirrorError::Drive {
+            path: config.data_dir.clone(),
+            cause: io::Error::other(
+                "it is one drive of a mirrored store\n  fix: list all of its drives: minikv server DRIVE1 DRIVE2 ...",
+            ),
+        });
+    }
+    Ok(())
+}
