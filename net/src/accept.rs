@@ -138,6 +138,7 @@ impl InboundConnection {
     ) -> Result<Response<Body>, Infallible> {
         let answer = match request.uri().path() {
             grpc::LANE => self.open_lane(request.into_body()).await,
+            grpc::PROBE => self.probe(request.into_body()).await,
             grpc::JOIN => self.join(request.into_body()).await,
             other => Err(Status::unimplemented(format!("unknown method {other}"))),
         };
@@ -166,6 +167,7 @@ impl InboundConnection {
             LaneKind::Bulk => TrafficClass::Bulk,
             LaneKind::Unknown => return Err(Status::invalid_argument("unknown traffic class")),
         };
+        shared.reject_duplicate(node, hello.run).await?;
         let own = Hello {
             lane: hello.lane,
             run: shared.run,
@@ -183,6 +185,17 @@ impl InboundConnection {
         let receiving = receive(shared.clone(), peer, lane, connection, frames);
         shared.spawn(receiving);
         Ok(grpc::reply(Body::new(outgoing)))
+    }
+
+    async fn probe(&self, body: Incoming) -> Result<Response<Body>, Status> {
+        let node = self.shared.identify(&self.chain);
+        let node = node.map_err(|stranger| Status::permission_denied(stranger.to_string()))?;
+        let mut requests = grpc::received::<Hello>(body, MAX_MESSAGE);
+        let Ok(Ok(Some(hello))) = clock::timeout(HELLO_TIMEOUT, requests.message()).await else {
+            return Err(Status::invalid_argument("missing hello"));
+        };
+        self.shared.reject_duplicate(node, hello.run).await?;
+        Ok(grpc::reply_with(&Hello::default()))
     }
 
     async fn join(&self, body: Incoming) -> Result<Response<Body>, Status> {

@@ -56,6 +56,8 @@ pub(crate) struct Connection {
     pub key: Bytes,
     /// The peer's run ID, once its hello has arrived.
     run: AtomicU64,
+    /// The number of pongs received.
+    pongs: AtomicU64,
     /// Control frames, which are sent first.
     own: Mutex<VecDeque<Frame>>,
     writer: AtomicWaker,
@@ -72,6 +74,7 @@ impl Connection {
             dialed_by,
             key,
             run: AtomicU64::new(0),
+            pongs: AtomicU64::new(0),
             own: Mutex::new(VecDeque::from([hello])),
             writer: AtomicWaker::new(),
             is_ended: AtomicBool::new(false),
@@ -85,6 +88,15 @@ impl Connection {
 
     pub(crate) fn set_run(&self, run: u64) {
         self.run.store(run, Ordering::Relaxed);
+    }
+
+    pub(crate) fn ping(&self) {
+        let wall_ms = clock::wall_ms();
+        self.send_own(What::Ping(Ping { wall_ms }));
+    }
+
+    pub(crate) fn pongs(&self) -> u64 {
+        self.pongs.load(Ordering::Relaxed)
     }
 
     pub(crate) fn wake(&self) {
@@ -286,11 +298,7 @@ async fn receive_and_watch(
     connection: &Arc<Connection>,
     frames: &mut MessageStream<Frame>,
 ) -> End {
-    let ask = || {
-        let wall_ms = clock::wall_ms();
-        connection.send_own(What::Ping(Ping { wall_ms }));
-    };
-    ask();
+    connection.ping();
     let (mut silent, mut ticks) = (0, 0);
     let mut tick = pin!(next_tick());
     loop {
@@ -311,7 +319,7 @@ async fn receive_and_watch(
             }
             // The first tick after a message does not count as silence.
             if silent > 1 || is_clock_due {
-                ask();
+                connection.ping();
             }
             tick.set(next_tick());
             continue;
@@ -341,7 +349,10 @@ async fn take(
         })),
         Some(What::Reaches(reaches)) => peer.set_reached(reaches.nodes),
         Some(What::Passed(passed)) => shared.pass_on(peer.node, lane, passed).await,
-        Some(What::Pong(pong)) => peer.compare_clocks(pong.asked_ms, pong.wall_ms),
+        Some(What::Pong(pong)) => {
+            connection.pongs.fetch_add(1, Ordering::Relaxed);
+            peer.compare_clocks(pong.asked_ms, pong.wall_ms);
+        }
         // A frame from a later version.
         Some(What::Hello(_)) | None => {}
     }

@@ -145,7 +145,7 @@ async fn connect_lane(
         MAX_MESSAGE + grpc::FRAME_OVERHEAD,
     );
     let refused = |status: tonic::Status| match status.code() {
-        Code::PermissionDenied => DialError::Refused(grpc::cause(&status)),
+        Code::PermissionDenied | Code::AlreadyExists => DialError::Refused(grpc::cause(&status)),
         _ => DialError::Broken(grpc::cause(&status)),
     };
     let mut frames = frames.await.map_err(refused)?;

@@ -23,6 +23,7 @@ pub(crate) use crate::deframer::HEADER;
 
 pub(crate) const LANE: &str = "/minikv.net.Node/Lane";
 pub(crate) const JOIN: &str = "/minikv.net.Node/Join";
+pub(crate) const PROBE: &str = "/minikv.net.Node/Probe";
 
 /// The maximum number of bytes that `Frame` adds to a message.
 pub(crate) const FRAME_OVERHEAD: usize = 40;

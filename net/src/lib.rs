@@ -25,6 +25,7 @@ mod accept;
 mod connection;
 mod deframer;
 mod dial;
+mod duplicate;
 mod grpc;
 mod identity;
 mod inbox;
@@ -302,6 +303,10 @@ impl Net for ClusterNetwork {
 
     fn know(&self, peers: Vec<KnownPeer>) {
         self.shared.know(peers);
+    }
+
+    fn find_duplicate(&self, addresses: Vec<String>) -> BoxFuture<'_, Option<String>> {
+        Box::pin(self.shared.find_duplicate(addresses))
     }
 }
 

@@ -410,6 +410,31 @@ async fn peer_that_restarts_on_another_port_is_reachable_again() {
     passes(&one, (2, &two), TrafficClass::Bulk, "found").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn clone_is_rejected_only_while_the_original_runs() {
+    let cluster = Cluster::new();
+    let (one, two) = cluster.pair().await;
+    passes(&one, (2, &two), TrafficClass::Urgent, "before").await;
+    let clone = cluster.start(2).await;
+    let finds = async |from: &Node, at: &Node| {
+        from.network
+            .find_duplicate(vec![at.address.clone()])
+            .await
+            .is_some()
+    };
+    assert!(finds(&clone, &one).await && finds(&clone, &two).await);
+    assert!(!finds(&two, &one).await && !finds(&two, &two).await);
+
+    clone.network.know(vec![cluster.known(1, &one)]);
+    let why = refused(&clone, 1).await;
+    assert!(why.contains("node 2 is already running"), "{why}");
+    passes(&one, (2, &two), TrafficClass::Urgent, "during").await;
+
+    two.network.stop().await;
+    passes(&clone, (1, &one), TrafficClass::Urgent, "after").await;
+    assert!(!finds(&clone, &one).await && !finds(&clone, &two).await);
+}
+
 /// A firewall rule separates two of three nodes. The third relays their messages until it loses one
 /// of them.
 #[tokio::test]

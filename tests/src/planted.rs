@@ -86,6 +86,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
     bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", Unit("node", "boot::exchange::tests::rejoining_replica_does_not_wait_for_removed_founders")),
     bug("boot-number-ignored", "every boot is confirmed", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
+    bug("restored-node-supports-anyone", "a node restored from a snapshot helps elect a leader that lacks its forgotten entries", Integration("members::restores::restored_node_and_stale_node_elect_no_leader")),
     bug("reply-to-another-run", "a node accepts responses meant for its earlier run", Unit("node", "transport::tests::response_to_another_boot_is_ignored")),
     // Sessions
     bug("conditions-checked-by-the-gateway", "conditions are checked by a read before the write, not by apply", Integration("members::retries::only_one_of_two_racing_creates_succeeds")),

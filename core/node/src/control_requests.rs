@@ -6,9 +6,11 @@
 //! Elsewhere: all other requests (`peer_requests`).
 
 use minikv_base::ids::NodeId;
-use minikv_proto::control::{request, response};
+use minikv_proto::control::{HistoryChecked, request, response};
 use minikv_proto::peer::reply;
 
+use super::boot::{diverged, positions};
+use super::cluster::forgotten_replicas;
 use super::gateways::NotServed;
 use super::peer_requests::{failed, not_known_here};
 use super::transport::Inner;
@@ -38,7 +40,27 @@ impl Inner {
             )));
         }
         match request {
-            request::What::ReadPositions(_) => Err(not_known_here(self.node)),
+            request::What::ReadPositions(request) => {
+                Ok(response::What::Positions(positions::report(self, &request)))
+            }
+            request::What::CheckHistory(history) => {
+                let member = self
+                    .member_of_wire(history.group)
+                    .filter(|member| self.may_take_part(member));
+                let member = member.ok_or_else(|| failed("the replica is not running yet"))?;
+                if diverged::contradicts(&member, history.term, history.entries) {
+                    diverged::stop(&member, &self.boots).await;
+                    return Err(failed(diverged::DIVERGED));
+                }
+                Ok(response::What::HistoryChecked(HistoryChecked {}))
+            }
+            request::What::Rehost(request) => {
+                let declined =
+                    || failed("this node does not lead a group in which the sender votes");
+                let member = self.member_of_wire(request.group).ok_or_else(declined)?;
+                let host = forgotten_replicas::host_request(&member, from).await;
+                host.map(response::What::Host).ok_or_else(declined)
+            }
 
             request::What::ReadTime(_) => Err(not_known_here(self.node)),
         }

@@ -3,7 +3,7 @@
 //! Always true:
 //! * a local replica sends no votes, entry acknowledgments or copy confirmations until enough of
 //!   the group's voters have confirmed this boot, because the disk may be an old copy that has
-//!   forgotten its votes;
+//!   forgotten its votes. It also waits for their positions (`boot::vote_guard`);
 //! * a replica that has rejoined a group votes only after applying everything that it may have
 //!   acknowledged there earlier;
 //! * a gateway may make only the requests that it needs to serve its clients (`gateways`);
@@ -18,7 +18,6 @@ use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::chunk::{fetch, receive};
 use minikv_cluster::group::{Group, keepalive};
 use minikv_cluster::leader::balance;
-use minikv_cluster::raft::types::voters_of;
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::SnapshotError;
 use minikv_cluster::replica::peers::PeerError;
@@ -26,7 +25,9 @@ use minikv_proto::drive;
 use minikv_proto::peer::{self, ask, proposed, reply};
 use minikv_proto::{backup, row};
 
+use super::boot::diverged::{self, DIVERGED};
 use super::boot::known::voters_to_ask;
+use super::boot::positions;
 use super::cluster::HostError;
 use super::transport::Inner;
 
@@ -102,12 +103,19 @@ impl Inner {
 
     /// Whether the replica may vote, campaign and acknowledge.
     pub(super) fn may_take_part(&self, member: &Group) -> bool {
+        self.is_boot_confirmed(member) && !self.vote_guard.is_waiting(member.id)
+    }
+
+    /// Whether this is another node that was neither removed nor declared lost.
+    pub(super) fn is_peer(&self, node: NodeId) -> bool {
+        node != self.node
+            && !self.boots.refuses(node)
+            && !self.cluster_cache.with(|known| known.is_gone(node))
+    }
+
+    pub(super) fn is_boot_confirmed(&self, member: &Group) -> bool {
         let voters = || -> Vec<BTreeSet<NodeId>> {
-            let voters = match member.raft() {
-                Some(raft) => raft.voters(),
-                // Damage stopped its Raft. The applied state still names the voters.
-                None => voters_of(&member.replica.mark()).unwrap_or_default(),
-            };
+            let voters = positions::voters(member);
             self.cluster_cache.with(|known| {
                 let wanted = known.wanted(member.id).unwrap_or_default();
                 let in_directory = wanted.into_iter().map(NodeId).collect();
@@ -221,7 +229,7 @@ impl Inner {
         }
     }
 
-    fn member_of_wire(&self, group: u32) -> Option<Arc<Group>> {
+    pub(super) fn member_of_wire(&self, group: u32) -> Option<Arc<Group>> {
         self.member(GroupId(group.try_into().ok()?))
     }
 
@@ -258,7 +266,18 @@ impl Inner {
         boot: u64,
         what: ask::What,
     ) -> reply::What {
+        if diverged::replaces_committed(member, &what) && self.may_take_part(member) {
+            Box::pin(diverged::stop(member, &self.boots)).await;
+            return failed(DIVERGED);
+        }
         match what {
+            ask::What::Vote(vote) | ask::What::PreVote(vote)
+                if !self.vote_guard.supports(member.id, vote.last) =>
+            {
+                failed(
+                    "the candidate may lack entries that this node acknowledged before it restarted",
+                )
+            }
             // The proposal may have been rejected before this node restarted, and must not be
             // committed now.
             ask::What::Propose(propose) if propose.to_boot != self.boots.own().number => {
@@ -337,6 +356,9 @@ impl Inner {
                 if !member.may_vote() && concerns_votes(&of_raft) {
                     return failed("this replica has not caught up since it rejoined");
                 }
+                if let Some(conflict) = diverged::conflict(member, &of_raft) {
+                    return reply::What::Appended(conflict);
+                }
                 match raft.answer_peer(of_raft).await {
                     Some(Ok(what)) => what,
                     Some(Err(error)) => failed(error),
@@ -350,12 +372,14 @@ impl Inner {
     /// nor requests a repair.
     pub(super) fn may_ask(&self, group: GroupId, what: &ask::What) -> bool {
         match what {
-            ask::What::Vote(_) | ask::What::PreVote(_) | ask::What::BringBack(_) => {
-                let is_to_lead = !matches!(what, ask::What::BringBack(_));
-                self.member(group).is_some_and(|member| {
-                    self.may_take_part(&member) && (member.may_vote() || !is_to_lead)
-                })
+            ask::What::Vote(vote) | ask::What::PreVote(vote) => {
+                self.member(group)
+                    .is_some_and(|member| self.may_take_part(&member) && member.may_vote())
+                    && self.vote_guard.supports(group, vote.last)
             }
+            ask::What::BringBack(_) => self
+                .member(group)
+                .is_some_and(|member| self.may_take_part(&member)),
             _ => true,
         }
     }

@@ -32,7 +32,9 @@ use super::boot::identity::Identity;
 use super::boot::number::Boot;
 use super::cluster::hosting::GroupHost;
 use super::cluster::majority::Majority;
-use super::cluster::{follow_directory, founding, joining, placement, replicas};
+use super::cluster::{
+    follow_directory, forgotten_replicas, founding, joining, placement, replicas,
+};
 use super::exclusion::Exclusion;
 use super::transport::Transport;
 use super::upkeep::UpkeepRuns;
@@ -185,6 +187,12 @@ impl Node {
         let first = self.options.first_peers();
         let following = follow_directory::run(host, transport.clone(), exclusion, first);
         self.keep(task::spawn(following));
+        if !self.identity.node.is_gateway() {
+            self.keep(task::spawn(forgotten_replicas::run(
+                self.host.clone(),
+                transport.clone(),
+            )));
+        }
         let (router, identity) = (self.router.clone(), self.identity.clone());
         let (options, in_cluster) = (self.options.clone(), self.in_cluster.clone());
         let (exclusion, peers) = (self.exclusion.clone(), transport.peers());

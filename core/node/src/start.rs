@@ -42,9 +42,10 @@ use minikv_storage::log::{DamageScope, Log};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::boot::exchange::{self, BootExchange};
+use super::boot::exchange::BootExchange;
 use super::boot::identity::{self, Identity};
-use super::boot::number;
+use super::boot::markers::Markers;
+use super::boot::{diverged, duplicate, number, table_file};
 use super::cluster::hosted_file::{HostedGroups, Hosting};
 use super::cluster::hosting::GroupHost;
 use super::cluster::{founding, group_data};
@@ -202,11 +203,16 @@ async fn open_directory(
     let opened = identity::open(disk, dir, groups, cluster, disk_name, newest).await?;
     let identity = opened.identity;
     // Without its peers, the node would serve stale data.
-    if cluster.is_none() && (!identity.disk.is_empty() || exchange::has_peers(disk, dir)?) {
+    if cluster.is_none() && (!identity.disk.is_empty() || table_file::has_peers(disk, dir)?) {
         return Err(StartError::InCluster {
             dir: dir.display().to_string(),
             node: identity.node.0,
         });
+    }
+    // An offline export must be able to read a clone or a diverged replica.
+    let is_rejoining = cluster.is_some() && !opened.is_new && options.drives.read_only.is_none();
+    if is_rejoining {
+        duplicate::check_at_start(&env, &options, identity.node).await?;
     }
     let made = make_inner_directories(disk, dir).await;
     made.map_err(StartError::io("create the subdirectories", dir))?;
@@ -265,6 +271,9 @@ async fn open_directory(
         let group = storage.open_group(*id, &identity, &options, &grown, &pressure, peers.clone());
         let group = group.await?;
         group.set_floor(*floor);
+        if is_rejoining {
+            diverged::check_at_start(&group, &Markers::new(env.disk.clone(), dir))?;
+        }
         groups.push(group);
     }
     let registry = Arc::new(Registry::new(groups));
@@ -306,7 +315,7 @@ async fn open_directory(
         },
         is_alone: (identity.disk.is_empty()
             && options.first_peers().len() <= 1
-            && !exchange::has_peers(disk, dir)?)
+            && !table_file::has_peers(disk, dir)?)
             || is_last_node(disk, dir, &registry, identity.node)?,
         router: router.clone(),
         log: storage.log.clone(),
@@ -459,6 +468,9 @@ async fn start_groups(
 /// Starts a group: it replays its log and elects itself, or participates with its peers. `voters`
 /// is used only if the group has never had voters.
 pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result<(), StartError> {
+    if diverged::is_stopped(group) {
+        return Ok(());
+    }
     if let Some(why) = damaged_log::reason_not_to_vote(group) {
         if group.peers.is_some() {
             // Nothing is replayed: the leader sends everything (`repair::member`).
@@ -529,5 +541,5 @@ fn is_last_node(
     };
     Ok(known.nodes.len() > 1
         && known.present().eq([this])
-        && exchange::knows_only(disk, dir, |node| known.is_gone(node))?)
+        && table_file::knows_only(disk, dir, |node| known.is_gone(node))?)
 }

@@ -16,6 +16,7 @@ use minikv_storage::log::{Stream, StreamMetrics};
 
 use super::Node;
 use super::background::ScrubCounts;
+use super::boot::diverged::{self, DIVERGED};
 
 /// The data that `status` shows.
 #[derive(Clone, Debug)]
@@ -169,6 +170,9 @@ impl Node {
         for group in self.router.groups.all() {
             if let MemberStatus::ReadOnly(why) | MemberStatus::OutOfService(why) = group.status() {
                 damage.push(format!("{}: {why}", group.id));
+            }
+            if diverged::is_stopped(&group) {
+                damage.push(format!("{}: {DIVERGED}", group.id));
             }
             groups.push(self.group_status(&group));
             for found in group.replica.engine.damage() {

@@ -38,6 +38,10 @@ pub enum Fault {
     Rollback,
     /// A node restarts with an empty disk. It must no longer participate.
     Wipe,
+    /// A node is restored from a snapshot of its current run while another is behind. It must catch up.
+    Restore,
+    /// A copy of a running node's disk is started. It must be rejected.
+    Clone,
     /// A disk is full for a while.
     Full,
     /// Reads, writes and fsyncs on a disk fail intermittently. In a quarter of the seeds, writes
@@ -80,7 +84,7 @@ pub enum Fault {
     DealsLate,
 }
 
-pub(super) const ALL: [(&str, Fault); 34] = [
+pub(super) const ALL: [(&str, Fault); 36] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
     ("power-all", Fault::PowerAll),
@@ -97,6 +101,8 @@ pub(super) const ALL: [(&str, Fault); 34] = [
     ("aimed", Fault::Aimed),
     ("rollback", Fault::Rollback),
     ("wipe", Fault::Wipe),
+    ("restore", Fault::Restore),
+    ("clone", Fault::Clone),
     ("full", Fault::Full),
     ("eio", Fault::Eio),
     ("hang", Fault::Hang),

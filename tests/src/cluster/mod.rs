@@ -13,7 +13,7 @@
 //!     versions, buckets, limits, locks, abandoned_uploads, history
 //!   downloads                                         slow readers after the faults
 //!   audit                                             what is read and compared at the end
-//!   faults, storm, disks                              the faults, and when they come
+//!   faults, storm, disks, restores                    the faults, and when they come
 //!   drives, drive_faults, drive_audit                 the drives, their faults, and their part of the audit
 //!   triggered_faults, request_steps, raft_events      faults that wait for a message on the wire
 //!   swarm, maintenance, rare_states                   what each seed draws, forced checkpoints and compactions, what was reached
@@ -44,6 +44,7 @@ pub mod operator;
 pub mod raft_events;
 pub mod rare_states;
 pub mod request_steps;
+mod restores;
 pub mod storm;
 pub mod swarm;
 pub mod three_nodes;

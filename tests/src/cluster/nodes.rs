@@ -4,6 +4,8 @@
 //! Always true: all tasks of one run of a node are in one scope and end with it. The disk outlives
 //! them.
 
+pub mod snapshots;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

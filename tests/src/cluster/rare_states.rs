@@ -33,6 +33,8 @@ rare_states! {
     UnknownOutcome = "unknown-outcome",
     SnapshotInstalled = "snapshot-installed",
     LostDiskRefused = "lost-disk-refused",
+    NodeRestored = "node-restored",
+    CloneRefused = "clone-refused",
     NodeRemoved = "node-removed",
     /// A scrubber found damage.
     DamageFound = "damage-found",

@@ -99,7 +99,7 @@ impl Storm {
         }
     }
 
-    fn restore_network(&mut self) {
+    pub(super) fn restore_network(&mut self) {
         self.net.clear_cuts();
         self.conditions = NetworkConditions::default();
         self.net.set_conditions(self.conditions);
@@ -119,12 +119,12 @@ impl Storm {
     }
 
     /// Stops triggered faults and ends all message holds.
-    fn silence_triggered_faults(&self) {
+    pub(super) fn silence_triggered_faults(&self) {
         self.quiet.set(true);
         self.request_steps.release_all();
     }
 
-    fn any_node(&mut self) -> u64 {
+    pub(super) fn any_node(&mut self) -> u64 {
         1 + self.rng.below(self.nodes.count())
     }
 
@@ -262,6 +262,8 @@ impl Storm {
                     .say(format!("node {node}'s wall clock is off by {jump} ms"));
                 self.nodes.set_wall_offset_ms(node, jump);
             }
+            Fault::Restore => self.restore_a_node().await,
+            Fault::Clone => self.clone_a_node().await,
             Fault::Aimed => self.crash_at_raft_event().await,
             Fault::Full => {
                 let node = self.victim();
@@ -358,7 +360,7 @@ impl Storm {
     }
 
     /// The one node whose disk may be damaged: see `disks`.
-    fn node_to_damage(&mut self) -> Option<u64> {
+    pub(super) fn node_to_damage(&mut self) -> Option<u64> {
         if !self.nodes.lost_disks().is_empty() || self.nodes.count() < 3 {
             return None;
         }

@@ -14,6 +14,7 @@ mod moving;
 mod reads;
 mod rejoining;
 mod remote_groups;
+mod restores;
 mod retries;
 mod scale;
 mod status;

@@ -65,6 +65,13 @@ pub trait Net: Send + Sync + 'static {
     /// Replaces the list of known peers. A previously known peer that is missing from the list
     /// counts as removed from the cluster until it is listed again.
     fn know(&self, _peers: Vec<KnownPeer>) {}
+
+    /// Asks the nodes at these addresses whether another process is running as this node, without
+    /// disturbing that process. Returns an address at which one was reported.
+    #[doc(hidden)]
+    fn find_duplicate(&self, _addresses: Vec<String>) -> BoxFuture<'_, Option<String>> {
+        Box::pin(futures::future::ready(None))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

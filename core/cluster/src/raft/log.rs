@@ -19,11 +19,13 @@ use futures::FutureExt;
 use futures::stream::{self, Stream, StreamExt};
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
+use minikv_proto::peer;
 use minikv_storage::log::{EntryPart, Log, LogError, LogId, LogItem};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
+use super::term_starts::TermStarts;
 use super::types::{
     RaftEntry, RaftLogId, RaftVote, Types, decode_vote, encode_vote, from_log, from_log_id, to_log,
     to_log_id,
@@ -43,6 +45,7 @@ pub struct RaftLog {
     /// Weak, because openraft may keep a log reader for a while, and removing the replica waits for
     /// its last reference.
     replica: Weak<Replica>,
+    term_starts: Arc<TermStarts>,
 }
 
 impl RaftLog {
@@ -51,6 +54,7 @@ impl RaftLog {
             store: replica.store.clone(),
             group: replica.id,
             replica: Arc::downgrade(replica),
+            term_starts: Arc::default(),
         }
     }
 
@@ -67,6 +71,13 @@ impl RaftLog {
     pub(super) fn vote_and_last(&self) -> Option<(RaftVote, RaftLogId)> {
         let state = self.log().log_state(self.group);
         Some((decode_vote(state.vote?).ok()?, from_log_id(state.last?)))
+    }
+
+    /// The first entries of recent terms, at least up to this committed entry.
+    pub(super) fn term_starts(&self, committed: &RaftLogId) -> Vec<peer::LogId> {
+        self.term_starts
+            .record(self.log(), self.group, to_log_id(committed));
+        self.term_starts.to_wire()
     }
 
     /// Whether everything queued here is durable.
@@ -294,6 +305,8 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn purge(&mut self, id: RaftLogId) -> io::Result<()> {
+        self.term_starts
+            .record(self.log(), self.group, to_log_id(&id));
         // Do not wait for the purge: entries that reappear after a crash are harmless.
         let purged = self.log().purge(self.group, to_log_id(&id), Box::new(drop));
         purged.map_err(failed)

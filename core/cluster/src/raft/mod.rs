@@ -21,6 +21,7 @@ pub mod log;
 pub(crate) mod network;
 mod pace;
 mod read_term;
+mod restart;
 mod reversion;
 mod runtime;
 pub(crate) mod sleep;
@@ -28,6 +29,7 @@ mod snapshot;
 pub(crate) mod state_machine;
 #[cfg(test)]
 mod storage_suite;
+mod term_starts;
 mod transfer;
 pub mod types;
 pub mod wire;

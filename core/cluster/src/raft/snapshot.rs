@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use minikv_base::env::clock;
+use minikv_proto::control::{CheckHistory, request};
 use openraft::network::{RPCOption, RaftNetworkV2};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::storage::RaftLogReader;
@@ -39,6 +40,8 @@ impl Connection {
         snapshot: &OutgoingSnapshot,
         last: RaftLogId,
     ) -> Result<RaftVote, PeerError> {
+        snapshot.keep_log_after(last.index);
+        self.check_history(&vote, &last).await?;
         for may_resume in [true, false] {
             let sent = snapshot.send(&*self.peers, self.to, vote_out(&vote), may_resume);
             let installed = match sent.await? {
@@ -59,6 +62,28 @@ impl Connection {
             }
         }
         Err(self.failed("it did not fetch the snapshot that was offered"))
+    }
+
+    /// Lets the member verify that the snapshot includes the entries that it has committed.
+    async fn check_history(&self, vote: &RaftVote, last: &RaftLogId) -> Result<(), PeerError> {
+        let request = request::What::CheckHistory(CheckHistory {
+            group: u32::from(self.group.0),
+            term: vote.leader_id.term,
+            entries: self.log.term_starts(last),
+        });
+        let began = clock::now();
+        loop {
+            match self
+                .peers
+                .control(self.to, request.clone(), APPEND_TIMEOUT)
+                .await
+            {
+                Ok(_) => return Ok(()),
+                Err(error) if error.is_unsupported() => return Ok(()),
+                Err(error) if began.elapsed() > MEMBER_TIMEOUT => return Err(error),
+                Err(_) => clock::sleep(2 * RETRY_DELAY).await,
+            }
+        }
     }
 
     /// Appends the entries after `previous`, up to `last`.

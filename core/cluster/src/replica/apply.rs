@@ -15,9 +15,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use minikv_base::env::clock;
-use minikv_base::ids::PayloadId;
+use minikv_base::ids::{PayloadId, StageId};
 use minikv_base::types::AccountId;
 use minikv_base::types::content::ChunkRun;
+use minikv_proto::entry::ShortDone;
 use minikv_state as state;
 use minikv_state::apply::{Applied, ApplyError, Dropped, GroupContext};
 use minikv_state::apply_result::ApplyResult;
@@ -177,6 +178,10 @@ impl<'a> Round<'a> {
         let is_new_timer =
             |(key, row): &(Bytes, Option<Bytes>)| row.is_some() && keys::parse_timer(key).is_some();
         self.sets_timers |= changes.iter().any(is_new_timer);
+        if let Some(Body::ShortDone(done)) = &frame.entry.body {
+            // A disk that was restored from a snapshot lacks copies that this node has confirmed.
+            self.claimed.extend(self.own_confirmed_copy(done)?);
+        }
         self.rows.change(changes);
         self.digest = self.digest.wrapping_add(digest);
         self.dropped.extend(dropped);
@@ -185,6 +190,21 @@ impl<'a> Round<'a> {
             self.dealt.extend(AccountId::of_wire(deal.account.as_ref()));
         }
         Ok(answer)
+    }
+
+    /// The chunks that `done` takes off this node's list of missing copies.
+    fn own_confirmed_copy(&self, done: &ShortDone) -> Result<Option<ChunkRun>, EngineError> {
+        let stage = match StageId::of_row(done.stage.as_ref()) {
+            Ok(stage) if done.node == self.replica.node.0 && !done.gone => stage,
+            _ => return Ok(None),
+        };
+        for item in state::read::missing_copies_of_stage(&self.rows, stage) {
+            let (_, first, listed) = item?;
+            if first == done.first {
+                return Ok(listed.run.and_then(|run| ChunkRun::of_row(&run).ok()));
+            }
+        }
+        Ok(None)
     }
 
     /// Makes the round visible: rows and mark together.

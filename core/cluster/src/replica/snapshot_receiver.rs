@@ -308,7 +308,7 @@ fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {
 }
 
 /// The last entry of an offered checkpoint. `None` if its manifest is invalid, which `receive` reports.
-pub(crate) fn last_entry_of(manifest: &Bytes) -> Option<peer::LogId> {
+pub fn last_entry_of(manifest: &Bytes) -> Option<peer::LogId> {
     let manifest = EngineManifest::decode("received manifest", manifest).ok()?;
     let at = AppliedMark::decode(manifest.applied.as_ref()).ok()?.at?;
     Some(peer::LogId {

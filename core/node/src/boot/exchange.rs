@@ -18,7 +18,8 @@
 //! * a node that was declared lost when the cluster lost its majority is not confirmed, and is told
 //!   why (`recovered`).
 //!
-//! Elsewhere: the rules (`known`), the callers of `may_take_part` (`transport`).
+//! Elsewhere: the rules (`known`), the file (`table_file`), the callers of `may_take_part`
+//! (`peer_requests`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,9 +28,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use minikv_base::env::clock;
 use minikv_base::env::disk::Disk;
-use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::jobs::{Job, JobError, Jobs};
 use minikv_cluster::replica::peers::{PeerError, Peers};
@@ -38,15 +38,18 @@ use parking_lot::Mutex;
 use prost::Message;
 
 use super::addresses::Addresses;
-use super::known::{BootVerdict, KnownBoots, is_confirmed};
+use super::confirmations::Confirmations;
+use super::known::{BootVerdict, KnownBoots};
+use super::markers::Markers;
 use super::number::{Boot, BootHistory};
 use super::recovered::Recovered;
+use super::table_file::{self, BootsRow};
+use super::wire::{
+    MalformedBoot, boot_from_wire, boot_to_wire, nonce_to_wire, table_from_wire, table_to_wire,
+};
 use crate::StartError;
 use crate::exclusion::Exclusion;
-use minikv_storage::mirrored_file::{Body, MirroredFile, MirroredRead};
 
-const FORMAT: u32 = 1;
-const MAGIC: [u8; 8] = *b"minikvBK";
 /// The timeout for a peer's response. The peer fsyncs four times before it responds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay after a request that got no response or no confirmation.
@@ -57,25 +60,14 @@ const REPEAT_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(1)..=Durat
 /// Within those bounds, the interval grows with the cluster, which keeps the rate of messages low.
 const REPEAT_INTERVAL_PER_PEER: Duration = Duration::from_millis(500);
 
-/// Body of the file `boots`.
-#[derive(Clone, PartialEq, Message)]
-struct BootsRow {
-    #[prost(message, repeated, tag = "1")]
-    nodes: Vec<peer::KnownBoot>,
-    #[prost(message, repeated, tag = "2")]
-    addresses: Vec<peer::KnownAddress>,
-    #[prost(message, optional, tag = "3")]
-    recovered: Option<peer::Recovered>,
-}
-
 /// Why a boot was not confirmed. The request is retried.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExchangeError {
     /// This node is excluded, for the given reason.
     #[error("{0}")]
     Excluded(String),
-    #[error("the boot records in the message are malformed")]
-    Unreadable,
+    #[error(transparent)]
+    Unreadable(#[from] MalformedBoot),
     #[error("the response came from an earlier boot of the peer")]
     Outdated,
     #[error("the peer sent an unexpected response")]
@@ -96,7 +88,7 @@ pub(crate) enum ExchangeError {
 /// is not a failure of the job.
 pub(crate) fn report_exchange(job: &Job, error: Option<&ExchangeError>) {
     match error {
-        Some(error @ (ExchangeError::NotWritten(_) | ExchangeError::Unreadable)) => {
+        Some(error @ (ExchangeError::NotWritten(_) | ExchangeError::Unreadable(_))) => {
             job.failed(JobError::transient(error));
         }
         _ => job.succeeded(),
@@ -107,8 +99,7 @@ pub(crate) fn report_exchange(job: &Job, error: Option<&ExchangeError>) {
 pub(crate) struct BootExchange {
     node: NodeId,
     own: BootHistory,
-    /// The nodes that this one was founded with or contacted to join. They act as the voters of a
-    /// group whose log names none yet.
+    /// The nodes that this one was founded with or contacted to join.
     founders: BTreeSet<NodeId>,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -122,97 +113,6 @@ pub(crate) struct BootExchange {
     jobs: Jobs,
 }
 
-#[derive(Default)]
-struct Confirmations {
-    by: BTreeSet<NodeId>,
-    /// Groups in which enough voters have confirmed this boot. This holds for the rest of the run.
-    groups: BTreeSet<GroupId>,
-}
-
-fn nonce_to_wire(boot: Boot) -> Bytes {
-    Bytes::copy_from_slice(&boot.nonce.to_be_bytes())
-}
-
-fn boot_to_wire(node: NodeId, boot: Boot) -> peer::KnownBoot {
-    peer::KnownBoot {
-        node: node.0,
-        number: boot.number,
-        nonce: nonce_to_wire(boot),
-    }
-}
-
-fn boot_from_wire(number: u64, nonce: &[u8]) -> Result<Boot, ExchangeError> {
-    let nonce = nonce.try_into().map_err(|_| ExchangeError::Unreadable)?;
-    Ok(Boot {
-        number,
-        nonce: u128::from_be_bytes(nonce),
-    })
-}
-
-/// Decodes all rows, or fails if any is malformed.
-fn table_from_wire(rows: &[peer::KnownBoot]) -> Result<KnownBoots, ExchangeError> {
-    let one = |row: &peer::KnownBoot| {
-        let boot = boot_from_wire(row.number, &row.nonce)?;
-        Ok((NodeId(row.node), boot))
-    };
-    rows.iter().map(one).collect()
-}
-
-fn table_to_wire(boots: &KnownBoots) -> Vec<peer::KnownBoot> {
-    boots
-        .iter()
-        .map(|(node, boot)| boot_to_wire(node, boot))
-        .collect()
-}
-
-fn file_in(dir: &Path) -> MirroredFile {
-    MirroredFile::new(dir, "boots", MAGIC)
-}
-
-/// Whether this node has ever known another node.
-pub(crate) fn has_peers(disk: &dyn Disk, dir: &Path) -> Result<bool, StartError> {
-    Ok(!knows_only(disk, dir, |_| false)?)
-}
-
-/// Whether every node that this node has ever known satisfies `is_removed`.
-pub(crate) fn knows_only(
-    disk: &dyn Disk,
-    dir: &Path,
-    is_removed: impl Fn(NodeId) -> bool,
-) -> Result<bool, StartError> {
-    let found = file_in(dir).read(disk);
-    match found.map_err(StartError::io("read boots", dir))? {
-        MirroredRead::Absent => Ok(true),
-        MirroredRead::Damaged(_) => Ok(false),
-        MirroredRead::Intact { bodies, .. } => {
-            let row = |body: &Body| BootsRow::decode(body.bytes.clone()).unwrap_or_default();
-            let mut known = bodies.iter().flat_map(|body| row(body).nodes);
-            Ok(known.all(|known| is_removed(NodeId(known.node))))
-        }
-    }
-}
-
-/// The address that this node announced to its peers. Empty if it announced none.
-pub(crate) fn told_address(
-    disk: &dyn Disk,
-    dir: &Path,
-    node: NodeId,
-) -> Result<String, StartError> {
-    let found = file_in(dir).read(disk);
-    let MirroredRead::Intact { bodies, .. } = found.map_err(StartError::io("read boots", dir))?
-    else {
-        return Ok(String::new());
-    };
-    let mut known = Addresses::default();
-    for body in bodies {
-        // Unreadable data is reported when the directory is opened.
-        let row = BootsRow::decode(body.bytes).unwrap_or_default();
-        known.learn_all(&Addresses::of_wire(&row.addresses));
-    }
-    let own = known.iter().find(|(known, _)| *known == node);
-    Ok(own.map_or_else(String::new, |(_, address)| address.to_owned()))
-}
-
 impl BootExchange {
     /// Reads the known boots. A node that has never known a peer has no file.
     pub(crate) fn open(
@@ -222,28 +122,7 @@ impl BootExchange {
         own: BootHistory,
         founders: BTreeSet<NodeId>,
     ) -> Result<BootExchange, StartError> {
-        let found = file_in(dir).read(&*disk);
-        let mut known = KnownBoots::default();
-        let mut addresses = Addresses::default();
-        let mut recovered = Recovered::default();
-        match found.map_err(StartError::io("read boots", dir))? {
-            MirroredRead::Absent => {}
-            MirroredRead::Damaged(what) => return Err(StartError::damaged(dir, "boots", what)),
-            // If the copies differ, merge both: a crash occurred between the two writes, and known
-            // boots only increase.
-            MirroredRead::Intact { bodies, .. } => {
-                let unreadable = || StartError::damaged(dir, "boots", "unreadable".to_owned());
-                for body in bodies {
-                    let row = BootsRow::decode(body.bytes).map_err(|_| unreadable())?;
-                    let boots = table_from_wire(&row.nodes).map_err(|_| unreadable())?;
-                    boots
-                        .iter()
-                        .for_each(|(node, boot)| known.learn(node, boot));
-                    addresses.learn_all(&Addresses::of_wire(&row.addresses));
-                    recovered.learn(&Recovered::of_wire(row.recovered.as_ref()));
-                }
-            }
-        }
+        let (known, addresses, recovered) = table_file::read(&*disk, dir)?;
         let exclusion = Exclusion::default();
         if recovered.refuses(node) {
             exclusion.exclude(recovered.words(node));
@@ -251,13 +130,13 @@ impl BootExchange {
         Ok(BootExchange {
             node,
             own,
+            confirmations: Mutex::new(Confirmations::new(node, founders.clone())),
             founders,
             disk,
             dir: dir.to_owned(),
             known: Mutex::new(known),
             addresses: Mutex::new(addresses),
             recovered: Mutex::new(recovered),
-            confirmations: Mutex::default(),
             exclusion: Arc::new(exclusion),
             writing: tokio::sync::Mutex::new(()),
             jobs: Jobs::default(),
@@ -350,12 +229,7 @@ impl BootExchange {
         self.founders.iter().copied()
     }
 
-    /// Whether this node may vote, campaign and acknowledge entries in a group. `voters` come from
-    /// its log.
-    ///
-    /// `catching_up`: the node has rejoined the group and is missing entries that were committed
-    /// without it. Its log names old voters or none, so the voters from the leader's request are
-    /// used instead, once the leader has named any.
+    /// Whether this boot is confirmed for a group. See `Confirmations::suffice`.
     pub(crate) fn may_take_part(
         &self,
         group: GroupId,
@@ -366,25 +240,21 @@ impl BootExchange {
             return false;
         }
         minikv_base::planted!("boot-not-confirmed-before-vote" => return true);
-        let mut confirmations = self.confirmations.lock();
-        if confirmations.groups.contains(&group) {
-            return true;
-        }
-        let is_catching_up = catching_up.is_some();
-        let named = catching_up.filter(|named| !named.is_empty());
-        let mut voters = named.map_or_else(voters, |named| vec![named]);
-        if voters.iter().all(BTreeSet::is_empty) {
-            if is_catching_up {
-                return false;
-            }
-            voters = vec![self.founders.clone()];
-        }
-        let is_confirmed = is_confirmed(&voters, self.node, &confirmations.by);
-        // Once the node has caught up, its log may name other voters.
-        if is_confirmed && !is_catching_up {
-            confirmations.groups.insert(group);
-        }
-        is_confirmed
+        self.confirmations
+            .lock()
+            .suffice(group, catching_up, voters)
+    }
+
+    /// Whether any peer has confirmed this boot within this time.
+    pub(super) fn was_confirmed_within(&self, time: Duration) -> bool {
+        self.confirmations
+            .lock()
+            .latest
+            .is_some_and(|at| at.elapsed() < time)
+    }
+
+    pub(super) fn markers(&self) -> Markers {
+        Markers::new(self.disk.clone(), &self.dir)
     }
 
     /// Resolves once a peer has rejected this node. Supports one waiting task.
@@ -485,11 +355,7 @@ impl BootExchange {
             addresses: reached.to_wire(),
             recovered: recovered.to_wire(),
         };
-        let body = row.encode_to_vec();
-        let (disk, file) = (self.disk.clone(), file_in(&self.dir));
-        let write = async move { file.write(&*disk, FORMAT, &body).await };
-        let written = task::spawn_thread("boots", write).await;
-        let written = written.map_err(io::Error::other).flatten();
+        let written = table_file::write(self.disk.clone(), &self.dir, &row).await;
         written.map_err(ExchangeError::NotWritten)?;
         *self.known.lock() = all;
         *self.addresses.lock() = reached;
@@ -601,7 +467,7 @@ impl BootExchange {
         let others = table.iter().filter(|(node, _)| *node != from);
         let table: KnownBoots = others.collect();
         self.learn(from, table, &answer.addresses).await?;
-        self.confirmations.lock().by.insert(from);
+        self.confirmations.lock().add(from);
         Ok(None)
     }
 
@@ -670,9 +536,6 @@ mod tests {
 
     use super::*;
 
-    /// The bytes of docs/formats/data-dir.md. A changed format gets a golden value of its own; this one stays readable.
-    const GOLDEN: &str = "6d696e696b76424b00000001000000190a17080210ac021a10101112131415161718191a1b1c1d1e1fb586a0a0";
-
     fn boot(number: u64, nonce: u128) -> Boot {
         Boot { number, nonce }
     }
@@ -699,24 +562,6 @@ mod tests {
             addresses: Vec::new(),
             recovered: None,
         }
-    }
-
-    #[test]
-    fn version_1_boot_table_is_written_and_read_byte_for_byte() {
-        let row = BootsRow {
-            nodes: vec![boot_to_wire(
-                NodeId(2),
-                boot(300, 0x1011_1213_1415_1617_1819_1a1b_1c1d_1e1f),
-            )],
-            addresses: Vec::new(),
-            recovered: None,
-        };
-        let file = file_in(Path::new("/data"));
-        let bytes = file.encode(FORMAT, &row.encode_to_vec());
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, GOLDEN);
-        let body = file.decode(&bytes).unwrap();
-        assert_eq!(BootsRow::decode(body.bytes).unwrap(), row);
     }
 
     /// A confirmation is a promise: a power cut right after it must not make the peer forget which boot it confirmed.
@@ -748,7 +593,7 @@ mod tests {
             let unknown = || vec![BTreeSet::new()];
             let first_entry = || vec![[NodeId(1)].into()];
             let now: BTreeSet<NodeId> = [1, 4, 6].map(NodeId).into();
-            let confirms = |node| _ = this.confirmations.lock().by.insert(NodeId(node));
+            let confirms = |node| this.confirmations.lock().add(NodeId(node));
             assert!(
                 !this.may_take_part(GroupId(1), None, unknown),
                 "it is a founder"

@@ -18,7 +18,7 @@ use minikv_base::ids::NodeId;
 use minikv_state::cluster_version::ClusterVersion;
 use prost::Message;
 
-use super::exchange;
+use super::table_file;
 use crate::{Cluster, StartError};
 use minikv_storage::mirrored_file::{Body, MirroredFile, MirroredRead};
 
@@ -194,8 +194,8 @@ pub fn stored_node(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredNode>, St
         node: identity.node.0,
         data_groups: identity.data_groups,
         joined: !identity.disk.is_empty(),
-        has_peers: exchange::has_peers(disk, dir)?,
-        address: exchange::told_address(disk, dir, identity.node)?,
+        has_peers: table_file::has_peers(disk, dir)?,
+        address: table_file::told_address(disk, dir, identity.node)?,
     }))
 }
 

@@ -18,8 +18,9 @@
 //!   commit.
 //!
 //! Limits: a copy that is taken and restored within one run of the node gets a new number and is
-//! not detected. If as many peers are unreachable as the group tolerates, the others may never have
-//! seen the newer boot; that is one more failure than the group is designed for.
+//! accepted (`vote_rules` makes that safe). If as many peers are unreachable as the group tolerates,
+//! the others may never have seen the newer boot; that is one more failure than the group is
+//! designed for.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,11 +8,26 @@
 //!   addresses   the address that each node announced in its latest boot
 //!   recovered   the nodes that continued after a majority was permanently lost
 //!   exchange    peers confirm or reject this boot, and learn its address
+//!               (`confirmations`, `table_file`, `wire`)
+//!   duplicate   a clone of a running node does not start
+//!   vote_guard  a disk that may be a snapshot elects no leader that lacks its forgotten entries
+//!               (`vote_rules`, `positions`)
+//!   diverged    a replica stops instead of giving up committed entries
+//!   markers     files that keep a clone or a diverged replica stopped
 //! ```
 
 pub(crate) mod addresses;
+mod confirmations;
+pub(crate) mod diverged;
+pub(crate) mod duplicate;
 pub(crate) mod exchange;
 pub(crate) mod identity;
 pub(crate) mod known;
+pub(crate) mod markers;
 pub(crate) mod number;
+pub(crate) mod positions;
 pub(crate) mod recovered;
+pub(crate) mod table_file;
+pub(crate) mod vote_guard;
+mod vote_rules;
+mod wire;

@@ -60,6 +60,7 @@ use tokio::sync::Notify;
 use super::hosted_file::{HostedGroups, Hosting, LogEnd};
 use super::{HostError, group_data, recover, report, upgrade};
 use crate::backup::{self, Holds};
+use crate::boot::diverged;
 use crate::boot::exchange::BootExchange;
 use crate::boot::identity::Identity;
 use crate::gateways::Gateways;
@@ -308,7 +309,9 @@ impl GroupHost {
     pub(crate) async fn leave_groups(&self, removal: &Job) {
         for group in self.registry().all() {
             let wanted = self.cluster_cache().with(|known| known.wanted(group.id));
-            if wanted.is_none_or(|wanted| wanted.contains(&self.node().0)) {
+            if wanted.is_none_or(|wanted| wanted.contains(&self.node().0))
+                || diverged::is_stopped(&group)
+            {
                 continue;
             }
             if let Err(error) = self.leave(&group).await {

@@ -20,6 +20,7 @@
 mod add_or_replace;
 mod drain_and_remove;
 pub(crate) mod follow_directory;
+pub(crate) mod forgotten_replicas;
 pub(crate) mod founding;
 pub(crate) mod group_data;
 mod host_error;

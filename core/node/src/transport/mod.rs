@@ -39,7 +39,7 @@ use minikv_base::env::clock::Instant;
 use minikv_base::env::net::{KnownPeer, Net, NotSent, TrafficClass};
 use minikv_base::env::task::JoinHandle;
 use minikv_base::env::{clock, task};
-use minikv_base::ids::NodeId;
+use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
 use minikv_cluster::replica::peers::Peers;
@@ -50,7 +50,9 @@ use tokio::sync::oneshot;
 
 use self::client::TransportPeers;
 use self::wire::{Request, Response};
+use super::boot::duplicate;
 use super::boot::exchange::BootExchange;
+use super::boot::vote_guard::{self, VoteGuard};
 use super::gateways::{self, Gateways, NotServed};
 use super::peer_requests::{self, NodeService};
 use super::proposal_dedup::ProposalDedup;
@@ -75,6 +77,7 @@ pub(super) struct Inner {
     cluster: Bytes,
     pub(super) node: NodeId,
     pub(super) boots: Arc<BootExchange>,
+    pub(super) vote_guard: VoteGuard,
     next_number: AtomicU64,
     /// Pending requests by number, each with its receiver.
     waiting: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<Response>)>>,
@@ -103,6 +106,7 @@ impl Transport {
             cluster: Bytes::copy_from_slice(&cluster.to_be_bytes()),
             node,
             boots: Arc::new(boots),
+            vote_guard: VoteGuard::default(),
             next_number: AtomicU64::new(1),
             waiting: Mutex::default(),
             round_trips: RoundTrips::default(),
@@ -112,10 +116,16 @@ impl Transport {
             cluster_cache,
             gateways,
         });
-        let tasks = vec![
+        let mut tasks = vec![
             task::spawn(inner.clone().listen()),
             task::spawn(inner.clone().watch_refusals()),
         ];
+        if !node.is_gateway() {
+            tasks.push(task::spawn(duplicate::watch(
+                inner.clone(),
+                inner.net.clone(),
+            )));
+        }
         let transport = Transport {
             inner,
             tasks: Mutex::new(tasks),
@@ -151,8 +161,18 @@ impl Transport {
 
     /// Starts serving requests for these groups.
     pub(super) fn serve(&self, groups: Arc<Registry>, service: Arc<dyn NodeService>) {
-        *self.inner.groups.write() = Some(groups);
+        // The lock keeps requests out until the guard is up, and makes its task wait for the groups.
+        let mut served = self.inner.groups.write();
+        self.guard_votes(groups.all().map(|group| group.id).collect());
+        *served = Some(groups);
         *self.inner.service.write() = Some(service);
+    }
+
+    /// Holds these replicas back until they know what they may have forgotten.
+    pub(super) fn guard_votes(&self, groups: Vec<GroupId>) {
+        self.inner.vote_guard.hold(&groups);
+        let guard = task::spawn(vote_guard::run(self.inner.clone(), self.peers(), groups));
+        self.tasks.lock().push(guard);
     }
 
     /// Passes the peers' addresses and keys to the network layer.

@@ -1,0 +1,153 @@
+//! Reports how far this node's replicas have advanced, and requests that from a peer.
+//!
+//! Always true: a report comes from local state and needs neither a leader nor a confirmed boot, so
+//! nodes that start together do not wait for each other.
+//!
+//! Elsewhere: what follows from the reports (`vote_rules`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::try_join;
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_cluster::group::{Group, MemberStatus};
+use minikv_cluster::raft::types::{decode_vote, voters_of};
+use minikv_cluster::replica::peers::{PeerError, Peers};
+use minikv_proto::control::{Position, Positions, ReadPositions, request, response};
+use minikv_proto::peer::{self, ask, reply};
+use minikv_storage::log;
+
+use crate::transport::Inner;
+
+pub(super) const TIMEOUT: Duration = Duration::from_millis(1_200);
+
+fn to_wire(id: log::LogId) -> peer::LogId {
+    peer::LogId {
+        term: id.term,
+        index: id.index,
+    }
+}
+
+/// 0 if the replica has no readable vote.
+pub(super) fn term(group: &Group) -> u64 {
+    let vote = group.log.log_state(group.id).vote;
+    vote.and_then(|vote| decode_vote(vote).ok())
+        .map_or(0, |vote| vote.leader_id.term)
+}
+
+pub(super) fn last(group: &Group) -> Option<peer::LogId> {
+    group.log.log_state(group.id).last.map(to_wire)
+}
+
+/// The newest entry known to be committed. After a start, that is the end of the checkpoint.
+pub(super) fn committed(group: &Group) -> Option<peer::LogId> {
+    let committed = group.log.committed(group.id);
+    committed.or_else(|| group.replica.mark().at).map(to_wire)
+}
+
+/// Two sets during a joint membership change.
+pub(crate) fn voters(group: &Group) -> Vec<BTreeSet<NodeId>> {
+    match group.raft() {
+        Some(raft) => raft.voters(),
+        // Damage stopped its Raft. The applied state still names the voters.
+        None => voters_of(&group.replica.mark()).unwrap_or_default(),
+    }
+}
+
+fn of_replica(group: &Group) -> Position {
+    let is_electable = group.raft().is_some_and(|raft| raft.is_electable())
+        && group.may_vote()
+        && !group.log.is_stalled()
+        && !group.has_unreadable_rows();
+    Position {
+        group: u32::from(group.id.0),
+        committed: committed(group),
+        last: last(group).filter(|_| is_electable),
+        term: term(group),
+        leads: group.leads(),
+        voters: voters(group).iter().flatten().map(|node| node.0).collect(),
+    }
+}
+
+pub(crate) fn report(inner: &Inner, request: &ReadPositions) -> Positions {
+    let Some(registry) = inner.groups.read().clone() else {
+        return Positions {
+            groups: Vec::new(),
+            starting: true,
+        };
+    };
+    let ids = request
+        .groups
+        .iter()
+        .filter_map(|id| u16::try_from(*id).ok());
+    let groups = ids.map(GroupId).map(|id| match registry.find(id) {
+        Some(group) if !matches!(group.status(), MemberStatus::Refused(_)) => of_replica(&group),
+        _ => {
+            let placed = inner.cluster_cache.with(|known| known.wanted(id));
+            Position {
+                group: u32::from(id.0),
+                voters: placed.into_iter().flatten().collect(),
+                ..Position::default()
+            }
+        }
+    });
+    Positions {
+        groups: groups.collect(),
+        starting: false,
+    }
+}
+
+fn unexpected(node: NodeId) -> PeerError {
+    PeerError {
+        node,
+        why: "unexpected response".to_owned(),
+    }
+}
+
+pub(super) async fn request(
+    peers: &dyn Peers,
+    node: NodeId,
+    groups: &[GroupId],
+) -> Result<Positions, PeerError> {
+    let groups = groups.iter().map(|id| u32::from(id.0)).collect();
+    let request = request::What::ReadPositions(ReadPositions { groups });
+    match peers.control(node, request, TIMEOUT).await {
+        Ok(response::What::Positions(positions)) => Ok(positions),
+        Ok(_) => Err(unexpected(node)),
+        Err(error) if error.is_unsupported() => request_from_older_build(peers, node).await,
+        Err(error) => Err(error),
+    }
+}
+
+/// An older build reveals everything except its committed entries, in two other responses.
+async fn request_from_older_build(peers: &dyn Peers, node: NodeId) -> Result<Positions, PeerError> {
+    let ask = |what| peers.ask(node, GroupId::DIRECTORY, what, TIMEOUT);
+    let responses = try_join(
+        ask(ask::What::Survey(peer::Survey::default())),
+        ask(ask::What::Report(peer::Report {})),
+    );
+    let (reply::What::Surveyed(survey), reply::What::Report(report)) = responses.await? else {
+        return Err(unexpected(node));
+    };
+    let groups = survey.copies.into_iter().map(|copy| {
+        let member = report
+            .groups
+            .iter()
+            .find(|member| member.group == copy.group);
+        let voters: Vec<u64> = copy.voters.into_iter().flat_map(|set| set.nodes).collect();
+        let is_electable =
+            copy.trouble.is_empty() && !report.disk_stalled && voters.contains(&node.0);
+        Position {
+            group: copy.group,
+            term: member.map_or(0, |member| member.term),
+            last: copy.last.filter(|_| is_electable),
+            committed: None,
+            leads: member.is_some_and(|member| member.leader == node.0),
+            voters,
+        }
+    });
+    Ok(Positions {
+        groups: groups.collect(),
+        starting: false,
+    })
+}

@@ -1,0 +1,254 @@
+//! Nodes that are restored from a snapshot of their current run, and clones of running nodes.
+
+use std::time::Duration;
+
+use minikv_core::env::clock;
+use minikv_core::env::sim::{Delivery, run};
+use minikv_core::node::Limits;
+use minikv_proto::peer::{self, ask, message::Content};
+use minikv_tests::cluster::drive_audit;
+use minikv_tests::cluster::nodes::fixed_limits;
+use minikv_tests::cluster::nodes::snapshots::RestoredDisks;
+use minikv_tests::cluster::objects::content;
+use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
+use minikv_tests::invariants::packs::PackDemands;
+use prost::Message;
+
+use super::world::{CHANGE_TIMEOUT, VALUES, World, until};
+
+async fn seconds(count: u64) {
+    clock::sleep(Duration::from_secs(count)).await;
+}
+
+fn drop_requests(cluster: &ThreeNodes, which: impl Fn(u64, &ask::What) -> bool + Send + 'static) {
+    cluster.net.tap(move |sent| {
+        match peer::Message::decode(sent.message.clone()).unwrap().content {
+            Some(Content::Ask(peer::Ask {
+                what: Some(what), ..
+            })) if which(sent.from, &what) => Delivery::Held,
+            _ => Delivery::Normal,
+        }
+    });
+}
+
+/// Leaves an acknowledged write of group 1 on a single running node. Returns that node and the key.
+async fn forget_a_write(cluster: &ThreeNodes) -> (u64, String) {
+    let (restored, [intact, behind]) = cluster.roles(1);
+    let (snapshot, key) = (
+        cluster.nodes.snapshot(restored),
+        cluster.key_in(1, "forgotten"),
+    );
+    cluster.nodes.crash(behind, None);
+    seconds(2).await;
+    cluster.put(intact, &key, LARGE).await;
+    seconds(1).await;
+    cluster.nodes.restore(snapshot, RestoredDisks::All);
+    (intact, key)
+}
+
+fn start_all(cluster: &ThreeNodes) {
+    (1..=3).for_each(|node| cluster.nodes.start(node));
+}
+
+async fn assert_on_every_disk(cluster: &ThreeNodes, key: &str) {
+    seconds(8).await;
+    // Before any read, because reading a missing chunk would trigger its repair.
+    cluster.settle(CHANGE_TIMEOUT).await;
+    for node in 1..=3 {
+        assert_eq!(cluster.damaged(node).await, [""; 0]);
+        assert_eq!(cluster.get(node, key).await, content(LARGE));
+    }
+}
+
+/// If the intact node restarts too, it no longer knows that the write was committed.
+#[test]
+fn restored_node_and_stale_node_elect_no_leader() {
+    for all_restart in [false, true] {
+        run(1, async move {
+            let cluster = ThreeNodes::start(1).await;
+            let (intact, key) = forget_a_write(&cluster).await;
+            if all_restart {
+                cluster.nodes.crash(intact, None);
+            }
+            drop_requests(&cluster, move |from, what| {
+                from == intact && matches!(what, ask::What::PreVote(_))
+            });
+            start_all(&cluster);
+            seconds(10).await;
+            assert_eq!(cluster.nodes.leader(1), None);
+            drop_requests(&cluster, |_, _| false);
+            assert_on_every_disk(&cluster, &key).await;
+        });
+    }
+}
+
+#[test]
+fn restored_node_waits_for_a_briefly_unreachable_voter() {
+    run(2, async {
+        let cluster = ThreeNodes::start(2).await;
+        let (intact, key) = forget_a_write(&cluster).await;
+        cluster.isolate(intact);
+        start_all(&cluster);
+        seconds(3).await;
+        cluster.net.clear_cuts();
+        assert_on_every_disk(&cluster, &key).await;
+    });
+}
+
+#[test]
+fn replica_stops_instead_of_replacing_committed_entries() {
+    for by_snapshot in [false, true] {
+        run(3, async move {
+            let keep_log_bytes = if by_snapshot { 1 } else { 1 << 20 };
+            let cluster = ThreeNodes::with_drives(
+                3,
+                Limits {
+                    keep_log_bytes,
+                    ..fixed_limits()
+                },
+                0,
+            )
+            .await;
+            let (intact, _) = forget_a_write(&cluster).await;
+            cluster.isolate(intact);
+            start_all(&cluster);
+            seconds(9).await;
+            let (other, key) = (intact % 3 + 1, cluster.key_in(1, "new"));
+            for _ in 0..30 {
+                cluster.put(other, &key, SMALL).await;
+            }
+            seconds(3).await;
+            let digest = || cluster.node(intact).replicas()[1].digest;
+            let before = digest();
+            cluster.net.clear_cuts();
+            seconds(5).await;
+            assert_eq!(digest(), before);
+            for _ in 0..2 {
+                let damage = cluster.node(intact).status().await.damage.join("\n");
+                assert!(damage.contains("g1: the replica has diverged"), "{damage}");
+                assert!(cluster.node(intact).ready().is_err());
+                cluster.put(other, &key, SMALL).await;
+                cluster.nodes.crash(intact, None);
+                cluster.nodes.start(intact);
+                seconds(3).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn restored_node_fetches_a_copy_that_it_had_confirmed() {
+    run(4, async {
+        let cluster = ThreeNodes::start(4).await;
+        let ((leader, [node, _]), key) = (cluster.roles(1), cluster.key_in(1, "key"));
+        let drop_fetches =
+            || drop_requests(&cluster, |_, what| matches!(what, ask::What::FetchFrame(_)));
+        cluster.nodes.crash(node, None);
+        seconds(2).await;
+        cluster.put(leader, &key, LARGE).await;
+        drop_fetches();
+        cluster.nodes.start(node);
+        seconds(3).await;
+        cluster.node(node).checkpoint_now().await.unwrap();
+        let snapshot = cluster.nodes.snapshot(node);
+        drop_requests(&cluster, |_, _| false);
+        cluster.settle(CHANGE_TIMEOUT).await;
+
+        cluster.nodes.restore(snapshot, RestoredDisks::All);
+        // The next leader does not know what the node acknowledged, and so sends entries, not a snapshot.
+        cluster.nodes.crash(leader, None);
+        // The node searches its rows while they still list the copy as missing.
+        cluster.isolate(node);
+        drop_fetches();
+        start_all(&cluster);
+        seconds(30).await;
+        cluster.net.clear_cuts();
+        seconds(30).await;
+        drop_requests(&cluster, |_, _| false);
+        assert_on_every_disk(&cluster, &key).await;
+    });
+}
+
+#[test]
+fn restored_node_regains_replicas_that_it_received_after_the_snapshot() {
+    run(5, async {
+        let world = World::start(5, 1).await;
+        world.fill(1).await;
+        let (node, _) = (world.nodes.join(), world.nodes.join());
+        until("it has started", || world.nodes.running(node).is_some()).await;
+        assert!(world.node(node).replicas().is_empty());
+        let snapshot = world.nodes.snapshot(node);
+        world.until_all_lie_on(&[1, 2, 3]).await;
+        seconds(3).await;
+        world.nodes.restore(snapshot, RestoredDisks::All);
+        world.nodes.start(node);
+        world.until_all_lie_on(&[1, 2, 3]).await;
+        seconds(8).await;
+        // No leader can be elected without its vote.
+        world.nodes.crash(1, None);
+        seconds(3).await;
+        world.all_is_there(&[2, 3], VALUES).await;
+    });
+}
+
+#[test]
+fn first_node_restored_to_when_it_was_alone_does_not_harm_the_others() {
+    run(6, async {
+        let world = World::start(6, 1).await;
+        let snapshot = world.nodes.snapshot(1);
+        let others = [world.nodes.join(), world.nodes.join()];
+        world.until_all_lie_on(&[1, 2, 3]).await;
+        world.fill(2).await;
+        world.nodes.restore(snapshot, RestoredDisks::All);
+        others.iter().for_each(|other| world.net.cut(*other, 1));
+        world.nodes.start(1);
+        seconds(3).await;
+        world.net.clear_cuts();
+        seconds(5).await;
+        assert!(world.node(1).ready().is_err());
+        world.all_is_there(&others, VALUES).await;
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn fragments_are_complete_whichever_disks_are_restored() {
+    run(7, async {
+        let mut limits = fixed_limits();
+        // The repair must not depend on a periodic check.
+        limits.packs.check_every = Duration::from_secs(86_400);
+        limits.scrub_every = limits.packs.check_every;
+        let cluster = ThreeNodes::with_drives(7, limits, 2).await;
+        seconds(5).await;
+        for disks in RestoredDisks::CHOICES {
+            let (snapshot, key) = (cluster.nodes.snapshot(2), format!("{disks:?}"));
+            cluster.put(1, &key, LARGE).await;
+            drive_audit::flush(&cluster.nodes, 1).await.unwrap();
+            cluster.nodes.restore(snapshot, disks);
+            cluster.nodes.start(2);
+            seconds(5).await;
+            let demands = PackDemands::Complete { node_failures: 1 };
+            drive_audit::settle(&cluster.nodes, demands).await.unwrap();
+            assert_eq!(cluster.get(2, &key).await, content(LARGE));
+        }
+    });
+}
+
+#[test]
+fn clone_is_rejected_and_the_original_can_restart() {
+    run(8, async {
+        let cluster = ThreeNodes::start(8).await;
+        for node in 1..=3 {
+            cluster
+                .nodes
+                .start_clone(cluster.nodes.snapshot(node))
+                .await;
+            assert_eq!(cluster.nodes.failed(), [""; 0]);
+            cluster.put(node, "key", SMALL).await;
+            cluster.nodes.crash(node, None);
+            cluster.nodes.start(node);
+            seconds(3).await;
+            assert_eq!(cluster.get(node, "key").await, content(SMALL));
+        }
+    });
+}
