@@ -5,12 +5,14 @@
 //! |---|---|---|
 //! | `plan` | | chooses schemes, drives and repairs (pure) |
 //! | `node` | every node | the state that all of the following share, and the other nodes' reports |
+//! | `data_dir` | every node | protects the data directory's space on file systems that it shares with drives |
 //! | `local` | a drive's node | opens and registers drives, deletes garbage, finds missing and corrupt files |
 //! | `leader` | a group's leader | packs loose runs, rebuilds and moves fragments, repacks |
 //! | `manager` | any node | starts the jobs, serves other nodes, and runs operator commands |
 //!
 //! Elsewhere: the files (`storage::drive`), the rows (`state::packs`), reading (`cluster::pack`).
 
+mod data_dir;
 mod leader;
 mod local;
 mod manager;
@@ -20,6 +22,7 @@ pub mod plan;
 pub use local::known::behind_incarnation;
 pub use local::known::paths_in_use;
 pub use local::open::{DrivesAhead, OpenDrivesError};
+pub use manager::ErasureOverview;
 pub use manager::{DamagedFragment, FragmentCheck, known_paths};
 pub use manager::{
     DriveCommandError, DriveCondition, DriveManager, DriveMetrics, DriveStatus, ErasureStatus,

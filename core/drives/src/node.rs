@@ -1,5 +1,6 @@
 //! What all work on drives needs from its node, and the reports of the other nodes.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +15,7 @@ use minikv_cluster::group::Group;
 use minikv_cluster::pack::{DriveMap, Drives};
 use minikv_cluster::shard::router::Router;
 use minikv_cluster::store::log_failed;
+use minikv_proto::control::DataDirSpace;
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_proto::entry::{self, change_packs::Change};
 use minikv_proto::row;
@@ -22,11 +24,16 @@ use minikv_state::entry::Body;
 use minikv_storage::drive::{BLOCK_BYTES, CELL_BLOCKS, DriveError};
 use minikv_storage::log::Log;
 use minikv_storage::mirror::MirroredDisk;
+use parking_lot::Mutex;
+use prost::Message;
 
+use crate::plan::space::DriveSpace;
 use crate::plan::topology::{NodeReports, Topology};
 
 /// A node that takes longer to report counts as offline.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a node whose drives are all lost, so that it does not slow their rebuild.
+const LOST_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The drives that a node is started with.
 #[derive(Clone, Default)]
@@ -118,6 +125,10 @@ pub(crate) struct DriveNode {
     /// Whether this node's data directory has space, or is gaining some.
     pub is_freeing: AtomicBool,
     pub own_report: std::sync::OnceLock<OwnReport>,
+    /// The file system of the data directory, if it is known and there is no mirror.
+    pub data_dir_device: Option<u64>,
+    /// What each node, including this one, last reported about its data directory.
+    pub data_dirs: Mutex<BTreeMap<NodeId, DataDirSpace>>,
     reports: tokio::sync::Mutex<Option<(Instant, NodeReports)>>,
 }
 
@@ -159,10 +170,27 @@ pub(crate) async fn change_packs(
     commit(group, Body::ChangePacks(change)).await
 }
 
+fn has_only_lost_drives(map: &DriveMap, node: NodeId) -> bool {
+    let rows = map.drives.values().filter(|row| row.node == node.0);
+    let states = rows.map(row::Drive::state);
+    let mut states = states
+        .filter(|state| *state != row::DriveState::Removed)
+        .peekable();
+    states.peek().is_some() && states.all(|state| state == row::DriveState::Lost)
+}
+
 impl DriveNode {
     pub(crate) fn new(context: NodeContext) -> DriveNode {
+        let is_plain = context.options.mirror.is_none() && !context.id.is_gateway();
+        let device = is_plain.then(|| context.disk.device(&context.data_dir));
+        let data_dir_device = device.transpose().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot tell whether drives share the data directory's file system");
+            None
+        });
         DriveNode {
             context,
+            data_dir_device,
+            data_dirs: Mutex::default(),
             is_filling: AtomicBool::new(false),
             is_freeing: AtomicBool::new(true),
             own_report: std::sync::OnceLock::new(),
@@ -220,11 +248,18 @@ impl DriveNode {
 
     /// The current reports of the other nodes. With `probe`, they check their drives first.
     pub(crate) async fn request_reports(&self, probe: bool) -> NodeReports {
+        let map = &self.drives().map();
         let asked = self.other_nodes().into_iter().map(|node| async move {
-            let answer =
-                self.drives()
-                    .ask(node, What::Report(wire::Report { probe }), REPORT_TIMEOUT);
-            Some((node, answer.await.ok()?.report?))
+            let timeout = if !probe && has_only_lost_drives(map, node) {
+                LOST_NODE_TIMEOUT
+            } else {
+                REPORT_TIMEOUT
+            };
+            let what = What::Report(wire::Report { probe });
+            let answer = self.drives().ask(node, what, timeout).await.ok()?;
+            let data_dir = DataDirSpace::decode(answer.bytes).ok()?;
+            self.data_dirs.lock().insert(node, data_dir);
+            Some((node, answer.report?))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -239,6 +274,19 @@ impl DriveNode {
     pub(crate) async fn topology(&self, max_age: Duration) -> Result<Topology, KvError> {
         let map = self.drives().refresh_map().await?;
         Ok(self.topology_of(&map, &self.reports(max_age).await))
+    }
+
+    pub(crate) fn space_of(&self, topology: Topology) -> DriveSpace {
+        let data_dirs = self.data_dirs.lock().clone();
+        DriveSpace {
+            topology,
+            data_dirs,
+        }
+    }
+
+    /// Like `topology`, for work that writes fragments.
+    pub(crate) async fn space(&self, max_age: Duration) -> Result<DriveSpace, KvError> {
+        Ok(self.space_of(self.topology(max_age).await?))
     }
 
     /// Whether any node's data directory is filling up.

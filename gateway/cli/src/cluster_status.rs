@@ -2,6 +2,7 @@
 
 use comfy_table::{Table, presets};
 use minikv_admin::http::cluster::{ClusterStatus, GroupLine, NodeLine, clock_error};
+use minikv_admin::http::drives::waits_for_drives;
 
 use super::exit::{Exit, Failure};
 use super::output::visible;
@@ -118,8 +119,10 @@ fn node_notes(node: &NodeLine, status: &ClusterStatus) -> Vec<String> {
         note(leaving > 0, &format!("{leaving} moving out"));
         note(arriving > 0, &format!("{arriving} moving in"));
         let is_empty = node.groups.is_empty() && node.planned_groups.is_empty();
+        let waits = waits_for_drives(status, node.id);
+        note(waits, "waiting for its drives");
         note(
-            node.state == "draining" && is_empty,
+            node.state == "draining" && is_empty && !waits,
             "drained, ready to remove",
         );
     }
@@ -256,6 +259,22 @@ mod tests {
                 "{line}: {shown:#?}"
             );
         }
+    }
+
+    #[test]
+    fn node_is_ready_to_remove_only_once_its_drives_are_empty() {
+        let drained =
+            json!({ "up": true, "state": "draining", "groups": [], "supported_version": 8 });
+        let shown = lines(json!({
+            "this": 9, "copies": 3, "replicas": 3, "groups": [],
+            "waiting": ["the drives of node 12 still hold 5 bytes"],
+            "nodes": [node(1, drained.clone()), node(12, drained)],
+        }));
+        assert!(
+            shown[1].ends_with("- drained, ready to remove"),
+            "{shown:#?}"
+        );
+        assert!(shown[2].ends_with("- waiting for its drives"), "{shown:#?}");
     }
 
     /// An older server reports planned groups, so a node without any may still hold data.

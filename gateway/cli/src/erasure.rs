@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::drives::{
-    DriveFinding, ErasureReport, SchemeChanged, Severity, choice_text, parse_choice,
+    DriveFinding, ErasureResponse, SchemeChanged, Severity, choice_text, parse_choice,
 };
 use minikv_node::drives::SchemeChoice;
 use serde_json::json;
@@ -16,6 +16,7 @@ use super::output::{Output, visible};
 use super::status::size;
 
 pub(super) const PATH: &str = "/admin/v1/erasure";
+const STATUS: &str = "minikv erasure status";
 pub(super) const NO_DRIVES: &str = "this store has no drives; add one with: minikv drive add PATH";
 
 #[derive(Args, Debug)]
@@ -46,7 +47,7 @@ enum ErasureCommand {
     },
 }
 
-pub(super) async fn report(target: &ConnectionArgs) -> Result<ErasureReport, Failure> {
+pub(super) async fn report(target: &ConnectionArgs) -> Result<ErasureResponse, Failure> {
     ask(target, ClientCall::new(Method::GET).path(PATH)).await
 }
 
@@ -75,6 +76,19 @@ async fn set(target: &ConnectionArgs, scheme: &str, output: Output) -> Result<()
         let what = "without parity, the loss of any drive loses data";
         output.hint(what, "minikv erasure set auto");
     }
+    // The scheme is set, so a failed check does not fail the command.
+    match report(target).await.map(|response| response.obstacle) {
+        Ok(None) => {}
+        Ok(Some(obstacle)) => {
+            let obstacle = visible(&obstacle);
+            let (what, fix) = obstacle.split_once("; ").unwrap_or((&obstacle, STATUS));
+            output.hint(what, fix);
+        }
+        Err(_) => output.hint(
+            "could not check that the conversion has enough space",
+            STATUS,
+        ),
+    }
     Ok(())
 }
 
@@ -83,15 +97,20 @@ fn counted(count: u64, noun: &str) -> String {
 }
 
 /// How many drives and nodes may fail, such as "2 drives or 1 node".
-pub(super) fn tolerance(report: &ErasureReport) -> String {
+pub(super) fn tolerance(response: &ErasureResponse) -> String {
+    let report = &response.report;
     let drives = counted(report.drive_tolerance.into(), "drive");
     match report.node_tolerance {
+        0 if response.data_dir_unprotected && report.drive_tolerance > 0 => {
+            format!("{drives}, but not the data directory")
+        }
         0 => drives,
         nodes => format!("{drives} or {}", counted(nodes.into(), "node")),
     }
 }
 
-fn text(report: &ErasureReport) -> String {
+fn text(response: &ErasureResponse) -> String {
+    let report = &response.report;
     if report.drives.is_empty() {
         return NO_DRIVES.to_owned();
     }
@@ -110,7 +129,7 @@ fn text(report: &ErasureReport) -> String {
             "overhead",
             overhead.unwrap_or_else(|| "nothing is packed yet".to_owned()),
         ),
-        ("may fail", tolerance(report)),
+        ("may fail", tolerance(response)),
         (
             "drives",
             format!("{} of {} online", usable.count(), report.drives.len()),

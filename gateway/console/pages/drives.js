@@ -8,7 +8,7 @@ import { Bar, Code, Empty, Failure, Head, Loading, Tag, useLoad, useRepeat } fro
 
 /** @typedef {{ id: number | null, node: number, path: string, state: string, capacity: number, free: number | null, fragment_bytes: number, rebuild_bytes: number, errors: number }} Drive */
 /** @typedef {import("../lib/findings.js").Finding} Finding */
-/** @typedef {{ choice: string, scheme: string | null, overhead: number | null, drive_tolerance: number, node_tolerance: number, packed_bytes: number, loose_bytes: number, degraded_bytes: number, unreadable_bytes: number, rebuilding_bytes: number, converting_bytes: number, findings: Finding[], drives: Drive[] }} Erasure */
+/** @typedef {{ choice: string, scheme: string | null, overhead: number | null, drive_tolerance: number, node_tolerance: number, data_dir_unprotected?: boolean, packed_bytes: number, loose_bytes: number, degraded_bytes: number, unreadable_bytes: number, rebuilding_bytes: number, converting_bytes: number, findings: Finding[], drives: Drive[] }} Erasure */
 
 /** Each request reads the label of every drive and scans all packs. */
 const POLL_MS = 10_000;
@@ -30,7 +30,7 @@ function Summary({ erasure }) {
     <dl class="facts">
       <div><dt>Scheme</dt><dd>${scheme ?? "None"}${choice !== scheme && html`<${Tag} text=${choice} />`}</dd></div>
       <div><dt>Overhead</dt><dd>${overhead === null ? "Nothing packed yet" : `${overhead.toFixed(2)}×`}</dd></div>
-      <div><dt>Failure tolerance</dt><dd>${counted(drives, "drive")}${nodes > 0 && ` or ${counted(nodes, "node")}`}</dd></div>
+      <div><dt>Failure tolerance</dt><dd>${counted(drives, "drive")}${nodes > 0 && ` or ${counted(nodes, "node")}`}${drives > 0 && erasure.data_dir_unprotected && ", but not the data directory"}</dd></div>
       <div><dt>Packed</dt><dd>${bytes(erasure.packed_bytes)}</dd></div>
       <div><dt>Waiting to be packed</dt><dd>${bytes(erasure.loose_bytes)}</dd></div>
       ${pending.map(([name, size]) => size > 0 && html`<div key=${name}><dt>${name}</dt><dd>${bytes(size)}</dd></div>`)}

@@ -8,6 +8,23 @@ pub struct Envelope {
     #[prost(message, optional, tag = "11")]
     pub response: ::core::option::Option<Response>,
 }
+/// What a data directory needs of the file systems that it shares with drives. It is sent in the `bytes`
+/// of the response to a `drive.Report`. An older build sends none.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DataDirSpace {
+    /// The drives on those file systems.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub drives: ::prost::alloc::vec::Vec<u64>,
+    /// The free space that it needs to accept writes without delay.
+    #[prost(uint64, tag = "2")]
+    pub reserved: u64,
+    /// These drives reject a fragment that would leave less free space.
+    #[prost(uint64, tag = "3")]
+    pub min_free: u64,
+    /// What packing will free.
+    #[prost(uint64, tag = "4")]
+    pub loose_bytes: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
     #[prost(oneof = "request::What", tags = "1, 2, 3, 10")]

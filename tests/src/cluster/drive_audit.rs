@@ -1,5 +1,6 @@
 //! The audit of drives: an operator replaces the wiped ones and packs everything, the disks are
-//! compared with the rows, and everything is read without the drives of one node.
+//! compared with the rows, and everything is read without the drives of one node. In some seeds those
+//! drives stay dead until the packs have healed without them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use minikv_sim::MountHealth;
 use super::Simulation;
 use super::nodes::{DATA_GROUPS, Nodes};
 use crate::invariants::packs::{self, PackDemands};
+use crate::rng::Rng;
 
 /// Time for rebuilds and conversions, and for abandoned files to be deleted.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -74,6 +76,32 @@ pub async fn flush(nodes: &Nodes, through: u64) -> Result<(), String> {
             _ => {}
         }
         clock::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+/// Waits until some drives are lost, and no pack lacks a fragment any more.
+pub async fn heal_without_lost_drives(nodes: &Nodes, through: u64) -> Result<(), String> {
+    let deadline = clock::now() + SETTLE_TIMEOUT;
+    loop {
+        let status = nodes.command(through, |node| async move { node.drives().status().await });
+        let status = status.await;
+        if let Some(Ok(status)) = &status
+            && status
+                .drives
+                .iter()
+                .any(|drive| drive.condition == DriveCondition::Lost)
+            && status.missing_groups.is_empty()
+            && status.degraded_bytes + status.unreadable_bytes + status.rebuilding_bytes == 0
+            && !status.is_packing_blocked
+        {
+            return Ok(());
+        }
+        if clock::now() > deadline {
+            return Err(format!(
+                "packs did not heal without the lost drives: {status:?}"
+            ));
+        }
+        clock::sleep(Duration::from_secs(4)).await;
     }
 }
 
@@ -166,9 +194,19 @@ impl Simulation {
             });
         }
         self.read_keys().await?;
+        let stay_dead = !failing.is_empty() && Rng::named(self.seed, "dead drives").percent(25);
+        if stay_dead {
+            heal_without_lost_drives(&nodes, intact[0]).await?;
+            self.read_keys().await?;
+        }
         failing
             .iter()
             .for_each(|node| nodes.drives(*node, |drives| drives.heal()));
+        if stay_dead {
+            // The audit that follows needs the packs to have been converted back.
+            clock::sleep(Duration::from_secs(40)).await;
+            settle(&nodes, PackDemands::Complete { node_failures }).await?;
+        }
         Ok(())
     }
 }

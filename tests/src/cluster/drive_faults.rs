@@ -11,7 +11,7 @@ use minikv_core::drives::{FlushMark, SchemeChoice};
 use minikv_core::env::{clock, task};
 use minikv_sim::MountHealth;
 
-use super::drives::{empty_drive, path};
+use super::drives::{empty_drive, leave_free, path};
 use super::nodes::Nodes;
 use super::trace::Trace;
 use crate::invariants::packs::fragment_files;
@@ -22,6 +22,7 @@ pub(super) struct DriveFaults {
     trace: Trace,
     rng: Rng,
     remounts: Rng,
+    space_rng: Rng,
     /// The node whose drives lose data.
     pub damaged: Option<u64>,
 }
@@ -36,6 +37,7 @@ impl DriveFaults {
             trace: trace.clone(),
             rng,
             remounts: Rng::named(seed, "remounts"),
+            space_rng: Rng::named(seed, "drive space"),
         }
     }
 
@@ -52,6 +54,9 @@ impl DriveFaults {
                 4..=5 => self.damage(drive),
                 _ => self.command(node, drive),
             }
+            if self.space_rng.percent(5) {
+                self.drain_without_space(node).await;
+            }
         }
     }
 
@@ -65,6 +70,30 @@ impl DriveFaults {
                 "drives {drive} and {other} of node {node} change places"
             ));
         }
+    }
+
+    /// Nearly fills all drives, just before or after a drain is requested.
+    async fn drain_without_space(&mut self, through: u64) {
+        let (nodes, trace, rng) = (self.nodes.clone(), self.trace.clone(), &mut self.space_rng);
+        let number = 1 + rng.below(nodes.count() * nodes.drives_per_node() as u64);
+        let (left, delay) = (rng.below(200 << 10), Duration::from_millis(rng.below(300)));
+        let drain = async move {
+            clock::sleep(Duration::from_millis(100)).await;
+            let drained =
+                nodes.command(
+                    through,
+                    |node| async move { node.drives().drain(number).await },
+                );
+            let drained = drained.await;
+            trace.say(format!("drain {number} without space: {drained:?}"));
+        };
+        task::spawn(drain);
+        clock::sleep(delay).await;
+        for node in 1..=self.nodes.count() {
+            let disks = self.nodes.drives(node, |drives| drives.disks());
+            disks.iter().for_each(|disk| leave_free(disk, left));
+        }
+        self.trace.say(format!("all drives have {left} bytes left"));
     }
 
     fn interrupt(&mut self, node: u64, drive: usize) {

@@ -35,6 +35,15 @@ pub fn empty_drive(seed: u64) -> SimDisk {
     disk
 }
 
+/// Shrinks a disk so that it has this much free space.
+pub fn leave_free(disk: &SimDisk, bytes: u64) {
+    disk.set_capacity(CAPACITY);
+    // A disk that has crashed is about to be replaced by its copy.
+    if let Ok(space) = disk.env().disk.space(Path::new("/")) {
+        disk.set_capacity(space.capacity - space.free + bytes);
+    }
+}
+
 struct DriveBay {
     disk: SimDisk,
     /// `None` while it is unmounted.

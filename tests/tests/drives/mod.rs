@@ -8,3 +8,4 @@ mod machine;
 mod misplaced;
 mod packs;
 mod recovery;
+mod space;

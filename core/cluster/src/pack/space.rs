@@ -4,7 +4,7 @@
 //! that is not enough. "Out of space" is reported only when packing cannot help.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use minikv_base::env::clock;
@@ -19,6 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub struct SpaceGate {
     is_freeing: AtomicBool,
+    packing_space: AtomicU64,
     /// Notified when a write lacks space.
     pub needed: Arc<Notify>,
 }
@@ -27,6 +28,20 @@ impl SpaceGate {
     /// Whether uploads should wait. The margin lets frames that are in flight be accepted.
     pub fn is_tight(space: &LogSpace) -> bool {
         !space.above_soft_mark() || space.free < space.soft_mark + space.soft_mark / 2
+    }
+
+    /// Sets the space that uploads leave for the next pack, if drives share the file system.
+    #[doc(hidden)]
+    pub fn set_packing_space(&self, bytes: u64) {
+        self.packing_space.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Like `is_tight`, without the space for the next pack.
+    #[doc(hidden)]
+    pub fn holds_back(&self, space: &LogSpace) -> bool {
+        let packing_space = self.packing_space.load(Ordering::Relaxed);
+        let free = space.free.saturating_sub(packing_space);
+        SpaceGate::is_tight(&LogSpace { free, ..*space })
     }
 
     /// Records whether packing can free space in every data directory that lacks it.
@@ -41,7 +56,7 @@ impl SpaceGate {
 
     /// Waits while this node's data directory is nearly full and packing is freeing it.
     pub(crate) async fn wait(&self, log: &Log) {
-        if !self.is_freeing() || !SpaceGate::is_tight(&log.room()) {
+        if !self.is_freeing() || !self.holds_back(&log.room()) {
             return;
         }
         self.needed.notify_one();
@@ -51,7 +66,7 @@ impl SpaceGate {
             && clock::now() < deadline
             && log
                 .measure_room()
-                .is_ok_and(|space| SpaceGate::is_tight(&space))
+                .is_ok_and(|space| self.holds_back(&space))
         {
             clock::sleep(CHECK_INTERVAL).await;
         }

@@ -24,13 +24,14 @@ use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
 
 use super::reattach::ReattachBasis;
-use super::write::{PackSource, PackUrgency};
+use super::write::PackSource;
 use super::{FRESH, Packer, RECENT, members_and_tolerance};
 use crate::node::change_packs;
 use crate::plan::placement::{self, Purpose};
-use crate::plan::tasks::{self, PackTasks, TaskInputs};
+use crate::plan::space::{PackRequest, SpaceUse};
+use crate::plan::tasks::{self, PackTasks, SlotMoves, TaskInputs};
 use crate::plan::topology::Topology;
-use crate::plan::{health, scheme};
+use crate::plan::{health, outlook, scheme};
 
 /// No task of a round starts after this time.
 const ROUND_TIME: Duration = Duration::from_secs(20);
@@ -136,14 +137,14 @@ impl Packer {
         basis: &ScanBasis,
     ) -> Result<Vec<(Arc<Group>, PackTasks)>, KvError> {
         let (mut planned, mut surveys) = (Vec::new(), Vec::new());
-        let topology = Arc::new(basis.topology.clone());
+        let space = Arc::new(self.node.space_of(basis.topology.clone()));
         for group in groups {
-            let (view, topology, id) = (group.replica.view(), topology.clone(), group.id);
-            let needed = members_and_tolerance(group, &topology)?.1;
+            let (view, space, id) = (group.replica.view(), space.clone(), group.id);
+            let needed = members_and_tolerance(group, &space.topology)?.1;
             let (convert_to, merges) = (basis.convert_to, basis.merges);
             let (pack_bytes, seed) = (self.node.limits.pack_bytes, random::u64());
             let scanned = task::blocking(move || {
-                let topology = &*topology;
+                let topology = &space.topology;
                 let inputs = TaskInputs {
                     topology,
                     needed,
@@ -152,10 +153,12 @@ impl Packer {
                     merges,
                     seed,
                 };
-                Ok((
-                    tasks::plan(&*view, &inputs)?,
-                    health::survey(&*view, id, topology)?,
-                ))
+                let tasks = tasks::plan(&*view, &inputs)?;
+                let mut survey = health::survey(&*view, id, topology)?;
+                if outlook::is_stalled(&space, &tasks.repairs, needed) {
+                    survey.rebuilding_bytes = 0;
+                }
+                Ok((tasks, survey))
             });
             let (tasks, survey) = scanned.await.map_err(unreadable)?;
             planned.push((group.clone(), tasks));
@@ -189,21 +192,17 @@ impl Packer {
                     .map(|(rank, packs)| (rank, group, packs)),
             );
             for (pack, slots) in &tasks.rebalance {
-                moves.push(Box::pin(async move {
-                    self.move_fragments(group, topology, pack, slots)
-                        .await
-                        .map(|()| true)
-                }));
+                moves.push(Box::pin(self.rebalance(group, pack, slots)));
             }
         }
         repairs.sort_by_key(|(_, pack)| health::margin(topology, pack).unwrap_or(usize::MAX));
         repacks.sort_by_key(|(rank, ..)| *rank);
         let repairs = repairs
             .into_iter()
-            .map(|(group, pack)| Box::pin(self.repair(group, topology, pack)) as Task);
+            .map(|(group, pack)| Box::pin(self.repair(group, pack)) as Task);
         let repacks = repacks
             .into_iter()
-            .map(|(_, group, packs)| Box::pin(self.repack(group, topology, packs)) as Task);
+            .map(|(_, group, packs)| Box::pin(self.repack(group, packs)) as Task);
         let phases: [Vec<Task>; 3] = [repairs.collect(), repacks.collect(), moves];
 
         let mut cleaned = RoundResult::default();
@@ -260,26 +259,29 @@ impl Packer {
         Ok(true)
     }
 
-    async fn repair(
+    async fn rebalance(
         &self,
         group: &Group,
-        topology: &Topology,
         pack: &StoredPack,
+        moves: &SlotMoves,
     ) -> Result<bool, KvError> {
+        let available = self.node.space(FRESH).await?.available(SpaceUse::Tidying);
+        let with_space = placement::candidates(&available, pack.file_len(), Purpose::Maintenance);
+        let fits = moves
+            .iter()
+            .all(|(_, to)| with_space.iter().any(|drive| drive.id == *to));
+        if fits {
+            self.move_fragments(group, &available, pack, moves).await?;
+        }
+        Ok(fits)
+    }
+
+    async fn repair(&self, group: &Group, pack: &StoredPack) -> Result<bool, KvError> {
+        let space = self.node.space(FRESH).await?;
+        let topology = &space.topology;
         let needed = members_and_tolerance(group, topology)?.1;
-        let moves = tasks::repair_moves(topology, pack, needed, random::u64());
-        // A damaged file may still have the blocks that are needed.
-        let is_online = |slot: &usize| {
-            pack.file(*slot)
-                .and_then(|(drive, _)| topology.drives.get(&drive))
-                .is_some_and(|drive| drive.is_online)
-        };
-        let sources = (0..pack.row.slots.len()).filter(is_online).count();
-        let is_copy = moves.iter().all(|(slot, _)| is_online(slot));
-        if moves.is_empty()
-            || (sources < pack.layout.scheme.data() && !is_copy)
-            || self.recently_unreadable(pack.id.0).is_some()
-        {
+        let moves = space.repair_moves(pack, needed, random::u64());
+        if moves.is_empty() || self.recently_unreadable(pack.id.0).is_some() {
             return Ok(false);
         }
         let moved = self.move_fragments(group, topology, pack, &moves).await;
@@ -290,31 +292,23 @@ impl Packer {
     }
 
     /// Moves the runs of these packs into a new one. The old packs are dropped once they are released.
-    async fn repack(
-        &self,
-        group: &Arc<Group>,
-        topology: &Topology,
-        packs: &[StoredPack],
-    ) -> Result<bool, KvError> {
-        let usable: Vec<_> = topology
-            .drives
-            .values()
-            .filter(|drive| drive.takes_fragments())
-            .collect();
-        let target = scheme::target(topology)
-            .filter(|scheme| scheme::fits(*scheme, &usable, topology.needed));
-        let (Some(target), Some(first)) = (target, packs.first()) else {
+    async fn repack(&self, group: &Arc<Group>, packs: &[StoredPack]) -> Result<bool, KvError> {
+        let space = self.node.space(FRESH).await?;
+        let topology = &space.topology;
+        let needed = members_and_tolerance(group, topology)?.1;
+        let (Some(target), Some(first)) = (scheme::target(topology), packs.first()) else {
             return Ok(false);
         };
-        let purpose = tasks::repack_purpose(topology, packs);
-        let bytes = packs.iter().map(StoredPack::attached_bytes).sum::<u64>();
-        let with_space = placement::candidates(topology, bytes / target.data() as u64, purpose);
-        let urgency = match purpose {
-            Purpose::Maintenance => PackUrgency::Repack,
-            Purpose::NewData if scheme::fits(target, &with_space, topology.needed) => {
-                PackUrgency::Normal
-            }
-            Purpose::NewData => return Ok(false),
+        // If the whole batch does not fit, one pack may, unless it was only to be merged.
+        let alone = packs.chunks(1).filter(|one| {
+            one[0].layout.scheme != target
+                || tasks::repack_purpose(topology, one) == Purpose::Maintenance
+        });
+        let Some(packs) = std::iter::once(packs)
+            .chain(alone)
+            .find(|packs| space.can_repack(packs, needed))
+        else {
+            return Ok(false);
         };
         let mut sources = Vec::new();
         for pack in packs {
@@ -343,7 +337,8 @@ impl Packer {
         if sources.is_empty() || packs.iter().find(is_one).is_some_and(is_same) {
             return Ok(false);
         }
-        self.write_pack(group, first.vshard, sources, urgency)
+        let request = PackRequest::for_repack(topology, packs);
+        self.write_pack(group, first.vshard, sources, request)
             .await?;
         self.counters.repacked.fetch_add(bytes, Ordering::Relaxed);
         Ok(true)

@@ -152,7 +152,7 @@ impl Packer {
 }
 
 /// The members of a group, and what its packs must survive.
-fn members_and_tolerance(
+pub(crate) fn members_and_tolerance(
     group: &Group,
     topology: &Topology,
 ) -> Result<(Vec<Domains>, Tolerance), KvError> {

@@ -10,7 +10,7 @@ use minikv_proto::entry::{Backfill, Nothing, change_packs::Change};
 use minikv_state::packs::MAX_BACKFILLED;
 
 use super::Packer;
-use super::write::PackUrgency;
+use super::pack_loose::PackUrgency;
 use crate::node::change_packs;
 
 /// Small packs mostly wait for fsyncs.

@@ -20,9 +20,10 @@ use minikv_state::read;
 use minikv_storage::drive::{CELL_BUFFERS, PackTrailer};
 use minikv_storage::engine::{EngineError, View, unreadable};
 
-use super::Packer;
 use super::backfill::unfinished_shards;
-use super::write::{PackSource, PackUrgency};
+use super::write::PackSource;
+use super::{FRESH, Packer};
+use crate::plan::space::PackRequest;
 
 /// Packs that are written at once. Small packs mostly wait for fsyncs.
 const CONCURRENT_PACKS: usize = 8;
@@ -30,6 +31,13 @@ const CONCURRENT_PACKS: usize = 8;
 const FLUSH_FOR: Duration = Duration::from_secs(60);
 /// How soon a leader notices that another node's data directory is filling up.
 const FILLING_NOTICED_WITHIN: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum PackUrgency {
+    Normal,
+    /// A data directory is filling up, so a narrower scheme is better than none.
+    Filling,
+}
 
 /// The shards of a group that have loose runs.
 pub(super) fn loose_shards(view: &dyn View) -> Result<Vec<(VShard, row::Packing)>, EngineError> {
@@ -154,9 +162,20 @@ impl Packer {
         if runs.is_empty() || !group.leads() {
             return skipped.map_or(Ok(false), |why| Err(KvError::Unavailable(why)));
         }
-        self.write_pack(&group, vshard, runs, urgency).await?;
+        let (space, is_urgent) = (
+            self.node.space(FRESH).await?,
+            urgency == PackUrgency::Filling,
+        );
+        // A smaller pack may free the space that the rest needs.
+        while runs.len() > 1 && !space.can_pack(bytes, is_urgent) && space.can_pack(1, is_urgent) {
+            runs.sort_by_key(|source| source.run.len);
+            runs.truncate(runs.len() / 2);
+            bytes = runs.iter().map(|source| source.run.len).sum();
+        }
+        let request = PackRequest::for_loose(bytes, is_urgent);
+        self.write_pack(&group, vshard, runs, request).await?;
         self.counters.packed.fetch_add(bytes, Ordering::Relaxed);
-        if urgency == PackUrgency::Filling || self.flush_mark(group.id).is_some() {
+        if is_urgent || self.flush_mark(group.id).is_some() {
             self.node.drives().space.needed.notify_one();
         }
         Ok(true)

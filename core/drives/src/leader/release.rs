@@ -14,7 +14,6 @@ use minikv_base::ids::GroupId;
 use minikv_base::jobs::JobProgress;
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
-use minikv_cluster::pack::SpaceGate;
 use minikv_cluster::store::log_failed;
 use minikv_proto::entry::{FreeItem, ReleaseSuperseded};
 use minikv_state::entry::Body;
@@ -25,22 +24,30 @@ use minikv_storage::engine::unreadable;
 use super::pack_loose::loose_shards;
 use super::{FRESH, Packer, RECENT};
 use crate::node::commit;
-use crate::plan::placement::{self, Purpose};
-use crate::plan::scheme;
 
 const MAX_DELAY: Duration = Duration::from_secs(60);
 const RELEASE_PAGE: usize = 8 * MAX_RELEASED_PACKED;
 /// Without progress for this long, a full data directory is reported as full.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
+/// Data that was just packed is no longer loose, but takes up space for about this long.
+const COMPACTED_WITHIN: Duration = Duration::from_secs(10);
 /// Frames are released without delay for this long after a data directory was filling.
 const URGENT_FOR: Duration = Duration::from_secs(60);
+
+/// A group's loose bytes at an applied index.
+#[derive(Clone, Copy, Default)]
+struct LooseCount {
+    applied: u64,
+    bytes: u64,
+    largest_shard: u64,
+}
 
 #[derive(Default)]
 pub(super) struct SpaceHistory {
     /// Each group's applied index at some recent times, oldest first.
     applied_at: BTreeMap<GroupId, VecDeque<(Instant, u64)>>,
-    /// Each group's loose bytes, and the applied index at which they were counted.
-    loose: BTreeMap<GroupId, (u64, u64)>,
+    loose: BTreeMap<GroupId, LooseCount>,
+    could_pack_at: Option<Instant>,
     progress_at: Option<Instant>,
     filling_at: Option<Instant>,
 }
@@ -115,27 +122,40 @@ impl Packer {
     async fn track_space(&self) -> Result<bool, KvError> {
         let node = &self.node;
         let space = node.log.measure_room().map_err(log_failed)?;
-        let (mut loose, mut has_progress) = (0, !SpaceGate::is_tight(&space));
+        let (mut loose, mut largest_shard, mut has_progress) = (0, 0, false);
         for group in node.router.groups.data() {
             let (applied, view) = (group.replica.applied(), group.replica.view());
-            let counted = self
+            let mut counted = self
                 .space
                 .lock()
                 .loose
                 .get(&group.id)
                 .copied()
                 .unwrap_or_default();
-            let mut bytes = counted.1;
             // A group with damaged rows reports that itself.
-            if counted.0 != applied
+            if counted.applied != applied
                 && let Ok(shards) = loose_shards(&*view)
             {
-                bytes = shards.iter().map(|(_, packing)| packing.loose_bytes).sum();
-                has_progress |= bytes < counted.1 || read::superseded(&*view, 0).next().is_some();
-                self.space.lock().loose.insert(group.id, (applied, bytes));
+                let sizes = shards.iter().map(|(_, packing)| packing.loose_bytes);
+                let bytes = sizes.clone().sum();
+                has_progress |=
+                    bytes < counted.bytes || read::superseded(&*view, 0).next().is_some();
+                counted = LooseCount {
+                    applied,
+                    bytes,
+                    largest_shard: sizes.max().unwrap_or(0),
+                };
+                self.space.lock().loose.insert(group.id, counted);
             }
-            loose += bytes;
+            loose += counted.bytes;
+            largest_shard = counted.largest_shard.max(largest_shard);
         }
+        let (gate, is_shared) = (
+            &node.drives().space,
+            node.protect_data_dir(&space, loose).await,
+        );
+        gate.set_packing_space(if is_shared { largest_shard } else { 0 });
+        has_progress |= !gate.holds_back(&space);
         let is_filling = loose > space.spare() / 2;
         let is_freeing = {
             let progress_at = &mut self.space.lock().progress_at;
@@ -154,15 +174,18 @@ impl Packer {
         };
         let reports = node.reports(max_age).await;
         let topology = node.topology_of(&*node.drives().refresh_map().await?, &reports);
-        let candidates = placement::candidates(&topology, 1, Purpose::NewData);
-        let target = scheme::target(&topology)
-            .filter(|scheme| scheme::fits(*scheme, &candidates, topology.needed));
-        let can_pack = target.is_some() || scheme::fallback(&topology, &candidates).is_some();
-        node.drives()
-            .space
-            .set_freeing(can_pack && reports.values().all(|report| report.freeing));
+        let can_pack = node.space_of(topology).can_pack(1, true);
+        let SpaceHistory {
+            could_pack_at,
+            filling_at,
+            ..
+        } = &mut *self.space.lock();
+        if can_pack {
+            *could_pack_at = Some(clock::now());
+        }
+        let may_pack = could_pack_at.is_some_and(|at| at.elapsed() < COMPACTED_WITHIN);
+        gate.set_freeing(may_pack && reports.values().all(|report| report.freeing));
 
-        let filling_at = &mut self.space.lock().filling_at;
         if reports.values().any(|report| report.filling) {
             *filling_at = Some(clock::now());
             if can_pack {

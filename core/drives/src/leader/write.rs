@@ -29,8 +29,8 @@ use minikv_storage::drive::{FragmentName, PackEncoder, PackLayout, PackTrailer};
 
 use super::{FRESH, Packer, members_and_tolerance};
 use crate::node::{change_packs, drive_failed};
-use crate::plan::placement::{self, Purpose};
-use crate::plan::scheme;
+use crate::plan::outlook;
+use crate::plan::space::PackRequest;
 
 /// The budget for the buffers of all packs that this node writes.
 pub(super) const MEMORY_MIB: u32 = 192;
@@ -41,15 +41,6 @@ pub(super) struct PackSource {
     pub run: ChunkRun,
     /// The pack that it is in. `None` if it is loose.
     pub from: Option<PackId>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum PackUrgency {
-    Normal,
-    /// A data directory is filling up, so a narrower scheme is better than none.
-    Filling,
-    /// Like `Filling`, and it may use the reserved space.
-    Repack,
 }
 
 /// A pack whose files an entry has named.
@@ -65,12 +56,12 @@ impl Packer {
         group: &Arc<Group>,
         vshard: VShard,
         sources: Vec<PackSource>,
-        urgency: PackUrgency,
+        request: PackRequest,
     ) -> Result<(), KvError> {
         let writing = self.begin_writing();
         let len = sources.iter().map(|source| source.run.len).sum();
         let pack = self
-            .open_pack(group, vshard, len, urgency, writing.nonce)
+            .open_pack(group, vshard, len, &request, writing.nonce)
             .await?;
         let change = |change| change_packs(group, vshard, Some(pack.id), change);
         let sealed = async {
@@ -122,52 +113,27 @@ impl Packer {
         group: &Group,
         vshard: VShard,
         len: u64,
-        urgency: PackUrgency,
+        request: &PackRequest,
         nonce: u64,
     ) -> Result<OpenedPack, KvError> {
-        let (topology, limits) = (self.node.topology(FRESH).await?, &self.node.limits);
-        let (members, needed) = members_and_tolerance(group, &topology)?;
-        let purpose = if urgency == PackUrgency::Repack {
-            Purpose::Maintenance
-        } else {
-            Purpose::NewData
-        };
-        let place = |scheme| {
-            let layout = PackLayout::new(scheme, len, limits.block_bytes, limits.cell_blocks)?;
-            let candidates = placement::candidates(&topology, layout.body_len(), purpose);
-            Some((
-                layout,
-                placement::place(&candidates, scheme, needed, nonce)?,
-            ))
-        };
-        let target = scheme::target(&topology);
-        let narrower =
-            || scheme::fallback(&topology, &placement::candidates(&topology, len, purpose));
-        let placed = target.and_then(place).or_else(|| {
-            narrower()
-                .filter(|_| urgency != PackUrgency::Normal)
-                .and_then(place)
-        });
-        let Some((layout, drives)) = placed else {
-            let usable = topology
-                .drives
-                .values()
-                .filter(|drive| drive.takes_fragments());
-            let (usable, with_space) = (
-                usable.count(),
-                placement::candidates(&topology, len, purpose).len(),
-            );
-            return Err(KvError::Unavailable(match target {
-                Some(target) => format!(
-                    "too few drives for the scheme {target}: {usable} are online and writable, and {with_space} of them have free space; see `minikv drive ls`"
-                ),
-                None => scheme::why_not(&topology).unwrap_or_default(),
-            }));
-        };
+        let (space, limits) = (self.node.space(FRESH).await?, &self.node.limits);
+        let topology = &space.topology;
+        let (members, needed) = members_and_tolerance(group, topology)?;
+        let placed = space
+            .place(request, needed, nonce)
+            .and_then(|(scheme, drives)| {
+                let layout = PackLayout::new(scheme, len, limits.block_bytes, limits.cell_blocks)?;
+                Some((layout, drives))
+            });
+        let (layout, drives) =
+            placed.ok_or_else(|| KvError::Unavailable(outlook::why_not_placed(topology)))?;
         let open = wire::OpenPack {
             layout: Some(layout.to_row()),
             nonce,
-            drives: drives.iter().map(|drive| drive.domains()).collect(),
+            drives: drives
+                .iter()
+                .map(|drive| topology.domains(Some(*drive)))
+                .collect(),
             members,
         };
         let Done::Stage(entry) = change_packs(group, vshard, None, Change::Open(open)).await?
@@ -179,8 +145,8 @@ impl Packer {
         let id = PackId(entry);
         let files = drives.iter().enumerate().map(|(slot, drive)| {
             (
-                drive.id,
-                FragmentName::new(vshard, id, slot, &placement_of(entry, drive.id, nonce)),
+                *drive,
+                FragmentName::new(vshard, id, slot, &placement_of(entry, *drive, nonce)),
             )
         });
         let files = files.collect();

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a read failed, or a leader has given a file up | that file | by its verdict; read completely if it is still needed |
 //! | the drive comes online, and once a day | all | by name and length |
-//! | once per scrub period | all | read completely, bypassing the page cache |
+//! | spread over the scrub period (`scrub_pace`) | all | read completely, bypassing the page cache |
 //!
 //! Always true:
 //! * a file is deleted only on a linearizable verdict of its group, from undamaged rows, that was
@@ -27,6 +27,7 @@ use minikv_state::read::{self, FileVerdict};
 use minikv_storage::drive::{DriveError, FragmentName};
 use minikv_storage::engine::View;
 
+use super::scrub_pace::{SHARDS_PER_SLICE, ScrubPace};
 use super::{DrivePath, LocalDrives};
 use crate::node::{DriveNode, change_packs, drive_failed};
 
@@ -58,8 +59,17 @@ struct CheckProgress {
     /// The shards that are left of the current comparison.
     to_compare: BTreeSet<VShard>,
     bytes: BTreeMap<VShard, u64>,
-    /// The next shard of a scrub in progress, and when that was last saved.
-    scrub: Option<(u32, Instant)>,
+    scrub: Option<ScrubProgress>,
+}
+
+struct ScrubProgress {
+    drive: DriveId,
+    next_shard: u32,
+    saved_at: Instant,
+    /// The earliest start of the next slice.
+    not_before: Instant,
+    /// The time until it is due, as of the last step.
+    due_in: Duration,
 }
 
 /// Checks a drive until it is dropped.
@@ -93,9 +103,11 @@ pub(super) async fn run(local: Weak<LocalDrives>, path: Weak<DrivePath>) {
             None => Ok(false),
         };
         drop((local, path));
+        let scrub = progress.scrub.as_ref();
+        let rest = scrub.map_or(INTERVAL, |scrub| scrub.due_in.min(INTERVAL));
         match (job.report(stepped), id) {
             (Some(true), _) => minikv_base::env::task::yield_now().await,
-            (Some(false), Some(_)) => _ = clock::timeout(INTERVAL, drive.has_suspects()).await,
+            (Some(false), Some(_)) => _ = clock::timeout(rest, drive.has_suspects()).await,
             _ => clock::sleep(RETRY_DELAY).await,
         }
     }
@@ -314,32 +326,39 @@ impl DriveChecker<'_> {
         Ok(files)
     }
 
-    /// Scrubs one shard, if a scrub is due. Returns whether more are left.
+    /// Scrubs one shard, if it is due. Returns whether it was.
     async fn scrub_step(
         &self,
         local: &Arc<LocalDrives>,
         progress: &mut CheckProgress,
     ) -> Result<bool, JobError> {
         let is_own = |one: &&mut KnownDrive| one.drive == self.id.0;
-        let (next, mut saved_at) = match progress.scrub {
-            Some(scrub) => scrub,
-            None => {
-                // A time in the future means that the clock was set back.
-                let age = clock::wall_ms().abs_diff(self.path.scrubbed_ms.load(Ordering::Relaxed));
-                if Duration::from_millis(age) < self.node.scrub_every {
-                    return Ok(false);
-                }
-                let saved = local
-                    .known
-                    .lock()
-                    .await
-                    .drives
-                    .iter_mut()
-                    .find(is_own)
-                    .map(|one| one.scrub_from);
-                (saved.unwrap_or(0), clock::now())
+        let map = self.node.drives().map();
+        let number = map.drives.get(&self.id).map_or(0, |row| row.number);
+        let pace = ScrubPace::new(self.node.scrub_every.max(INTERVAL), number);
+        let scrub = match &mut progress.scrub {
+            Some(scrub) if scrub.drive == self.id => scrub,
+            other => {
+                let mut known = local.known.lock().await;
+                let saved = known.drives.iter_mut().find(is_own);
+                other.insert(ScrubProgress {
+                    drive: self.id,
+                    next_shard: saved.map_or(0, |one| one.scrub_from),
+                    saved_at: clock::now(),
+                    not_before: clock::now() + pace.start_delay(),
+                    due_in: Duration::ZERO,
+                })
             }
         };
+        let (next, now) = (scrub.next_shard, clock::now());
+        if next.is_multiple_of(SHARDS_PER_SLICE) {
+            let scrubbed_ms = self.path.scrubbed_ms.load(Ordering::Relaxed);
+            let scheduled = pace.due_in(next, scrubbed_ms, clock::wall_ms());
+            scrub.due_in = scheduled.max(scrub.not_before.since(now));
+            if scrub.due_in >= Duration::from_millis(1) {
+                return Ok(false);
+            }
+        }
         // Missing files are left to the regular comparison.
         if let Ok(vshard) = u8::try_from(next).map(VShard)
             && !self
@@ -356,8 +375,13 @@ impl DriveChecker<'_> {
                 _ = self.verify(name).await?;
             }
         }
+        if next.is_multiple_of(SHARDS_PER_SLICE) {
+            scrub.not_before = now + pace.min_interval();
+        }
+        let rests =
+            (next + 1).is_multiple_of(SHARDS_PER_SLICE) && pace.min_interval() >= SAVE_INTERVAL;
         let is_over = next >= u32::from(u8::MAX);
-        if is_over || saved_at.elapsed() >= SAVE_INTERVAL {
+        if is_over || rests || scrub.saved_at.elapsed() >= SAVE_INTERVAL {
             let mut known = local.known.lock().await;
             let saved = local.update_known(&mut known, |known| {
                 for one in known.drives.iter_mut().filter(is_own) {
@@ -368,9 +392,9 @@ impl DriveChecker<'_> {
                 }
             });
             saved.await.map_err(JobError::persistent)?;
-            saved_at = clock::now();
+            scrub.saved_at = clock::now();
         }
-        progress.scrub = (!is_over).then_some((next + 1, saved_at));
-        Ok(!is_over)
+        scrub.next_shard = if is_over { 0 } else { next + 1 };
+        Ok(true)
     }
 }

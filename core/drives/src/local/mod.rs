@@ -8,6 +8,7 @@
 //! | `register` | keeps their rows in group 0 up to date |
 //! | `check` | compares their files with the rows, and scrubs them |
 //! | `rollback` | keeps the files of entries that a whole group has lost |
+//! | `scrub_pace` | when each part of a drive is scrubbed (pure) |
 
 pub(crate) mod check;
 mod identify;
@@ -15,6 +16,7 @@ pub(crate) mod known;
 pub(crate) mod open;
 pub(crate) mod register;
 mod rollback;
+mod scrub_pace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

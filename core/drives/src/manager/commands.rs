@@ -2,6 +2,7 @@
 //!
 //! Always true:
 //! * a drive is removed only if every pack stays readable without it, unless the operator insists;
+//! * a working drive is not drained or removed if the others are known to lack space for its data;
 //! * every rejection says what to do instead.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,9 @@ use minikv_state::cluster_version::DRIVES;
 use super::DriveManager;
 use crate::local::known::MAX_PATH;
 use crate::local::path_text;
+use crate::plan::outlook::{self, ADD_SPACE, PackTotals};
 use crate::plan::scheme::{self, SchemeChoice};
+use crate::plan::space::SpaceUse;
 use crate::plan::topology::report_of;
 
 /// The rows may change between the read and the write.
@@ -343,6 +346,8 @@ impl DriveManager {
                         "the data has nowhere to go: without drive {number}, {why}"
                     ));
                 }
+                self.require_space_without(&map, &row, SpaceUse::Growing)
+                    .await?;
                 Ok((vec![row], None))
             };
             self.change(plan).await.map(drop)
@@ -356,11 +361,42 @@ impl DriveManager {
                 let row = find(&map, number)?;
                 if !force && row.state() != DriveState::Removed {
                     self.require_dispensable(&map, row).await?;
+                    self.require_space_without(&map, row, SpaceUse::Rebuilding)
+                        .await?;
                 }
                 Ok((vec![with_state(row, DriveState::Removed)], None))
             };
             self.change(plan).await.map(drop)
         })
+    }
+
+    /// Passes if the answer is unknown, because work that lacks space only waits.
+    async fn require_space_without(
+        &self,
+        map: &DriveMap,
+        drive: &row::Drive,
+        space_use: SpaceUse,
+    ) -> Result<(), DriveCommandError> {
+        let (id, mut after) = (DriveId(drive.id), map.clone());
+        after
+            .drives
+            .insert(id, with_state(drive, DriveState::Draining));
+        let topology = self.node.topology_of(&after, &self.probed_reports().await);
+        if !topology.is_online(id) {
+            return Ok(());
+        }
+        let Ok(surveys) = self.survey_all(&topology).await.complete() else {
+            return Ok(());
+        };
+        let totals = PackTotals::new(&surveys);
+        match outlook::missing_space(&self.node.space_of(topology), &totals, space_use) {
+            Some(bytes) if totals.uses.contains_key(&id) => rejected(format!(
+                "the other drives lack about {} of free space for the data of drive {}; first {ADD_SPACE}",
+                outlook::rounded_size(bytes),
+                drive.number
+            )),
+            _ => Ok(()),
+        }
     }
 
     async fn require_dispensable(

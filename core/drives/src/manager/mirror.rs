@@ -1,7 +1,8 @@
 //! Keeps the copies of a mirrored data directory on healthy drives, and reports how many there are.
 //!
 //! Always true:
-//! * a copy is placed only on a drive that is online, writable, and neither draining nor removed;
+//! * a copy is placed only on a drive that is online, writable, and neither draining nor removed,
+//!   and only if that leaves it enough space to accept writes;
 //! * a removed drive that still works keeps its copy until the other drives have enough;
 //! * a copy is never erased because of its path: the label there must not be that of a drive in use.
 //!
@@ -17,8 +18,9 @@ use minikv_base::ids::DriveId;
 use minikv_base::jobs::{JobError, JobProgress};
 use minikv_proto::drive::NodeDrives;
 use minikv_proto::row::DriveState;
+use minikv_state::packs::tolerance::survivable;
 use minikv_storage::drive::{Drive, DriveContents};
-use minikv_storage::mirror::{MAX_COPIES, MirrorError, MirrorStatus, MirroredDisk};
+use minikv_storage::mirror::{LegState, MAX_COPIES, MirrorError, MirrorStatus, MirroredDisk};
 
 use super::DriveManager;
 use crate::plan::scheme;
@@ -64,7 +66,10 @@ impl DriveManager {
             mirror.forget(&drive.path).await?;
         }
         mirror
-            .maintain(&self.usable_for_copies(), self.wanted_copies())
+            .maintain(
+                &self.with_space_for_copies(&mirror.status()),
+                self.wanted_copies(),
+            )
             .await?;
         for drive in removed.iter().filter(|drive| drive.online) {
             // Copying takes a while, and the drive may have been added again.
@@ -125,12 +130,45 @@ impl DriveManager {
             .collect()
     }
 
-    /// One more than the drives that a pack may lose.
+    /// Like `usable_for_copies`, without the members that have no space for a new copy.
+    fn with_space_for_copies(&self, status: &MirrorStatus) -> Vec<PathBuf> {
+        let mut usable = self.usable_for_copies();
+        if self.lacks_copies(status) {
+            let needed = self.node.space_for_data_dir_copy();
+            let spares = status.drives.iter();
+            let spares = spares.filter(|drive| {
+                drive.online && matches!(drive.leg, LegState::None | LegState::Outdated)
+            });
+            for spare in spares.filter_map(|drive| self.local.find(&drive.path)) {
+                if spare.drive.health().free < needed {
+                    usable.retain(|path| path != spare.drive.path());
+                }
+            }
+        }
+        usable
+    }
+
+    /// Whether the drives in service have fewer copies than they should and could.
+    fn lacks_copies(&self, status: &MirrorStatus) -> bool {
+        let (usable, mut copies) = (self.usable_for_copies(), status.in_sync());
+        copies.retain(|path| usable.contains(path));
+        copies.len() < self.wanted_copies().min(usable.len())
+    }
+
+    /// Whether this drive has a copy of the data directory that has yet to move to another drive.
+    pub(super) fn has_needed_copy(&self, path: &Path) -> bool {
+        self.node.options.mirror.as_ref().is_some_and(|mirror| {
+            let status = mirror.status();
+            status.in_sync().iter().any(|leg| leg == path) && self.lacks_copies(&status)
+        })
+    }
+
+    /// One more than the drives that a pack may lose. A lost drive is no reason to keep fewer.
     fn wanted_copies(&self) -> usize {
         let topology = self
             .node
             .topology_of(&self.node.drives().map(), &NodeReports::new());
-        scheme::target(&topology).map_or(MAX_COPIES, |scheme| {
+        scheme::chosen_for(&topology, &topology.counted()).map_or(MAX_COPIES, |scheme| {
             (scheme.parity() + 1).clamp(2, MAX_COPIES)
         })
     }
@@ -145,6 +183,11 @@ impl DriveManager {
 
     fn report_single_copy(&self, report: &mut NodeDrives) {
         let paths = self.local.paths();
+        let mut healths = paths.iter().map(|path| path.drive.health());
+        let is_on_a_drive = healths.any(|health| {
+            health.offline.is_none() && Some(health.device) == self.node.data_dir_device
+        });
+        report.data_dir_copies = is_on_a_drive.into();
         let mut paths = paths.iter().map(|path| path.drive.path());
         let Some(drive) = paths.find(|path| self.node.data_dir.starts_with(path)) else {
             return;
@@ -164,15 +207,19 @@ impl DriveManager {
 
     fn report_mirror(&self, status: &MirrorStatus, report: &mut NodeDrives) {
         let in_sync = status.in_sync();
-        let drives = in_sync.iter().filter_map(|path| self.local.find(path));
-        let health = drives.map(|path| path.drive.health());
-        let devices: BTreeSet<u64> = health
-            .filter(|health| health.offline.is_none())
-            .map(|health| health.device)
+        // The mirror rarely accesses a drive without a copy, so it may not know that one has failed.
+        let working_device = |path: &PathBuf| {
+            let health = self.local.find(path)?.drive.health();
+            let is_writable = health.read_only.is_none() || health.free == 0;
+            (health.offline.is_none() && is_writable).then_some(health.device)
+        };
+        let devices: BTreeSet<u64> = in_sync.iter().filter_map(working_device).collect();
+        let members = status.drives.iter().filter(|drive| drive.online);
+        let (online, total) = (members.clone().count(), status.drives.len());
+        let labels: Vec<u64> = members
+            .filter_map(|drive| working_device(&drive.path))
             .collect();
-        let total = status.drives.len();
-        let online = status.drives.iter().filter(|drive| drive.online).count();
-        report.data_dir_copies = failures_to_lose(devices.len(), online, total);
+        report.data_dir_copies = failures_to_lose(devices.len(), &labels, total);
 
         let usable = self.usable_for_copies();
         let copies = in_sync.iter().filter(|path| usable.contains(path)).count();
@@ -180,7 +227,13 @@ impl DriveManager {
         if copies < wanted {
             let remedy = match status.copying {
                 Some((done, all)) => format!("a new copy is {}% complete", done * 100 / all.max(1)),
-                None if usable.len() > copies => "a new copy is about to be made".to_owned(),
+                None if self.with_space_for_copies(status).len() > copies => {
+                    "a new copy is about to be made".to_owned()
+                }
+                None if usable.len() > copies => {
+                    "add a drive or delete objects, because no other drive has space for a copy"
+                        .to_owned()
+                }
                 None => "add or replace a drive".to_owned(),
             };
             report.warnings.push(format!(
@@ -207,9 +260,10 @@ fn is_member(status: &MirrorStatus, path: &Path) -> bool {
 }
 
 /// The number of drive failures that make a mirrored data directory unavailable. Besides a copy, it
-/// needs half of all drives, on which it records that a copy has failed.
-fn failures_to_lose(copies: usize, online: usize, total: usize) -> u32 {
-    let until_no_quorum = (online + 1).saturating_sub(total.div_ceil(2));
+/// needs half of all drives, on which it records that a copy has failed. `labels` has the device of
+/// each drive that works.
+fn failures_to_lose(copies: usize, labels: &[u64], total: usize) -> u32 {
+    let until_no_quorum = survivable(labels, labels.len().saturating_sub(total.div_ceil(2))) + 1;
     // 0 would mean that the data directory has a disk of its own.
     copies.min(until_no_quorum).max(1) as u32
 }
@@ -220,10 +274,11 @@ mod tests {
 
     #[test]
     fn mirror_needs_a_copy_and_half_of_the_drives() {
-        assert_eq!(failures_to_lose(3, 6, 6), 3);
-        assert_eq!(failures_to_lose(1, 6, 6), 1);
-        assert_eq!(failures_to_lose(3, 4, 6), 2);
-        assert_eq!(failures_to_lose(3, 3, 3), 2);
-        assert_eq!(failures_to_lose(0, 1, 6), 1);
+        assert_eq!(failures_to_lose(3, &[1, 2, 3, 4, 5, 6], 6), 3);
+        assert_eq!(failures_to_lose(1, &[1, 2, 3, 4, 5, 6], 6), 1);
+        assert_eq!(failures_to_lose(3, &[1, 2, 3, 4], 6), 2);
+        assert_eq!(failures_to_lose(3, &[1, 2, 3], 3), 2);
+        assert_eq!(failures_to_lose(0, &[1], 6), 1);
+        assert_eq!(failures_to_lose(3, &[1, 1, 1, 1, 2, 3], 6), 1);
     }
 }

@@ -25,12 +25,13 @@ use minikv_base::jobs::{JobError, JobProgress, Schedule};
 use minikv_cluster::pack::error_answer;
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_storage::drive::DriveError;
+use prost::Message;
 use tokio::sync::Notify;
 
 pub use self::commands::{DriveCommandError, FlushMark, FlushProgress};
 pub use self::inspect::{DamagedFragment, FragmentCheck};
 pub use self::restore::known_paths;
-pub use self::status::{DriveCondition, DriveMetrics, DriveStatus, ErasureStatus};
+pub use self::status::{DriveCondition, DriveMetrics, DriveStatus, ErasureOverview, ErasureStatus};
 use crate::leader::Packer;
 use crate::local::open::{Inspection, OpenDrivesError};
 use crate::local::{LocalDrives, known};
@@ -251,10 +252,16 @@ impl DriveManager {
             self.start_pack_jobs();
         }
         match what {
-            What::Report(report) if report.probe => {
-                answer.report = Some(self.probed_report().await)
+            What::Report(report) => {
+                answer.report = Some(if report.probe {
+                    self.probed_report().await
+                } else {
+                    self.local.report()
+                });
+                if let Some(data_dir) = self.node.data_dirs.lock().get(&self.node.id) {
+                    answer.bytes = data_dir.encode_to_vec().into();
+                }
             }
-            What::Report(_) => answer.report = Some(self.local.report()),
             What::Add(add) => answer.number = self.add_here(add).await.map_err(failed)?,
             What::Survey(survey) => {
                 answer.surveys = self.survey_led(&survey).await.map_err(failed)?

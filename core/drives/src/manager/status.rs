@@ -4,6 +4,7 @@
 //! never guessed.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,13 +20,18 @@ use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
 
 use super::DriveManager;
+use crate::leader::members_and_tolerance;
 use crate::plan::health::{self, lowest};
+use crate::plan::outlook::{self, PackTotals};
 use crate::plan::placement;
 use crate::plan::scheme::{self, SchemeChoice};
+use crate::plan::tasks::{self, TaskInputs};
 use crate::plan::topology::{DriveInfo, NodeReports, Topology, report_of};
 
 /// A survey reads every pack row of the node's groups.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Drives that cannot take a pack of this size count as full.
+const SMALL_PACK: u64 = 4 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DriveCondition {
@@ -39,7 +45,7 @@ pub enum DriveCondition {
     Draining,
     /// It holds no fragments, and can be removed.
     Drained,
-    /// It was removed, and some of its fragments are not rebuilt yet.
+    /// It or its node was removed, and some of its fragments are not rebuilt yet.
     Removed,
     /// A listed path that is not a drive of this cluster.
     Unusable,
@@ -70,6 +76,7 @@ pub struct DriveStatus {
     pub condition: DriveCondition,
     /// What is wrong with it.
     pub problem: Option<String>,
+    /// Drives on one file system each report an equal share of its size and its free space.
     pub capacity: u64,
     /// `None` while it is offline.
     pub free: Option<u64>,
@@ -99,7 +106,7 @@ pub struct ErasureStatus {
     /// Packed bytes that lack fragments and can still be read.
     pub degraded_bytes: u64,
     pub unreadable_bytes: u64,
-    /// Packed bytes with fragments that are being rebuilt or moved.
+    /// Packed bytes with fragments that are being rebuilt or moved, unless that work is stalled.
     pub rebuilding_bytes: u64,
     /// Packed bytes with a different scheme than new packs have.
     pub converting_bytes: u64,
@@ -120,6 +127,31 @@ impl ErasureStatus {
     /// Bytes in fragment files per packed byte.
     pub fn overhead(&self) -> Option<f64> {
         (self.packed_bytes > 0).then(|| self.fragment_bytes as f64 / self.packed_bytes as f64)
+    }
+}
+
+/// The status, with the causes behind some of its warnings.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct ErasureOverview {
+    pub status: ErasureStatus,
+    /// Why a rebuild, drain or conversion cannot finish and then, after a semicolon, what it needs.
+    pub obstacle: Option<String>,
+    /// Whether too few drives have free space for new packs.
+    pub is_full: bool,
+    /// Whether the loss of one data directory loses the store.
+    pub is_data_dir_unprotected: bool,
+    /// The fewest drive failures that take down a node, if any data directory is on drives.
+    failures_per_node: Option<u32>,
+}
+
+impl ErasureOverview {
+    /// Lowers the tolerances, given that metadata and loose data survive only this many more nodes.
+    pub fn limit_to_replicas(&mut self, nodes: u32) {
+        let status = &mut self.status;
+        status.node_tolerance = status.node_tolerance.min(nodes);
+        if let Some(failures) = self.failures_per_node {
+            status.drive_tolerance = status.drive_tolerance.min(failures * (nodes + 1) - 1);
+        }
     }
 }
 
@@ -179,6 +211,12 @@ impl DriveManager {
 
     /// Has every node check its drives, and every leader scan its packs.
     pub fn status(self: &Arc<Self>) -> BoxFuture<'_, Result<ErasureStatus, KvError>> {
+        Box::pin(async move { Ok(self.overview().await?.status) })
+    }
+
+    /// Like `status`, with more detail.
+    #[doc(hidden)]
+    pub fn overview(self: &Arc<Self>) -> BoxFuture<'_, Result<ErasureOverview, KvError>> {
         Box::pin(async move {
             let mut status = ErasureStatus::default();
             // Drives that were listed at startup may not be registered yet.
@@ -191,48 +229,68 @@ impl DriveManager {
             );
             let map = self.node.drives().reload_map().await?;
             let reports = self.probed_reports().await;
-            let topology = self.node.topology_of(&map, &reports);
-            let mut uses: BTreeMap<DriveId, DriveUse> = BTreeMap::new();
-            let mut tolerance = (None, None);
-            if !map.drives.is_empty() {
-                let surveys = self.survey_all(&topology).await;
-                status.missing_groups = surveys.missing.iter().map(|group| group.0).collect();
-                for survey in &surveys.found {
-                    add_survey(&mut status, &mut uses, survey);
-                    tolerance = (
-                        lowest(tolerance.0, survey.drive_tolerance),
-                        lowest(tolerance.1, survey.node_tolerance),
-                    );
-                }
-                status.warnings.extend(scheme::why_not(&topology));
-            }
-            (status.choice, status.scheme) = (topology.choice, scheme::target(&topology));
-            let mut writable = topology.counted();
-            writable.retain(|drive| drive.takes_fragments());
-            let fits = |scheme| scheme::fits(scheme, &writable, topology.needed);
-            status.is_packing_blocked = !map.drives.is_empty() && !status.scheme.is_some_and(fits);
-            let (drives, nodes) = match tolerance {
-                (Some(drives), Some(nodes)) => (drives, nodes),
-                _ => planned_tolerance(&topology),
-            };
+            let space = self.node.space_of(self.node.topology_of(&map, &reports));
+            let (topology, mut totals) = (&space.topology, PackTotals::default());
             let metadata_nodes = self.metadata_tolerance(&reports);
-            status.node_tolerance = if map.drives.is_empty() {
-                metadata_nodes
-            } else {
-                nodes.min(metadata_nodes)
+            status.node_tolerance = metadata_nodes;
+            if !map.drives.is_empty() {
+                self.start_pack_jobs();
+                let surveys = self.survey_all(topology).await;
+                status.missing_groups = surveys.missing.iter().map(|group| group.0).collect();
+                surveys
+                    .found
+                    .iter()
+                    .for_each(|survey| add_survey(&mut status, survey));
+                totals = PackTotals::new(&surveys.found);
+                (status.drive_tolerance, status.node_tolerance) =
+                    pack_tolerance(topology, &surveys);
+                status.is_packing_blocked = scheme::writable(topology).is_none();
+                status.warnings.extend(scheme::why_not(topology));
+            }
+            (status.choice, status.scheme) = (topology.choice, scheme::target(topology));
+            status.drives = list_drives(&map, topology, &reports, &totals.uses);
+            self.correct_conditions(&mut status);
+            let copies = reports.values().map(|report| report.data_dir_copies);
+            let mut overview = ErasureOverview {
+                obstacle: outlook::obstacle(&space, &totals),
+                is_full: scheme::writable(topology).is_some() && !space.can_pack(SMALL_PACK, true),
+                is_data_dir_unprotected: !status.drives.is_empty() && self.has_one_data_dir(),
+                failures_per_node: copies.filter(|copies| *copies > 0).min(),
+                status,
             };
-            // Where the data directory is on drives, losing all of its copies is like losing the node.
-            let copies = reports
-                .values()
-                .map(|report| report.data_dir_copies)
-                .filter(|copies| *copies > 0);
-            status.drive_tolerance = copies
-                .map(|copies| copies * (metadata_nodes + 1) - 1)
-                .fold(drives, u32::min);
-            status.drives = list_drives(&map, &topology, &reports, &uses);
-            add_warnings(&mut status, &topology, &reports);
-            Ok(status)
+            overview.limit_to_replicas(metadata_nodes);
+            add_causes(&mut overview, topology);
+            add_warnings(&mut overview.status, topology, &reports);
+            Ok(overview)
         })
+    }
+
+    /// Whether some group has a single replica, in a data directory that is not mirrored.
+    fn has_one_data_dir(&self) -> bool {
+        let replicas = self.node.router.cluster_cache.with(|known| {
+            let placements = known.placements.values();
+            placements.map(|placement| placement.nodes.len()).min()
+        });
+        self.node.options.mirror.is_none() && replicas.unwrap_or(1) == 1
+    }
+
+    /// Applies what the rows of the drives do not show.
+    fn correct_conditions(&self, status: &mut ErasureStatus) {
+        let is_complete = status.missing_groups.is_empty();
+        let cache = &self.node.router.cluster_cache;
+        status.drives.retain_mut(|drive| {
+            // The rows outlive the node, so that its replacement can take over the drives.
+            if cache.with(|known| known.is_gone(NodeId(drive.node))) {
+                (drive.condition, drive.problem) = (DriveCondition::Removed, None);
+                return drive.fragments > 0;
+            }
+            if drive.condition == DriveCondition::Drained
+                && (!is_complete || self.has_needed_copy(Path::new(&drive.path)))
+            {
+                drive.condition = DriveCondition::Draining;
+            }
+            true
+        });
     }
 
     /// How many more nodes every group can lose and keep its quorum.
@@ -258,27 +316,26 @@ impl DriveManager {
         reports
     }
 
-    pub(super) async fn survey_all(self: &Arc<Self>, topology: &Topology) -> Surveys {
+    pub(super) async fn survey_all(&self, topology: &Topology) -> Surveys {
         let online = topology.drives.values().filter(|drive| drive.is_online);
-        let what = What::Survey(wire::Survey {
+        let survey = &wire::Survey {
             online: online.map(|drive| drive.id.0).collect(),
-        });
+        };
         let mut found = BTreeMap::new();
+        // The groups of a node that fails are reported as missing.
         let mut asked: futures::stream::FuturesUnordered<BoxFuture<_>> = Default::default();
-        asked.push(Box::pin(self.serve(what.clone())));
+        asked.push(Box::pin(async { self.survey_led(survey).await.ok() }));
         for node in self.node.other_nodes() {
-            asked.push(Box::pin(self.node.drives().ask(
-                node,
-                what.clone(),
-                SURVEY_TIMEOUT,
-            )));
+            let what = What::Survey(survey.clone());
+            let answer = self.node.drives().ask(node, what, SURVEY_TIMEOUT);
+            asked.push(Box::pin(async { Some(answer.await.ok()?.surveys) }));
         }
         let mut missing: Vec<GroupId> = self.node.router.map().groups().collect();
         // A node that is down is not waited for once the leaders have responded.
         while !missing.is_empty()
             && let Some(answer) = futures::StreamExt::next(&mut asked).await
         {
-            let surveys = answer.map(|answer| answer.surveys).unwrap_or_default();
+            let surveys = answer.unwrap_or_default();
             found.extend(surveys.into_iter().map(|survey| (survey.group, survey)));
             missing.retain(|group| !found.contains_key(&u32::from(group.0)));
         }
@@ -303,15 +360,45 @@ impl DriveManager {
             let surveyed = task::blocking(move || health::survey(&*view, id, &topology));
             surveys.push(surveyed.await.map_err(unreadable)?);
         }
+        let has_repairs = surveys.iter().any(|survey| survey.rebuilding_bytes > 0);
+        if has_repairs && !asked.online.is_empty() {
+            self.discount_stalled(&mut surveys).await?;
+        }
         Ok(surveys)
+    }
+
+    /// A group whose repairs cannot proceed is not rebuilding anything.
+    async fn discount_stalled(&self, surveys: &mut [GroupSurvey]) -> Result<(), KvError> {
+        let space = Arc::new(self.node.space(Duration::ZERO).await?);
+        for survey in surveys
+            .iter_mut()
+            .filter(|survey| survey.rebuilding_bytes > 0)
+        {
+            let group = self.node.router.groups.get(GroupId(survey.group as u16))?;
+            let needed = members_and_tolerance(&group, &space.topology)?.1;
+            let (view, space) = (group.replica.view(), space.clone());
+            let pack_bytes = self.node.limits.pack_bytes;
+            let is_stalled = task::blocking(move || {
+                let inputs = TaskInputs {
+                    topology: &space.topology,
+                    needed,
+                    convert_to: None,
+                    pack_bytes,
+                    merges: false,
+                    seed: 0,
+                };
+                let tasks = tasks::plan(&*view, &inputs);
+                tasks.map(|tasks| outlook::is_stalled(&space, &tasks.repairs, needed))
+            });
+            if is_stalled.await.map_err(unreadable)? {
+                survey.rebuilding_bytes = 0;
+            }
+        }
+        Ok(())
     }
 }
 
-fn add_survey(
-    status: &mut ErasureStatus,
-    uses: &mut BTreeMap<DriveId, DriveUse>,
-    survey: &GroupSurvey,
-) {
+fn add_survey(status: &mut ErasureStatus, survey: &GroupSurvey) {
     status.loose_bytes += survey.loose_bytes;
     status.packs += survey.packs;
     status.packed_bytes += survey.packed_bytes;
@@ -320,25 +407,31 @@ fn add_survey(
     status.unreadable_bytes += survey.unreadable_bytes;
     status.rebuilding_bytes += survey.rebuilding_bytes;
     status.converting_bytes += survey.converting_bytes;
-    for used in &survey.drives {
-        let total = uses.entry(DriveId(used.drive)).or_default();
-        total.fragments += used.fragments;
-        total.bytes += used.bytes;
-        total.rebuild_bytes += used.rebuild_bytes;
+}
+
+/// How many drives and nodes all packs survive. That includes the next one, because packing or a
+/// conversion may move data to it at any moment.
+fn pack_tolerance(topology: &Topology, surveys: &Surveys) -> (u32, u32) {
+    if !surveys.missing.is_empty() {
+        return (0, 0);
     }
+    let (mut drives, mut nodes) = planned_tolerance(topology).unzip();
+    for survey in &surveys.found {
+        drives = lowest(drives, survey.drive_tolerance);
+        nodes = lowest(nodes, survey.node_tolerance);
+    }
+    (drives.unwrap_or(0), nodes.unwrap_or(0))
 }
 
 /// The tolerance that a new pack would have.
-fn planned_tolerance(topology: &Topology) -> (u32, u32) {
-    let planned = scheme::target(topology).and_then(|scheme| {
-        let mut drives = placement::place(&topology.counted(), scheme, topology.needed, 0)?;
-        drives.retain(|drive| drive.is_online);
-        Some(health::tolerance(
-            &drives,
-            drives.len().checked_sub(scheme.data())?,
-        ))
-    });
-    planned.unwrap_or_default()
+fn planned_tolerance(topology: &Topology) -> Option<(u32, u32)> {
+    let scheme = scheme::target(topology)?;
+    let place = |drives| placement::place(drives, scheme, topology.needed, 0);
+    let (working, counted) = (topology.working(), topology.counted());
+    let mut drives = place(&working).or_else(|| place(&counted))?;
+    drives.retain(|drive| drive.is_online);
+    let margin = drives.len().checked_sub(scheme.data())?;
+    Some(health::tolerance(&drives, margin))
 }
 
 fn condition(drive: &DriveInfo, fragments: u64) -> DriveCondition {
@@ -366,6 +459,10 @@ fn list_drives(
     reports: &NodeReports,
     uses: &BTreeMap<DriveId, DriveUse>,
 ) -> Vec<DriveStatus> {
+    let mut per_device: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+    for drive in topology.drives.values().filter(|drive| drive.is_online) {
+        *per_device.entry((drive.node, drive.device)).or_default() += 1;
+    }
     let mut drives = Vec::new();
     for (row, drive) in map.drives.values().zip(topology.drives.values()) {
         let used = uses.get(&drive.id).copied().unwrap_or_default();
@@ -379,6 +476,7 @@ fn list_drives(
         if drive.state == DriveState::Removed && used.fragments == 0 {
             continue;
         }
+        let sharing = *per_device.get(&(drive.node, drive.device)).unwrap_or(&1);
         drives.push(DriveStatus {
             number: Some(row.number),
             node: row.node,
@@ -388,8 +486,8 @@ fn list_drives(
             problem: report
                 .map_or(Some(absent.to_owned()), problem)
                 .filter(|_| drive.state != DriveState::Removed),
-            capacity: row.capacity,
-            free: drive.is_online.then_some(drive.free),
+            capacity: row.capacity / sharing,
+            free: drive.is_online.then_some(drive.free / sharing),
             fragments: used.fragments,
             fragment_bytes: used.bytes,
             rebuild_bytes: used.rebuild_bytes,
@@ -427,6 +525,25 @@ fn list_drives(
         );
     }
     drives
+}
+
+/// Repeats the overview's causes as warnings, and at the drives that wait because of them.
+fn add_causes(overview: &mut ErasureOverview, topology: &Topology) {
+    let status = &mut overview.status;
+    for drive in &mut status.drives {
+        if drive.condition == DriveCondition::Draining && drive.problem.is_none() {
+            drive.problem.clone_from(&overview.obstacle);
+        }
+    }
+    status.warnings.extend(overview.obstacle.clone());
+    if overview.is_full {
+        status.warnings.push(outlook::why_not_placed(topology));
+    }
+    if overview.is_data_dir_unprotected {
+        status.warnings.push(
+            "minikv keeps one copy of the data directory, and losing it loses all objects, including those on drives; keep it on redundant disks, or run three nodes, and take backups".to_owned(),
+        );
+    }
 }
 
 fn add_warnings(status: &mut ErasureStatus, topology: &Topology, reports: &NodeReports) {

@@ -5,14 +5,18 @@
 //! | `topology` | nothing: it describes the drives and what packs must survive |
 //! | `placement` | which drives get the fragments of a pack |
 //! | `scheme` | the scheme of new packs |
+//! | `space` | how much free space each kind of work may use |
+//! | `outlook` | whether rebuilds, drains and conversions can finish, and why not |
 //! | `health` | how many more failures each pack survives |
 //! | `readable` | whether a run can be read from given drives |
 //! | `tasks` | which packs to drop, rebuild, repack or rebalance |
 
 pub mod health;
+pub(crate) mod outlook;
 pub mod placement;
 pub mod readable;
 pub mod scheme;
+pub(crate) mod space;
 pub mod tasks;
 #[cfg(test)]
 mod tests;

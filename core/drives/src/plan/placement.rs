@@ -31,23 +31,34 @@ pub enum Purpose {
     Maintenance,
 }
 
-/// The drives that can take a fragment of this length now.
-pub fn candidates(topology: &Topology, fragment_len: u64, purpose: Purpose) -> Vec<&DriveInfo> {
-    let counted = topology.counted();
-    let total: u128 = counted.iter().map(|drive| u128::from(drive.capacity)).sum();
-    let fullest = counted.iter().max_by_key(|drive| drive.fragment_bytes);
+/// The space that a drive keeps free for repacking. Files of other programs do not increase it.
+pub(super) fn working_space(drive: &DriveInfo) -> u64 {
+    (drive.free.saturating_add(drive.fragment_bytes) / 32).min(MAX_WORKING_SPACE)
+}
+
+/// Returns each drive's share of the space for rebuilding the fullest one.
+pub(super) fn rebuild_shares(topology: &Topology) -> impl Fn(&DriveInfo) -> u64 {
+    let drives = topology.remaining();
+    let total: u128 = drives.iter().map(|drive| u128::from(drive.capacity)).sum();
     // Only drives outside a pack can take over a fragment, so without any there is no rebuild.
     let has_spare =
-        super::scheme::target(topology).is_some_and(|scheme| counted.len() > scheme.width());
-    let reserved = |drive: &DriveInfo| {
-        let share = fullest.filter(|_| has_spare).map_or(0, |fullest| {
+        super::scheme::target(topology).is_some_and(|scheme| drives.len() > scheme.width());
+    let fullest = drives.into_iter().max_by_key(|drive| drive.fragment_bytes);
+    move |drive| {
+        fullest.filter(|_| has_spare).map_or(0, |fullest| {
             let others = (total - u128::from(fullest.capacity)).max(1);
             (u128::from(fullest.fragment_bytes) * u128::from(drive.capacity) / others) as u64
-        });
-        match minikv_base::planted!("no-space-reserved", Purpose::Maintenance, purpose) {
-            Purpose::NewData => share + (drive.capacity / 32).min(MAX_WORKING_SPACE),
-            Purpose::Maintenance => 0,
-        }
+        })
+    }
+}
+
+/// The drives that can take a fragment of this length now.
+pub fn candidates(topology: &Topology, fragment_len: u64, purpose: Purpose) -> Vec<&DriveInfo> {
+    let purpose = minikv_base::planted!("no-space-reserved", Purpose::Maintenance, purpose);
+    let shares = (purpose == Purpose::NewData).then(|| rebuild_shares(topology));
+    let reserved = |drive: &DriveInfo| {
+        let shares = shares.as_ref();
+        shares.map_or(0, |share| share(drive) + working_space(drive))
     };
     let drives = topology
         .drives

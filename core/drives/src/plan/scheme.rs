@@ -88,14 +88,35 @@ pub fn widest(parity: usize, drives: &[&DriveInfo], needed: Tolerance) -> Option
     schemes.find(|scheme| fits(*scheme, drives, needed))
 }
 
-/// The scheme that all packs should have. `None` if the drives cannot hold the chosen one.
-pub fn target(topology: &Topology) -> Option<Scheme> {
-    let (drives, needed) = (topology.counted(), topology.needed);
+/// The scheme that the operator's choice gives on these drives.
+pub(crate) fn chosen_for(topology: &Topology, drives: &[&DriveInfo]) -> Option<Scheme> {
+    let needed = topology.needed;
     match topology.choice {
-        SchemeChoice::Auto => automatic(&drives, needed),
-        SchemeChoice::Parity(parity) => widest(parity, &drives, needed),
-        SchemeChoice::Fixed(scheme) => Some(scheme).filter(|scheme| fits(*scheme, &drives, needed)),
+        SchemeChoice::Auto => automatic(drives, needed),
+        SchemeChoice::Parity(parity) => widest(parity, drives, needed),
+        SchemeChoice::Fixed(scheme) => Some(scheme).filter(|scheme| fits(*scheme, drives, needed)),
     }
+}
+
+/// The scheme that all packs should have. `None` if the drives cannot hold the chosen one.
+///
+/// Lost drives do not count. But a failure never selects a scheme without parity: if the other drives
+/// can hold nothing better, the scheme stays, and packs wait for a replacement.
+pub fn target(topology: &Topology) -> Option<Scheme> {
+    chosen_for(topology, &topology.remaining())
+        .filter(|scheme| scheme.parity() > 0)
+        .or_else(|| chosen_for(topology, &topology.counted()))
+}
+
+/// The target scheme, if enough drives work to write it.
+pub(crate) fn writable(topology: &Topology) -> Option<Scheme> {
+    target(topology).filter(|scheme| fits(*scheme, &topology.working(), topology.needed))
+}
+
+/// This scheme, and then those with the same parity and fewer data fragments.
+pub(crate) fn and_narrower(scheme: Scheme) -> impl Iterator<Item = Scheme> {
+    let data = (1..=scheme.data()).rev();
+    data.filter_map(move |data| Scheme::new(data, scheme.parity()))
 }
 
 /// The scheme for data that cannot wait, when too few drives can take the target scheme. It keeps as

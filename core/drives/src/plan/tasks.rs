@@ -128,7 +128,7 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
             let is_spread = Tolerance::of_pack(&domains_of(topology, &pack), scheme.parity())
                 .covers(inputs.needed);
             let is_converted = inputs.convert_to.is_some_and(|target| target != scheme);
-            let is_hurt = (0..scheme.width()).any(|slot| must_move(topology, &pack, slot));
+            let is_hurt = is_hurt(topology, &pack);
             if is_hurt || !(is_spread || is_converted) {
                 repairs.insert((urgency, tie), || pack.clone());
             }
@@ -166,15 +166,21 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
 /// Only a rewrite that frees space or leaves a bad drive may use the reserved space. A conversion or a
 /// merge could use it up permanently.
 pub fn repack_purpose(topology: &Topology, packs: &[StoredPack]) -> Purpose {
-    let is_needed = |pack: &StoredPack| {
-        100 - live_percent(pack) >= MIN_GARBAGE_PERCENT
-            || (0..pack.row.slots.len()).any(|slot| must_move(topology, pack, slot))
-    };
+    let is_needed = |pack| has_garbage(pack) || is_hurt(topology, pack);
     if packs.iter().any(is_needed) {
         Purpose::Maintenance
     } else {
         Purpose::NewData
     }
+}
+
+pub(super) fn has_garbage(pack: &StoredPack) -> bool {
+    100 - live_percent(pack) >= MIN_GARBAGE_PERCENT
+}
+
+/// Whether any fragment must be rebuilt or moved.
+pub(super) fn is_hurt(topology: &Topology, pack: &StoredPack) -> bool {
+    (0..pack.row.slots.len()).any(|slot| must_move(topology, pack, slot))
 }
 
 fn live_percent(pack: &StoredPack) -> u64 {

@@ -24,8 +24,7 @@ pub struct DriveInfo {
     pub device: u64,
     /// The state in its row, unless that of its node is worse.
     pub state: DriveState,
-    /// Whether the scheme is chosen for it. A lost drive counts until it is removed, so that a
-    /// failure does not convert every pack.
+    /// Whether it is meant to hold fragments, even if it is offline or lost.
     pub is_counted: bool,
     pub is_online: bool,
     pub is_writable: bool,
@@ -163,6 +162,19 @@ impl Topology {
 
     pub fn is_online(&self, drive: DriveId) -> bool {
         self.drives.get(&drive).is_some_and(|drive| drive.is_online)
+    }
+
+    /// The counted drives that are not lost. The scheme is chosen for them.
+    pub(crate) fn remaining(&self) -> Vec<&DriveInfo> {
+        let mut drives = self.counted();
+        drives.retain(|drive| drive.state != DriveState::Lost);
+        drives
+    }
+
+    /// The drives that take fragments now, if they have space.
+    pub(crate) fn working(&self) -> Vec<&DriveInfo> {
+        let drives = self.drives.values();
+        drives.filter(|drive| drive.takes_fragments()).collect()
     }
 
     pub fn counted(&self) -> Vec<&DriveInfo> {

@@ -10,6 +10,7 @@
 //!   majority            whether a majority is reachable
 //!   drain_and_remove    operator commands: list, drain, remove, upgrade
 //!   overview            the actual state of all nodes and groups;  report: what each node contributes to it
+//!   tolerance           how many more failures the replicas survive
 //!   lost_majority       plans how the survivors continue without the lost nodes;  recover: executes the plan
 //!   unreadable          counts the packed objects that the survivors cannot read
 //!   rebalance           spreads leaders and groups evenly across the nodes;  leader_balance: the job that spreads leaders
@@ -36,6 +37,7 @@ mod rebalance;
 pub(crate) mod recover;
 pub(super) mod replicas;
 mod report;
+mod tolerance;
 mod unreadable;
 pub(crate) mod upgrade;
 

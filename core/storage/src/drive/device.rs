@@ -358,12 +358,14 @@ impl DriveState {
     }
 
     pub(super) fn write_failed(&self, error: &io::Error) -> DriveError {
-        let why = format!("it cannot be written: {error}");
         let mut health = self.health.lock();
-        health.errors += 1;
-        if crate::mirrored_file::is_full(error) {
+        let why = if crate::mirrored_file::is_full(error) {
             health.free = 0;
-        }
+            "it is full; free space on its file system, or add a drive".to_owned()
+        } else {
+            health.errors += 1;
+            format!("it cannot be written: {error}")
+        };
         if health.read_only.replace(why.clone()).is_none() {
             tracing::warn!(path = %self.path.display(), why, "a drive takes no new fragments");
         }

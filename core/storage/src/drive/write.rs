@@ -9,6 +9,7 @@
 //! * pieces are accepted only in order and by the process that took the first one, so a crash cannot
 //!   leave a hole in a file that is acknowledged later;
 //! * a piece that arrives twice is written once;
+//! * a file that does not fit is rejected before it is created, and that is no fault of the drive;
 //! * nothing is created unless the drive's label was just read. Otherwise the files of an unmounted
 //!   drive would fill the root file system.
 
@@ -16,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,6 +47,10 @@ pub(super) struct Uploads {
     /// Shards whose directory is known to be durable. Held while a file is published, because a failed
     /// fsync of a directory may also lose the entries of another thread.
     directories: tokio::sync::Mutex<BTreeSet<VShard>>,
+    /// The free space that a new file must leave.
+    min_free: AtomicU64,
+    /// Held from the check of the free space until the file is allocated.
+    allocating: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -138,6 +144,32 @@ impl Drive {
         let state = self.state.clone();
         self.on_write_thread(Box::pin(async move { state.write(piece).await }))
             .await
+    }
+
+    /// Sets the free space that new files must leave to other users of the file system.
+    #[doc(hidden)]
+    pub fn set_min_free(&self, bytes: u64) {
+        self.state.uploads.min_free.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Measures the free space. Unlike a probe, this does not wake a sleeping disk.
+    #[doc(hidden)]
+    pub async fn measure_space(&self) -> Result<(), DriveError> {
+        self.require_online()?;
+        let state = self.state.clone();
+        self.on_read_thread(Box::pin(async move {
+            let (disk, path) = (&*state.disk, &state.path);
+            let known = state.health.lock().device;
+            match (disk.space(path), disk.device(path)) {
+                (Ok(space), Ok(device)) if device == known => {
+                    let mut health = state.health.lock();
+                    (health.capacity, health.free) = (space.capacity, space.free);
+                    Ok(())
+                }
+                _ => state.probe(),
+            }
+        }))
+        .await
     }
 
     /// Deletes a file. If a crash undoes that, the next listing finds the file again.
@@ -276,12 +308,21 @@ impl DriveState {
         if piece.offset > 0 {
             return Err(out_of_order());
         }
+        // Whole pages, because a direct write ends with one.
+        let len = piece.file_len.next_multiple_of(4096);
+        let _allocating = self.uploads.allocating.lock().await;
+        let free = disk.space(&self.path).map_err(failed)?.free;
+        let usable = free.saturating_sub(self.uploads.min_free.load(Ordering::Relaxed));
+        if usable < len {
+            return Err(DriveError::Unavailable(format!(
+                "it is full: a fragment needs {len} bytes, and {usable} are available"
+            )));
+        }
         let file = disk
             .open(&self.draft(name), Open::CreateNew)
             .map_err(failed)?;
-        // Whole pages, because a direct write ends with one.
-        file.allocate(piece.file_len.next_multiple_of(4096))
-            .map_err(failed)?;
+        file.allocate(len).map_err(failed)?;
+        self.health.lock().free = free - len;
         if piece.file_len >= DIRECT_FROM {
             file.expect_appends();
         }

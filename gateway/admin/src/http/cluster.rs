@@ -70,7 +70,11 @@ pub async fn status(
                 "the cluster has no quorum; `minikv cluster status` shows which nodes are down";
             refusal(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", why)
         }
-        Ok(overview) => answer(&ClusterStatus::of(node, &cluster.network.links(), overview)),
+        Ok(overview) => {
+            let mut status = ClusterStatus::of(node, &cluster.network.links(), overview);
+            super::drives::add_draining_nodes(node, &mut status).await;
+            answer(&status)
+        }
         Err(error) => refused(&error.into()),
     }
 }

@@ -34,7 +34,8 @@ pub struct ClusterStatus {
     pub copies: usize,
     /// The target number of replicas, once there are enough nodes.
     pub replicas: usize,
-    /// What membership changes are waiting for, one line for each group.
+    /// What membership changes are waiting for, one line for each group, and for each draining node
+    /// whose drives are not empty.
     pub waiting: Vec<String>,
 }
 

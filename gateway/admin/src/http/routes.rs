@@ -222,7 +222,7 @@ pub static ROUTES: &[Route] = routes! {
             .answers::<drives::Purged>().or(&[409]);
     GET "/admin/v1/erasure" => drives::erasure, Policy(ReadStatus), All,
         operation("erasure", "Get the erasure coding scheme, the failure tolerance and all drives")
-            .answers::<drives::ErasureReport>();
+            .answers::<drives::ErasureResponse>();
     POST "/admin/v1/erasure/scheme/{scheme}" => drives::set_scheme, Root, Nodes,
         operation("setScheme", "Set the scheme to `auto` or K+M, and convert existing packs")
             .answers::<drives::SchemeChanged>().or(&[404, 409]);

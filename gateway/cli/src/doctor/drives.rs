@@ -1,7 +1,7 @@
 //! Checks the drives of all nodes, and the redundancy of the data on them.
 
 use http::Method;
-use minikv_admin::http::drives::{DriveFinding, ErasureReport, Severity};
+use minikv_admin::http::drives::{DriveFinding, ErasureResponse, Severity};
 use minikv_admin::http::status::Status;
 
 use super::{Finding, Verdict};
@@ -22,10 +22,11 @@ pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     let Some(status) = status.ok().filter(|status| status.drives.is_some()) else {
         return Vec::new();
     };
-    let report: ErasureReport = match client.send_json(get(erasure::PATH)).await {
-        Ok(report) => report,
+    let response: ErasureResponse = match client.send_json(get(erasure::PATH)).await {
+        Ok(response) => response,
         Err(failure) => return vec![Finding::fails(NAME, &failure)],
     };
+    let report = &response.report;
     let mut found: Vec<Finding> = report.findings.iter().map(finding).collect();
     for job in status.failing_jobs.iter().filter(|job| job.name == "pack") {
         let what = format!(
@@ -36,7 +37,7 @@ pub async fn look(target: &ServerConnection) -> Vec<Finding> {
         found.push(Finding::warns(NAME, what, fix));
     }
     if let (true, Some(scheme)) = (found.is_empty(), &report.scheme) {
-        let (count, tolerance) = (report.drives.len(), erasure::tolerance(&report));
+        let (count, tolerance) = (report.drives.len(), erasure::tolerance(&response));
         let what = format!("{count} drives with the scheme {scheme}; {tolerance} may fail");
         found.push(Finding::ok(NAME, what));
     }

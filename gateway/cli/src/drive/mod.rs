@@ -192,7 +192,7 @@ async fn add(
 
 async fn purge(target: &ConnectionArgs, yes: bool, output: Output) -> Result<(), Failure> {
     if !yes {
-        let bytes = erasure::report(target).await?.orphan_bytes;
+        let bytes = erasure::report(target).await?.report.orphan_bytes;
         let plan = format!(
             "The drives keep {} of files from before a recovery. Purging deletes them permanently.\n",
             size(bytes)

@@ -94,7 +94,7 @@ fn survey_counts_the_bytes_in_each_condition() {
     );
     assert_eq!(
         (found.rebuilding_bytes, found.converting_bytes),
-        (3 * MIB, 14 * MIB)
+        (3 * MIB, 15 * MIB)
     );
     let files = packs[..4]
         .iter()

@@ -5,6 +5,7 @@
 mod health;
 mod placement;
 mod schemes;
+mod space;
 mod tasks;
 
 use minikv_base::ids::{DriveId, PackId, StageId, VShard};

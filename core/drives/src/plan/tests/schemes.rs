@@ -135,6 +135,28 @@ fn operator_chooses_the_scheme_or_its_parity() {
 }
 
 #[test]
+fn lost_drives_do_not_count_unless_no_parity_would_be_left() {
+    for (nodes, drives, lost, expected) in [
+        (4, 3, 3, "6+3"),
+        (5, 2, 2, "4+2"),
+        (3, 3, 3, "2+2"),
+        (3, 1, 1, "1+1"),
+        (1, 6, 1, "3+2"),
+        (1, 7, 1, "4+2"),
+        (1, 2, 1, "1+1"),
+        (1, 3, 2, "2+1"),
+    ] {
+        let mut topology = Topology::uniform(nodes, drives);
+        (1..=lost).for_each(|id| lose(&mut topology, id));
+        assert_eq!(
+            target(&topology),
+            Some(scheme(expected)),
+            "{nodes} x {drives}"
+        );
+    }
+}
+
+#[test]
 fn narrower_scheme_still_has_parity_and_survives_a_node() {
     let narrower = |counts: &[u64], offline: &[u64], full: &[u64]| {
         let mut topology = cluster(counts);

@@ -207,15 +207,21 @@ fn full_drive_is_still_read_and_takes_fragments_again_after_a_delete() {
         );
         disk.set_capacity(180_000);
         store(&drive, name(0), file).await.unwrap();
-        assert_unavailable(store(&drive, other, file).await, "cannot be written");
-        assert_eq!((drive.health().free, drafts(&disk)), (0, 0));
+        assert_unavailable(store(&drive, other, file).await, "it is full");
+        let health = drive.health();
+        assert_eq!(
+            (health.errors, health.read_only, drafts(&disk)),
+            (0, None, 0)
+        );
         assert_eq!(drive.verify(name(0)).await, Ok(file.len() as u64));
 
         drive.remove(name(0)).await.unwrap();
         drive.remove(name(0)).await.unwrap();
         assert_eq!(drive.health().fragment_bytes, 0);
-        drive.attach(label()).await.unwrap();
-        store(&drive, other, file).await.unwrap();
+        drive.set_min_free(drive.health().free - file.len() as u64 / 2);
+        assert_unavailable(store(&drive, name(1), file).await, "it is full");
+        drive.set_min_free(0);
+        store(&drive, name(0), file).await.unwrap();
     });
 }
 

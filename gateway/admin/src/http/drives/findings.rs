@@ -99,7 +99,7 @@ impl Findings {
                 "{degraded} bytes of objects are degraded: readable, but with less redundancy"
             );
             let fix = if is_rebuilding {
-                "wait for the rebuild, and add a drive if it makes no progress; `minikv drive ls` shows what is left"
+                "wait for the rebuild; `minikv drive ls` shows what is left"
             } else {
                 "bring the offline drives back, or replace them; `minikv drive ls` lists them"
             };
@@ -137,8 +137,11 @@ pub(super) fn of_cluster(status: &ErasureStatus) -> Vec<DriveFinding> {
         match &drive.problem {
             _ if drive.condition == DriveCondition::Removed => {}
             _ if !drive.is_node_up => *of_silent_nodes.entry(drive.node).or_default() += 1,
-            Some(problem) => findings.drive(drive.number, &location, drive.condition, problem),
-            None => findings.wear(drive.number, &location, drive.errors),
+            // A drain that waits is not the drive's fault, and has its own warning.
+            Some(problem) if !status.warnings.contains(problem) => {
+                findings.drive(drive.number, &location, drive.condition, problem)
+            }
+            _ => findings.wear(drive.number, &location, drive.errors),
         }
         if let Some(free) = drive.free {
             findings.space(free, drive.capacity);

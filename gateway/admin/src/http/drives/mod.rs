@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `report` | the state of drives and packs as JSON |
 //! | `findings` | the problems in that state, and their fixes (pure) |
+//! | `node_drain` | what the drives of a draining node add to the cluster's status |
 //! | `metrics` | this node's drives and packs as Prometheus metrics |
 //!
 //! Always true: fields are added, but never renamed or removed. The `names` test enforces this.
@@ -11,6 +12,7 @@
 //! Elsewhere: what each operation checks and does (`DriveManager`).
 
 mod findings;
+mod node_drain;
 mod report;
 
 use std::path::PathBuf;
@@ -29,7 +31,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::findings::{DriveFinding, Severity};
-pub use self::report::{DriveLine, DriveList, ErasureReport, NodeDriveSummary};
+pub(super) use self::node_drain::add_draining_nodes;
+pub use self::node_drain::waits_for_drives;
+pub use self::report::{DriveLine, DriveList, ErasureReport, ErasureResponse, NodeDriveSummary};
 use super::wire::{Path, Query};
 use super::{HttpState, answer, refusal};
 
@@ -68,7 +72,8 @@ pub async fn list(State(state): State<Arc<HttpState>>) -> Response {
 }
 
 pub async fn erasure(State(state): State<Arc<HttpState>>) -> Response {
-    respond(manager(&state).status().await.map(ErasureReport::from))
+    let overview = state.probes.node().erasure_overview().await;
+    respond(overview.map(ErasureResponse::from))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]

@@ -1,6 +1,6 @@
 //! The state of drives and packs as JSON.
 
-use minikv_node::drives::{DriveMetrics, DriveStatus, ErasureStatus};
+use minikv_node::drives::{DriveMetrics, DriveStatus, ErasureOverview, ErasureStatus};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,9 +19,9 @@ pub struct DriveLine {
     pub state: String,
     /// What is wrong with the drive.
     pub problem: Option<String>,
-    /// The size of its file system, in bytes.
+    /// The size of its file system, in bytes. Drives on one file system each report an equal share.
     pub capacity: u64,
-    /// Free bytes. Null while it is offline.
+    /// Its share of the free bytes. Null while it is offline.
     pub free: Option<u64>,
     pub fragments: u64,
     pub fragment_bytes: u64,
@@ -95,7 +95,7 @@ pub struct ErasureReport {
     pub degraded_bytes: u64,
     /// Packed bytes that lack too many fragments to be read.
     pub unreadable_bytes: u64,
-    /// Packed bytes with fragments that are being rebuilt or moved.
+    /// Packed bytes with fragments that are being rebuilt or moved, unless that work is stalled.
     pub rebuilding_bytes: u64,
     /// Packed bytes with a different scheme than new packs have.
     pub converting_bytes: u64,
@@ -132,6 +132,32 @@ impl From<ErasureStatus> for ErasureReport {
             missing_groups: status.missing_groups,
             warnings: status.warnings,
             drives: status.drives.into_iter().map(DriveLine::from).collect(),
+        }
+    }
+}
+
+/// The state of drives and packs. Each cause is also one of the `warnings`.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ErasureReport")]
+pub struct ErasureResponse {
+    #[serde(flatten)]
+    pub report: ErasureReport,
+    /// Why a rebuild, drain or conversion cannot finish and then, after a semicolon, what it needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
+    /// Whether the loss of one data directory loses the store, whatever `drive_tolerance` is.
+    #[serde(default)]
+    pub data_dir_unprotected: bool,
+}
+
+impl From<ErasureOverview> for ErasureResponse {
+    fn from(overview: ErasureOverview) -> ErasureResponse {
+        let mut report = ErasureReport::from(overview.status);
+        report.packing_blocked |= overview.is_full;
+        ErasureResponse {
+            report,
+            obstacle: overview.obstacle,
+            data_dir_unprotected: overview.is_data_dir_unprotected,
         }
     }
 }

@@ -1,0 +1,222 @@
+//! How much of each drive's free space each kind of work may use.
+//!
+//! ```text
+//!   full | data directory | working space | share of a rebuild | headroom | empty
+//!        ^ Reclaiming             ^ Rebuilding                 ^ Packing, ^ Growing
+//!                                                                Tidying
+//! ```
+//! Always true:
+//! * work that can wait stops before new data does, so it never fills the store;
+//! * loose data counts as free space for its own packing;
+//! * drives on one file system share its free space.
+//!
+//! Elsewhere: the limit that a drive enforces itself, because reports are never quite current
+//! (`data_dir`).
+
+use std::collections::BTreeMap;
+
+use minikv_base::ids::{DriveId, NodeId};
+use minikv_proto::control::DataDirSpace;
+use minikv_proto::row::DriveState;
+use minikv_state::packs::tolerance::Tolerance;
+use minikv_state::read::StoredPack;
+use minikv_storage::erasure::Scheme;
+
+use super::health::{drive_of, must_move};
+use super::placement::{self, Purpose};
+use super::scheme;
+use super::tasks::{self, SlotMoves};
+use super::topology::Topology;
+
+/// Drains and conversions leave this fraction of a drive to new data.
+const HEADROOM_DIVISOR: u64 = 16;
+
+/// From the most to the least entitled.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum SpaceUse {
+    /// Replaces garbage or a damaged file, and so returns the space that it takes.
+    Reclaiming,
+    /// Restores redundancy.
+    Rebuilding,
+    /// Moves loose data to the drives.
+    Packing,
+    /// Rebalances, merges, or converts to a scheme with less overhead.
+    Tidying,
+    /// Drains, or converts to a scheme with more overhead.
+    Growing,
+}
+
+/// A pack that needs drives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PackRequest {
+    len: u64,
+    /// Whether a narrower scheme is better than waiting.
+    may_narrow: bool,
+    /// The scheme of the packs that it replaces, if a rewrite with that scheme is of any use.
+    may_keep: Option<Scheme>,
+    /// The bytes that it frees on drives that stay.
+    replaces: u64,
+    /// What it counts as if it takes at most those bytes, and otherwise.
+    uses: (SpaceUse, SpaceUse),
+}
+
+impl PackRequest {
+    /// `is_urgent`: a data directory is filling up.
+    pub(crate) fn for_loose(len: u64, is_urgent: bool) -> PackRequest {
+        PackRequest {
+            len,
+            may_narrow: is_urgent,
+            may_keep: None,
+            replaces: 0,
+            uses: (SpaceUse::Packing, SpaceUse::Packing),
+        }
+    }
+
+    pub(crate) fn for_repack(topology: &Topology, packs: &[StoredPack]) -> PackRequest {
+        let staying_bytes = |pack: &StoredPack| {
+            let slots = (0..pack.row.slots.len()).filter(|slot| !must_move(topology, pack, *slot));
+            slots.count() as u64 * pack.file_len()
+        };
+        let repairs = packs.iter().filter_map(|pack| repair_use(topology, pack));
+        let if_larger = repairs.fold(SpaceUse::Growing, SpaceUse::min);
+        let if_larger = if_larger.max(SpaceUse::Rebuilding);
+        let has_garbage = packs.iter().any(tasks::has_garbage);
+        let if_smaller = if has_garbage {
+            SpaceUse::Reclaiming
+        } else {
+            if_larger.min(SpaceUse::Tidying)
+        };
+        let schemes = packs.iter().map(|pack| pack.layout.scheme);
+        let safest = schemes.max_by_key(|scheme| scheme.parity());
+        PackRequest {
+            len: packs.iter().map(StoredPack::attached_bytes).sum(),
+            may_narrow: tasks::repack_purpose(topology, packs) == Purpose::Maintenance,
+            may_keep: safest.filter(|_| has_garbage),
+            replaces: packs.iter().map(staying_bytes).sum(),
+            uses: (if_smaller, if_larger),
+        }
+    }
+
+    fn space_use(&self, scheme: Scheme) -> SpaceUse {
+        if self.len / scheme.data() as u64 * scheme.width() as u64 <= self.replaces {
+            self.uses.0
+        } else {
+            self.uses.1
+        }
+    }
+}
+
+/// What moving a pack's fragments counts as, if any must move.
+fn repair_use(topology: &Topology, pack: &StoredPack) -> Option<SpaceUse> {
+    let slots = (0..pack.row.slots.len()).filter(|slot| must_move(topology, pack, *slot));
+    let uses = slots.map(|slot| match drive_of(topology, pack, slot) {
+        Some(drive) if drive.state == DriveState::Active => SpaceUse::Reclaiming,
+        Some(drive) if drive.is_online && !pack.row.slots[slot].damaged => SpaceUse::Growing,
+        _ => SpaceUse::Rebuilding,
+    });
+    uses.min()
+}
+
+/// The length of each fragment of a pack, with an allowance for checksums and the trailer.
+pub(super) fn fragment_len(len: u64, scheme: Scheme) -> u64 {
+    let data = len.div_ceil(scheme.data() as u64);
+    data + data / 128 + 4096
+}
+
+/// The drives, and the data directories that share file systems with them.
+#[derive(Clone, Debug)]
+pub(crate) struct DriveSpace {
+    pub topology: Topology,
+    pub data_dirs: BTreeMap<NodeId, DataDirSpace>,
+}
+
+impl DriveSpace {
+    /// The drives, each with only the free space that this work may use.
+    pub(crate) fn available(&self, space_use: SpaceUse) -> Topology {
+        let mut per_device: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+        for drive in self.topology.working() {
+            *per_device.entry((drive.node, drive.device)).or_default() += 1;
+        }
+        let rebuild_share = placement::rebuild_shares(&self.topology);
+        let mut available = self.topology.clone();
+        for drive in available.drives.values_mut() {
+            let sharing = *per_device.get(&(drive.node, drive.device)).unwrap_or(&1);
+            let data_dir = self.data_dirs.get(&NodeId(drive.node));
+            let [reserved, min_free, loose] = data_dir
+                .filter(|dir| dir.drives.contains(&drive.id.0))
+                .map_or([0; 3], |dir| [dir.reserved, dir.min_free, dir.loose_bytes])
+                .map(|bytes| bytes / sharing);
+            drive.free /= sharing;
+            let working = placement::working_space(drive);
+            let for_new_data = reserved + working + rebuild_share(drive);
+            let headroom = drive.free.saturating_add(drive.fragment_bytes) / HEADROOM_DIVISOR;
+            let kept = match space_use {
+                SpaceUse::Reclaiming => 0,
+                SpaceUse::Rebuilding => reserved + working / 2,
+                SpaceUse::Packing => for_new_data.saturating_sub(loose),
+                SpaceUse::Tidying => for_new_data,
+                SpaceUse::Growing => for_new_data + headroom,
+            };
+            drive.free = drive.free.saturating_sub(kept.max(min_free));
+        }
+        available
+    }
+
+    /// The scheme and the drives of a new pack. `None` if it has to wait.
+    pub(crate) fn place(
+        &self,
+        request: &PackRequest,
+        needed: Tolerance,
+        seed: u64,
+    ) -> Option<(Scheme, Vec<DriveId>)> {
+        let topology = &self.topology;
+        let place = |scheme| {
+            let available = self.available(request.space_use(scheme));
+            let len = fragment_len(request.len, scheme);
+            let candidates = placement::candidates(&available, len, Purpose::Maintenance);
+            let drives = placement::place(&candidates, scheme, needed, seed)?;
+            Some((scheme, drives.iter().map(|drive| drive.id).collect()))
+        };
+        scheme::target(topology).and_then(place).or_else(|| {
+            let widest = scheme::fallback(topology, &topology.working());
+            let widest = widest.filter(|_| request.may_narrow).into_iter();
+            let narrower = widest.flat_map(scheme::and_narrower);
+            narrower.chain(request.may_keep).find_map(place)
+        })
+    }
+
+    /// Whether this much loose data can be packed now.
+    pub(crate) fn can_pack(&self, len: u64, is_urgent: bool) -> bool {
+        let request = PackRequest::for_loose(len, is_urgent);
+        self.place(&request, self.topology.needed, 0).is_some()
+    }
+
+    /// Whether these packs can be rewritten as one now.
+    pub(crate) fn can_repack(&self, packs: &[StoredPack], needed: Tolerance) -> bool {
+        let request = PackRequest::for_repack(&self.topology, packs);
+        scheme::writable(&self.topology).is_some() && self.place(&request, needed, 0).is_some()
+    }
+
+    /// The moves that repair a pack, as far as they have space and enough fragments to read from.
+    pub(crate) fn repair_moves(
+        &self,
+        pack: &StoredPack,
+        needed: Tolerance,
+        seed: u64,
+    ) -> SlotMoves {
+        let topology = &self.topology;
+        // Without a fragment that must move, the repair spreads the pack over more nodes.
+        let space_use = repair_use(topology, pack).unwrap_or(SpaceUse::Rebuilding);
+        let moves = tasks::repair_moves(&self.available(space_use), pack, needed, seed);
+        // A damaged file may still have the blocks that are needed.
+        let is_online =
+            |slot: &usize| drive_of(topology, pack, *slot).is_some_and(|drive| drive.is_online);
+        let sources = (0..pack.row.slots.len()).filter(is_online).count();
+        let is_copy = moves.iter().all(|(slot, _)| is_online(slot));
+        if is_copy || sources >= pack.layout.scheme.data() {
+            moves
+        } else {
+            SlotMoves::new()
+        }
+    }
+}
