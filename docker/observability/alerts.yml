@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: "Mean fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           description: "Every write waits for an fsync. Check the disk's health and whether other programs are using it."
+      - alert: MinikvTimeUntrusted
+        expr: minikv_time_trusted == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not trust its time, so nothing expires"
+          description: "Run `minikv clock status` on that node."
       - alert: MinikvJobFailing
         expr: minikv_job_failing > 0
         for: 5m

@@ -249,6 +249,8 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/backups/7/read"),
         ("PUT", "/admin/v1/backups/7"),
         ("DELETE", "/admin/v1/backups/7"),
+        ("GET", "/admin/v1/clock"),
+        ("POST", "/admin/v1/clock/confirm?time_ms=5"),
         // On a standalone server.
         ("GET", "/admin/v1/cluster"),
         ("GET", "/admin/v1/cluster/rebalance"),

@@ -14,4 +14,5 @@ pub mod repair;
 pub mod replica;
 pub mod shard;
 pub mod store;
+pub mod time;
 pub mod txn;

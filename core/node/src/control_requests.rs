@@ -12,7 +12,7 @@ use minikv_proto::peer::reply;
 use super::boot::{diverged, positions};
 use super::cluster::forgotten_replicas;
 use super::gateways::NotServed;
-use super::peer_requests::{failed, not_known_here};
+use super::peer_requests::failed;
 use super::transport::Inner;
 
 fn is_open_to_gateways(request: &request::What) -> bool {
@@ -62,7 +62,9 @@ impl Inner {
                 host.map(response::What::Host).ok_or_else(declined)
             }
 
-            request::What::ReadTime(_) => Err(not_known_here(self.node)),
+            request::What::ReadTime(_) => {
+                Ok(response::What::Time(self.cluster_cache.clock().report()))
+            }
         }
     }
 }

@@ -6,6 +6,7 @@
 //!   complete_copies     what a clean shutdown records, so that the next start need not search all rows
 //!   transport           outgoing peer RPCs;  peer_requests: incoming ones
 //!   gateways            processes that serve clients and store nothing, and the RPCs that they may use
+//!   timekeeping         evidence for trusted time;  peer_keys: recognizing peers at any date
 //!   boot/               the disk's identity, and whether this boot may participate
 //!   cluster/            founding, joining and leaving a cluster; which groups this node hosts
 //!   background/         sweeps, compaction, scrubbing, repair from mirror copies
@@ -40,6 +41,7 @@ mod full_disk_tests;
 mod gateways;
 #[cfg(test)]
 mod head_many_tests;
+mod hint_file;
 #[cfg(test)]
 mod identity_tests;
 #[cfg(test)]
@@ -53,6 +55,7 @@ mod mirror_tests;
 mod options;
 mod owner_mark;
 mod pack_rows;
+mod peer_keys;
 mod peer_requests;
 mod proposal_dedup;
 #[cfg(test)]
@@ -79,6 +82,9 @@ mod status;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod timekeeping;
+#[cfg(test)]
+mod timekeeping_tests;
 #[cfg(test)]
 mod transact_tests;
 mod transport;

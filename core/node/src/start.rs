@@ -55,7 +55,7 @@ use super::running::{Node, NodeComponents, stop_groups};
 use super::start_cleanup::{LOCK, StartCleanup};
 use super::storage::{self, Storage, checkpoint_limits, is_place_of};
 use super::transport::Transport;
-use super::{Cluster, EngineKind, NodeOptions, StartError, background};
+use super::{Cluster, EngineKind, NodeOptions, StartError, background, peer_keys, timekeeping};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StartPurpose {
@@ -220,6 +220,11 @@ async fn open_directory(
     let (boot, history) = (boots.boot, boots.clone());
     // Do this before any slow step: other starting nodes need this node's confirmation.
     let cluster_cache = Arc::new(ClusterCache::default());
+    let saved_time = timekeeping::load(disk, dir, identity.created_ms, cluster_cache.clock());
+    match cluster {
+        Some(_) => peer_keys::load(disk, dir, &cluster_cache),
+        None => cluster_cache.clock().judge_alone(),
+    }
     let own = identity.node.is_gateway().then(|| peer::Greet {
         address: options.presence.address.clone(),
         newest: options.newest_version.0,
@@ -274,6 +279,7 @@ async fn open_directory(
         if is_rejoining {
             diverged::check_at_start(&group, &Markers::new(env.disk.clone(), dir))?;
         }
+        group.set_clock(cluster_cache.clock().clone());
         groups.push(group);
     }
     let registry = Arc::new(Registry::new(groups));
@@ -401,7 +407,10 @@ async fn open_directory(
         transport,
     });
     match purpose {
-        StartPurpose::Serve => background::start(&node),
+        StartPurpose::Serve => {
+            timekeeping::start(&node, saved_time);
+            background::start(&node);
+        }
         StartPurpose::Restore => background::start_for_restore(&node),
     }
     Ok(node)

@@ -28,7 +28,7 @@ use minikv_storage::engine::{EngineError, View};
 
 use super::entry::Body;
 use super::write_set::decode;
-use super::{identity, keys, read, ttl};
+use super::{group_time, identity, keys, read, ttl};
 
 /// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -78,6 +78,9 @@ pub const GROUPS_AND_PROVIDERS: ClusterVersion = ClusterVersion(10);
 /// setting.
 pub const WEBSITES: ClusterVersion = ClusterVersion(11);
 
+/// Lowering a group's time needs this version.
+pub const TIME_CORRECTIONS: ClusterVersion = ClusterVersion(12);
+
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
     match body {
@@ -89,6 +92,7 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::ExpireBatch(_) => EXPIRE_BATCHES,
         Body::GiveUpNodes(_) => ClusterVersion(2),
         Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
+        Body::PutOpaque(put) if put.table == u32::from(group_time::TABLE) => TIME_CORRECTIONS,
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
         Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
         Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,

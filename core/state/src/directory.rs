@@ -255,7 +255,11 @@ impl ApplyContext<'_> {
         {
             return Err(Malformed("row").into());
         }
-        let key = keys::opaque(table, &put.key);
+        let key = if table == super::group_time::TABLE {
+            keys::group_time()
+        } else {
+            keys::opaque(table, &put.key)
+        };
         if table == identity::TABLE {
             return self.put_identity(key, put);
         }

@@ -23,6 +23,7 @@ mod drives;
 pub mod entry;
 mod form_group;
 pub mod free_list;
+pub mod group_time;
 pub mod identity;
 pub mod intent;
 pub mod keys;

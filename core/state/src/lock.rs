@@ -14,12 +14,11 @@
 //!   backward unlocks nothing.
 //! * A default retention counts from the latest time of any earlier version in this bucket and
 //!   group. A retention that is applied while the clock is behind therefore does not end early
-//!   either.
+//!   either. Only a trusted time lowers that starting point (`group_time`).
 //! * A bucket with object lock has versioning enabled permanently, so no write replaces a version
 //!   there.
 //!
-//! A clock that runs ahead unlocks versions early, and this code cannot detect it
-//! (docs/decisions/object-lock.md).
+//! Elsewhere: keeping a clock that runs ahead out of entries (`group::entry_time`).
 
 use minikv_base::types;
 use minikv_base::types::content::Malformed;
@@ -69,10 +68,10 @@ impl ApplyContext<'_> {
 
     /// The latest time of an entry that made a version in this bucket, this one included.
     fn latest_ms(&mut self, place: &WriteTarget) -> Result<u64, Stop> {
-        let now_ms = self.now_ms;
-        let row = self.bucket_or_new(place.bucket)?;
-        row.latest_ms = row.latest_ms.max(now_ms);
-        Ok(row.latest_ms)
+        let stored_ms = self.bucket_or_new(place.bucket)?.latest_ms;
+        let latest_ms = self.time_after(stored_ms)?;
+        self.bucket_or_new(place.bucket)?.latest_ms = latest_ms;
+        Ok(latest_ms)
     }
 
     /// Whether this entry may remove the version.

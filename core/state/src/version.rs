@@ -9,7 +9,8 @@
 //! * Sequence numbers decrease along the older rows, and the newest version has the highest.
 //! * A key has at most one null version. It is either the newest version or the older one at
 //!   `null_seq`.
-//! * Last-Modified never decreases from one version of a key to the next.
+//! * Last-Modified never decreases from one version of a key to the next, unless a wrong clock had
+//!   put it in the future (`group_time`).
 
 use minikv_base::types::Refusal;
 use minikv_proto::row;
@@ -49,7 +50,7 @@ impl ApplyContext<'_> {
         Ok(row::Version {
             seq: self.next_seq(place.vshard)?,
             null: place.versioning != row::Versioning::Enabled,
-            modified_ms: self.now_ms.max(previous_ms),
+            modified_ms: self.time_after(previous_ms)?,
             ..row::Version::default()
         })
     }

@@ -38,6 +38,11 @@ impl<'a> WriteSet<'a> {
         }
     }
 
+    /// The state before this entry.
+    pub fn before(&self) -> &dyn View {
+        self.view
+    }
+
     pub fn operations(&self) -> u32 {
         self.operations
     }

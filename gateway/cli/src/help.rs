@@ -49,6 +49,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "drive",
             "erasure",
             "rebalance",
+            "clock",
             "verify",
             "repair",
             "compact",

@@ -22,6 +22,7 @@ mod audit;
 mod backup;
 mod bucket;
 mod client_config;
+mod clock;
 mod cluster;
 mod cluster_status;
 mod completion;
@@ -198,6 +199,8 @@ enum Command {
     Compact(maintenance::CompactArgs),
     /// Distribute data and load evenly across the nodes of a cluster
     Rebalance(rebalance::RebalanceArgs),
+    /// Show or confirm the server's time
+    Clock(clock::ClockArgs),
     /// Add, list, drain and remove cluster nodes
     Cluster(cluster::ClusterArgs),
     /// List, add, drain, remove and replace drives
@@ -288,6 +291,7 @@ pub fn main() -> ExitCode {
         Some(Command::Verify(args)) => on_client_runtime(maintenance::verify(args, output)),
         Some(Command::Repair(args)) => on_client_runtime(maintenance::repair(args, output)),
         Some(Command::Compact(args)) => on_client_runtime(maintenance::compact(args, output)),
+        Some(Command::Clock(args)) => on_client_runtime(clock::run(args, output)),
         Some(Command::Rebalance(args)) => on_client_runtime(rebalance::run(args, output)),
         Some(Command::Cluster(args)) => on_client_runtime(cluster::run(args, output)),
         Some(Command::Drive(args)) => on_client_runtime(drive::run(args, output)),

@@ -4,7 +4,8 @@
 //! * liveness never depends on the disk or on other nodes: a restart would not help there;
 //! * ready means that every group responds, the disk is not stalled, and the server is not shutting
 //!   down;
-//! * a full disk is reported, but the node stays ready: it must still receive deletes.
+//! * a full disk is reported, but the node stays ready: it must still receive deletes. So is
+//!   a wrong or untrusted clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,7 +72,16 @@ impl Probes {
             false => Ok(()),
         };
         let checks = [("serving", serving)].into_iter().chain(self.node.checks());
-        checks.map(|(name, result)| check(name, result)).collect()
+        let clock = self
+            .node
+            .kv()
+            .clock()
+            .problem()
+            .map(|problem| ("clock", Err(problem.to_string())));
+        checks
+            .chain(clock)
+            .map(|(name, result)| check(name, result))
+            .collect()
     }
 
     /// Serves a readiness probe. With `verbose` in the query, it lists all checks, as Kubernetes
@@ -96,7 +106,7 @@ fn check(name: &str, result: Result<(), String>) -> Check {
     Check {
         name: name.to_owned(),
         ok: result.is_ok(),
-        vital: name != "room",
+        vital: !matches!(name, "room" | "clock"),
         why: result.err(),
     }
 }

@@ -101,7 +101,11 @@ impl UsageSampler {
     async fn sample(&self) -> Result<(), OpError> {
         let root = Caller::alone(Principal::root(""));
         let tenants = ops::usage(&self.operations, &root).await?;
-        let now = self.operations.now_ms() / 1_000;
+        // A sample from the future would displace the whole history.
+        let Some(now_ms) = self.operations.outbound().kv().clock().trusted_ms() else {
+            return Ok(());
+        };
+        let now = now_ms / 1_000;
         let answered = self.metrics.answered();
         let (before, since) = std::mem::replace(&mut *self.counted.lock(), (answered, now));
         let sample = Sample::of(now, (answered - before, since), &tenants);

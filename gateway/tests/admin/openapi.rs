@@ -61,6 +61,8 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("GET", "/admin/v1/audit?last=5&outcome=ok", ""),
     ("GET", "/admin/v1/audit?last=many", ""),
     ("GET", "/admin/v1/audit/verify", ""),
+    ("GET", "/admin/v1/clock", ""),
+    ("POST", "/admin/v1/clock/confirm?time_ms=5", ""),
     ("GET", "/admin/v1/cluster", ""),
     ("POST", "/admin/v1/cluster/upgrade", ""),
     ("GET", "/admin/v1/cluster/rebalance", ""),

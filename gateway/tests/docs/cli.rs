@@ -95,7 +95,16 @@ const TOPICS: [(&str, &[&str]); 18] = [
     ),
     ("Import and export", &["import", "export", "apply"]),
     ("Backups", &["backup", "restore"]),
-    ("Health", &["status", "health", "doctor"]),
+    (
+        "Health",
+        &[
+            "status",
+            "health",
+            "doctor",
+            "clock status",
+            "clock confirm",
+        ],
+    ),
     (
         "Audit trail",
         &["audit tail", "audit search", "audit verify", "explain"],

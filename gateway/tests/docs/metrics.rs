@@ -40,7 +40,7 @@ const NOTES: [(&str, &str); 2] = [
 ];
 
 /// Metrics belong to the first topic with a prefix of their name.
-const TOPICS: [Topic; 14] = [
+const TOPICS: [Topic; 15] = [
     (
         "S3 requests",
         &["minikv_s3_"],
@@ -59,6 +59,11 @@ const TOPICS: [Topic; 14] = [
         "Background jobs",
         &["minikv_job_"],
         &[("A job keeps failing", "minikv_job_failing > 0")],
+    ),
+    (
+        "Clocks",
+        &["minikv_time_"],
+        &[("Time is untrusted", "minikv_time_trusted == 0")],
     ),
     ("Lifecycle rules", &["minikv_lifecycle_"], &[]),
     (

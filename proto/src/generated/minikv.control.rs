@@ -121,5 +121,16 @@ pub struct Rehost {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadTime {}
+/// All in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Time {}
+pub struct Time {
+    /// The node's wall clock.
+    #[prost(uint64, tag = "1")]
+    pub wall_ms: u64,
+    /// The last time that it trusted, plus its uptime since then.
+    #[prost(uint64, tag = "2")]
+    pub floor_ms: u64,
+    /// Whether it trusts the floor to be the current time.
+    #[prost(bool, tag = "3")]
+    pub trusted: bool,
+}

@@ -32,6 +32,8 @@ pub enum Fault {
     Drift,
     /// A wall clock jumps.
     WallJump,
+    /// The wall clock of one node, always the same one in a seed, is years off, also after restarts.
+    WrongClock,
     /// A node loses power right after it voted, acknowledged entries, or truncated its log (`raft_events`).
     Aimed,
     /// A node's disk is restored from an old copy. The node must no longer participate.
@@ -84,7 +86,7 @@ pub enum Fault {
     DealsLate,
 }
 
-pub(super) const ALL: [(&str, Fault); 36] = [
+pub(super) const ALL: [(&str, Fault); 37] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
     ("power-all", Fault::PowerAll),
@@ -98,6 +100,7 @@ pub(super) const ALL: [(&str, Fault); 36] = [
     ("slow-disk", Fault::SlowDisk),
     ("drift", Fault::Drift),
     ("wall-jump", Fault::WallJump),
+    ("wrong-clock", Fault::WrongClock),
     ("aimed", Fault::Aimed),
     ("rollback", Fault::Rollback),
     ("wipe", Fault::Wipe),

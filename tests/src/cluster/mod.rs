@@ -13,7 +13,7 @@
 //!     versions, buckets, limits, locks, abandoned_uploads, history
 //!   downloads                                         slow readers after the faults
 //!   audit                                             what is read and compared at the end
-//!   faults, storm, disks, restores                    the faults, and when they come
+//!   faults, storm, disks, restores, wrong_clock       the faults, and when they come
 //!   drives, drive_faults, drive_audit                 the drives, their faults, and their part of the audit
 //!   triggered_faults, request_steps, raft_events      faults that wait for a message on the wire
 //!   swarm, maintenance, rare_states                   what each seed draws, forced checkpoints and compactions, what was reached
@@ -52,6 +52,7 @@ pub mod trace;
 pub mod triggered_faults;
 pub mod versions;
 pub mod watchers;
+mod wrong_clock;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -439,6 +440,7 @@ impl Simulation {
         if self.plan.clients.has(ClientKind::Watchers) {
             self.watchers.prepare().await?;
         }
+        let dated = self.open_dated_uploads().await?;
         let terms = self.agreement.terms();
 
         let stop = Arc::new(AtomicBool::new(false));
@@ -527,6 +529,7 @@ impl Simulation {
         if self.plan.clients.has(ClientKind::Locks) {
             self.locks.all_end().await?;
         }
+        self.check_dated_uploads(dated).await?;
         self.nothing_is_left().await?;
         self.read_everything().await?;
         if self.plan.clients.has(ClientKind::Watchers) {

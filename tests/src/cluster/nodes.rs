@@ -42,6 +42,8 @@ struct Member {
     run: u64,
     alive: bool,
     drift: i32,
+    /// The error of the wall clock at every start.
+    boot_offset_ms: i64,
     /// The disk as it was before the last start.
     earlier: Option<SimDisk>,
     /// The disk was restored from an old copy or wiped, so the node must no longer participate.
@@ -97,6 +99,7 @@ fn new_member(seed: u64, node: u64, drives: usize) -> Member {
         run: 0,
         alive: false,
         drift: 0,
+        boot_offset_ms: 0,
         earlier: None,
         disk_lost: false,
         disk_fails: false,
@@ -263,6 +266,7 @@ impl Nodes {
             member.earlier = Some(member.disk.after_kill());
             member.scope = Scope::new(format!("node {node}, run {}", member.run));
             member.scope.set_drift(member.drift);
+            member.scope.set_wall_offset_ms(member.boot_offset_ms);
             let machine = member.drives.boot(&member.disk);
             let env = Env {
                 disk: machine
@@ -565,6 +569,12 @@ impl Nodes {
 
     pub fn set_latency(&self, node: u64, latency: Latency) {
         self.with(node, |member| member.disk.set_latency(latency));
+    }
+
+    /// Like `set_wall_offset_ms`, but the offset survives restarts.
+    pub fn set_hardware_clock(&self, node: u64, offset: i64) {
+        self.with(node, |member| member.boot_offset_ms = offset);
+        self.set_wall_offset_ms(node, offset);
     }
 
     pub fn set_wall_offset_ms(&self, node: u64, offset: i64) {

@@ -11,6 +11,7 @@
 
 pub mod clock;
 pub mod disk;
+pub mod host;
 pub mod net;
 pub mod random;
 pub mod runtime;

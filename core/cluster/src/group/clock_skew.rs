@@ -4,9 +4,8 @@
 //!   node 2 reported 12:00:03 ── 5 s ago, by this node's monotonic clock ──> its clock shows 12:00:08 now, and this one 13:00:08
 //!   node 3 agrees with it ──> two of three: this clock is an hour ahead
 //! ```
-//! Entries carry their leader's time. If that time is ahead, object locks expire early and
-//! lifecycle rules delete objects that are not due. A node whose clock is off by more than a minute
-//! therefore uses the majority's time, expires nothing, and lets other nodes lead.
+//! A node whose clock is off by more than a minute lets other nodes lead. A clock that is not known to
+//! be wrong is not necessarily right, so nothing expires on this basis (`time`).
 //!
 //! Always true:
 //! * a clock counts as wrong only if a majority of the nodes agree with each other and disagree
@@ -23,11 +22,11 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::NodeId;
 use parking_lot::RwLock;
 
-use super::Group;
 use super::cluster_cache::ClusterCache;
+use crate::time::EARLIEST_MS;
 
 /// Clocks agree if they differ by at most this much.
-const TOLERANCE_MS: i64 = 60_000;
+const TOLERANCE_MS: i64 = crate::time::TOLERANCE_MS as i64;
 
 /// If a clock is wrong, returns how many milliseconds it is ahead of the majority. `others` holds
 /// how many milliseconds the other clocks are ahead of it. `nodes` is the number of nodes that
@@ -87,18 +86,25 @@ impl ClusterCache {
 
     /// If this node's clock, which shows `now_ms`, is wrong, returns how many milliseconds it is
     /// ahead of the majority.
-    pub(crate) fn clock_error(&self, now_ms: u64) -> Option<i64> {
+    #[doc(hidden)]
+    pub fn clock_error(&self, now_ms: u64) -> Option<i64> {
         let is_near = |reading: &Reading| reading.ahead_of(now_ms).abs() <= TOLERANCE_MS;
         // The common case must not allocate, because this is called for every entry.
         if self.clocks.0.read().values().all(is_near) {
             return None;
         }
         let (others, nodes) = self.other_clocks(now_ms);
-        error(others.into_values().collect(), nodes)
+        let is_set = |ahead: &i64| now_ms.saturating_add_signed(*ahead) >= EARLIEST_MS;
+        error(others.into_values().filter(is_set).collect(), nodes)
     }
 
-    /// The time for entries and signatures: this node's, or the majority's if this node's clock is wrong.
+    /// The time for signatures: this node's, or the majority's if this node's clock is wrong.
     pub fn now_ms(&self) -> u64 {
+        if !self.clock().was_right()
+            && let Some(now_ms) = self.clock().trusted_ms()
+        {
+            return now_ms;
+        }
         let now_ms = clock::wall_ms();
         match self.clock_error(now_ms) {
             Some(error) => now_ms.saturating_add_signed(error.saturating_neg()),
@@ -125,16 +131,6 @@ impl ClusterCache {
         clocks.insert(this, 0);
         let clocks = clocks.into_values();
         error(clocks.map(|one| one.saturating_sub(ahead)).collect(), nodes)
-    }
-}
-
-impl Group {
-    /// The time for an entry that this node proposes.
-    pub(super) fn now_ms(&self) -> u64 {
-        match self.others() {
-            Some(others) => others.now_ms(),
-            None => clock::wall_ms(),
-        }
     }
 }
 

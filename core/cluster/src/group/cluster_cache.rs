@@ -10,8 +10,10 @@
 //! epoch, and the cluster version only increases.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
+use bytes::Bytes;
 use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::peer;
@@ -25,6 +27,7 @@ use tokio::sync::Notify;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::clock_skew::Clocks;
+use crate::time::NodeClock;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ClusterState {
@@ -48,6 +51,8 @@ pub struct ClusterCache {
     /// The newest revision of the drive rows that this node has heard of (`pack::map`).
     drives_revision: AtomicU64,
     pub(super) clocks: Clocks,
+    clock: Arc<NodeClock>,
+    saved_keys: RwLock<BTreeMap<u64, Bytes>>,
 }
 
 pub fn node_state(node: &row::Node) -> NodeState {
@@ -181,6 +186,17 @@ impl ClusterState {
 }
 
 impl ClusterCache {
+    #[doc(hidden)]
+    pub fn clock(&self) -> &Arc<NodeClock> {
+        &self.clock
+    }
+
+    /// The hashes of the nodes' keys that this node has on its disk (`node::peer_keys`).
+    #[doc(hidden)]
+    pub fn saved_keys(&self) -> &RwLock<BTreeMap<u64, Bytes>> {
+        &self.saved_keys
+    }
+
     /// Merges in whatever is newer in `heard`. Returns whether anything was newer.
     pub fn learn(&self, heard: ClusterState) -> bool {
         {

@@ -56,6 +56,10 @@ impl<'a> Proposal<'a> {
         Ok(Proposal { entry, payload })
     }
 
+    pub(super) fn body(&self) -> Option<&Body> {
+        self.entry.body.as_ref()
+    }
+
     /// The cluster version that it needs.
     pub(crate) fn needs(&self) -> ClusterVersion {
         let body = self.entry.body.as_ref();

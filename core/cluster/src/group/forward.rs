@@ -10,7 +10,7 @@
 //! Always true:
 //! * a command that might already have been proposed is resent only with its original session and
 //!   sequence. Commands without a session are idempotent;
-//! * an entry has the time of the leader that proposes it (`clock_skew`), not of the node that received
+//! * an entry has the time of the leader that proposes it (`entry_time`), not of the node that received
 //!   the request. Everything else is unchanged;
 //! * a leader proposes nothing that it cannot decode, such as a command from a newer build. Every
 //!   replica would halt on such an entry;
@@ -28,6 +28,7 @@ use minikv_base::types::{KvError, Refusal};
 use minikv_proto::peer::{self, ask, proposed, reply};
 use minikv_state::apply_result::ApplyResult;
 use minikv_state::cluster_version::ClusterVersion;
+use minikv_state::entry;
 use minikv_storage::log::{Permit, WriteKind};
 
 use super::Group;
@@ -93,8 +94,17 @@ impl Group {
                     (Some(leader), Some(raft)) if leader == self.replica.node => {
                         match self.admit_on_leader(kind, proposal.len()).await {
                             Ok(_permit) => {
-                                let command = proposal.stamp(self.now_ms(), command);
-                                propose(self.id, raft, command).await
+                                let time = match self.trusted_ms() {
+                                    Some(now_ms) => Ok(now_ms),
+                                    None => self.time_without_trust(proposal.body()).await,
+                                };
+                                match time {
+                                    Ok(now_ms) => {
+                                        propose(self.id, raft, proposal.stamp(now_ms, command))
+                                            .await
+                                    }
+                                    Err(error) => Attempt::NotProposed(error.to_string()),
+                                }
                             }
                             Err(attempt) => attempt,
                         }
@@ -216,7 +226,20 @@ impl Group {
             let peers = self.peers.as_ref();
             peers.is_none_or(|peers| peers.may_write(version))
         };
-        match command::of_peer(&asked.entry, self.now_ms()) {
+        let now_ms = match self.trusted_ms() {
+            Some(now_ms) => now_ms,
+            None => {
+                let body = entry::decode(&asked.entry)
+                    .ok()
+                    .and_then(|decoded| decoded.entry.body)
+                    .map(Box::new);
+                match self.time_without_trust(body.as_deref()).await {
+                    Ok(now_ms) => now_ms,
+                    Err(error) => return Attempt::NotProposed(error.to_string()),
+                }
+            }
+        };
+        match command::of_peer(&asked.entry, now_ms) {
             // This node may learn of a new version later than the sender does.
             Ok((_, needs)) if !may_write(needs) => Attempt::NotProposed(too_new(needs)),
             Ok((command, _)) => propose(self.id, &raft, command).await,

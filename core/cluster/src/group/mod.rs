@@ -16,6 +16,7 @@
 //! | `remote`, `remote_rows`, `read_views` | reads through another node, and the replica that serves them |
 //! | `other_nodes` | which node to use when this one cannot serve a request |
 //! | `checkpoint`, `install`, `leader_checkpoint`, `damaged_log` | checkpoints and purges, snapshots from a leader, starting with a damaged log |
+//! | `entry_time` | the time of an entry, also while time is untrusted |
 //! | `events` | what wakes the group's background jobs |
 //! | `laggards` | replicas whose disks cannot keep up with uploads |
 //! | `leader_memory`, `keepalive` | which stages and chunks are in use, as the leader knows it |
@@ -33,6 +34,7 @@ pub mod cluster_cache;
 pub mod command;
 pub(crate) mod confirm;
 pub mod damaged_log;
+mod entry_time;
 mod events;
 pub(crate) mod forward;
 pub mod install;
@@ -79,6 +81,7 @@ use crate::raft::log::RaftLog;
 use crate::raft::state_machine::StateMachine;
 use crate::replica::Replica;
 use crate::replica::peers::{Peers, UnresponsivePeers};
+use crate::time::NodeClock;
 
 /// What a replica can currently do.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,6 +116,7 @@ pub struct Group {
     /// `None` if this node is the whole cluster.
     pub peers: Option<Arc<dyn Peers>>,
     others: OnceLock<OtherNodes>,
+    clock: OnceLock<Arc<NodeClock>>,
     /// Views held for nodes that have no replica.
     read_views: Arc<HeldViews>,
     pub(crate) unresponsive: UnresponsivePeers,
@@ -155,6 +159,7 @@ impl Group {
             memory,
             peers,
             others: OnceLock::new(),
+            clock: OnceLock::new(),
             read_views: Arc::default(),
             unresponsive: UnresponsivePeers::default(),
             bucket_epochs: RwLock::default(),

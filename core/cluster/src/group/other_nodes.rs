@@ -116,11 +116,6 @@ impl OtherNodes {
             .with(|known| known.wanted(group).unwrap_or_default().contains(&node.0))
     }
 
-    /// See `ClusterCache::now_ms`.
-    pub(super) fn now_ms(&self) -> u64 {
-        self.cluster_cache.now_ms()
-    }
-
     /// The node to try next.
     pub fn next(&self, group: GroupId) -> Option<NodeId> {
         self.next_besides(group, &BTreeSet::new())
@@ -168,6 +163,7 @@ impl Group {
 
     /// Enables requests to other nodes.
     pub fn set_others(&self, others: OtherNodes) {
+        self.set_clock(others.cluster_cache.clock().clone());
         _ = self.others.set(others);
     }
 

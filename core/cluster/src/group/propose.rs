@@ -281,7 +281,14 @@ impl Group {
                     self.id
                 )));
             };
-            let command = proposal.stamp(clock::wall_ms(), sequence.map(Sequence::command));
+            let now_ms = match self.trusted_ms() {
+                Some(now_ms) => now_ms,
+                None => match self.time_without_trust(proposal.body()).await {
+                    Err(error) if sent_before => return Err(KvError::Unknown(error.to_string())),
+                    time => time?,
+                },
+            };
+            let command = proposal.stamp(now_ms, sequence.map(Sequence::command));
             let mut write = std::pin::pin!(raft.write(command));
             let committing = steps::begin(WaitStep::Commit, Some(self.id));
             let written = loop {

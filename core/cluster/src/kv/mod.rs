@@ -142,6 +142,12 @@ impl Kv {
         self.router().cluster_cache.now_ms()
     }
 
+    /// Unlike `now_ms`, this tells whether the time is good enough to delete by.
+    #[doc(hidden)]
+    pub fn clock(&self) -> &crate::time::NodeClock {
+        self.router().cluster_cache.clock()
+    }
+
     /// The background jobs of this node.
     pub fn jobs(&self) -> &Jobs {
         &self.router().jobs

@@ -14,7 +14,7 @@
 //! Always true: this module only requests transfers or stops heartbeats. An election decides the
 //! leader.
 //!
-//! Elsewhere: when a clock counts as wrong, and how that affects entries (`group::clock_skew`).
+//! Elsewhere: when a clock counts as wrong (`group::clock_skew`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -120,7 +120,7 @@ fn wrong_clocks(
     let since = *wrong_since.get_or_insert_with(|| {
         tracing::warn!(
             ahead_ms = error,
-            "this node's clock differs from the other nodes by more than a minute; it will not expire data and will give up leadership until NTP corrects it"
+            "this node's clock differs from the other nodes by more than a minute; it will use their time and give up leadership until NTP corrects it"
         );
         clock::now()
     });

@@ -14,7 +14,7 @@
 //! * every entry is idempotent, so a crash or a new leader can safely interrupt or repeat a walk;
 //! * a walk uses at most 10% of one core, by pausing in proportion to its work;
 //! * a rejected expiration is retried the next day, and a blocked one in the next round;
-//! * nothing expires while the group has damaged rows or this node's clock is wrong.
+//! * nothing expires while the group has damaged rows or time is untrusted.
 //!
 //! Elsewhere: the meaning of the rules (`types::lifecycle`, implemented by the gateway).
 
@@ -26,12 +26,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use minikv_base::env::clock;
 use minikv_base::ids::{BucketId, GroupId, VShard};
-use minikv_base::types::lifecycle::{Lifecycle, LifecycleCounts, Rank, Rules};
+use minikv_base::types::lifecycle::{Lifecycle, LifecycleCounts, Rank, Rules, StoredVersion};
 use minikv_base::types::{Bucket, KvError, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::cluster_version::EXPIRE_BATCHES;
 use minikv_state::entry::{Body, crc64};
+use minikv_state::group_time::UntrustedPeriods;
 use minikv_state::keys::UploadName;
 use minikv_state::lifecycle::{MAX_EXPIRED, fits_batch};
 use minikv_state::read::{self, OwnedVshard};
@@ -40,6 +41,7 @@ use parking_lot::Mutex;
 
 use crate::group::Group;
 use crate::shard::router::Router;
+use crate::time::TOLERANCE_MS;
 
 /// Rows that are read together.
 const PAGE: usize = 500;
@@ -82,7 +84,7 @@ enum WalkOutcome {
     Whole,
     /// Something was blocked, for instance by a transaction.
     Waiting,
-    /// The plan is stale: the bucket has changed, or the group does not have its latest state yet.
+    /// The plan is stale: the bucket or the time has changed, or the group lacks the latest bucket state.
     Stale,
 }
 
@@ -138,10 +140,9 @@ impl Walker {
                 if !leads || group.has_unreadable_rows() {
                     break;
                 }
-                let now_ms = clock::wall_ms();
-                if router.cluster_cache.clock_error(now_ms).is_some() {
+                let Some(now_ms) = group.trusted_ms() else {
                     return Ok(());
-                }
+                };
                 let walk = Walk {
                     group: &group,
                     bucket,
@@ -225,6 +226,7 @@ impl Walker {
         loop {
             let view = walk.group.read().await?;
             let started = clock::now();
+            let periods = UntrustedPeriods::read(&*view).map_err(unreadable)?;
             let mut due = Vec::new();
             let page = read::lifecycle_page(
                 &*view,
@@ -234,7 +236,8 @@ impl Walker {
                 reached.as_ref(),
                 PAGE,
                 &mut |seq, version| {
-                    let Some(verdict) = walk.rules.due(walk.now_ms, version) else {
+                    let aged = with_trusted_ages(*version, &periods, walk.now_ms);
+                    let Some(verdict) = walk.rules.due(walk.now_ms, &aged) else {
                         return;
                     };
                     let what = match version.rank {
@@ -281,13 +284,18 @@ impl Walker {
         loop {
             let view = walk.group.read().await?;
             let started = clock::now();
+            let periods = UntrustedPeriods::read(&*view).map_err(unreadable)?;
             let (vshard, bucket) = (owned.vshard, walk.bucket.id);
             let page =
                 read::lifecycle_uploads(&*view, vshard, bucket, prefix, after.as_ref(), PAGE);
             let page = page.map_err(unreadable)?;
             drop(view);
             let is_due = |(key, _, created_ms): &&(Bytes, UploadName, u64)| {
-                walk.rules.upload_is_due(walk.now_ms, key, *created_ms)
+                walk.rules.upload_is_due(
+                    walk.now_ms,
+                    key,
+                    periods.age_from(*created_ms, walk.now_ms),
+                )
             };
             let due = page
                 .iter()
@@ -320,6 +328,9 @@ impl Walker {
     ) -> Result<WalkOutcome, KvError> {
         let mut ended = WalkOutcome::Whole;
         for some in due.chunks(MAX_EXPIRED) {
+            if !walk.has_valid_time() {
+                return Ok(WalkOutcome::Stale);
+            }
             let separate = self.expire_together(walk, some).await?;
             let committed = separate
                 .iter()
@@ -397,7 +408,26 @@ fn count_removed(counts: &mut LifecycleCounts, expire: &wire::Expire) {
     }
 }
 
+fn with_trusted_ages<'a>(
+    mut version: StoredVersion<'a>,
+    periods: &UntrustedPeriods,
+    now_ms: u64,
+) -> StoredVersion<'a> {
+    version.modified_ms = periods.age_from(version.modified_ms, now_ms);
+    if let Rank::Noncurrent { since_ms, .. } = &mut version.rank {
+        *since_ms = periods.age_from(*since_ms, now_ms);
+    }
+    version
+}
+
 impl Walk<'_> {
+    /// A walk can take hours, and must not continue with a time that has since been corrected.
+    fn has_valid_time(&self) -> bool {
+        self.group
+            .trusted_ms()
+            .is_some_and(|now_ms| self.now_ms.saturating_sub(now_ms) <= TOLERANCE_MS)
+    }
+
     fn target(&self, owned: &OwnedVshard, key: &[u8]) -> wire::Target {
         debug_assert_eq!(VShard::of(self.bucket.id, key), owned.vshard);
         wire::Target {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `sweep` | abandons idle stages and uploads, releases unreferenced chunks, finishes orphaned transactions |
 //! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
+//! | `group_time` | records that time is trusted again, and enables corrections of stored times |
 //! | `timers` | removes keys whose TTL has expired |
 //! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
 //! | `heartbeat` | one heartbeat per node for all idle groups |
@@ -17,6 +18,7 @@
 //! readers (`group::leader_memory`), missing copies, which each replica repairs itself (`repair`).
 
 pub mod balance;
+pub mod group_time;
 pub mod heartbeat;
 pub mod leadership_transfer;
 pub mod lifecycle;

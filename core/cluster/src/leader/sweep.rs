@@ -12,7 +12,7 @@
 //! * a new leader knows nothing about progress or readers, so it waits a full idle period before
 //!   treating anything as idle;
 //! * chunks that are being read are not released, and neither are packed runs during a backup;
-//! * no upload expires by age while this node's clock is wrong;
+//! * no upload expires by age while time is untrusted;
 //! * nothing is abandoned or released while the group has damaged rows, which may reference data
 //!   that looks like garbage;
 //! * every entry proposed here is idempotent.
@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, TxnId};
 use minikv_base::jobs::JobProgress;
 use minikv_base::types::KvError;
@@ -33,6 +32,7 @@ use minikv_proto::entry as wire;
 use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::Body;
 use minikv_state::free_list::MAX_RELEASED;
+use minikv_state::group_time::UntrustedPeriods;
 use minikv_state::intent::TxnState;
 use minikv_state::read;
 use minikv_storage::engine::unreadable;
@@ -110,10 +110,7 @@ async fn one(
         return finished.map(|()| JobProgress::Idle);
     }
     abandon_stages(group, limits).await?;
-    let now_ms = clock::wall_ms();
-    if router.cluster_cache.clock_error(now_ms).is_none() {
-        expire_uploads(group, limits, now_ms).await?;
-    }
+    expire_uploads(group, limits).await?;
     free_uploads(group).await?;
     let progress = release(&router.drives, group, limits).await?;
     end_sessions(group, limits).await?;
@@ -174,9 +171,12 @@ async fn abandon_stages(group: &Group, limits: &SweepLimits) -> Result<(), KvErr
 }
 
 /// Aborts uploads that were opened too long ago, and those of deleted buckets.
-async fn expire_uploads(group: &Group, limits: &SweepLimits, now_ms: u64) -> Result<(), KvError> {
-    let before = now_ms.saturating_sub(limits.upload_expiry.as_millis() as u64);
+async fn expire_uploads(group: &Group, limits: &SweepLimits) -> Result<(), KvError> {
     let view = group.read().await?;
+    // Without a trusted time, no upload is old.
+    let now_ms = group.trusted_ms().unwrap_or(0);
+    let before = now_ms.saturating_sub(limits.upload_expiry.as_millis() as u64);
+    let periods = UntrustedPeriods::read(&*view).map_err(unreadable)?;
     let (mut old, mut of_deleted) = (Vec::new(), Vec::new());
     for owned in read::vshards(&*view).map_err(unreadable)? {
         let mut bucket = None;
@@ -197,7 +197,7 @@ async fn expire_uploads(group: &Group, limits: &SweepLimits, now_ms: u64) -> Res
             };
             if is_deleted {
                 of_deleted.push(at);
-            } else if upload.created_ms < before {
+            } else if periods.age_from(upload.created_ms, now_ms) < before {
                 old.push(at);
             }
         }
@@ -237,7 +237,8 @@ async fn release(
             let item = item.map_err(unreadable)?;
             let is_due = minikv_base::planted!(
                 "released-by-the-wall-clock",
-                item.freed_ms + limits.release_after.as_millis() as u64 <= clock::wall_ms(),
+                item.freed_ms + limits.release_after.as_millis() as u64
+                    <= minikv_base::env::clock::wall_ms(),
                 Some(item.index) <= before
             );
             if !is_due {

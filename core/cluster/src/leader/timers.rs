@@ -6,7 +6,7 @@
 //! | TTL | measured |
 //! |---|---|
 //! | up to a day | from when this leader first saw the timer, by its monotonic clock |
-//! | longer | from the timestamp of the entry that set it, by the wall clock. Nothing expires while this node's clock is wrong, or in a leader's first minute, when it cannot tell yet |
+//! | longer | from the timestamp of the entry that set it, by the wall clock. Nothing expires while time is untrusted, or in a leader's first minute |
 //!
 //! Always true:
 //! * a key with a short TTL never expires early, whatever the clocks do: a new leader does not know
@@ -35,6 +35,7 @@ use minikv_base::types::KvError;
 use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::entry::Body;
+use minikv_state::group_time::UntrustedPeriods;
 use minikv_state::read;
 use minikv_state::ttl::MAX_TIMED_OUT;
 use minikv_storage::engine::{EngineError, View, unreadable};
@@ -45,7 +46,7 @@ use crate::group::cluster_cache::ClusterCache;
 /// The longest TTL that a leader measures with its monotonic clock.
 const LONGEST_COUNTED_MS: u64 = 86_400_000;
 /// How long a node must have been leader before it expires timers by the wall clock. Just after
-/// startup, a node has not compared clocks with its peers, and NTP may not have set its clock yet.
+/// startup, NTP may not have set the clock yet.
 const DATES_AFTER: Duration = Duration::from_secs(60);
 /// How often timers on the wall clock are checked, because that clock can jump.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(500);
@@ -92,21 +93,22 @@ struct Timers {
 #[derive(Clone, Copy, Debug)]
 struct Now {
     counted: u64,
-    /// The wall clock, or `None` if it is wrong or this node has led for less than `DATES_AFTER`.
+    /// The time, or `None` if it is untrusted or this node has led for less than `DATES_AFTER`.
     wall: Option<u64>,
 }
 
 impl Now {
     fn read(group: &Group, cluster_cache: &ClusterCache) -> Now {
-        let wall = clock::wall_ms();
-        let is_sure =
-            group.memory.has_led_for() >= DATES_AFTER && cluster_cache.clock_error(wall).is_none();
+        let trusted = cluster_cache
+            .clock()
+            .trusted_ms()
+            .filter(|_| group.memory.has_led_for() >= DATES_AFTER);
         Now {
             counted: clock::now().nanos() / 1_000_000,
             wall: minikv_base::planted!(
                 "timers-by-the-wall-clock",
-                Some(wall),
-                is_sure.then_some(wall)
+                Some(clock::wall_ms()),
+                trusted
             ),
         }
     }
@@ -170,6 +172,11 @@ async fn round(
     let now = Now::read(group, cluster_cache);
     let due = timers.take_due(now, BATCH * MAX_TIMED_OUT);
     let is_full = due.len() == BATCH * MAX_TIMED_OUT;
+    let due = timers.postpone_young(group, due, now).map_err(|error| {
+        // The timers that were taken must be read again.
+        *timers = Timers::default();
+        unreadable(error)
+    })?;
     let (left, result) = time_out(group, due).await;
     timers.try_later(left, now);
     result?;
@@ -269,6 +276,38 @@ impl Timers {
             }
         }
         due
+    }
+
+    /// Reschedules the timers that only look expired, because they were set while time was untrusted.
+    /// Returns the others.
+    fn postpone_young(
+        &mut self,
+        group: &Group,
+        due: Vec<ExpiredTimer>,
+        now: Now,
+    ) -> Result<Vec<ExpiredTimer>, EngineError> {
+        let Some(now_ms) = now.wall.filter(|_| due.iter().any(|timer| timer.is_dated)) else {
+            return Ok(due);
+        };
+        let view = group.replica.view();
+        let periods = UntrustedPeriods::read(&*view)?;
+        let mut expired = Vec::new();
+        for timer in due {
+            if timer.is_dated
+                && let Some(row) = read::timer(&*view, timer.name)?
+            {
+                let at = periods
+                    .age_from(row.set_ms, now_ms)
+                    .saturating_add(row.ttl_ms);
+                if at > now_ms {
+                    self.dated
+                        .insert((at, timer.name.index, timer.name.ordinal));
+                    continue;
+                }
+            }
+            expired.push(timer);
+        }
+        Ok(expired)
     }
 
     /// Reschedules each timer on its own clock, because this node's wall clock may be corrected in

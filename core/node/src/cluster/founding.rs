@@ -15,9 +15,11 @@ use minikv_base::env::{clock, random};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_base::types::{Credentials, KvError};
 use minikv_cluster::group::{Group, MemberStatus};
+use minikv_cluster::leader::group_time;
 use minikv_cluster::shard::router::Router;
 use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::ApplyResult;
+use minikv_state::cluster_version::TIME_CORRECTIONS;
 use minikv_state::entry::Body;
 use minikv_state::read;
 
@@ -61,6 +63,13 @@ pub(crate) async fn found(host: &Arc<GroupHost>) -> Result<(), StartError> {
     if cluster.is_none() {
         let set = upgrade::set_initial_version(host, &voters).await;
         set.map_err(StartError::group(GroupId::DIRECTORY))?;
+        if router.cluster_cache.version() >= TIME_CORRECTIONS {
+            let data = groups.iter().filter(|group| group.id != GroupId::DIRECTORY);
+            let enabled: Vec<_> = data.map(|group| group_time::enable(group)).collect();
+            futures::future::try_join_all(enabled)
+                .await
+                .map_err(failed)?;
+        }
         let root = options.root.clone().unwrap_or_else(draw_credentials);
         let answer = directory
             .propose_idempotent(first_entry(identity, &voters, &root))

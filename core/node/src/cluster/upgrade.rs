@@ -232,7 +232,10 @@ async fn look(host: &Arc<GroupHost>) -> Result<(), ClusterError> {
         return Ok(());
     }
     let newest = newest_of_all(host, &nodes, ClusterVersion(0)).await?;
-    match next_step(&known, newest, cache.now_ms()) {
+    let Some(now_ms) = cache.clock().trusted_ms() else {
+        return Ok(());
+    };
+    match next_step(&known, newest, now_ms) {
         Step::Nothing => {}
         Step::Note(row) => _ = write(host, row, known.revision).await?,
         Step::Raise => _ = raise(host, None).await?,

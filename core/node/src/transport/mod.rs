@@ -214,6 +214,10 @@ impl Transport {
             };
             peers.insert(node.id, peer);
         }
+        for peer in peers.values_mut().filter(|peer| peer.key.is_empty()) {
+            let saved = self.inner.cluster_cache.saved_keys().read();
+            peer.key = saved.get(&peer.node).cloned().unwrap_or_default();
+        }
         self.inner.net.know(peers.into_values().collect());
     }
 

@@ -24,6 +24,7 @@ const SHORT_OF: u8 = 0x0E;
 const FEED: u8 = 0x0F;
 const CHANGE: u8 = 0x10;
 const TIMER: u8 = 0x11;
+const TIME: u8 = 0x13;
 
 /// The group itself.
 pub fn the_group() -> Bytes {
@@ -46,6 +47,10 @@ pub fn parse_vshard(row_key: &[u8]) -> Option<VShard> {
         [vshard] => Some(VShard(*vshard)),
         _ => None,
     }
+}
+
+pub(crate) fn group_time() -> Bytes {
+    Key::new(SPACE, TIME, 0).done()
 }
 
 pub fn members() -> Bytes {

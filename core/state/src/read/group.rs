@@ -173,6 +173,25 @@ pub fn has_timer(view: &dyn View, name: row::TimerName) -> Result<bool, EngineEr
     Ok(view.get(&keys::timer(name.index, name.ordinal))?.is_some())
 }
 
+pub fn timer(view: &dyn View, name: row::TimerName) -> Result<Option<row::Timer>, EngineError> {
+    row(view, &keys::timer(name.index, name.ordinal))
+}
+
+/// Whether new versions in the bucket get a default retention.
+pub fn has_default_retention(view: &dyn View, bucket: BucketId) -> Result<bool, EngineError> {
+    let facts = row::<row::Bucket>(view, &keys::bucket(bucket))?.and_then(|row| row.facts);
+    Ok(facts.is_some_and(|facts| facts.lock && facts.retention.is_some()))
+}
+
+/// The latest time from which any bucket counts its default retentions.
+pub fn latest_retention_start_ms(view: &dyn View) -> Result<u64, EngineError> {
+    let start = |_: &Bytes, row: row::Bucket| {
+        let exists = row.facts.is_some_and(|facts| !facts.gone);
+        Some(if exists { row.latest_ms } else { 0 })
+    };
+    rows(view, keys::buckets(), start).try_fold(0, |latest, start| Ok(start?.max(latest)))
+}
+
 /// The bucket state, as apply sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BucketFacts {

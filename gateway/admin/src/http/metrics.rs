@@ -41,6 +41,9 @@ pub async fn scrape(State(state): State<Arc<HttpState>>, headers: HeaderMap) -> 
         state.metrics.drives(node.drives().metrics());
     }
     state.metrics.in_flight((state.s3_in_flight)());
+    state
+        .metrics
+        .time_trusted(node.kv().clock().trusted_ms().is_some());
     if let Some(audit) = &state.audit {
         state.metrics.audit(audit.written(), audit.lost());
     }

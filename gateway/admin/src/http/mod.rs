@@ -21,6 +21,7 @@ mod audit_target;
 pub mod backups;
 pub mod buckets;
 pub mod classic_metrics;
+pub mod clock;
 pub mod cluster;
 pub mod cluster_status;
 pub mod cluster_version;

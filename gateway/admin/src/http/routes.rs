@@ -28,8 +28,8 @@ use super::into_route::IntoRoute;
 use super::openapi::headers::{OF_READS, OF_WRITES};
 use super::openapi::{Operation, operation};
 use super::{
-    HttpState, audit, backups, buckets, cluster, declared, drives, explain, gateways, groups,
-    health, identity, kv, maintenance, metrics, openapi, point_in_time, providers, quotas,
+    HttpState, audit, backups, buckets, clock, cluster, declared, drives, explain, gateways,
+    groups, health, identity, kv, maintenance, metrics, openapi, point_in_time, providers, quotas,
     rebalance, recover, replication, requests, sites, status, targets, traffic, whoami,
 };
 
@@ -196,6 +196,14 @@ pub static ROUTES: &[Route] = routes! {
         operation("changeNode", "Drain, undrain or remove a node, or begin or end its maintenance")
             .place::<u64>("node").place::<cluster::NodeChange>("what").query::<cluster::Forced>()
             .answers::<cluster::NodeChanged>().or(&[404, 409]);
+
+    GET "/admin/v1/clock" => clock::status, Policy(ReadStatus), All,
+        operation("clock", "Get the server's time, and whether it is trusted")
+            .answers::<clock::ClockStatus>();
+    // Confirming a wrong time releases COMPLIANCE retentions.
+    POST "/admin/v1/clock/confirm" => clock::confirm, Root, Nodes,
+        operation("confirmClock", "Confirm that the server's clock is right")
+            .query::<clock::ConfirmClockQuery>().answers::<clock::ClockStatus>().or(&[409]);
 
     GET DRIVES => drives::list, Policy(ReadStatus), All,
         operation("drives", "List the drives of all nodes").answers::<drives::DriveList>();

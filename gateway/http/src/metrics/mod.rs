@@ -64,6 +64,7 @@ pub struct Metrics {
     sent: Counter,
     rejected: Family<Reason, Counter>,
     in_flight: Level,
+    time_trusted: Level,
     audit_records: Counter,
     audit_lost: Counter,
     log_lines: Counter,
@@ -141,6 +142,12 @@ impl Default for Metrics {
             "S3 requests in progress",
             Level::default(),
         );
+        let time_trusted = register(
+            registry,
+            "time_trusted",
+            "1 if the time is trusted; while it is 0, nothing expires by date",
+            Level::default(),
+        );
         let audit_records = register(
             registry,
             "audit_records",
@@ -191,6 +198,7 @@ impl Default for Metrics {
             sent,
             rejected,
             in_flight,
+            time_trusted,
             audit_records,
             audit_lost,
             log_lines,
@@ -248,6 +256,11 @@ impl Metrics {
     pub fn slow_down(&self) {
         let reason = "slow_down";
         self.rejected.get_or_create(&Reason { reason }).inc();
+    }
+
+    #[doc(hidden)]
+    pub fn time_trusted(&self, is_trusted: bool) {
+        self.time_trusted.set(is_trusted.into());
     }
 
     pub fn in_flight(&self, requests: usize) {

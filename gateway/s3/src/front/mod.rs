@@ -75,6 +75,12 @@ pub async fn admit(
 
     let address = parts.extensions.get::<ClientAddress>();
     let address = address.map(|client| client.0);
+    if let (Some(client), Some(signed_at), false) = (address, proof.signed_at, proof.presigned) {
+        ctx.outbound()
+            .kv()
+            .clock()
+            .witness_request(client, signed_at.saturating_mul(1_000));
+    }
     let (tls, tls_version) = Transport::of(&parts.extensions, hosts.scheme() == "https");
     let Parts {
         method,

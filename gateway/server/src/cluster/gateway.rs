@@ -18,13 +18,13 @@ use std::sync::Weak;
 use minikv_base::jobs::{Job, JobError};
 use minikv_model::config::{Config, LoadedConfig};
 use minikv_net::{ClusterNetwork, JoinRequest, NodeKey};
-use minikv_node::{EngineKind, FsyncPolicy, NodeOptions, Presence};
+use minikv_node::{EngineKind, FsyncPolicy, Node, NodeOptions, Presence};
 use zeroize::Zeroizing;
 
 use super::address::parse_peer;
 use super::membership::{ClusterMember, JoinTarget, MemberError, admitted};
 use super::token::{JoinRole, TokenError};
-use super::{LONG_RETRY_DELAY, RENEWAL};
+use super::{LONG_RETRY_DELAY, renewal_due};
 
 fn invited(config: &Config) -> Result<JoinTarget, MemberError> {
     let join = config.join.as_ref().map_or("", |join| join.expose());
@@ -69,20 +69,20 @@ pub(super) fn set(options: &mut NodeOptions) {
 pub(super) async fn renew(
     config: Config,
     key: Zeroizing<String>,
+    node: Weak<Node>,
     network: Weak<ClusterNetwork>,
     job: Job,
 ) {
-    let mut pause = RENEWAL;
-    loop {
-        tokio::time::sleep(pause).await;
+    let mut issued = crate::tls::renew::now();
+    while let Some(now) = renewal_due(&node, issued).await {
         let Some(network) = network.upgrade() else {
             return;
         };
         let result = renewed(&config, &key, &network).await;
-        pause = match job.report(result.map_err(JobError::transient)) {
-            Some(()) => RENEWAL,
-            None => LONG_RETRY_DELAY,
-        };
+        match job.report(result.map_err(JobError::transient)) {
+            Some(()) => issued = now,
+            None => tokio::time::sleep(LONG_RETRY_DELAY).await,
+        }
     }
 }
 

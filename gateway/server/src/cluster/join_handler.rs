@@ -3,6 +3,7 @@
 //! Always true:
 //! * no request is granted before the store is open or without a quorum, because node IDs are
 //!   agreed in group 0;
+//! * no certificate is issued while time is untrusted;
 //! * a node that is still connected is never replaced;
 //! * a gateway gets only a certificate. Its ID is derived from its token and key, and is not
 //!   stored.
@@ -14,6 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use minikv_admin::http::cluster::{Invitation, clock_error};
 use minikv_admin::http::gateways::{GatewayTokenError, GatewayTokenList, GatewayTokenService};
+use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
 use minikv_cluster::kv::KvError;
 use minikv_net::{
@@ -26,7 +28,6 @@ use zeroize::Zeroizing;
 use super::gateway_tokens::{self, TokensError};
 use super::initial::{InitialNodeState, Introduction, seal};
 use super::token::{JoinRole, JoinToken, TokenError};
-use crate::tls::renew;
 
 /// Name of the secret in group 0: certificate and private key of the cluster's CA.
 pub const AUTHORITY: &str = "authority";
@@ -118,7 +119,7 @@ impl JoinHandler {
         let addresses = node.addresses();
         let own = addresses.into_iter().find(|(node, _)| *node == self.this);
         let address = own.map_or_else(|| "HOST:9002".to_owned(), |(_, address)| address);
-        self.token(JoinRole::node(renew::now()), &text, address)
+        self.token(JoinRole::node(node.kv().now_ms() / 1_000), &text, address)
     }
 
     fn token(
@@ -140,7 +141,11 @@ impl JoinHandler {
     /// node that has those credentials instead of a token.
     pub async fn introduce(&self, question: &str) -> Result<String, JoinHandlerError> {
         let (node, _, text) = self.when_ready().await?;
-        let made = self.token(JoinRole::node(renew::now()), &text, String::new())?;
+        let made = self.token(
+            JoinRole::node(node.kv().now_ms() / 1_000),
+            &text,
+            String::new(),
+        )?;
         let said = InitialNodeState::Member(Introduction {
             token: made.token,
             nodes: there(&node).await?,
@@ -154,7 +159,7 @@ impl JoinHandler {
     async fn gateway_invitation(&self) -> Result<Invitation, JoinHandlerError> {
         let (node, _, text) = self.when_ready().await?;
         let addresses: Vec<String> = there(&node).await?.into_values().collect();
-        let number = gateway_tokens::add(&node, renew::now() * 1000).await?;
+        let number = gateway_tokens::add(&node, node.kv().now_ms()).await?;
         self.token(JoinRole::Gateways { number }, &text, addresses.join(","))
     }
 
@@ -193,7 +198,7 @@ impl JoinHandler {
             node: id,
             data_groups: u32::from(node.data_groups()),
             authority_pem: authority.certificate_pem().to_owned(),
-            certificate_pem: authority.certify(id, public_key, renew::now())?,
+            certificate_pem: authority.certify(id, public_key, trusted_now(node)?)?,
             peers: node.addresses(),
         })
     }
@@ -206,7 +211,12 @@ impl JoinHandler {
             return Err(TokenError::OtherCluster.into());
         }
         let (node, network, text) = self.when_ready().await?;
-        token.check(self.cluster, &text, renew::now())?;
+        token.check(self.cluster, &text, node.kv().now_ms() / 1_000)?;
+        // A single node and the machine that joins it are a majority.
+        node.kv()
+            .clock()
+            .witness(clock::wall_ms().saturating_add_signed(asked.clock_ahead_ms));
+        trusted_now(&node)?;
         let authority = authority_of(&text)?;
         if let JoinRole::Gateways { number } = token.admits {
             return self.admit_gateway(&node, number, &asked, &authority).await;
@@ -249,6 +259,15 @@ impl JoinHandlerError {
                 | JoinHandlerError::Tokens(TokensError::Store(_))
         )
     }
+}
+
+/// The time for a certificate, in Unix seconds.
+pub(super) fn trusted_now(node: &Node) -> Result<u64, KvError> {
+    let now_ms = node.kv().clock().trusted_ms().ok_or_else(|| {
+        let why = "no certificate is issued while time is untrusted; see `minikv clock status`";
+        KvError::Unavailable(why.to_owned())
+    })?;
+    Ok(now_ms / 1_000)
 }
 
 fn authority_of(text: &str) -> Result<Authority, JoinHandlerError> {

@@ -32,8 +32,8 @@ use join_handler::{AUTHORITY, JoinHandler, JoinHandlerError};
 use member_file::MemberFile;
 use membership::ClusterMember;
 use minikv_admin::http::cluster::ClusterView;
-use minikv_base::env::Env;
 use minikv_base::env::disk::{Disk, DiskPath, MemoryDisk, RealDisk};
+use minikv_base::env::{Env, clock};
 use minikv_base::ids::NodeId;
 use minikv_base::jobs::{Job, JobError};
 use minikv_model::config::Config;
@@ -45,6 +45,7 @@ use crate::tls::renew;
 
 /// The interval between certificate renewals. Certificates are valid for 90 days.
 const RENEWAL: Duration = Duration::from_secs(30 * 24 * 3600);
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The retry delay after an error that an operator must fix, such as an unwritable `node.pem`.
 const LONG_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -151,7 +152,8 @@ impl ClusterNode {
         let renewal = node.kv().jobs().register("node-certificate");
         if self.is_gateway() {
             let (key, network) = (self.member.file.key.clone(), Arc::downgrade(&self.network));
-            let renewing = gateway::renew(config.clone(), key, network, renewal);
+            let renewing =
+                gateway::renew(config.clone(), key, Arc::downgrade(node), network, renewal);
             tokio::spawn(renewing);
             return;
         }
@@ -165,6 +167,19 @@ impl ClusterNode {
             id: self.member.node,
         };
         tokio::spawn(keeper.run(renewal));
+    }
+}
+
+/// Waits until a certificate from the Unix time `issued` is old, or lies in the future because the
+/// time was corrected. Returns the trusted time, or `None` if the node has stopped.
+async fn renewal_due(node: &Weak<Node>, issued: u64) -> Option<u64> {
+    loop {
+        clock::sleep(clock::until_tick(RENEWAL_CHECK_INTERVAL)).await;
+        if let Ok(now) = join_handler::trusted_now(&*node.upgrade()?)
+            && (renew::is_from_the_future(issued, now) || now >= issued + RENEWAL.as_secs())
+        {
+            return Some(now);
+        }
     }
 }
 
@@ -199,9 +214,9 @@ impl CertificateRenewer {
             let done = self.renew(&node, &network).await;
             drop((node, network));
             match done {
-                Ok(()) => {
+                Ok(issued) => {
                     job.succeeded();
-                    tokio::time::sleep(RENEWAL).await;
+                    renewal_due(&self.node, issued).await;
                 }
                 Err(
                     error @ (CertificateRenewerError::Net(_)
@@ -219,23 +234,25 @@ impl CertificateRenewer {
         }
     }
 
+    /// Returns the time of issue.
     async fn renew(
         &self,
         node: &Node,
         network: &ClusterNetwork,
-    ) -> Result<(), CertificateRenewerError> {
+    ) -> Result<u64, CertificateRenewerError> {
         let mut file = MemberFile::read(&self.data_dir)?.ok_or(CertificateRenewerError::NoFile)?;
         if !file.authority_key.is_empty() {
             self.publish_authority(node, &file).await?;
         }
         let authority = Authority::from_pem(&join_handler::authority(node).await?)?;
         let key = NodeKey::from_pem(&file.key)?;
-        file.certificate = authority.certify(self.id, &key.public_key(), renew::now())?;
+        let now = join_handler::trusted_now(node)?;
+        file.certificate = authority.certify(self.id, &key.public_key(), now)?;
         file.authority = authority.certificate_pem().to_owned();
         file.authority_key = Zeroizing::default();
         file.write(&self.data_dir)?;
         network.renew(&file.certificate)?;
-        Ok(())
+        Ok(now)
     }
 
     /// Writes the CA to group 0, replacing any existing one. An existing CA can only be left over

@@ -36,6 +36,8 @@ const DAY: u64 = 86_400;
 /// The CA's lifetime. It is ten years, because every client needs a new CA certificate when the old
 /// one expires.
 const CA_DAYS: u64 = 3_652;
+/// 2026-01-01. The CA's lifetime counts from this date if the clock shows an earlier one.
+const EARLIEST_CA: u64 = 1_767_225_600;
 /// The lifetime of a server certificate. Browsers reject certificates that are valid for longer.
 pub const LEAF_DAYS: u64 = 397;
 
@@ -156,7 +158,9 @@ fn ca_params(key: &KeyPair, now: u64) -> CertificateParams {
     // names.
     let print = hex(&Sha256::digest(key.public_key_raw()));
     params.distinguished_name = named(&format!("minikv local CA {}", &print[..8]));
-    valid_for(&mut params, now, CA_DAYS);
+    // The CA is created once, so it must remain valid if the clock turns out to be wrong.
+    valid_for(&mut params, now.max(EARLIEST_CA), CA_DAYS);
+    params.not_before = date_time_ymd(1975, 1, 1);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
@@ -250,6 +254,15 @@ mod tests {
         assert_eq!(std::fs::read_to_string(second.ca_cert()).unwrap(), pem);
         let left: Vec<_> = std::fs::read_dir(dir.path().join("tls")).unwrap().collect();
         assert_eq!(left.len(), 2, "{left:?}");
+    }
+
+    #[test]
+    fn ca_created_with_a_wrong_clock_is_valid_after_the_correction() {
+        let (key, today) = (KeyPair::generate().unwrap(), date_time_ymd(2030, 1, 1));
+        for wrong in [0, NOW + CA_DAYS * DAY] {
+            let params = ca_params(&key, wrong);
+            assert!((params.not_before..params.not_after).contains(&today));
+        }
     }
 
     /// A damaged key is not replaced silently: clients would no longer trust the server.

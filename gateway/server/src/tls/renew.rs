@@ -1,5 +1,5 @@
 //! Replaces the certificate while the server runs: when its files change, or when a `--tls auto`
-//! certificate is halfway to expiry.
+//! certificate is halfway to expiry or the clock was set back.
 //!
 //! A new pair is written as two files, one after the other, so a check may find a certificate and
 //! key that do not match. In that case the old pair stays in use, the error is logged, and loading
@@ -78,10 +78,17 @@ pub fn now() -> u64 {
         .as_secs()
 }
 
+/// Whether the clock was set back so far that a certificate may not be valid yet. In Unix seconds.
+pub(crate) fn is_from_the_future(issued: u64, now: u64) -> bool {
+    issued.saturating_sub(now) > 3_600
+}
+
 /// A source, and the certificate that was last loaded from it.
 pub struct WatchedCertificate {
     source: CertificateSource,
     seen: Version,
+    /// When the source was last loaded, in Unix seconds.
+    loaded_at: u64,
     /// Why the version in `seen` is not in use.
     error: Option<JobError>,
     current: Arc<CurrentCertificate>,
@@ -96,6 +103,7 @@ impl WatchedCertificate {
         Ok(WatchedCertificate {
             source,
             seen,
+            loaded_at: now(),
             error: None,
             current,
             at_once: Arc::default(),
@@ -139,11 +147,12 @@ impl WatchedCertificate {
 
     fn refresh(&mut self) {
         let version = self.source.version();
-        let is_new = version != self.seen;
+        let is_new = version != self.seen || is_from_the_future(self.loaded_at, now());
         if !is_new && self.error.is_none() {
             return;
         }
         self.seen = version;
+        self.loaded_at = now();
         self.error = None;
         match self.source.load() {
             Ok(key) if key.cert == self.current.get().cert => {}

@@ -131,7 +131,11 @@ impl Audit {
 
     /// Milliseconds since 1970.
     pub fn now_ms(&self) -> u64 {
-        self.inner.store.kv().now_ms()
+        // A record from 1970 would expire as soon as the clock is corrected.
+        let kv = self.inner.store.kv();
+        kv.clock()
+            .trusted_ms()
+            .unwrap_or_else(|| kv.now_ms().max(kv.clock().stamp_ms()))
     }
 
     /// Records written to the store since startup.

@@ -47,7 +47,9 @@ pub(super) async fn tidy(audit: &Audit, keep: AuditRetention) -> Result<(), KvEr
     let Some(bucket) = audit.bucket().await? else {
         return Ok(());
     };
-    let oldest_ms = audit.now_ms().saturating_sub(keep.days * DAY_MS);
+    // Without a trusted time, only the size limit applies.
+    let now_ms = store.kv().clock().trusted_ms().unwrap_or(0);
+    let oldest_ms = now_ms.saturating_sub(keep.days * DAY_MS);
     let mut bytes = store.kv().usage(&bucket).await?.bytes;
     loop {
         let mut leaving = Vec::new();

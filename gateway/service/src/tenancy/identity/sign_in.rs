@@ -374,9 +374,12 @@ impl Identities {
     }
 
     pub(crate) async fn remove_expired_sessions(&self) -> Result<(), ChangeError> {
+        let Some(now_ms) = self.kv.clock().trusted_ms() else {
+            return Ok(());
+        };
         for (id, key) in self.kv.identities(rows::sessions).await? {
             // The ID determines the expiry, so the row cannot have been replaced by a valid one.
-            if self.has_expired(key.expires_ms) {
+            if key.expires_ms.is_some_and(|at| at <= now_ms) {
                 self.change(&|_| Ok(Ok((IdentityChange::Delete(rows::access_key(&id)), ()))))
                     .await?;
             }

@@ -1,0 +1,196 @@
+//! Supplies this node's `NodeClock` with evidence, and saves its floor in the `clock` file.
+//!
+//! Always true:
+//! * a judgment uses only readings from one poll, because an older one may predate a correction;
+//! * a node whose clock is trusted and uncontradicted sends no requests;
+//! * a stalled disk does not delay polling.
+//!
+//! Elsewhere: the rules (`time::trust`).
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use minikv_base::env::disk::Disk;
+use minikv_base::env::host::ntp_synchronized_ms;
+use minikv_base::env::{clock, task};
+use minikv_base::ids::{GroupId, NodeId};
+use minikv_cluster::group::cluster_cache::{ClusterCache, ClusterState, node_state};
+use minikv_cluster::leader::group_time;
+use minikv_cluster::replica::peers::Peers;
+use minikv_cluster::time::{NodeClock, SavedTime, TOLERANCE_MS, majority_ms};
+use minikv_proto::control::{self, request, response};
+use minikv_proto::peer::{self, ask, reply};
+
+use super::cluster::hosting::GroupHost;
+use super::hint_file::HintFile;
+use super::{Node, NodeState, peer_keys};
+
+const FILE: HintFile = HintFile {
+    name: "clock",
+    magic: *b"minikvCK",
+};
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The polling interval during the first `EAGER_FOR` without trust.
+const EAGER_INTERVAL: Duration = Duration::from_millis(100);
+const EAGER_FOR: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// If a poll takes longer, the process was paused and the readings are stale.
+const MAX_POLL_TIME: Duration = Duration::from_secs(5);
+const SAVE_EVERY_MS: u64 = 3_600_000;
+
+/// Restores the floor. Without the file, the floor is the creation time of the data directory.
+pub(super) fn load(
+    disk: &dyn Disk,
+    dir: &Path,
+    created_ms: u64,
+    node_clock: &NodeClock,
+) -> SavedTime {
+    let saved = FILE.read(disk, dir).unwrap_or(SavedTime {
+        floor_ms: created_ms,
+        ..SavedTime::default()
+    });
+    node_clock.restore(saved);
+    saved
+}
+
+/// `saved` is the result of `load`.
+pub(super) fn start(node: &Node, saved: SavedTime) {
+    node.keep(task::spawn(keep_judging(node.host.clone())));
+    if node.identity.node.is_gateway() {
+        return;
+    }
+    node.keep(task::spawn(keep_saving(node.host.clone(), saved)));
+    let job = node.router.jobs.register("group-time");
+    node.keep(task::spawn(group_time::run(node.router.clone(), job)));
+    if node.transport.is_some() {
+        node.keep(task::spawn(peer_keys::run(node.host.clone())));
+    }
+}
+
+async fn keep_judging(host: Arc<GroupHost>) {
+    let node_clock = host.router.cluster_cache.clock();
+    let mut reported = None;
+    loop {
+        judge(&host).await;
+        let problem = node_clock.problem();
+        if problem != reported {
+            match problem {
+                Some(problem) => tracing::warn!("{problem}"),
+                None if node_clock.was_right() => {
+                    tracing::info!("this machine's clock is trusted again")
+                }
+                None => {}
+            }
+            reported = problem;
+        }
+        let is_eager = node_clock.trusted_ms().is_none() && node_clock.untrusted_for() < EAGER_FOR;
+        clock::sleep(clock::until_tick(if is_eager {
+            EAGER_INTERVAL
+        } else {
+            INTERVAL
+        }))
+        .await;
+    }
+}
+
+async fn judge(host: &GroupHost) {
+    let cache = &host.router.cluster_cache;
+    let (node_clock, others) = (cache.clock(), other_nodes(host));
+    let Some(peers) = host.peers.as_ref().filter(|_| !others.is_empty()) else {
+        node_clock.judge_alone();
+        if node_clock.needs_witness()
+            && let Some(time_ms) = ntp_synchronized_ms()
+        {
+            node_clock.witness(time_ms);
+        }
+        return;
+    };
+    node_clock.advance_in_cluster();
+    if node_clock.was_right() && cache.clock_error(clock::wall_ms()).is_none() {
+        return;
+    }
+    let began = clock::now();
+    let own = (!host.identity.node.is_gateway()).then(|| node_clock.report());
+    let mut clocks = Vec::from_iter(own);
+    let nodes = others.len() + clocks.len();
+    let mut pending: FuturesUnordered<_> = others
+        .iter()
+        .map(|node| read_time(&**peers, cache, *node))
+        .collect();
+    while majority_ms(&clocks, nodes).is_none()
+        && let Some(response) = pending.next().await
+    {
+        clocks.extend(response);
+    }
+    if began.elapsed() <= MAX_POLL_TIME {
+        node_clock.judge_in_cluster(&clocks, nodes);
+    }
+}
+
+/// The other nodes that count toward a majority. The directory may not be known yet.
+fn other_nodes(host: &GroupHost) -> BTreeSet<NodeId> {
+    let Some(boots) = &host.boots else {
+        return BTreeSet::new();
+    };
+    let mut nodes = BTreeSet::from_iter(host.options.first_peers());
+    nodes.extend(boots.known_nodes());
+    host.router.cluster_cache.with(|known| {
+        // A machine that was admitted may never have started.
+        let started = known
+            .nodes
+            .values()
+            .filter(|node| node_state(node) != NodeState::Joining);
+        nodes.extend(started.map(|node| NodeId(node.id)));
+        nodes.retain(|node| !known.is_gone(*node));
+    });
+    nodes.retain(|node| *node != host.identity.node && !node.is_gateway() && !boots.refuses(*node));
+    nodes
+}
+
+/// `None` if the node does not respond.
+async fn read_time(peers: &dyn Peers, cache: &ClusterCache, node: NodeId) -> Option<control::Time> {
+    let asked = clock::now();
+    let request = request::What::ReadTime(control::ReadTime {});
+    let time = match peers.control(node, request, RESPONSE_TIMEOUT).await {
+        Ok(response::What::Time(time)) => time,
+        // An older build reports its wall clock with the directory.
+        Err(error) if error.is_unsupported() => {
+            let known_digest = cache.with(ClusterState::digest);
+            let request = ask::What::Directory(peer::Directory { known_digest });
+            let response = peers.ask(node, GroupId::DIRECTORY, request, RESPONSE_TIMEOUT);
+            let Ok(reply::What::Directory(known)) = response.await else {
+                return None;
+            };
+            control::Time {
+                wall_ms: known.now_ms,
+                ..control::Time::default()
+            }
+        }
+        _ => return None,
+    };
+    cache.note_clock(node, time.wall_ms, asked);
+    Some(time)
+}
+
+async fn keep_saving(host: Arc<GroupHost>, mut saved: SavedTime) {
+    let job = host.router.jobs.register("time-floor");
+    loop {
+        let current = host.router.cluster_cache.clock().saved();
+        if !is_outdated(saved, current) {
+            job.succeeded();
+        } else if job.report(FILE.write(&host, &current).await).is_some() {
+            saved = current;
+        }
+        clock::sleep(clock::until_tick(INTERVAL)).await;
+    }
+}
+
+fn is_outdated(saved: SavedTime, current: SavedTime) -> bool {
+    current.floor_ms.saturating_sub(saved.floor_ms) >= SAVE_EVERY_MS
+        || saved.floor_ms.saturating_sub(current.floor_ms) > TOLERANCE_MS / 2
+        || saved.suspect_ms.is_some() != current.suspect_ms.is_some()
+}

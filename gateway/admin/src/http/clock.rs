@@ -1,0 +1,52 @@
+//! `/admin/v1/clock`: whether this server trusts its time, and an operator's confirmation of it.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::wire::Query;
+use super::{HttpState, answer, refusal};
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ClockStatus {
+    /// Whether data may expire by date.
+    pub trusted: bool,
+    /// The machine's clock, in ms since 1970.
+    pub clock_ms: u64,
+    /// The last trusted time plus the uptime since then, in ms since 1970.
+    pub floor_ms: u64,
+    /// What is wrong, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub struct ConfirmClockQuery {
+    /// The current time, in ms since 1970. The server's clock must be within a minute of it.
+    time_ms: u64,
+}
+
+pub async fn status(State(state): State<Arc<HttpState>>) -> Response {
+    let kv = state.probes.node().kv();
+    let time = kv.clock().report();
+    answer(&ClockStatus {
+        trusted: time.trusted,
+        clock_ms: time.wall_ms,
+        floor_ms: time.floor_ms,
+        problem: kv.clock().problem().map(|problem| problem.to_string()),
+    })
+}
+
+pub async fn confirm(
+    State(state): State<Arc<HttpState>>,
+    Query(query): Query<ConfirmClockQuery>,
+) -> Response {
+    if let Err(error) = state.probes.node().kv().clock().confirm(query.time_ms) {
+        return refusal(StatusCode::CONFLICT, "Conflict", &error.to_string());
+    }
+    status(State(state)).await
+}
