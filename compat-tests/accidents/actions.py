@@ -15,7 +15,7 @@ from harness import until
 
 from .deployment import Deployment, say
 from .disk import MIB, Disk, copy_files, execute
-from .node import DAY, HOUR, YEAR, Node, start_all
+from .node import CLOCK_DELAY, DAY, HOUR, YEAR, Node, start_all
 
 Action = Callable[[Deployment], None]
 
@@ -224,7 +224,7 @@ def change_clock(store: Deployment) -> None:
         node.set_clock(offset)
         if restarts:
             node.launch()
-        time.sleep(2)
+        time.sleep(CLOCK_DELAY)
         store.wait(f"{node} listens", lambda: node.is_ready() or node.request("GET", "/admin/v1/status").status)
 
     error = store.chance.choice([2 * HOUR, 100 * DAY, 10 * YEAR, -2 * HOUR, -10 * YEAR])
@@ -310,9 +310,8 @@ def clone_node(store: Deployment) -> None:
     # As on a cloned machine, it finds the copies at the original paths.
     wrapper = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" "$1" && shift && exec "$@"', str(snapshot), str(node.root)]
     clone.launch("--advertise-addr", clone.rpc, "--zone", node.name, *node.storage_options(), wrapper=wrapper)
-    assert not clone.becomes_ready(30), f"the clone of {node} was accepted"
-    store.wait_for_writes()
-    clone.kill()
+    assert not clone.becomes_ready(store.timeout) and not clone.is_running(), f"the clone of {node} was not rejected"
+    assert any(snapshot.glob("*/data/duplicate")), f"{clone} has exited for another reason: {clone.log.read_text()[-500:]}"
 
 
 ACTIONS: list[Action] = [add_drive, drain_drive, remove_drive, lose_drives, remount, freeze, fill, power_cut, restore_drive, clone_drive, change_clock]

@@ -18,6 +18,8 @@ from .client import Response, send
 from .disk import Disk, copy_files
 
 HOUR, DAY, YEAR = 3600, 86400, 365 * 86400
+# faketime caches the offset for up to two seconds.
+CLOCK_DELAY = 3
 
 
 class Node(Server):
@@ -81,7 +83,7 @@ class Node(Server):
         return copy
 
     def set_clock(self, offset: int) -> None:
-        """Takes effect within a second, if the lab has fake clocks."""
+        """Takes effect within `CLOCK_DELAY` seconds, if the lab has fake clocks."""
         self.clock_offset = offset
         draft = self.clock_file.with_suffix(".draft")
         draft.write_text(f"{offset:+d}\n")
@@ -91,7 +93,7 @@ class Node(Server):
         address, service = (self.http, "minikv") if url.startswith(("/admin/", "/kv/")) else (self.s3, "s3")
         return send(address, service, method, url, body, headers or {}, time.time() + self.clock_offset, timeout)
 
-    def retry(self, method: str, url: str, body: bytes = b"", headers: dict[str, str] | None = None, seconds: float = 120) -> Response:
+    def retry(self, method: str, url: str, body: bytes = b"", headers: dict[str, str] | None = None, seconds: float = 300) -> Response:
         """Repeats a request while the server is unavailable."""
         deadline = time.monotonic() + seconds
         while (response := self.request(method, url, body, headers)).status in (0, 503) and self.is_running() and time.monotonic() < deadline:

@@ -24,9 +24,9 @@ FULL_CHECK_SECONDS = 180
 MAX_FAILURES = 5
 
 
-def rounds(actions: list[Action], seed: int) -> Iterator[Action]:
+def rounds(actions: list[Action], seed: int, count: int) -> Iterator[Action]:
     chance = random.Random(seed)
-    while True:
+    for _ in range(count):
         yield from chance.sample(actions, len(actions))
 
 
@@ -64,6 +64,7 @@ def main() -> int:
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--nodes", type=int, choices=[1, 5], default=1)
     parser.add_argument("--minutes", type=float, default=20, help="begin no action after this time (default: 20)")
+    parser.add_argument("--rounds", type=int, default=sys.maxsize, help="end after this many rounds, or at the first failure")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--timeout", type=float, default=600, metavar="SECONDS", help="limit for each recovery (default: 600)")
     parser.add_argument("--only", nargs="+", choices=names, default=names, metavar="ACTION")
@@ -84,7 +85,7 @@ def main() -> int:
                 say(f"seed {seed}, in {lab.home}")
                 if change_clock in actions:
                     lab.use_fake_clocks()
-                operate(Deployment(lab, options.nodes, seed, options.timeout), rounds(actions, seed), deadline, counts)
+                operate(Deployment(lab, options.nodes, seed, options.timeout), rounds(actions, seed, options.rounds), deadline, counts)
             break
         except Unsupported as reason:
             print(f"skipped: random operator actions: {reason}")
@@ -92,7 +93,7 @@ def main() -> int:
         except Exception as error:  # noqa: BLE001 (reported below)
             say(traceback.format_exc())
             failures.append(f"FAIL seed {seed}: {error}")
-            if time.monotonic() > deadline:
+            if time.monotonic() > deadline or options.rounds != sys.maxsize:
                 break
     print(*(f"{count:5} {name}" for name, count in counts.items()), *failures, sep="\n")
     print("0 passed, 1 failed" if failures else "1 passed, 0 failed")

@@ -6,7 +6,7 @@ from email.utils import parsedate_to_datetime
 
 from .cases import case
 from .lab import Lab
-from .node import DAY, YEAR, Node, start_all
+from .node import CLOCK_DELAY, DAY, YEAR, Node, start_all
 from .objects import Objects, create_bucket, in_parallel, set_lifecycle
 
 # Longer than the interval between two lifecycle scans.
@@ -51,7 +51,7 @@ def start_with_a_wrong_clock_deletes_nothing(lab: Lab, count: int = 3, offset: i
     time.sleep(EXPIRY_SECONDS)
 
     nodes[0].set_clock(0)
-    time.sleep(2)
+    time.sleep(CLOCK_DELAY)
     start_all(late, 60 * lab.patience)
     early[-1].wait_until_ready(60 * lab.patience)
     objects.check(early[-1], retry_seconds=60)
@@ -64,11 +64,11 @@ def clock_jump_deletes_nothing(lab: Lab, count: int = 1, offset: int = 10 * YEAR
     nodes = lab.cluster(count)
     objects = write_expiring_objects(nodes[-1], 365)
     nodes[0].set_clock(offset)
-    time.sleep(2)
+    time.sleep(CLOCK_DELAY)
     objects.write(nodes[-1], 40)
     time.sleep(EXPIRY_SECONDS if offset > 0 else 2)
     nodes[0].set_clock(0)
-    time.sleep(2 if offset > 0 else EXPIRY_SECONDS)
+    time.sleep(CLOCK_DELAY if offset > 0 else EXPIRY_SECONDS)
     objects.check(nodes[-1], retry_seconds=60)
 
 
