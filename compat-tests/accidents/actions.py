@@ -42,6 +42,12 @@ def roll_back(disk: Disk, snapshot: Path) -> None:
     execute("sync", "--file-system", disk.path)
 
 
+def verify(store: Deployment, node: Node, *arguments: str) -> None:
+    say(f"  verify {node}")
+    node.insist("verify", *arguments, seconds=store.timeout)
+    say(f"  {node} has no damage")
+
+
 def attach(store: Deployment, node: Node, disk: Disk, replaces: str | None = None) -> None:
     """A command that timed out may have taken effect, and then cannot be repeated."""
     command = ["drive", "replace", replaces, str(disk.path)] if replaces else ["drive", "add", str(disk.path)]
@@ -197,7 +203,7 @@ def restore_drive(store: Deployment) -> None:
     node.start()
     store.check_sample()
     # Status cannot count outdated blocks of a mirror copy until they are read.
-    node.insist("verify", "--deep", seconds=store.timeout)
+    verify(store, node, "--deep")
 
 
 def clone_drive(store: Deployment) -> None:
@@ -294,7 +300,7 @@ def restore_node(store: Deployment) -> None:
     node.launch()
     start_all(lagging, store.timeout)
     if node.becomes_ready(store.timeout):
-        node.insist("verify", seconds=store.timeout)
+        verify(store, node)
     else:
         assert not node.is_running() and "--replace" in node.log.read_text()[-2000:], f"{node} was neither repaired nor rejected"
         replace_node(store, node, number)

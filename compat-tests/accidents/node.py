@@ -58,6 +58,14 @@ class Node(Server):
         """For a start that may be rejected."""
         return poll(lambda: not self.is_running() or responds(f"http://{self.http}/readyz"), seconds) and self.is_running()
 
+    def kill(self) -> None:
+        was_running = self.is_running()
+        super().kill()
+        if was_running and self.process and "LD_PRELOAD" in self.environment:
+            # faketime removes these only at a normal exit.
+            for name in "faketime_shm", "sem.faketime_sem":
+                Path(f"/dev/shm/{name}_{self.process.pid}").unlink(missing_ok=True)
+
     def end(self, crash: bool) -> None:
         assert self.is_running(), f"{self} has exited: {self.log.read_text()[-500:]}"
         if crash:
