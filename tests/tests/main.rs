@@ -8,6 +8,7 @@ mod crash_cycles;
 mod crash_enumeration;
 mod damage;
 mod dashboards;
+mod deletions;
 mod doc_links;
 mod drives;
 mod faults;

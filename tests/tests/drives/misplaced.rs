@@ -146,3 +146,19 @@ fn fragments_on_the_wrong_drive_are_kept() {
         machine.read_all(0..4).await;
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn one_old_or_foreign_copy_of_a_small_file_destroys_nothing() {
+    run(6, async {
+        let ((disks, old), (other, _)) = (store().await, store().await);
+        let error = assert_reversible(&disks, "/data/identity.twin", &other.root()).await;
+        assert!(error.unwrap().contains("different nodes"));
+
+        let (root, current) = (disks.root(), "/data/groups/g1/CURRENT");
+        root.overwrite(current, 0, &old.contents(current).unwrap())
+            .unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        machine.read_all(0..24).await;
+    });
+}
