@@ -65,6 +65,8 @@ fn ports_of_two_stores_are_never_combined() {
             vec![],
         ),
         (format!("user delete alice --endpoint {s3}"), local.env()),
+        (format!("client-config mc --http-endpoint {http}"), vec![]),
+        (format!("env --http-endpoint {http}"), vec![]),
         (
             format!("rm -r shared/ --yes --http-endpoint {http}"),
             vec![],
@@ -125,5 +127,35 @@ fn mistyped_data_dir_does_not_fall_back_to_the_environment() {
     let (code, error) = run(dir, "rm -r shared/ --yes --data-dir minikv-dta", &variables);
     assert!(code != 0 && error.contains("minikv-dta"), "{error}");
     assert_eq!(run(dir, "health --data-dir minikv-dta", &variables).0, 6);
+    let variables = [
+        variables,
+        vec![("MINIKV_DATA_DIR".into(), "minikv-dta".into())],
+    ]
+    .concat();
+    for line in ["rm -r shared/ --yes", "user delete alice", "env"] {
+        let (code, error) = run(dir, line, &variables);
+        assert!(code != 0 && error.contains("minikv-dta"), "{line}: {error}");
+    }
     assert!(store.is_intact());
+}
+
+#[test]
+fn destructive_commands_name_their_server() {
+    let (local, other) = (Store::start(), Store::start());
+    let (dir, variables) = (local.home.path(), other.env());
+    for line in ["ls shared/", "rm shared/absent --json"] {
+        assert_eq!(run(dir, line, &variables), (0, String::new()), "{line}");
+    }
+    for line in [
+        "rm shared/key",
+        "user delete alice",
+        "bucket delete shared --force",
+    ] {
+        let (code, said) = run(dir, line, &variables);
+        assert!(
+            code == 0 && said.contains(&other.server.s3),
+            "{line}: {said}"
+        );
+        assert!(!said.contains(&local.server.s3), "{line}: {said}");
+    }
 }

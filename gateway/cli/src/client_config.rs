@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use minikv_model::config::Environment;
 use minikv_model::config::client_snippets::{Access, Endpoint, SnippetClient, snippet};
 
+use super::client::same_store;
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::Failure;
 use super::output::Output;
@@ -20,12 +21,13 @@ pub struct ClientConfigArgs {
     target: ConnectionArgs,
 }
 
-pub fn run(args: &ClientConfigArgs, output: Output) -> Result<(), Failure> {
+pub async fn run(args: &ClientConfigArgs, output: Output) -> Result<(), Failure> {
     let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::DataDirectory,
     )?;
+    same_store::confirm_s3(&target).await?;
     let keys = target.keys()?;
     let endpoint = target.s3.to_string();
     let text = snippet(

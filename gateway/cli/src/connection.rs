@@ -8,6 +8,7 @@
 //! ```
 //! Always true:
 //! * if only `--data-dir` names the server, no later source replaces it;
+//! * if `MINIKV_DATA_DIR` holds no server and no flag names one, no request is signed;
 //! * the access key and the secret key come from the same source;
 //! * the keys record their source, so that an access denied error can name it.
 
@@ -182,12 +183,17 @@ impl ServerConnection {
                 ..Trust::default()
             },
             None => Trust {
-                ca_cert: environment.get("AWS_CA_BUNDLE").map(PathBuf::from),
+                ca_cert: environment
+                    .get("AWS_CA_BUNDLE")
+                    .map(PathBuf::from)
+                    .filter(|bundle| file.is_none() || !is_on_failed_drive(bundle)),
                 own_ca: file.as_ref().and_then(|f| own_ca(f, &data_dir)),
                 server_cert: file.as_ref().and_then(|f| f.server_cert.clone()),
             },
         };
-        let keys = find_keys(args, environment, file.as_ref(), prefer, &data_dir)?;
+        let is_mistyped = file.is_none() && !names_port && names_data_dir(environment)?;
+        let keys = find_keys(args, environment, file.as_ref(), prefer, &data_dir)?
+            .filter(|_| !is_mistyped);
         let named = args.endpoint.is_some() && args.http_endpoint.is_none();
         Ok(ServerConnection {
             misses_http: named && s3.host() != http.host(),
@@ -262,11 +268,11 @@ impl ServerConnection {
             Failure::new(
                 Exit::Denied,
                 format!(
-                    "no credentials: none found in flags or the environment, and {} does not exist",
+                    "no credentials: {} does not exist",
                     credentials::path(&self.data_dir).display()
                 ),
             )
-            .fix("run this command where the server was started, or specify its data directory with --data-dir DIR")
+            .fix("run this command where the server was started, or specify its data directory with --data-dir DIR; to use keys from flags or the environment, add --endpoint or unset MINIKV_DATA_DIR")
         })
     }
 }
@@ -287,6 +293,12 @@ fn addresses_in(environment: &Environment, prefer: Prefer) -> AddressSource<'_> 
     }
 }
 
+/// A gateway ignores the variable, which it may share with the nodes.
+fn names_data_dir(environment: &Environment) -> Result<bool, Failure> {
+    let is_set = environment.get_or_file("MINIKV_DATA_DIR")?.is_some();
+    Ok(is_set && environment.get("MINIKV_ROLE") != Some("gateway"))
+}
+
 fn no_server_in(data_dir: &std::path::Path) -> Failure {
     let file = credentials::path(data_dir);
     Failure::new(
@@ -297,6 +309,11 @@ fn no_server_in(data_dir: &std::path::Path) -> Failure {
         ),
     )
     .fix("correct --data-dir, or name the server with --endpoint and --http-endpoint")
+}
+
+/// `minikv env` names one mirror copy of the server's CA. The data directory has the others.
+fn is_on_failed_drive(bundle: &std::path::Path) -> bool {
+    bundle.ends_with("mirror/data/tls/ca.pem") && std::fs::read(bundle).is_err()
 }
 
 /// In a mirrored data directory, the copy that the file names may have moved to another drive.
@@ -465,6 +482,18 @@ mod tests {
         assert!(refused.text().contains("--http-endpoint https://prod:9001"));
         assert!(http("https://prod:9000", Some("https://prod:9001")).is_ok());
         assert!(http("http://127.0.0.1:7000", None).is_ok());
+    }
+
+    #[test]
+    fn bundle_on_a_failed_drive_is_replaced_by_the_servers_own_ca() {
+        let dir = server_dir();
+        let environment = Environment::of(&[
+            ("MINIKV_DATA_DIR", dir.path().to_str().unwrap()),
+            ("AWS_CA_BUNDLE", "/nonexistent/mirror/data/tls/ca.pem"),
+        ]);
+        let found = ServerConnection::find(&Default::default(), &environment, Prefer::Environment);
+        let trust = found.unwrap().trust;
+        assert!(trust.ca_cert.is_none() && trust.own_ca.is_some());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use minikv_model::config::Environment;
 use minikv_model::config::client_snippets::shell_quoted;
 
+use super::client::same_store;
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::Failure;
 use super::output::Output;
@@ -26,12 +27,13 @@ enum Shell {
     Pwsh,
 }
 
-pub fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
+pub async fn run(args: &EnvArgs, output: Output) -> Result<(), Failure> {
     let target = ServerConnection::find(
         &args.target,
         &Environment::of_process(),
         Prefer::DataDirectory,
     )?;
+    same_store::confirm_s3(&target).await?;
     let mut variables = variables(&target)?;
     // Later commands check that these variables name one store.
     let http = if target.misses_http {

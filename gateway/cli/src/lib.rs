@@ -32,6 +32,7 @@ mod copy;
 mod credentials;
 mod default_bucket;
 mod delete;
+mod destructive;
 mod dev_cluster;
 mod doctor;
 mod drive;
@@ -235,8 +236,9 @@ pub fn main() -> ExitCode {
     let words = as_for_minikv(std::env::args_os().collect());
     let matches = path_flags::expanding_home(help::with_unbroken_examples(command()))
         .try_get_matches_from(words);
-    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => cli,
+    let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    let (cli, matches) = match parsed {
+        Ok(parsed) => parsed,
         Err(words) => {
             let code = if words.use_stderr() {
                 Exit::Usage
@@ -249,6 +251,11 @@ pub fn main() -> ExitCode {
         }
     };
     let output = Output { json: cli.json };
+    if !output.json
+        && let Some(server) = destructive::server_of(&matches)
+    {
+        eprintln!("server: {server}");
+    }
     let done = match cli.command {
         None => server::run(cli.server.into(), output),
         Some(Command::Server(args)) => server::run(args, output),
@@ -299,8 +306,8 @@ pub fn main() -> ExitCode {
         Some(Command::DevCluster(args)) => on_client_runtime(dev_cluster::run(args, output)),
         Some(Command::Health(args)) => on_client_runtime(health::run(args, output)),
         Some(Command::Doctor(args)) => on_client_runtime(doctor::run(args, output)),
-        Some(Command::Env(args)) => env::run(&args, output),
-        Some(Command::ClientConfig(args)) => client_config::run(&args, output),
+        Some(Command::Env(args)) => on_client_runtime(env::run(&args, output)),
+        Some(Command::ClientConfig(args)) => on_client_runtime(client_config::run(&args, output)),
         Some(Command::Credentials(args)) => credentials::run(&args, output),
         Some(Command::Recover(args)) => recover::run(&args, output),
         Some(Command::Key(args)) => key::run(&args, output),

@@ -12,7 +12,7 @@ pub mod body;
 mod call;
 pub mod endpoint;
 mod error_response;
-mod same_store;
+pub(crate) mod same_store;
 pub mod trust;
 
 #[cfg(test)]

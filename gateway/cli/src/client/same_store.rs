@@ -10,13 +10,13 @@ use futures::future::join;
 use http::{HeaderValue, Method};
 use minikv_admin::http::health::STORE_HEADER;
 use minikv_service::outbound::proxy::Proxies;
-use minikv_service::outbound::retry::RetryPolicy;
+use minikv_service::outbound::retry::{RetryPolicy, Transient};
 use minikv_service::outbound::store::RemoteStore;
 
 use super::endpoint::{Doubt, Endpoint, Evidence, Port};
 use super::trust::Trust;
 use super::{ClientCall, connections};
-use crate::connection::DEFAULT_REGION;
+use crate::connection::{DEFAULT_REGION, ServerConnection};
 use crate::exit::{Exit, Failure};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,6 +29,16 @@ enum ProbeResult {
     /// An earlier version, or a proxy.
     Unidentified,
     Unreachable(String),
+}
+
+/// Checks an S3 port that the user did not name, before it is passed to another program.
+pub(crate) async fn confirm_s3(server: &ServerConnection) -> Result<(), Failure> {
+    match &server.s3.doubt {
+        Some(doubt) if doubt.evidence == Evidence::SameStore => {
+            check(&server.s3, doubt, &server.trust).await
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(super) async fn check(
@@ -48,12 +58,20 @@ pub(super) async fn check(
             "specify the server's HTTP port with --http-endpoint, use --data-dir, or check MINIKV_ENDPOINT, AWS_ENDPOINT_URL_S3 and AWS_ENDPOINT_URL",
         ),
     };
-    let (here, there) = join(
-        probe(endpoint, path, trust),
-        probe(&doubt.other, other_path, trust),
-    )
-    .await;
-    compare(endpoint, doubt, &here?, &there?).map_err(|failure| failure.fix(fix))
+    let mut backoff = RetryPolicy::INTERACTIVE.backoff();
+    loop {
+        let (here, there) = join(
+            probe(endpoint, path, trust),
+            probe(&doubt.other, other_path, trust),
+        )
+        .await;
+        let Err(failure) = compare(endpoint, doubt, &here?, &there?) else {
+            return Ok(());
+        };
+        if failure.exit != Exit::Unavailable || !backoff.retry(Transient::Unreachable).await {
+            return Err(failure.fix(fix));
+        }
+    }
 }
 
 fn compare(

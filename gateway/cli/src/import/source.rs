@@ -204,7 +204,7 @@ mod tests {
     /// Returns the access keys for the source and the destination.
     fn keys(args: &SourceArgs, variables: &[(&str, &str)]) -> Result<(String, String), Failure> {
         let mut variables = variables.to_vec();
-        variables.push(("MINIKV_DATA_DIR", "/nonexistent"));
+        variables.push(("STATE_DIRECTORY", "/nonexistent"));
         let environment = Environment::of(&variables);
         let servers = Servers::find(args, &ConnectionArgs::default(), &environment)?;
         let key =
