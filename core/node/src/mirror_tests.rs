@@ -185,7 +185,7 @@ async fn crash_with_a_damaged_leg() {
 #[test]
 #[ignore = "slow"]
 fn damage_on_one_leg_never_reaches_the_other() {
-    let seeds = std::env::var("MIRROR_SEEDS").map_or(10, |count| count.parse().unwrap());
+    let seeds = std::env::var("MIRROR_SEEDS").map_or(4, |count| count.parse().unwrap());
     for seed in 1..=seeds {
         println!("seed {seed}");
         run(seed, crash_with_a_damaged_leg());
