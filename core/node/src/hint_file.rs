@@ -41,6 +41,17 @@ impl HintFile {
         None
     }
 
+    /// Like `write`, but may block the calling thread.
+    pub(super) async fn write_in(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        message: &impl Message,
+    ) -> io::Result<()> {
+        let file = MirroredFile::new(dir, self.name, self.magic);
+        file.write(disk, FORMAT, &message.encode_to_vec()).await
+    }
+
     pub(super) async fn write(
         &self,
         host: &GroupHost,

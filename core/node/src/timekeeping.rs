@@ -8,6 +8,7 @@
 //! Elsewhere: the rules (`time::trust`).
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use minikv_base::env::disk::Disk;
-use minikv_base::env::host::ntp_synchronized_ms;
+use minikv_base::env::host::ntp_time_ms;
 use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::cluster_cache::{ClusterCache, ClusterState, node_state};
@@ -41,6 +42,18 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// If a poll takes longer, the process was paused and the readings are stale.
 const MAX_POLL_TIME: Duration = Duration::from_secs(5);
 const SAVE_EVERY_MS: u64 = 3_600_000;
+/// Short runs must add up to the day that a single node waits.
+const SAVE_WAIT_EVERY_MS: u64 = 60_000;
+const NTP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Sets the floor of a data directory whose data is older than the directory. May block.
+pub(super) async fn save_floor(disk: &dyn Disk, dir: &Path, floor_ms: u64) -> io::Result<()> {
+    let saved = SavedTime {
+        floor_ms,
+        ..SavedTime::default()
+    };
+    FILE.write_in(disk, dir, &saved).await
+}
 
 /// Restores the floor. Without the file, the floor is the creation time of the data directory.
 pub(super) fn load(
@@ -74,8 +87,15 @@ pub(super) fn start(node: &Node, saved: SavedTime) {
 async fn keep_judging(host: Arc<GroupHost>) {
     let node_clock = host.router.cluster_cache.clock();
     let mut reported = None;
+    let mut next_ntp_query = clock::now();
     loop {
         judge(&host).await;
+        if node_clock.needs_witness() && clock::now() >= next_ntp_query {
+            next_ntp_query = clock::now() + NTP_INTERVAL;
+            if let Some(time_ms) = ntp_time_ms().await {
+                node_clock.witness(time_ms);
+            }
+        }
         let problem = node_clock.problem();
         if problem != reported {
             match problem {
@@ -102,11 +122,6 @@ async fn judge(host: &GroupHost) {
     let (node_clock, others) = (cache.clock(), other_nodes(host));
     let Some(peers) = host.peers.as_ref().filter(|_| !others.is_empty()) else {
         node_clock.judge_alone();
-        if node_clock.needs_witness()
-            && let Some(time_ms) = ntp_synchronized_ms()
-        {
-            node_clock.witness(time_ms);
-        }
         return;
     };
     node_clock.advance_in_cluster();
@@ -193,4 +208,6 @@ fn is_outdated(saved: SavedTime, current: SavedTime) -> bool {
     current.floor_ms.saturating_sub(saved.floor_ms) >= SAVE_EVERY_MS
         || saved.floor_ms.saturating_sub(current.floor_ms) > TOLERANCE_MS / 2
         || saved.suspect_ms.is_some() != current.suspect_ms.is_some()
+        || (current.suspect_ms.is_some()
+            && current.waited_ms.abs_diff(saved.waited_ms) >= SAVE_WAIT_EVERY_MS)
 }

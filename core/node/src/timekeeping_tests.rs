@@ -354,6 +354,36 @@ fn future_time_does_not_outlive_its_correction() {
     }
 }
 
+#[test]
+fn clock_is_judged_by_a_saved_floor_and_short_runs_count_toward_the_wait() {
+    run(6, async {
+        let mut machines = Machines::found(1, ClusterVersion::NEWEST).await;
+        let (disk, dir) = (machines.disks[0].env().disk, sim_tests::options().data_dir);
+        super::timekeeping::save_floor(&*disk, &dir, clock::wall_ms() - 2 * WEEK_MS)
+            .await
+            .unwrap();
+        machines.reboot(&[0]).await;
+        assert_eq!(machines.problem().await, Some(ClockProblem::Unconfirmed));
+        seconds(60).await;
+        machines.reboot(&[0]).await;
+        assert!(machines.running[0].1.kv().clock().saved().waited_ms >= 60_000);
+    });
+}
+
+#[test]
+fn upgraded_node_keeps_what_it_wrote_while_its_clock_was_behind() {
+    run(7, async {
+        let mut machines = Machines::found(1, ClusterVersion(11)).await;
+        machines.version = ClusterVersion::NEWEST;
+        machines.reboot(&[-100 * DAY]).await;
+        assert_eq!(machines.problem().await, Some(ClockProblem::Behind));
+        let written = machines.write_expiring("data").await;
+        machines.set_clocks(40 * DAY).await;
+        machines.confirm().await.unwrap();
+        assert_eq!(machines.remaining(&written).await, [true; 3]);
+    });
+}
+
 /// The example of docs/formats/data-dir.md.
 #[test]
 fn format_1_is_written_and_read_byte_for_byte() {

@@ -21,7 +21,7 @@ use super::{keys, read};
 
 /// A `PutOpaque` with this table writes the `time` row.
 pub(super) const TABLE: u8 = 10;
-/// Beyond this number the oldest periods are merged, which can only delay an expiry.
+/// Beyond this number the closest periods are merged, which can only delay an expiry.
 const MAX_PERIODS: usize = 64;
 /// Trusted clocks differ by less than this.
 const FUTURE_MS: u64 = 5 * 60_000;
@@ -120,9 +120,18 @@ impl UntrustedPeriods {
         }
         closed.retain(|period| period.from_ms < period.trusted_ms);
         if closed.len() > MAX_PERIODS {
-            let oldest = closed.remove(0);
-            closed[0].from_ms = closed[0].from_ms.min(oldest.from_ms);
-            closed[0].trusted_ms = closed[0].trusted_ms.max(oldest.trusted_ms);
+            // Always extending one period would keep its writes from ever aging.
+            let pairs = closed.windows(2).map(|pair| Period {
+                from_ms: pair[0].from_ms.min(pair[1].from_ms),
+                trusted_ms: pair[0].trusted_ms.max(pair[1].trusted_ms),
+            });
+            let shortest = pairs
+                .enumerate()
+                .min_by_key(|(_, both)| both.trusted_ms - both.from_ms);
+            if let Some((index, both)) = shortest {
+                closed[index] = both;
+                closed.remove(index + 1);
+            }
         }
         (self.row != before).then(|| self.into_command())
     }
@@ -267,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_periods_makes_no_write_older() {
+    fn merging_periods_makes_no_write_older_and_none_much_younger() {
         let mut periods = UntrustedPeriods::default();
         let starts = (0..200).map(|number| number * 100);
         for from in starts.clone() {
@@ -275,7 +284,7 @@ mod tests {
         }
         assert_eq!(periods.row.closed.len(), MAX_PERIODS);
         for from in starts {
-            assert!(periods.age_from(from, 1 << 20) >= from + 50);
+            assert!((from + 50..from + 1_000).contains(&periods.age_from(from, 1 << 20)));
         }
     }
 }

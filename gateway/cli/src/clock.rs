@@ -81,7 +81,7 @@ fn text(status: &ClockStatus) -> String {
     let mut text = if status.trusted {
         format!("clock  {clock}\ntime   {floor}, trusted\n")
     } else {
-        format!("clock  {clock}\ntime   UNTRUSTED; the floor is {floor}\n")
+        format!("clock  {clock}\ntime   UNTRUSTED; the last trusted time plus uptime is {floor}\n")
     };
     text.extend(
         status

@@ -9,9 +9,9 @@ use super::client::endpoint::Evidence;
 use super::connection::ConnectionArgs;
 
 /// The last word of such a command.
-const VERBS: [&str; 11] = [
-    "apply", "delete", "detach", "disable", "drain", "purge", "recover", "remove", "replace",
-    "revoke", "rewind",
+const VERBS: [&str; 12] = [
+    "apply", "confirm", "delete", "detach", "disable", "drain", "purge", "recover", "remove",
+    "replace", "revoke", "rewind",
 ];
 /// Commands that work on local files.
 const LOCAL: [&str; 2] = ["profile", "recover"];

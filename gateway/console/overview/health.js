@@ -42,7 +42,11 @@ function* ofDisk(owner, disk, isFull) {
 
 /** @param {Reports} reports */
 function* ofServer({ status, cluster, erasure, samples = [] }) {
-  for (const { name, ok, why } of status.checks) if (!ok && name !== "room") yield error(`This server is not ready: ${why ?? name}`, READ_LOG);
+  for (const { name, ok, why } of status.checks) {
+    if (ok || name === "room") continue;
+    if (name === "clock") yield warning(`This server has a clock problem: ${why}.`, "Run `minikv clock status`.");
+    else yield error(`This server is not ready: ${why ?? name}`, READ_LOG);
+  }
   if (!cluster) yield* ofDisk("this server", status.disk, !status.room);
   if (status.damage.length > 0) yield error(`This server has ${counted(status.damage.length, "damaged item")}.`, "Run `minikv repair`.", ["Show details", link("cluster")]);
   for (const job of status.failing_jobs ?? []) {

@@ -4,8 +4,8 @@
 //! * liveness never depends on the disk or on other nodes: a restart would not help there;
 //! * ready means that every group responds, the disk is not stalled, and the server is not shutting
 //!   down;
-//! * a full disk is reported, but the node stays ready: it must still receive deletes. So is
-//!   a wrong or untrusted clock.
+//! * a full disk is reported, but the node stays ready: it must still receive deletes;
+//! * a wrong or untrusted clock is reported, and the node stays ready.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

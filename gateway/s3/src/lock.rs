@@ -4,7 +4,6 @@
 //! Always true: a lock header takes effect, or the request is rejected.
 
 use http::{HeaderMap, HeaderName, StatusCode};
-use minikv_base::env::clock;
 use minikv_model::object::dates;
 use minikv_model::object::lock::{self, LockError};
 use minikv_service::ops::{self, OpContext};
@@ -75,12 +74,12 @@ impl From<LockError> for WireError {
 }
 
 /// The lock that a write requests.
-pub fn asked(call: &S3Call) -> Result<Lock, WireError> {
+pub fn asked(ctx: &OpContext, call: &S3Call) -> Result<Lock, WireError> {
     if first(&call.headers).is_none() {
         return Ok(Lock::default());
     }
     let said = |name| call.header(name).filter(|text| !text.is_empty());
-    let now_ms = clock::wall_ms();
+    let now_ms = ctx.now_ms();
     Ok(lock::parse(said(MODE), said(UNTIL), said(HOLD), now_ms)?)
 }
 
@@ -174,7 +173,7 @@ pub async fn put_object_retention(
     call: &S3Call,
     input: PutObjectRetentionInput,
 ) -> Reply<PutObjectRetentionOutput> {
-    let retention = retention(input.retention.ok_or_else(WireError::malformed_xml)?)?;
+    let retention = retention(ctx, input.retention.ok_or_else(WireError::malformed_xml)?)?;
     let bypass = bypass(call)?;
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
     ops::put_object_retention(ctx, &call.caller, asked, retention, bypass).await?;
@@ -182,7 +181,7 @@ pub async fn put_object_retention(
 }
 
 /// An empty `<Retention/>` removes the retention.
-fn retention(asked: ObjectLockRetention) -> Result<Option<Retention>, WireError> {
+fn retention(ctx: &OpContext, asked: ObjectLockRetention) -> Result<Option<Retention>, WireError> {
     let (mode, until) = match (asked.mode, asked.retain_until_date) {
         (None, None) => return Ok(None),
         (Some(mode), Some(until)) => (mode, until),
@@ -194,7 +193,7 @@ fn retention(asked: ObjectLockRetention) -> Result<Option<Retention>, WireError>
     let text = String::from_utf8(text).unwrap_or_default();
     let until_ms = dates::parse_rfc3339(&text).filter(|_| written);
     let until_ms = until_ms.ok_or(LockError::Date)?;
-    Ok(Some(lock::retention(mode, until_ms, clock::wall_ms())?))
+    Ok(Some(lock::retention(mode, until_ms, ctx.now_ms())?))
 }
 
 pub async fn get_object_legal_hold(

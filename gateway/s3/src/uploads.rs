@@ -48,7 +48,7 @@ pub async fn create_multipart_upload(
         labels: labels::asked(call)?,
         tags: headers::tags(call)?,
         acl: acl::of_object(call)?,
-        lock: lock::asked(call)?,
+        lock: lock::asked(ctx, call)?,
         encryption: encryption::asked(call)?,
         algorithm: headers::algorithm(call),
         kind: headers::checksum_kind(call),

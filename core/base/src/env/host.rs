@@ -5,30 +5,115 @@
     reason = "the one place that inspects the real machine"
 )]
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, UdpSocket};
-use std::time::UNIX_EPOCH;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
-use super::sim;
+use super::{sim, task};
 
-/// systemd-timesyncd touches this file at every synchronization.
-const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
+/// `timedatectl show` reads the same properties, but prints the time as a local date.
+const NTP_QUERY: [&str; 6] = [
+    "get-property",
+    "org.freedesktop.timedate1",
+    "/org/freedesktop/timedate1",
+    "org.freedesktop.timedate1",
+    "TimeUSec",
+    "NTPSynchronized",
+];
+const NTP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// When NTP last synchronized the wall clock, in milliseconds since 1970. `None` if unknown.
-pub fn ntp_synchronized_ms() -> Option<u64> {
+static IS_CONTAINER: LazyLock<bool> = LazyLock::new(|| {
+    let markers = [
+        "/.dockerenv",
+        "/run/.containerenv",
+        "/run/systemd/container",
+    ];
+    markers.iter().any(|marker| Path::new(marker).exists())
+        || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
+});
+
+/// The time in milliseconds since 1970, if the kernel reports NTP synchronization. systemd-timedated
+/// reads it, so it does not follow a clock that is faked for this process. Starts a process.
+pub async fn ntp_time_ms() -> Option<u64> {
     if sim::active() {
         return None;
     }
-    let modified = std::fs::metadata(SYNCHRONIZED).ok()?.modified().ok()?;
-    u64::try_from(modified.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
+    match task::blocking(query_timedated).await {
+        Ok(output) => parse_ntp_time_ms(&output),
+        Err(error) => {
+            tracing::debug!(%error, "cannot read the NTP status with busctl");
+            None
+        }
+    }
+}
+
+fn query_timedated() -> io::Result<String> {
+    // The environment may contain the root credentials.
+    let mut child = Command::new("busctl")
+        .args(NTP_QUERY)
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()?;
+    let began = Instant::now();
+    while child.try_wait()?.is_none() {
+        if began.elapsed() >= NTP_TIMEOUT {
+            child.kill()?;
+            child.wait()?;
+            return Err(ErrorKind::TimedOut.into());
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    String::from_utf8(child.wait_with_output()?.stdout).map_err(io::Error::other)
+}
+
+fn parse_ntp_time_ms(output: &str) -> Option<u64> {
+    let micros = output.strip_prefix("t ")?.strip_suffix("\nb true\n")?;
+    Some(micros.parse::<u64>().ok()? / 1_000)
 }
 
 /// Whether the address is known not to belong to this machine. Sends nothing.
 pub fn is_other_host(address: IpAddr) -> bool {
     let address = address.to_canonical();
-    let cannot_bind = || {
-        UdpSocket::bind((address, 0))
+    if sim::active() {
+        return !address.is_loopback();
+    }
+    !may_share_clock(address, *IS_CONTAINER)
+        && UdpSocket::bind((address, 0))
             .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+}
+
+/// A container sees its host and the host's other containers at private addresses.
+fn may_share_clock(address: IpAddr, is_container: bool) -> bool {
+    let is_private = match address {
+        IpAddr::V4(v4) => {
+            v4.is_private() || v4.is_link_local() || matches!(v4.octets(), [100, 64..=127, ..])
+        }
+        IpAddr::V6(v6) => v6.is_unique_local() || v6.is_unicast_link_local(),
     };
-    !address.is_loopback() && (sim::active() || cannot_bind())
+    address.is_loopback() || (is_container && is_private)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ntp_time_needs_both_the_status_and_the_time() {
+        let outputs = ["t 5000\nb true\n", "t 5000\nb false\n", "b true\n", ""];
+        assert_eq!(outputs.map(parse_ntp_time_ms), [Some(5), None, None, None]);
+    }
+
+    #[test]
+    fn host_of_a_container_shares_its_clock() {
+        let bridge = IpAddr::V4([172, 17, 0, 1].into());
+        assert!(may_share_clock(bridge, true));
+        assert!(!may_share_clock(bridge, false));
+        assert!(!may_share_clock(IpAddr::V4([192, 0, 2, 1].into()), true));
+    }
 }

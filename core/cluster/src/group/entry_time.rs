@@ -26,6 +26,8 @@ use crate::time::{ClockProblem, NodeClock};
 
 /// After an election or a jump, commands wait this long for the clocks to be compared.
 const POLL_WAIT: Duration = Duration::from_secs(2);
+/// How long a single node may take to raise its version and create the `time` row.
+const UPGRADE_WAIT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -68,7 +70,7 @@ impl Group {
                     {
                         return Err(self.unavailable(ClockProblem::NoMajority));
                     }
-                    clock::timeout(RECORD_TIMEOUT, self.record_untrusted(stamp_ms))
+                    clock::timeout(RECORD_TIMEOUT, self.record_untrusted(node_clock, stamp_ms))
                         .await
                         .map_err(|_| {
                             self.unavailable("timed out recording that time is untrusted")
@@ -94,10 +96,19 @@ impl Group {
 
     /// Returns the timestamp once the group has an open period for it. This bypasses admission,
     /// because the commands that wait for it might hold all permits.
-    async fn record_untrusted(&self, stamp_ms: u64) -> Result<u64, KvError> {
+    async fn record_untrusted(
+        &self,
+        node_clock: &NodeClock,
+        stamp_ms: u64,
+    ) -> Result<u64, KvError> {
         loop {
             let periods = UntrustedPeriods::read(&*self.replica.view()).map_err(unreadable)?;
             if !periods.are_recorded() {
+                let waited = self.memory.has_led_for().min(node_clock.untrusted_for());
+                if node_clock.is_alone() && node_clock.may_be_reset() && waited < UPGRADE_WAIT {
+                    clock::sleep(CHECK_INTERVAL).await;
+                    continue;
+                }
                 // The age will count from the timestamp, so it is safer too late than too early.
                 return Ok(stamp_ms.max(clock::wall_ms()));
             }

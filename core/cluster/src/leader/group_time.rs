@@ -20,7 +20,6 @@ use minikv_storage::engine::unreadable;
 use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
 use crate::shard::router::Router;
-use crate::time::ClockProblem;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Before corrections are enabled, a group's buckets are searched for a future time this often.
@@ -66,8 +65,8 @@ async fn update(
         *searched_ms = 0;
     }
     // `may_write` makes a single node raise its version, which prevents a rollback.
-    let is_unset = cache.clock().problem() == Some(ClockProblem::Unset);
-    if cache.version() >= TIME_CORRECTIONS || (is_unset && cache.may_write(TIME_CORRECTIONS)) {
+    let is_reset = cache.clock().may_be_reset();
+    if cache.version() >= TIME_CORRECTIONS || (is_reset && cache.may_write(TIME_CORRECTIONS)) {
         return Ok(enable(group).await?);
     }
     if let Some(now_ms) = now_ms

@@ -15,7 +15,7 @@ use minikv_proto::control::Time as PeerTime;
 use parking_lot::RwLock;
 
 pub use self::trust::{EARLIEST_MS, SavedTime, TOLERANCE_MS, majority_ms};
-use self::trust::{Reading, Trust, agree};
+use self::trust::{Reading, Trust, agree, is_far_behind};
 
 /// A node of a cluster normally regains trust within this time, so nothing is reported before.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
@@ -24,9 +24,13 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClockProblem {
     #[error(
-        "time is untrusted, because the clock shows a date before 2020. Expiry and the release of object locks are paused. Set the clock"
+        "time is untrusted, because the clock shows a date before 2026. Expiry and the release of object locks are paused. Set the clock"
     )]
     Unset,
+    #[error(
+        "time is untrusted, because the clock is more than a day before the last trusted time. Expiry is paused, and new objects and their default retentions are dated from that later time. Correct the clock, or if it is right, run `minikv clock confirm` now"
+    )]
+    Behind,
     #[error(
         "time is untrusted, because the clock jumped or the store has no trusted time from the last week. Expiry and the release of object locks are paused for up to a day. Correct the clock, or if it is right, run `minikv clock confirm`"
     )]
@@ -114,6 +118,11 @@ impl NodeClock {
         }
     }
 
+    /// Retentions up to this time are known to have ended.
+    pub fn retention_ms(&self) -> u64 {
+        self.trusted_ms().unwrap_or_else(|| self.earliest_ms())
+    }
+
     /// The time since the start, or since time was last judged to be trusted.
     pub fn untrusted_for(&self) -> Duration {
         Duration::from_millis(self.trust.read().untrusted_for_ms(read_clocks()))
@@ -125,11 +134,21 @@ impl NodeClock {
             (!agree(time.wall_ms, time.floor_ms)).then_some(ClockProblem::Outvoted)
         } else if time.wall_ms < EARLIEST_MS {
             Some(ClockProblem::Unset)
+        } else if self.is_alone() && is_far_behind(time.wall_ms, time.floor_ms) {
+            Some(ClockProblem::Behind)
         } else if self.is_alone() {
             Some(ClockProblem::Unconfirmed)
         } else {
             (self.untrusted_for() >= REPORT_AFTER).then_some(ClockProblem::NoMajority)
         }
+    }
+
+    /// Whether writes may get timestamps that are much too early.
+    pub(crate) fn may_be_reset(&self) -> bool {
+        matches!(
+            self.problem(),
+            Some(ClockProblem::Unset | ClockProblem::Behind)
+        )
     }
 
     pub fn saved(&self) -> SavedTime {
@@ -180,7 +199,8 @@ impl NodeClock {
 
     /// Takes the time of a request whose signature has been verified.
     pub fn witness_request(&self, client: IpAddr, signed_ms: u64) {
-        if self.needs_witness() && host::is_other_host(client) {
+        if self.needs_witness() && agree(clock::wall_ms(), signed_ms) && host::is_other_host(client)
+        {
             self.accept_own_if_at(signed_ms);
         }
     }

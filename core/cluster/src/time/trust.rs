@@ -6,14 +6,14 @@
 //! Always true:
 //! * a start or a jump of the wall clock ends trust, and only evidence restores it;
 //! * only a trusted time lowers the floor;
-//! * a clock that shows a date before 2020 has not been set, however many others agree with it.
+//! * a clock that shows a date before 2026 has not been set, however many others agree with it.
 
 use minikv_proto::control::Time as PeerTime;
 
 /// Clocks agree if they differ by at most this much.
 pub const TOLERANCE_MS: u64 = 60_000;
-/// 2020-01-01.
-pub const EARLIEST_MS: u64 = 1_577_836_800_000;
+/// 2026-01-01.
+pub const EARLIEST_MS: u64 = 1_767_225_600_000;
 const DAY_MS: u64 = 86_400_000;
 /// A single node takes a gap of up to this length for downtime.
 const MAX_GAP_MS: u64 = 7 * DAY_MS;
@@ -26,6 +26,11 @@ pub(super) fn agree(one_ms: u64, other_ms: u64) -> bool {
 fn is_ordinary_gap(before_ms: u64, now_ms: u64) -> bool {
     (before_ms.saturating_sub(TOLERANCE_MS)..=before_ms.saturating_add(MAX_GAP_MS))
         .contains(&now_ms)
+}
+
+/// Whether the wall clock has been reset, or else the floor comes from a clock that was far ahead.
+pub(super) fn is_far_behind(wall_ms: u64, floor_ms: u64) -> bool {
+    floor_ms.saturating_sub(wall_ms) > DAY_MS
 }
 
 /// One reading of both clocks of this node.
@@ -133,7 +138,8 @@ impl Trust {
             self.saved.waited_ms = 0;
         }
         (self.is_trusted, self.saved.suspect_ms) = (false, Some(now.wall_ms));
-        if agree(floor_ms, now.wall_ms) || is_downtime || self.saved.waited_ms >= DAY_MS {
+        let has_waited = self.saved.waited_ms >= DAY_MS && !is_far_behind(now.wall_ms, floor_ms);
+        if agree(floor_ms, now.wall_ms) || is_downtime || has_waited {
             self.accept(now, now.wall_ms);
         }
     }
@@ -182,6 +188,8 @@ pub fn majority_ms(clocks: &[PeerTime], nodes: usize) -> Option<u64> {
     let majority = nodes / 2 + 1;
     let mut walls: Vec<u64> = clocks
         .iter()
+        // A gateway must not trust a clock that its only node distrusts. Older builds have no floor.
+        .filter(|clock| nodes > 1 || clock.trusted || clock.floor_ms == 0)
         .map(|clock| clock.wall_ms)
         .filter(|wall| *wall >= EARLIEST_MS)
         .collect();
@@ -287,5 +295,25 @@ mod tests {
         let mut trust = started(0);
         assert!(!alone(&mut trust, at(0, 0)));
         assert!(!alone(&mut trust, at(2 * DAY_MS, 2 * DAY_MS)));
+    }
+
+    #[test]
+    fn waiting_does_not_make_a_reset_clock_trusted() {
+        let mut trust = started(AHEAD);
+        assert!(!alone(&mut trust, at(NOW, 0)));
+        assert!(!alone(&mut trust, at(NOW + 2 * DAY_MS, 2 * DAY_MS)));
+    }
+
+    #[test]
+    fn gateway_does_not_follow_a_clock_that_its_only_node_distrusts() {
+        let mut trust = started(NOW);
+        assert_eq!(polled(&mut trust, &[NOW], &[], 1), Some(NOW));
+        let jumped = PeerTime {
+            wall_ms: AHEAD,
+            floor_ms: NOW,
+            trusted: false,
+        };
+        trust.judge_in_cluster(at(NOW, 0), &[jumped], 1);
+        assert_eq!(trust.trusted_ms(at(NOW, 0)), Some(NOW));
     }
 }

@@ -201,7 +201,7 @@ fn holds_only_leftovers(
         let stem = path.file_prefix().unwrap_or_default();
         NAMES
             .iter()
-            .chain(&["drives", "complete", "keyring"])
+            .chain(&["drives", "complete", "keyring", "clock"])
             .any(|name| stem == *name)
     };
     Ok(
@@ -275,6 +275,14 @@ impl Restore {
             self.groups.push(Filled { group, at, digest });
         }
         Ok(())
+    }
+
+    /// Makes the restored node judge its clock by the time of the backup. Otherwise it trusts the
+    /// clock of this machine.
+    #[doc(hidden)]
+    pub async fn set_backup_time(&mut self, time_ms: u64) -> Result<(), RestoreError> {
+        let Claim { disk, dir, .. } = &self.claim;
+        Ok(crate::timekeeping::save_floor(&**disk, dir, time_ms).await?)
     }
 
     /// Fails unless `bytes` fit and leave the free space that a server needs.

@@ -203,7 +203,12 @@ async fn begin(
     });
     let groups = groups.collect::<Result<_, RestoreError>>()?;
     let version = ClusterVersion(backup.store.cluster_version);
-    Restore::begin(dir.env(), options, version, groups).await
+    let mut restore = Restore::begin(dir.env(), options, version, groups).await?;
+    if let Err(error) = restore.set_backup_time(backup.time_ms).await {
+        restore.abandon().await;
+        return Err(error);
+    }
+    Ok(restore)
 }
 
 fn write_keyring(backup: &Manifest, dir: &DataDir) -> Result<(), Failure> {
