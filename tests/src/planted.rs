@@ -180,7 +180,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("rebuilt-fragment-not-compared", "a slot switches to a rebuilt fragment that differs from the original", Unit("state", "tests::packs::slot_switches_only_to_a_file_with_the_original_checksum")),
     bug("sealed-without-all-fragments", "a pack is sealed before all its fragments are durable", Unit("state", "tests::packs::pack_is_sealed_only_when_every_placement_is_acknowledged")),
     bug("drives-on-one-device-counted-twice", "drives on one device count as independent failures", Unit("drives", "plan::tests::health::drives_on_one_device_count_as_one_failure")),
-    bug("no-space-reserved", "new data uses the space that rebuilds and repacks need", Unit("drives", "plan::tests::placement::new_data_leaves_space_to_rebuild_a_drive_and_to_repack")),
+    bug("no-space-reserved", "new data uses the space that rebuilds and repacks need", Unit("drives", "plan::tests::space::loose_data_counts_as_free_space_only_for_its_own_packing")),
     bug("offline-drive-is-lost", "fragments are rebuilt as soon as their drive is offline", Unit("drives", "plan::tests::health::offline_drive_lowers_the_margin_but_is_not_rebuilt")),
     // Mirrored data directory
     bug("mirror-damage-not-retried", "a checksum error is not retried on another leg", Unit("storage", "mirror::tests::damage::log_is_read_from_another_leg_and_repaired")),

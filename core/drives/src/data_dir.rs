@@ -1,7 +1,7 @@
 //! Protects the data directory's space on file systems that it shares with drives.
 //!
 //! Always true: while the data directory accepts writes, fragments cannot take the space that it needs
-//! for that, except for as much as packing its loose data gives back. The drive checks this as it
+//! for that, except for as much as its loose data takes up. The drive checks this as it
 //! allocates each file, so it holds however many leaders write to it.
 //!
 //! Elsewhere: the wider margins that leaders keep (`plan::space`).

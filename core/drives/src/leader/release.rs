@@ -33,6 +33,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(30);
 const COMPACTED_WITHIN: Duration = Duration::from_secs(10);
 /// Frames are released without delay for this long after a data directory was filling.
 const URGENT_FOR: Duration = Duration::from_secs(60);
+/// The largest object or part in S3. It is packed whole, even if it exceeds the size of a pack.
+const LARGEST_RUN: u64 = 5 << 30;
 
 /// A group's loose bytes at an applied index.
 #[derive(Clone, Copy, Default)]
@@ -154,7 +156,8 @@ impl Packer {
             &node.drives().space,
             node.protect_data_dir(&space, loose).await,
         );
-        gate.set_packing_space(if is_shared { largest_shard } else { 0 });
+        let next_pack = LARGEST_RUN.max(node.limits.pack_bytes).min(largest_shard);
+        gate.set_packing_space(if is_shared { next_pack } else { 0 });
         has_progress |= !gate.holds_back(&space);
         let is_filling = loose > space.spare() / 2;
         let is_freeing = {

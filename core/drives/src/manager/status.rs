@@ -20,12 +20,10 @@ use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
 
 use super::DriveManager;
-use crate::leader::members_and_tolerance;
 use crate::plan::health::{self, lowest};
 use crate::plan::outlook::{self, PackTotals};
 use crate::plan::placement;
 use crate::plan::scheme::{self, SchemeChoice};
-use crate::plan::tasks::{self, TaskInputs};
 use crate::plan::topology::{DriveInfo, NodeReports, Topology, report_of};
 
 /// A survey reads every pack row of the node's groups.
@@ -282,7 +280,7 @@ impl DriveManager {
             // The rows outlive the node, so that its replacement can take over the drives.
             if cache.with(|known| known.is_gone(NodeId(drive.node))) {
                 (drive.condition, drive.problem) = (DriveCondition::Removed, None);
-                return drive.fragments > 0;
+                return drive.fragments > 0 || !is_complete;
             }
             if drive.condition == DriveCondition::Drained
                 && (!is_complete || self.has_needed_copy(Path::new(&drive.path)))
@@ -360,41 +358,10 @@ impl DriveManager {
             let surveyed = task::blocking(move || health::survey(&*view, id, &topology));
             surveys.push(surveyed.await.map_err(unreadable)?);
         }
-        let has_repairs = surveys.iter().any(|survey| survey.rebuilding_bytes > 0);
-        if has_repairs && !asked.online.is_empty() {
-            self.discount_stalled(&mut surveys).await?;
+        if !asked.online.is_empty() {
+            outlook::discount_stalled(&mut surveys, &self.packer.surveys.lock());
         }
         Ok(surveys)
-    }
-
-    /// A group whose repairs cannot proceed is not rebuilding anything.
-    async fn discount_stalled(&self, surveys: &mut [GroupSurvey]) -> Result<(), KvError> {
-        let space = Arc::new(self.node.space(Duration::ZERO).await?);
-        for survey in surveys
-            .iter_mut()
-            .filter(|survey| survey.rebuilding_bytes > 0)
-        {
-            let group = self.node.router.groups.get(GroupId(survey.group as u16))?;
-            let needed = members_and_tolerance(&group, &space.topology)?.1;
-            let (view, space) = (group.replica.view(), space.clone());
-            let pack_bytes = self.node.limits.pack_bytes;
-            let is_stalled = task::blocking(move || {
-                let inputs = TaskInputs {
-                    topology: &space.topology,
-                    needed,
-                    convert_to: None,
-                    pack_bytes,
-                    merges: false,
-                    seed: 0,
-                };
-                let tasks = tasks::plan(&*view, &inputs);
-                tasks.map(|tasks| outlook::is_stalled(&space, &tasks.repairs, needed))
-            });
-            if is_stalled.await.map_err(unreadable)? {
-                survey.rebuilding_bytes = 0;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -571,7 +538,7 @@ fn add_warnings(status: &mut ErasureStatus, topology: &Topology, reports: &NodeR
     }
     if status.orphan_bytes > 0 {
         status.warnings.push(
-            "the drives keep files from before a recovery; once `minikv verify` finds no damage, delete them with `minikv drive purge`".to_owned(),
+            "the drives keep files that the data directories do not refer to; if you did not run a recovery, the data directories are old copies: put the current ones back, and do not purge. After a recovery, run `minikv drive purge` once `minikv verify` finds no damage".to_owned(),
         );
     }
 }

@@ -8,6 +8,7 @@ use minikv_proto::row::DriveState;
 use minikv_state::packs::tolerance::survivable;
 use minikv_state::read::{self, StoredPack};
 use minikv_storage::engine::{EngineError, View};
+use minikv_storage::erasure::Scheme;
 
 use super::scheme;
 use super::topology::{DriveInfo, Topology};
@@ -44,6 +45,12 @@ pub fn must_move(topology: &Topology, pack: &StoredPack, slot: usize) -> bool {
     pack.row.slots[slot].damaged || !drive_of(topology, pack, slot).is_some_and(stays)
 }
 
+/// Whether a pack waits for lost drives to be replaced instead of being converted (`scheme::kept`).
+pub(super) fn is_kept(topology: &Topology, pack: &StoredPack, kept: Option<Scheme>) -> bool {
+    let is_counted = |slot| drive_of(topology, pack, slot).is_some_and(|drive| drive.is_counted);
+    kept == Some(pack.layout.scheme) && (0..pack.row.slots.len()).all(is_counted)
+}
+
 /// How many devices, and how many nodes, may fail before more than `margin` of these drives are lost.
 pub fn tolerance(drives: &[&DriveInfo], margin: usize) -> (u32, u32) {
     let device = |drive: &&DriveInfo| {
@@ -77,6 +84,7 @@ pub fn survey(
         ..GroupSurvey::default()
     };
     let (target, mut uses) = (scheme::target(topology), BTreeMap::new());
+    let kept = scheme::kept(topology);
     for owned in read::vshards(view)? {
         survey.loose_bytes +=
             read::packing(view, owned.vshard)?.map_or(0, |packing| packing.loose_bytes);
@@ -84,7 +92,9 @@ pub fn survey(
             let pack = pack?;
             if pack.row.sealed {
                 add_pack(&mut survey, &mut uses, topology, &pack);
-                if target.is_some_and(|target| target != pack.layout.scheme) {
+                if target.is_some_and(|target| target != pack.layout.scheme)
+                    && !is_kept(topology, &pack, kept)
+                {
                     survey.converting_bytes += pack.attached_bytes();
                 }
             }

@@ -1,7 +1,7 @@
 //! Whether rebuilds, drains and conversions can finish, and what they need if not.
 //!
-//! Always true: a repair counts as stalled by the same rules that carry it out (`space`). Only the
-//! amount of missing space is an estimate.
+//! Always true: a repair counts as stalled by the same rules that plan it (`space`). One that fails
+//! and is retried does not. The amount of missing space is an estimate.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use minikv_storage::erasure::Scheme;
 
 use super::placement::{self, Purpose};
 use super::scheme::{self, SchemeChoice};
-use super::space::{DriveSpace, SpaceUse, fragment_len};
+use super::space::{DriveSpace, SpaceUse, fragment_len, relieves};
 use super::topology::Topology;
 use super::{health, tasks};
 
@@ -57,9 +57,11 @@ impl PackTotals {
 /// Whether some of these packs have fragments to rebuild or move, and none of those can be helped now.
 pub(crate) fn is_stalled(space: &DriveSpace, repairs: &[StoredPack], needed: Tolerance) -> bool {
     let topology = &space.topology;
+    let kept = scheme::kept(topology);
     let is_stuck = |pack: &StoredPack| {
         let can_convert = || {
             scheme::target(topology) != Some(pack.layout.scheme)
+                && !health::is_kept(topology, pack, kept)
                 && health::margin(topology, pack).is_some()
                 && space.can_repack(std::slice::from_ref(pack), needed)
         };
@@ -68,6 +70,20 @@ pub(crate) fn is_stalled(space: &DriveSpace, repairs: &[StoredPack], needed: Tol
     let hurt = repairs.iter().filter(|pack| tasks::is_hurt(topology, pack));
     let mut hurt = hurt.peekable();
     hurt.peek().is_some() && hurt.all(is_stuck)
+}
+
+/// A group is not rebuilding anything if its leader's last scan found the same repairs stalled.
+pub(crate) fn discount_stalled(surveys: &mut [GroupSurvey], scanned: &[GroupSurvey]) {
+    let waiting = |survey: &GroupSurvey| -> Vec<u64> {
+        let drives = survey.drives.iter().filter(|used| used.rebuild_bytes > 0);
+        drives.map(|used| used.drive).collect()
+    };
+    for survey in surveys {
+        let last = scanned.iter().find(|last| last.group == survey.group);
+        if last.is_some_and(|last| last.rebuilding_bytes == 0 && waiting(last) == waiting(survey)) {
+            survey.rebuilding_bytes = 0;
+        }
+    }
 }
 
 /// The bytes of fragments that would find no drive if all packs had this scheme. A drive holds at most
@@ -137,7 +153,13 @@ fn repair_obstacle(space: &DriveSpace, totals: &PackTotals) -> Option<String> {
     } else {
         ("rebuild", SpaceUse::Rebuilding, "")
     };
+    let is_kept =
+        scheme::kept(topology).is_some() && totals.converting_bytes + totals.unreadable_bytes == 0;
     let (cause, fix) = match missing_space(space, totals, space_use) {
+        _ if is_kept && totals.is_stalled && !is_drain => (
+            "there is no spare drive, and a narrower scheme would add no redundancy".to_owned(),
+            "bring the lost drives back, or replace them with `minikv drive replace`",
+        ),
         Some(bytes) => {
             let size = rounded_size(bytes);
             (
@@ -184,13 +206,21 @@ fn too_few_drives(topology: &Topology) -> (String, &'static str) {
 
 fn conversion_obstacle(space: &DriveSpace, totals: &PackTotals) -> Option<String> {
     let target = scheme::writable(&space.topology).filter(|_| totals.converting_bytes > 0)?;
-    let grows = totals.packed_bytes as f64 * target.overhead() > totals.fragment_bytes as f64;
+    let size = (totals.packed_bytes as f64 * target.overhead()) as u64;
+    let grows = size > totals.fragment_bytes;
+    let fragments: u64 = totals.uses.values().map(|used| used.fragments).sum();
+    let is_wider = totals.packs * target.width() as u64 > fragments;
+    // Packs that have the target scheme already would hide the difference.
+    let converted = totals.packed_bytes.saturating_sub(totals.converting_bytes);
+    let converted = (converted as f64 * target.overhead()) as u64;
+    let [before, after] = [totals.fragment_bytes, size].map(|all| all.saturating_sub(converted));
     let is_rebuild = totals
         .uses
         .iter()
         .any(|(id, used)| used.rebuild_bytes > 0 && !space.topology.is_online(*id));
     let available = space.available(match (is_rebuild, grows) {
         (true, _) => SpaceUse::Rebuilding,
+        _ if relieves(before, after, is_wider) => SpaceUse::Relieving,
         (false, true) => SpaceUse::Growing,
         (false, false) => SpaceUse::Tidying,
     });

@@ -54,7 +54,6 @@ pub(super) fn rebuild_shares(topology: &Topology) -> impl Fn(&DriveInfo) -> u64 
 
 /// The drives that can take a fragment of this length now.
 pub fn candidates(topology: &Topology, fragment_len: u64, purpose: Purpose) -> Vec<&DriveInfo> {
-    let purpose = minikv_base::planted!("no-space-reserved", Purpose::Maintenance, purpose);
     let shares = (purpose == Purpose::NewData).then(|| rebuild_shares(topology));
     let reserved = |drive: &DriveInfo| {
         let shares = shares.as_ref();

@@ -100,12 +100,29 @@ pub(crate) fn chosen_for(topology: &Topology, drives: &[&DriveInfo]) -> Option<S
 
 /// The scheme that all packs should have. `None` if the drives cannot hold the chosen one.
 ///
-/// Lost drives do not count. But a failure never selects a scheme without parity: if the other drives
-/// can hold nothing better, the scheme stays, and packs wait for a replacement.
+/// A failure changes it only if it does not fit without the lost drives, and never to a scheme without
+/// parity: if the other drives can hold nothing better, it stays, and packs wait for a replacement.
 pub fn target(topology: &Topology) -> Option<Scheme> {
-    chosen_for(topology, &topology.remaining())
-        .filter(|scheme| scheme.parity() > 0)
-        .or_else(|| chosen_for(topology, &topology.counted()))
+    let (usual, remaining) = (
+        chosen_for(topology, &topology.counted()),
+        topology.remaining(),
+    );
+    usual
+        .filter(|scheme| fits(*scheme, &remaining, topology.needed))
+        .or_else(|| chosen_for(topology, &remaining).filter(|scheme| scheme.parity() > 0))
+        .or(usual)
+}
+
+/// The scheme from before a failure, if its packs still have as many spare fragments as a conversion
+/// would give them. Packs that must survive the loss of a node are always converted.
+pub(super) fn kept(topology: &Topology) -> Option<Scheme> {
+    let counted = topology.counted();
+    let lost = counted.len().saturating_sub(topology.remaining().len());
+    if lost == 0 || topology.needed.nodes > 0 {
+        return None;
+    }
+    let parity = target(topology)?.parity();
+    chosen_for(topology, &counted).filter(|usual| usual.parity() >= parity + lost)
 }
 
 /// The target scheme, if enough drives work to write it.

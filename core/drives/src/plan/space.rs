@@ -3,7 +3,7 @@
 //! ```text
 //!   full | data directory | working space | share of a rebuild | headroom | empty
 //!        ^ Reclaiming             ^ Rebuilding                 ^ Packing, ^ Growing
-//!                                                                Tidying
+//!            ^ Relieving                                         Tidying
 //! ```
 //! Always true:
 //! * work that can wait stops before new data does, so it never fills the store;
@@ -36,11 +36,14 @@ const HEADROOM_DIVISOR: u64 = 16;
 pub(crate) enum SpaceUse {
     /// Replaces garbage or a damaged file, and so returns the space that it takes.
     Reclaiming,
+    /// Converts to a scheme that takes less from the drives in use. It must be able to undo a rebuild
+    /// that has filled them.
+    Relieving,
     /// Restores redundancy.
     Rebuilding,
     /// Moves loose data to the drives.
     Packing,
-    /// Rebalances, merges, or converts to a scheme with less overhead.
+    /// Rebalances, merges, or converts to a scheme with about the same overhead.
     Tidying,
     /// Drains, or converts to a scheme with more overhead.
     Growing,
@@ -52,6 +55,10 @@ pub(crate) struct PackRequest {
     len: u64,
     /// Whether a narrower scheme is better than waiting.
     may_narrow: bool,
+    /// Whether that holds even if it takes more space than it frees.
+    may_grow: bool,
+    /// The most fragments of any pack that it replaces.
+    old_width: Option<usize>,
     /// The scheme of the packs that it replaces, if a rewrite with that scheme is of any use.
     may_keep: Option<Scheme>,
     /// The bytes that it frees on drives that stay.
@@ -66,6 +73,8 @@ impl PackRequest {
         PackRequest {
             len,
             may_narrow: is_urgent,
+            may_grow: true,
+            old_width: None,
             may_keep: None,
             replaces: 0,
             uses: (SpaceUse::Packing, SpaceUse::Packing),
@@ -91,19 +100,38 @@ impl PackRequest {
         PackRequest {
             len: packs.iter().map(StoredPack::attached_bytes).sum(),
             may_narrow: tasks::repack_purpose(topology, packs) == Purpose::Maintenance,
+            may_grow: packs.iter().any(|pack| tasks::is_hurt(topology, pack)),
+            old_width: packs.iter().map(|pack| pack.layout.scheme.width()).max(),
             may_keep: safest.filter(|_| has_garbage),
             replaces: packs.iter().map(staying_bytes).sum(),
             uses: (if_smaller, if_larger),
         }
     }
 
+    fn size(&self, scheme: Scheme) -> u64 {
+        self.len / scheme.data() as u64 * scheme.width() as u64
+    }
+
     fn space_use(&self, scheme: Scheme) -> SpaceUse {
-        if self.len / scheme.data() as u64 * scheme.width() as u64 <= self.replaces {
+        let size = self.size(scheme);
+        let space_use = if size <= self.replaces {
             self.uses.0
         } else {
             self.uses.1
+        };
+        let is_wider = self.old_width.is_some_and(|old| scheme.width() > old);
+        if relieves(self.replaces, size, is_wider) {
+            space_use.min(SpaceUse::Relieving)
+        } else {
+            space_use
         }
     }
+}
+
+/// Whether a rewrite takes clearly fewer bytes, or spreads about as many over more drives.
+pub(super) fn relieves(before: u64, after: u64, is_wider: bool) -> bool {
+    let margin = before / 16;
+    after < before - margin || (is_wider && after <= before + margin)
 }
 
 /// What moving a pack's fragments counts as, if any must move.
@@ -152,11 +180,13 @@ impl DriveSpace {
             let headroom = drive.free.saturating_add(drive.fragment_bytes) / HEADROOM_DIVISOR;
             let kept = match space_use {
                 SpaceUse::Reclaiming => 0,
+                SpaceUse::Relieving => (working / 4).saturating_sub(loose),
                 SpaceUse::Rebuilding => reserved + working / 2,
                 SpaceUse::Packing => for_new_data.saturating_sub(loose),
                 SpaceUse::Tidying => for_new_data,
                 SpaceUse::Growing => for_new_data + headroom,
             };
+            let kept: u64 = minikv_base::planted!("no-space-reserved", 0, kept);
             drive.free = drive.free.saturating_sub(kept.max(min_free));
         }
         available
@@ -180,7 +210,9 @@ impl DriveSpace {
         scheme::target(topology).and_then(place).or_else(|| {
             let widest = scheme::fallback(topology, &topology.working());
             let widest = widest.filter(|_| request.may_narrow).into_iter();
-            let narrower = widest.flat_map(scheme::and_narrower);
+            let narrower = widest
+                .flat_map(scheme::and_narrower)
+                .filter(|scheme| request.may_grow || request.size(*scheme) <= request.replaces);
             narrower.chain(request.may_keep).find_map(place)
         })
     }

@@ -13,7 +13,7 @@ use minikv_state::read::{self, StoredPack};
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::erasure::Scheme;
 
-use super::health::{drive_of, margin, must_move};
+use super::health::{drive_of, is_kept, margin, must_move};
 use super::placement::{self, Purpose, Spread, hash, rank};
 use super::topology::{DriveInfo, Topology};
 
@@ -104,6 +104,7 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
     );
     let (threshold, mut used) = (garbage_threshold(topology), BTreeMap::new());
     let shuffled = |PackId(id): PackId| hash(id.index, inputs.seed ^ u64::from(id.incarnation));
+    let kept = super::scheme::kept(topology);
     for owned in read::vshards(view)? {
         let mut rewrites = Lowest(BTreeMap::new());
         let mut small: BTreeMap<u32, Vec<StoredPack>> = BTreeMap::new();
@@ -127,7 +128,8 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
             let urgency = margin(topology, &pack).map_or(u64::MAX, |margin| margin as u64);
             let is_spread = Tolerance::of_pack(&domains_of(topology, &pack), scheme.parity())
                 .covers(inputs.needed);
-            let is_converted = inputs.convert_to.is_some_and(|target| target != scheme);
+            let is_converted = inputs.convert_to.is_some_and(|target| target != scheme)
+                && !is_kept(topology, &pack, kept);
             let is_hurt = is_hurt(topology, &pack);
             if is_hurt || !(is_spread || is_converted) {
                 repairs.insert((urgency, tie), || pack.clone());

@@ -194,7 +194,8 @@ async fn purge(target: &ConnectionArgs, yes: bool, output: Output) -> Result<(),
     if !yes {
         let bytes = erasure::report(target).await?.report.orphan_bytes;
         let plan = format!(
-            "The drives keep {} of files from before a recovery. Purging deletes them permanently.\n",
+            "The drives keep {} of files that the data directories do not refer to. Purging deletes them permanently.\n\
+             If you did not run a recovery, do not purge: the data directories are old copies, and these files hold newer objects. Put the current directories back.\n",
             size(bytes)
         );
         if !agrees(output, &plan)? {

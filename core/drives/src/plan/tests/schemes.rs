@@ -138,6 +138,7 @@ fn operator_chooses_the_scheme_or_its_parity() {
 fn lost_drives_do_not_count_unless_no_parity_would_be_left() {
     for (nodes, drives, lost, expected) in [
         (4, 3, 3, "6+3"),
+        (4, 4, 4, "8+4"),
         (5, 2, 2, "4+2"),
         (3, 3, 3, "2+2"),
         (3, 1, 1, "1+1"),

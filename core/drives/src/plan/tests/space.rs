@@ -5,7 +5,7 @@ use minikv_proto::control::DataDirSpace;
 
 use super::*;
 use crate::plan::health::survey;
-use crate::plan::outlook::{PackTotals, is_stalled, obstacle};
+use crate::plan::outlook::{PackTotals, discount_stalled, is_stalled, obstacle};
 use crate::plan::placement::place;
 use crate::plan::scheme::{SchemeChoice, target};
 use crate::plan::space::{DriveSpace, PackRequest};
@@ -120,6 +120,63 @@ fn loose_data_counts_as_free_space_only_for_its_own_packing() {
     space.data_dirs.insert(NodeId(1), data_dir);
     assert!(space.can_pack(GIB, false) && !space.can_pack(5 * GIB, true));
     assert!(!space.can_repack(&packs, Tolerance::default()));
+}
+
+#[test]
+fn packs_are_converted_back_after_healing_has_filled_the_other_drives() {
+    for (nodes, drives, lost) in [(1, 3, 1), (3, 3, 3), (4, 3, 3)] {
+        // This is less than a rebuild leaves free.
+        let mut space = store(nodes, drives, 3 * GIB / 2);
+        let mut degraded = space.topology.clone();
+        (1..=lost).for_each(|id| lose(&mut degraded, id));
+        let narrow = target(&degraded).unwrap();
+        let used = place(&degraded.working(), narrow, degraded.needed, 0).unwrap();
+        let used: Vec<u64> = used.iter().map(|drive| drive.id.0).collect();
+        let healed = [pack(1, &narrow.to_string(), GIB, &used)];
+        (1..=lost).for_each(|id| drive(&mut space.topology, id).free = TIB);
+        assert!(space.can_repack(&healed, degraded.needed), "{narrow}");
+        assert_eq!(reported(&space, &healed), "");
+    }
+}
+
+#[test]
+fn conversion_that_adds_no_redundancy_waits_until_the_drive_is_removed() {
+    for drives in [4, 9, 14] {
+        let mut space = store(1, drives, TIB);
+        let packs = packs(&space.topology, 1);
+        lose(&mut space.topology, 1);
+        assert_reports(&space, &packs, "minikv drive replace");
+        assert!(space.can_pack(GIB, false));
+        let first = drive(&mut space.topology, 1);
+        (first.state, first.is_counted) = (DriveState::Removed, false);
+        assert_eq!(reported(&space, &packs), "");
+    }
+}
+
+#[test]
+fn narrower_scheme_frees_garbage_only_if_it_takes_less_space() {
+    let mut space = store(1, 6, TIB);
+    let mut packs = packs(&space.topology, 1);
+    (1..=2).for_each(|id| drive(&mut space.topology, id).free = 0);
+    packs[0].row.live -= GIB / 2;
+    assert!(!space.can_repack(&packs, Tolerance::default()));
+    packs[0].row.live -= GIB;
+    assert!(space.can_repack(&packs, Tolerance::default()));
+}
+
+#[test]
+fn scan_from_before_a_failure_does_not_make_its_rebuild_stalled() {
+    let mut topology = Topology::uniform(1, 3);
+    let rows = rows(&packs(&topology, 1));
+    let healthy = survey(&rows, GROUP, &topology).unwrap();
+    lose(&mut topology, 1);
+    let mut now = [survey(&rows, GROUP, &topology).unwrap()];
+    discount_stalled(&mut now, &[healthy]);
+    assert!(now[0].rebuilding_bytes > 0);
+    let mut stalled = now.clone();
+    stalled[0].rebuilding_bytes = 0;
+    discount_stalled(&mut now, &stalled);
+    assert_eq!(now, stalled);
 }
 
 #[test]

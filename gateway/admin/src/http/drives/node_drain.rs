@@ -10,7 +10,8 @@ use minikv_node::drives::ErasureOverview;
 
 use crate::http::cluster::ClusterStatus;
 
-const TIMEOUT: Duration = Duration::from_secs(8);
+/// Longer than the reports of the nodes and the survey of the packs may take.
+const TIMEOUT: Duration = Duration::from_secs(25);
 
 fn subject(node: u64) -> String {
     format!("the drives of node {node} ")
