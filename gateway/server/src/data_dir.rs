@@ -164,6 +164,7 @@ impl DataDir {
     pub async fn of_stopped_node(path: &Path, access: Access) -> Result<DataDir, MirrorError> {
         match DataDirLocation::named_by(path, SURVEY_TIMEOUT)? {
             DataDirLocation::Plain(dir) | DataDirLocation::Unmirrored(dir) => {
+                grow::require_complete(&dir)?;
                 Ok(DataDir::plain(&dir))
             }
             DataDirLocation::Mirrored(drives) | DataDirLocation::Absent(drives) => {

@@ -1,6 +1,7 @@
 //! Grows a store on one disk into a mirror: `minikv server d1`, and later `minikv server d1 d2`.
 //!
-//! Always true: nothing is changed unless the other drives are empty and the server can run on the result.
+//! Always true: nothing is changed unless the other drives are empty, one has space for a copy, and the settings
+//! allow a mirror.
 //!
 //! Elsewhere: moving the files (`storage::mirror`), copying them to the new drives (the job `data-mirror`).
 
@@ -9,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use minikv_base::env::disk::RealDisk;
+use minikv_base::env::disk::{Disk, RealDisk};
 use minikv_model::config::{Config, Engine, LoadedConfig, ServerRole};
 use minikv_storage::mirror::{MirrorError, UNFINISHED_MIRROR, convert_to_mirror};
 
@@ -18,7 +19,7 @@ use super::drives::{self, DriveSurvey};
 use super::error::ServeError;
 
 /// What a data directory contains besides drafts, and files that have a twin.
-const OWN_ENTRIES: [&str; 13] = [
+const OWN_ENTRIES: [&str; 14] = [
     "audit",
     "checksums",
     "credentials.toml",
@@ -28,6 +29,7 @@ const OWN_ENTRIES: [&str; 13] = [
     "lock",
     "log",
     "lost+found",
+    "pid",
     "places",
     "tls",
     "usage-history.json",
@@ -48,6 +50,10 @@ pub(crate) async fn into_mirror(
     let obstacle = obstacle_in_settings(&loaded.config, dir)
         .or_else(|| others.find_map(obstacle_on_new_drive))
         .or(obstacle_in_store(dir).map_err(failed)?);
+    let obstacle = match obstacle {
+        None if !is_half_converted(dir) => lack_of_space(dir, found).map_err(failed)?,
+        obstacle => obstacle,
+    };
     if let Some(why) = obstacle {
         let why = format!("it holds a store, which cannot grow into a mirror because {why}");
         return Err(failed(io::Error::other(why)).into());
@@ -133,7 +139,7 @@ fn obstacle_in_store(dir: &Path) -> io::Result<Option<String>> {
             || has_twin(&moved);
         if !is_own {
             return Ok(Some(format!(
-                "a mirror has no use for {name:?}\n  fix: if minikv did not create it, or it is `sled` or `rocksdb`, move it to \
+                "it contains {name:?}, which is not part of a data directory\n  fix: if minikv did not create it, or it is `sled` or `rocksdb`, move it to \
                  another directory; otherwise start and stop the server once with only this directory"
             )));
         }
@@ -145,6 +151,49 @@ fn obstacle_in_store(dir: &Path) -> io::Result<Option<String>> {
         }
     }
     Ok(None)
+}
+
+fn lack_of_space(dir: &Path, found: &[DriveSurvey]) -> io::Result<Option<String>> {
+    let (needed, mut free) = (bytes_in(dir)?, 0_u64);
+    for drive in found.iter().filter(|drive| drive.path != dir) {
+        let existing = drive.path.ancestors().find(|path| path.exists());
+        free = free.max(RealDisk.space(existing.unwrap_or(Path::new(".")))?.free);
+    }
+    Ok((free < needed).then(|| {
+        format!(
+            "a copy needs {needed} bytes, and no new drive has more than {free} free\n  fix: mount a larger drive, or {}",
+            keep_separate(dir)
+        )
+    }))
+}
+
+fn bytes_in(dir: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for entry in RealDisk.list(dir)? {
+        if !entry.is_dir {
+            bytes += entry.len;
+        } else if !entry.path.ends_with("lost+found") {
+            bytes += bytes_in(&entry.path)?;
+        }
+    }
+    Ok(bytes)
+}
+
+fn is_half_converted(dir: &Path) -> bool {
+    dir.join(UNFINISHED_MIRROR).exists() && !dir.join("identity").exists()
+}
+
+/// Rejects a directory from which an interrupted conversion has moved some files.
+pub(crate) fn require_complete(dir: &Path) -> Result<(), MirrorError> {
+    if is_half_converted(dir) {
+        return Err(MirrorError::Drive {
+            path: dir.to_owned(),
+            cause: io::Error::other(
+                "its conversion to a mirror was interrupted\n  fix: start the server with all of its drives first",
+            ),
+        });
+    }
+    Ok(())
 }
 
 /// Rejects a drive of a mirror as a server's only directory.

@@ -118,6 +118,13 @@ fn store_on_one_disk_grows_into_a_mirror() {
         );
         std::fs::remove_file(dir.join(foreign)).unwrap();
     }
+    let sparse = dir.join("d1/large.new");
+    std::fs::File::create(&sparse)
+        .unwrap()
+        .set_len(15 << 40)
+        .unwrap();
+    assert!(refusal(dir, &["d1", "d2"], &[]).contains("mount a larger drive"));
+    std::fs::remove_file(sparse).unwrap();
     assert!(dir.join("d1/identity").exists());
 
     let server = start(dir, &["d2", "d1"]);

@@ -136,3 +136,27 @@ fn new_path_is_formatted_only_once_no_drive_is_missing() {
         assert_eq!(machine.problem(3).await, "");
     });
 }
+
+#[test]
+fn removing_a_missing_drive_does_not_format_its_possible_mount_point() {
+    run(7, async {
+        let machine = Machine::packed(options(4), 0..4).await;
+        let drives = machine.status().await.drives;
+        let first = drives.iter().find(|drive| path(0) == *drive.path).unwrap();
+        let disks = machine.kill();
+        disks.unmount(path(0)).unwrap();
+        disks.mount(path(4), empty_drive(9)).unwrap();
+        let machine = Machine::start(disks, options(5)).await.unwrap();
+        machine
+            .node
+            .drives()
+            .remove(first.number.unwrap(), true)
+            .await
+            .unwrap();
+        machine.problem(4).await;
+        let machine = Machine::start(machine.kill(), options(5)).await.unwrap();
+        machine.problem(4).await;
+        assert_eq!(machine.disks.disk(path(4)).unwrap().files(), []);
+        machine.node.drives().add(None, &path(4)).await.unwrap();
+    });
+}

@@ -12,6 +12,8 @@ use minikv_base::ids::DriveId;
 use minikv_proto::drive::Label;
 use minikv_storage::drive::{DriveContents, DriveError};
 
+pub(super) const MAY_BE_MOUNT_POINT: &str = "the directory is empty, and may be the mount point";
+
 pub(super) struct InspectedPath {
     pub path: String,
     /// The drive that this node last had there.
@@ -65,7 +67,7 @@ pub(super) fn identify(
         (Ok(DriveContents::Empty), _) => match minikv_base::planted!("unmounted-drive-formatted", None, one.expected.or(missing.copied())) {
             None => PathAction::Format,
             Some(id) if one.expected.is_none() => PathAction::Reject(format!(
-                "the directory is empty, and may be the mount point of {}, which is missing; mount that drive, or run `minikv drive add {}` if this is a new disk",
+                "{MAY_BE_MOUNT_POINT} of {}, which is missing; mount that drive, or run `minikv drive add {}` if this is a new disk",
                 number(id).map_or_else(|| "another drive".to_owned(), |number| format!("drive {number}")),
                 one.path
             )),

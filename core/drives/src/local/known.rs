@@ -15,6 +15,7 @@ use minikv_storage::mirrored_file::{MirroredFile, MirroredRead};
 use prost::Message;
 
 use super::LocalDrives;
+use super::identify::MAY_BE_MOUNT_POINT;
 
 const FORMAT: u32 = 1;
 const MAGIC: [u8; 8] = *b"minikvDR";
@@ -101,6 +102,25 @@ fn drop_superseded(known: &mut KnownDrives) {
 }
 
 impl LocalDrives {
+    /// Records the possible mount points of a drive as removed with it, so that only a command formats them.
+    pub(super) fn retire_mount_points(&self, known: &mut KnownDrives, removed: DriveId) {
+        for path in self.paths() {
+            let why = path.drive.health().offline.unwrap_or_default();
+            if path.expected().is_none() && why.starts_with(MAY_BE_MOUNT_POINT) {
+                tracing::warn!(
+                    path = path.text(),
+                    "this empty directory stays unused; run `minikv drive add` if it is a new disk"
+                );
+                known.drives.push(KnownDrive {
+                    path: path.text(),
+                    drive: removed.0,
+                    removed: true,
+                    ..KnownDrive::default()
+                });
+            }
+        }
+    }
+
     /// Changes the file, unless `change` leaves it as it is. `known` changes only once that is durable.
     pub(crate) async fn update_known(
         &self,

@@ -79,7 +79,7 @@ impl LocalDrives {
         let is_own = |id: &DriveId| {
             map.drives
                 .get(id)
-                .is_none_or(|row| row.node == self.node.id.0 && row.state() != DriveState::Removed)
+                .is_none_or(|row| row.node == self.node.id.0)
         };
         let mut required = Vec::from_iter(self.in_use.lock().iter().copied());
         required.retain(|id| !may_format && is_own(id));

@@ -118,6 +118,14 @@ impl LocalDrives {
             }
         }
         let updated = self.update_known(&mut known, |known| {
+            let mut in_use = known
+                .drives
+                .iter()
+                .filter(|one| !one.removed)
+                .map(|one| DriveId(one.drive));
+            if let Some(id) = in_use.find(|id| is_removed(&map, *id)) {
+                self.retire_mount_points(known, id);
+            }
             for one in &mut known.drives {
                 one.removed |= is_removed(&map, DriveId(one.drive));
             }

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * a copy is placed only on a drive that is online, writable, and neither draining nor removed,
-//!   and only if that leaves it enough space to accept writes;
+//!   and only if it replaces a former copy there or leaves enough space to accept writes;
 //! * a removed drive that still works keeps its copy until the other drives have enough;
 //! * a copy is never erased because of its path: the label there must not be that of a drive in use.
 //!
@@ -96,8 +96,8 @@ impl DriveManager {
                     .get(&DriveId(label.drive))
                     .is_none_or(|row| row.state() != DriveState::Removed)
             }
-            Ok(DriveContents::Empty | DriveContents::Unusable(_)) => false,
-            Err(_) => true,
+            Ok(DriveContents::Empty) => false,
+            Ok(DriveContents::Unusable(_)) | Err(_) => true,
         }
     }
 
@@ -140,7 +140,11 @@ impl DriveManager {
                 drive.online && matches!(drive.leg, LegState::None | LegState::Outdated)
             });
             for spare in spares.filter_map(|drive| self.local.find(&drive.path)) {
-                if spare.drive.health().free < needed {
+                // A former copy is erased first, and the mirror checks the space after that.
+                let mirror = self.node.options.mirror.as_ref();
+                let frees_space =
+                    mirror.is_some_and(|mirror| mirror.has_leftovers(spare.drive.path()));
+                if !frees_space && spare.drive.health().free < needed {
                     usable.retain(|path| path != spare.drive.path());
                 }
             }

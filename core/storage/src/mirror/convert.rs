@@ -19,7 +19,10 @@ use minikv_base::env::random;
 
 use super::MirrorError;
 use super::drive::{DATA, LABELS, LOCK, MIRROR, open_or_create};
+use super::evidence::read_whole;
 use super::label::{FILE_BYTES, Label, Layout, Member, Phase};
+use crate::log::give_up_ballast;
+use crate::mirrored_file::is_full;
 
 /// The mirror's directory while a data directory is being moved into it.
 pub const UNFINISHED_MIRROR: &str = "mirror.new";
@@ -40,6 +43,18 @@ pub async fn convert_to_mirror(disk: Arc<dyn Disk>, dir: &Path) -> Result<(), Mi
 
 async fn convert(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let _lock = disk.lock(&dir.join(LOCK))?;
+    let moved = move_files(disk, dir).await;
+    let logs = [
+        dir.join("log"),
+        dir.join(UNFINISHED_MIRROR).join(DATA).join("log"),
+    ];
+    if moved.as_ref().is_err_and(is_full) && logs.iter().any(|log| give_up_ballast(disk, log)) {
+        return move_files(disk, dir).await;
+    }
+    moved
+}
+
+async fn move_files(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let mut names = disk.names(dir)?;
     if names.iter().any(|name| name == MIRROR) {
         return Err(io::Error::other("it already contains a mirror"));
@@ -56,7 +71,18 @@ async fn convert(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
         .partition(|name| name == "identity" || name == "identity.twin");
     for names in [identity, rest] {
         for name in names {
-            disk.rename(&dir.join(&name), &leg.join(&name))?;
+            let (from, to) = (dir.join(&name), leg.join(&name));
+            // A crash can leave one file under both names. A rename never replaces a directory that has files.
+            if let Ok(moved) = read_whole(disk, &to)
+                && moved != read_whole(disk, &from)?
+            {
+                return Err(io::Error::other(format!(
+                    "{} was created after the original had moved to {}; move it to another directory, and start again",
+                    from.display(),
+                    to.display()
+                )));
+            }
+            disk.rename(&from, &to)?;
         }
         disk.sync_dir(&leg).await?;
         disk.sync_dir(dir).await?;

@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use minikv_base::env::disk::File;
+use minikv_base::env::disk::{Disk, File, Open};
 
 use super::checksums::{self, Checksums};
 use super::file::read_bytes;
@@ -23,6 +23,7 @@ use crate::mirrored_file::MirroredFile;
 
 /// No file that is read as a whole is this large.
 const MAX_WHOLE_FILE: u64 = 64 << 20;
+pub(super) const KEY_FILES: [&str; 3] = ["keyring.toml", "tls/ca-key.pem", "node.pem"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FileKind {
@@ -64,10 +65,17 @@ pub(super) fn is_sstable(path: &Path) -> bool {
 
 /// Whether the file holds keys, so that using a damaged copy would do lasting harm.
 pub(super) fn holds_keys(path: &Path) -> bool {
-    matches!(
-        path.to_str(),
-        Some("keyring.toml" | "tls/ca-key.pem" | "node.pem")
-    )
+    KEY_FILES.iter().any(|name| path == Path::new(name))
+}
+
+/// Reads a small file from the device. The page cache may hold bytes that a failed fsync did not write.
+pub(super) fn read_whole(disk: &dyn Disk, path: &Path) -> io::Result<Bytes> {
+    let file = disk.open(path, Open::Read)?;
+    let len = file.len()?;
+    if FileKind::new(path, len) != FileKind::Whole {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    read_bytes(&*file, 0, len as usize, true)
 }
 
 /// Whether a segment's header or an SSTable's footer confirms the length of the file.

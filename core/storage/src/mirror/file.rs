@@ -581,7 +581,7 @@ impl File for MirroredFile {
         minikv_base::planted!("mirror-damage-not-retried" => return None);
         let ended = self.inode.ended();
         let targets = self.readers();
-        let copies = self.mirror.call(&targets, |leg| {
+        let copies = self.mirror.call_patiently(&targets, |leg| {
             self.job(
                 leg,
                 move |file| async move { read_bytes(&*file, at, len, true) },

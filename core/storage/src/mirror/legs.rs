@@ -188,7 +188,7 @@ impl Mirror {
         }
     }
 
-    /// The deadline of an operation that requests wait for. It gives up early on as many drives as the labels can spare.
+    /// The deadline of an operation that requests wait for. It gives up early on one drive, if the labels can spare it.
     pub(super) fn urgent(&self, pacers: usize) -> Deadline {
         let state = self.state.lock();
         let spare = state
@@ -196,7 +196,7 @@ impl Mirror {
             .len()
             .saturating_sub(state.layout.members.len().div_ceil(2));
         Deadline {
-            dispensable: if state.is_serving { spare } else { 0 },
+            dispensable: usize::from(spare > 0 && state.is_serving && !state.is_closing),
             ..self.deadline(pacers)
         }
     }
@@ -238,6 +238,18 @@ impl Mirror {
         workers::call(
             targets.legs.iter().map(job).collect(),
             self.urgent(targets.in_sync),
+        )
+    }
+
+    /// Like `call`, with the full deadline: for reads where the slowest leg may be the only right one.
+    pub(super) fn call_patiently<T: Send + 'static>(
+        &self,
+        targets: &Targets,
+        job: impl Fn(&Arc<Leg>) -> Job<T>,
+    ) -> Vec<io::Result<T>> {
+        workers::call(
+            targets.legs.iter().map(job).collect(),
+            self.deadline(targets.in_sync),
         )
     }
 
@@ -432,7 +444,7 @@ impl Mirror {
             })
         };
         let jobs = drives.iter().map(write).collect();
-        // A majority is also half of the previous members. Drives that are asleep get the time to spin up.
+        // A majority is also half of the previous members.
         let majority = layout.members.len().max(drives.len()) / 2 + 1;
         let mut deadline = self.urgent(0);
         deadline.dispensable = deadline

@@ -18,7 +18,7 @@ use minikv_base::env::random;
 use super::drive::{self, Access, Contents, Drive, Leg};
 use super::label::{DriveId, Label, Member, Phase};
 use super::legs::{Mirror, State};
-use super::{MAX_COPIES, MirrorError, resync, rules, workers};
+use super::{MAX_COPIES, MirrorError, keys, resync, rules, workers};
 
 #[derive(Clone)]
 pub(super) struct Goal {
@@ -227,7 +227,7 @@ fn note_result(mirror: &Mirror, path: &Path, result: Result<(), MirrorError>) {
 }
 
 /// Tries once. The files only take up space, and the next start finds them again.
-async fn erase_leftovers(mirror: &Mirror, drive: &Arc<Drive>) {
+async fn erase_leftovers(mirror: &Arc<Mirror>, drive: &Arc<Drive>) {
     if let Err(error) = resync::erase(mirror, drive).await {
         tracing::warn!(%error, "cannot remove an unused copy of the data directory");
         mirror.state.lock().leftovers.remove(&drive.id);
@@ -464,7 +464,8 @@ pub(super) async fn forget(mirror: Arc<Mirror>, path: PathBuf) -> Result<(), Mir
     Ok(())
 }
 
-async fn erase_drive(mirror: &Mirror, drive: &Arc<Drive>) -> io::Result<()> {
+async fn erase_drive(mirror: &Arc<Mirror>, drive: &Arc<Drive>) -> io::Result<()> {
+    keys::save_unique(mirror, drive).await?;
     while !drive.erase_some().call(mirror.options.deadline)? {}
     drive.erase_labels().run(mirror.options.deadline).await
 }

@@ -25,6 +25,7 @@ mod drive;
 mod error;
 mod evidence;
 mod file;
+mod keys;
 mod label;
 mod legs;
 mod maintenance;
@@ -180,6 +181,15 @@ impl MirroredDisk {
     /// Does no I/O.
     pub fn status(&self) -> MirrorStatus {
         self.mirror.status()
+    }
+
+    /// Whether the drive has files of a former leg, which a new one would replace. Does no I/O.
+    #[doc(hidden)]
+    pub fn has_leftovers(&self, drive: &Path) -> bool {
+        let state = self.mirror.state.lock();
+        state
+            .drive_at(drive)
+            .is_some_and(|drive| state.leftovers.contains(&drive.id))
     }
 
     /// Adds the drives in `usable` to the quorum, repairs damage that reads have found, and arranges for `copies` legs

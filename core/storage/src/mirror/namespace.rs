@@ -57,7 +57,10 @@ impl Mirror {
 
     /// Everything that any leg has. The caller holds `names`.
     pub(super) fn tree(&self) -> io::Result<Tree> {
-        Ok(self.query(Leg::walk)?.into_iter().flatten().collect())
+        let targets = self.in_sync();
+        let trees = self.call_patiently(&targets, Leg::walk);
+        let trees = self.conclude(&targets, trees, Effect::None)?;
+        Ok(trees.into_iter().flatten().collect())
     }
 
     /// Concludes the creation of `path`, and removes it again if it does not fit on all legs.

@@ -10,6 +10,7 @@
 //!
 //! Elsewhere: what counts as evidence (`evidence`).
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -24,10 +25,12 @@ use super::checksums::{self, Checksums};
 use super::drive::{self, Leg, if_found};
 use super::evidence::{self, FileKind, Verdict};
 use super::file::read_bytes;
+use super::keys;
 use super::legs::{Mirror, Targets};
 use super::resync::{PIECE, PIECES_PER_SYNC};
 use super::rules::Tree;
 use super::workers::Job;
+use crate::log::give_up_ballast;
 use crate::mirrored_file::is_full;
 
 /// The name of a copy until it is complete.
@@ -49,6 +52,7 @@ fn all<T>(results: Vec<io::Result<T>>) -> Result<Vec<T>, Failure> {
 
 pub(super) fn reconcile(mirror: &Arc<Mirror>) -> BoxFuture<'_, Result<(), MirrorError>> {
     Box::pin(async move {
+        let mut without_ballast = BTreeSet::new();
         loop {
             let legs = Legs::new(mirror);
             let recorded = legs.recorded_checksums();
@@ -61,6 +65,14 @@ pub(super) fn reconcile(mirror: &Arc<Mirror>) -> BoxFuture<'_, Result<(), Mirror
                 Err(Failure::Keys(path)) => return Err(legs.undecided(&path)),
                 Err(Failure::Leg(number, error)) => {
                     let leg = &legs.targets.legs[number];
+                    if is_full(&error) && without_ballast.insert(leg.drive.id) {
+                        let freed = leg.job(Path::new("log"), |disk, dir| async move {
+                            Ok(give_up_ballast(&*disk, &dir))
+                        });
+                        if matches!(freed.call(mirror.options.deadline), Ok(true)) {
+                            continue;
+                        }
+                    }
                     if !mirror.strike(leg, &error.to_string()) {
                         return Err(MirrorError::drive(&leg.drive.path)(error));
                     }
@@ -163,13 +175,7 @@ impl Legs<'_> {
     fn judge(&self, path: &Path, recorded: Option<u64>) -> (Vec<io::Result<Bytes>>, Verdict) {
         let copies = self.mirror.call(&self.targets, |leg| {
             leg.job(path, |disk, path| async move {
-                let file = disk.open(&path, Open::Read)?;
-                let len = file.len()?;
-                if FileKind::new(&path, len) != FileKind::Whole {
-                    return Err(ErrorKind::FileTooLarge.into());
-                }
-                // The page cache may hold bytes that a failed fsync did not write.
-                read_bytes(&*file, 0, len as usize, true)
+                evidence::read_whole(&*disk, &path)
             })
         });
         let readable: Vec<Bytes> = copies.iter().flatten().cloned().collect();
@@ -203,6 +209,9 @@ impl Legs<'_> {
             checksums::needed_for(right),
             self.mirror.state.lock().recovered,
         );
+        if evidence::holds_keys(path) && recorded.is_some() && sum != recorded {
+            tracing::warn!(file = %path.display(), "a file with keys does not match its checksum; unless you have edited it, compare it with your own copy");
+        }
         for (number, copy) in copies.iter().enumerate() {
             let may_replace = match copy {
                 Ok(copy) if copy == right => {
@@ -219,6 +228,9 @@ impl Legs<'_> {
             let file = self.targets.legs[number].root.join(path);
             if may_replace {
                 tracing::warn!(file = %file.display(), "restoring a damaged or incomplete file from another drive");
+                if let Ok(copy) = copy {
+                    self.save_keys(path, copy).await?;
+                }
                 let bytes = right.clone();
                 self.on(number, |leg| {
                     leg.job(path, |disk, path| replace(disk, path, bytes))
@@ -230,6 +242,23 @@ impl Legs<'_> {
             }
         }
         Ok(sum)
+    }
+
+    /// A copy that loses may be one to which the operator has added a key.
+    async fn save_keys(&self, path: &Path, copy: &Bytes) -> Result<(), Failure> {
+        let Some(saved) = keys::saved_name(path, copy) else {
+            return Ok(());
+        };
+        for number in 0..self.targets.in_sync {
+            let bytes = copy.clone();
+            self.on(number, |leg| {
+                leg.job(&saved, |disk, path| replace(disk, path, bytes))
+            })
+            .await?;
+            self.on(number, |leg| leg.sync_dir(Path::new(""))).await?;
+        }
+        tracing::warn!(saved = %saved.display(), "saved the differing copy of a file with keys");
+        Ok(())
     }
 
     fn undecided(&self, path: &Path) -> MirrorError {
@@ -305,10 +334,12 @@ impl Legs<'_> {
                 })
             });
             let (start, piece) = match read.await {
-                // If its drive still works, a leg with an unreadable sector is better than one without the file.
+                // If its drive still works, both legs stay. The file may be a leftover, and readers detect the gap.
                 Err(Failure::Leg(_, error)) => {
                     self.on(source, |leg| leg.drive.probe()).await?;
-                    return Err(Failure::Leg(target, error));
+                    tracing::warn!(file = %from.display(), offset = at, %error, "cannot copy an unreadable part of a file");
+                    at += PIECE as u64;
+                    continue;
                 }
                 read => read?,
             };

@@ -19,7 +19,7 @@ use super::file::{Inode, MirroredFile};
 use super::label::DriveId;
 use super::legs::Mirror;
 use super::namespace::inode_at;
-use super::{MAX_LAG, MirrorError};
+use super::{MAX_LAG, MirrorError, keys};
 
 /// The number of bytes that are copied at once.
 pub(super) const PIECE: usize = 1 << 20;
@@ -27,7 +27,7 @@ pub(super) const PIECE: usize = 1 << 20;
 pub(super) const PIECES_PER_SYNC: u64 = 16;
 
 /// Removes the files of a former leg.
-pub(super) async fn erase(mirror: &Mirror, drive: &Arc<Drive>) -> Result<(), MirrorError> {
+pub(super) async fn erase(mirror: &Arc<Mirror>, drive: &Arc<Drive>) -> Result<(), MirrorError> {
     {
         let mut state = mirror.state.lock();
         if state.layout.outdated.contains(&drive.id) {
@@ -41,6 +41,7 @@ pub(super) async fn erase(mirror: &Mirror, drive: &Arc<Drive>) -> Result<(), Mir
     if !mirror.state.lock().drives.contains_key(&drive.id) {
         return Err(failed()(io::Error::other("the drive is offline")));
     }
+    keys::save_unique(mirror, drive).await.map_err(failed())?;
     while !drive
         .erase_some()
         .call(mirror.options.deadline)

@@ -361,13 +361,15 @@ async fn open_for_writing(
 ) -> Result<(), MirrorError> {
     check_quorum(mirror)?;
     let mut chosen = choose_legs(mirror, labels)?;
-    // A leg that was put back from an older copy must not get the new number, which would make it look current.
+    // A leg that was put back from an older copy must not get the newest label, which would make it look current.
     let start = store.reserved + 1;
     let is_rolled_back = |id: &DriveId| {
+        let is_dropped = chosen.legs.iter().all(|leg| leg.drive.id != *id);
         store.layout.legs.contains(id)
-            && labels
-                .get(id)
-                .is_some_and(|label| label.reserved < store.layout.epoch.start)
+            && labels.get(id).is_some_and(|label| {
+                label.reserved < store.layout.epoch.start
+                    || (is_dropped && label.layout.epoch != store.layout.epoch)
+            })
     };
     let held_back: Vec<_> = {
         let drives = &mut mirror.state.lock().drives;

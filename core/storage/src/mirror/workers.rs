@@ -26,6 +26,8 @@ const IDLE: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A drive may also lag by this multiple of the time that the others took, because then all of them are busy.
 const LAG_FACTOR: u32 = 4;
+/// For this long after a timeout, a drive gets the full deadline. Otherwise one that stalls often is copied forever.
+const GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// The threads of one drive.
 #[derive(Default)]
@@ -34,6 +36,7 @@ pub(super) struct Workers {
     queued: Condvar,
     /// Tokens of the operations that missed their deadline. Each is alive until its operation ends.
     overdue: Mutex<Vec<Weak<()>>>,
+    grace_until: Mutex<Option<clock::Instant>>,
 }
 
 #[derive(Default)]
@@ -74,6 +77,10 @@ impl Workers {
         if !sim::active() {
             self.submit(async move { drop(value) }.boxed());
         }
+    }
+
+    fn has_grace(&self, now: clock::Instant) -> bool {
+        self.grace_until.lock().is_some_and(|until| now < until)
     }
 
     fn is_hanging(&self) -> bool {
@@ -173,7 +180,11 @@ impl<T: Send + 'static> Pending<T> {
         let now = clock::now();
         let expires = self.expires.get_or_insert(now + self.deadline.after);
         let working = self.results.iter().flatten().filter(works).count();
-        if working > 0 && self.results.len() - working <= self.deadline.dispensable {
+        let mut jobs = self.results.iter().zip(&self.tokens);
+        if working > 0
+            && self.results.len() - working <= self.deadline.dispensable
+            && !jobs.any(|(result, (workers, _))| result.is_none() && workers.has_grace(now))
+        {
             *expires = (*expires).min(now + MAX_LAG + (now - self.started) * LAG_FACTOR);
         }
         let mut jobs = self.results.iter().zip(&self.tokens);
@@ -186,6 +197,7 @@ impl<T: Send + 'static> Pending<T> {
         let finished = results.map(|(result, (workers, token))| {
             result.unwrap_or_else(|| {
                 workers.overdue.lock().push(token);
+                *workers.grace_until.lock() = Some(clock::now() + GRACE_PERIOD);
                 Err(timed_out())
             })
         });

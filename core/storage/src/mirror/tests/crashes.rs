@@ -162,3 +162,42 @@ fn interrupted_conversion_of_a_data_directory_is_completed() {
         }
     });
 }
+
+#[test]
+fn interrupted_start_does_not_make_an_old_image_current() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let mirror = open(&machine, 2).await;
+        let image = machine.disk("/d1").unwrap().after_kill();
+        put(&mirror, "b", b"later").await.unwrap();
+        mirror.close().await.unwrap();
+        machine.unmount("/d1").unwrap();
+        machine.mount("/d1", image).unwrap();
+        for state in states_during(&machine, open(&machine, 2)).await {
+            assert_eq!(
+                open(&state.after_kill(), 2).await.status().in_sync(),
+                drives([2])
+            );
+        }
+    });
+}
+
+#[test]
+fn conversion_works_on_a_full_disk_and_overwrites_nothing() {
+    run(1, async {
+        let machine = machine(1);
+        let (disk, dir) = (machine.disk("/d1").unwrap(), drive(1));
+        let ballast = vec![7_u8; 1 << 20];
+        disk.plant("/log/ballast", &ballast[..]).unwrap();
+        disk.plant("/mirror.new/data/keyring.toml", b"real")
+            .unwrap();
+        disk.plant("/keyring.toml", b"other").unwrap();
+        disk.set_capacity((1024 + 64) << 10);
+        let convert = || crate::mirror::convert_to_mirror(Arc::new(machine.clone()), &dir);
+        let error = convert().await.unwrap_err().to_string();
+        assert!(error.contains("/d1/keyring.toml"), "{error}");
+        disk.remove(Path::new("/keyring.toml")).unwrap();
+        convert().await.unwrap();
+        assert_eq!(get(&open(&machine, 1).await, "keyring.toml"), b"real");
+    });
+}

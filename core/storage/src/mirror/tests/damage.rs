@@ -243,3 +243,42 @@ fn rewriting_the_tail_of_the_log_does_not_spread_damage() {
         }
     });
 }
+
+#[test]
+fn differing_key_ring_is_saved_before_it_is_erased_or_overwritten() {
+    run(1, async {
+        let machine = machine(2);
+        let mirror = open(&machine, 2).await;
+        put(&mirror, "keyring.toml", b"good").await.unwrap();
+        machine
+            .disk("/d1")
+            .unwrap()
+            .overwrite(KEY_RING, 0, b"gold")
+            .unwrap();
+        let has = |machine: &SimMounts, keys: &[u8]| {
+            leg(machine, &drive(1)).values().any(|bytes| bytes == keys)
+        };
+        let restarted = machine.after_kill();
+        assert_eq!(get(&open(&restarted, 2).await, "keyring.toml"), b"good");
+        assert!(has(&restarted, b"gold"));
+
+        mirror.maintain(&drives([1]), 1).await.unwrap();
+        assert!(leg(&machine, &drive(2)).is_empty());
+        assert!(has(&machine, b"good"));
+    });
+}
+
+#[test]
+fn leftover_that_does_not_fit_takes_the_space_of_the_ballast() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let disks = [1, 2].map(|number| machine.disk(drive(number)).unwrap());
+        let bytes = vec![7_u8; 1 << 20];
+        for disk in &disks {
+            disk.plant("/mirror/data/log/ballast", &bytes[..]).unwrap();
+        }
+        disks[0].plant("/mirror/data/1.run", &bytes[..]).unwrap();
+        disks[1].set_capacity(3 << 19);
+        assert_equal_legs(&machine, &*open(&machine, 2).await, 2);
+    });
+}

@@ -198,3 +198,37 @@ fn only_a_failed_drive_is_released() {
         assert!(machine.lock(Path::new("/d5/mirror/lock")).is_ok());
     });
 }
+
+#[test]
+fn one_fast_leg_does_not_strike_out_two_slow_ones() {
+    run(1, async {
+        let machine = stopped_store(6).await;
+        let mirror = open(&machine, 6).await;
+        for path in ["/d1", "/d2"] {
+            machine
+                .set_health(path, MountHealth::Slow(Duration::from_secs(10)))
+                .unwrap();
+        }
+        put(&mirror, "a", b"second").await.unwrap();
+        assert_equal_legs(&machine, &mirror, 3);
+    });
+}
+
+#[test]
+fn leg_that_stalls_again_gets_the_full_deadline() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let mirror = open(&machine, 2).await;
+        for legs in [1, 2] {
+            machine
+                .set_health("/d1", MountHealth::Slow(Duration::from_secs(10)))
+                .unwrap();
+            put(&mirror, "a", b"second").await.unwrap();
+            assert_equal_legs(&machine, &mirror, legs);
+            assert_eq!(mirror.has_leftovers(&drive(1)), legs == 1);
+            machine.heal("/d1").unwrap();
+            clock::sleep(Duration::from_secs(600)).await;
+            mirror.maintain(&drives(1..=2), 2).await.unwrap();
+        }
+    });
+}
