@@ -308,6 +308,10 @@ impl Net for ClusterNetwork {
     fn find_duplicate(&self, addresses: Vec<String>) -> BoxFuture<'_, Option<String>> {
         Box::pin(self.shared.find_duplicate(addresses))
     }
+
+    fn disconnect(&self) {
+        self.shared.stop();
+    }
 }
 
 impl Shared {

@@ -430,7 +430,7 @@ async fn clone_is_rejected_only_while_the_original_runs() {
     assert!(why.contains("node 2 is already running"), "{why}");
     passes(&one, (2, &two), TrafficClass::Urgent, "during").await;
 
-    two.network.stop().await;
+    two.network.disconnect();
     passes(&clone, (1, &one), TrafficClass::Urgent, "after").await;
     assert!(!finds(&clone, &one).await && !finds(&clone, &two).await);
 }

@@ -93,7 +93,8 @@ fn concerns_votes(what: &ask::What) -> bool {
     matches!(what, Vote(_) | PreVote(_) | Transfer(_))
 }
 
-const NOT_CONFIRMED: &str = "this boot is not confirmed yet";
+pub(super) const NOT_CONFIRMED: &str =
+    "this node has not finished its startup checks with its peers";
 
 impl Inner {
     pub(super) fn member(&self, group: GroupId) -> Option<Arc<Group>> {
@@ -344,6 +345,11 @@ impl Inner {
                     return failed("a boot is not confirmed yet");
                 }
                 let brought = member.snapshot_for_repair().await;
+                if let Ok(offer) = &brought
+                    && let Err(error) = diverged::check_receiver(member, from, offer).await
+                {
+                    return failed(error);
+                }
                 brought.map_or_else(failed, reply::What::Brought)
             }
             of_raft => {

@@ -332,6 +332,9 @@ async fn open_directory(
         scrub_every: options.limits.scrub_every,
     });
     let drives = drives.await?;
+    if let Some(transport) = &transport {
+        transport.guard_replication(&registry);
+    }
     let replayed = start_groups(&registry, &storage, &voters).await?;
     let host = Arc::new(GroupHost {
         storage: storage.clone(),
@@ -509,6 +512,10 @@ pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result
     }
     group.set_raft(Some(raft.clone()));
     if group.peers.is_some() {
+        // The guards in `boot` read the voters, which Raft publishes before it handles a request.
+        if let Err(error) = raft.members().await {
+            tracing::warn!(group = %group.id, %error, "Raft stopped while it was starting");
+        }
         // Do not wait for a leader here: that needs a quorum.
         group.set_status(MemberStatus::Serving {
             single_voter: false,

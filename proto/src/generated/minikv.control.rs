@@ -88,7 +88,7 @@ pub struct Position {
     pub group: u32,
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Absent if the replica could not win an election now.
+    /// Absent if the replica is damaged or is not a voter.
     #[prost(message, optional, tag = "3")]
     pub last: ::core::option::Option<super::peer::LogId>,
     #[prost(message, optional, tag = "4")]
@@ -98,6 +98,12 @@ pub struct Position {
     pub voters: ::prost::alloc::vec::Vec<u64>,
     #[prost(bool, tag = "6")]
     pub leads: bool,
+    /// An fsync is overdue, so the replica does not campaign for now.
+    #[prost(bool, tag = "7")]
+    pub stalled: bool,
+    /// Its newest membership is a joint one.
+    #[prost(bool, tag = "8")]
+    pub joint: bool,
 }
 /// Precedes a snapshot. Fails if the receiver has committed a different history.
 #[derive(Clone, PartialEq, ::prost::Message)]

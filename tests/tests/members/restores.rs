@@ -211,6 +211,39 @@ fn first_node_restored_to_when_it_was_alone_does_not_harm_the_others() {
 }
 
 #[test]
+fn first_node_restored_to_when_it_had_learners_does_not_harm_them() {
+    run(9, async {
+        let world = World::start(9, 1).await;
+        let drop_appends = |senders: &'static [u64]| {
+            world.net.tap(move |sent| {
+                match peer::Message::decode(sent.message.clone()).unwrap().content {
+                    Some(Content::Ask(peer::Ask {
+                        what: Some(ask::What::Append(_) | ask::What::Install(_)),
+                        ..
+                    })) if senders.contains(&sent.from) => Delivery::Held,
+                    _ => Delivery::Normal,
+                }
+            });
+        };
+        drop_appends(&[1]);
+        let others = [world.nodes.join(), world.nodes.join()];
+        seconds(5).await;
+        let snapshot = world.nodes.snapshot(1);
+        drop_appends(&[]);
+        world.until_all_lie_on(&[1, 2, 3]).await;
+        world.fill(2).await;
+        world.nodes.restore(snapshot, RestoredDisks::All);
+        drop_appends(&[2, 3]);
+        world.nodes.start(1);
+        seconds(5).await;
+        drop_appends(&[]);
+        seconds(5).await;
+        assert!(world.node(1).ready().is_err());
+        world.all_is_there(&others, VALUES).await;
+    });
+}
+
+#[test]
 #[ignore = "slow"]
 fn fragments_are_complete_whichever_disks_are_restored() {
     run(7, async {

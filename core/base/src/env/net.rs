@@ -72,6 +72,10 @@ pub trait Net: Send + Sync + 'static {
     fn find_duplicate(&self, _addresses: Vec<String>) -> BoxFuture<'_, Option<String>> {
         Box::pin(futures::future::ready(None))
     }
+
+    /// Permanently closes all connections, and stops accepting new ones.
+    #[doc(hidden)]
+    fn disconnect(&self) {}
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

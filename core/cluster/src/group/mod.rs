@@ -251,6 +251,16 @@ impl Group {
         self.state_changed.notify_waiters();
     }
 
+    /// For a repair, during which the replica may be refused at any time.
+    pub(crate) fn set_status_unless_refused(&self, status: MemberStatus) {
+        let mut current = self.status.write();
+        if !matches!(*current, MemberStatus::Refused(_)) {
+            *current = status;
+        }
+        drop(current);
+        self.state_changed.notify_waiters();
+    }
+
     /// What a membership change is waiting for, if this replica is the leader.
     pub fn change_waits_for(&self) -> Option<String> {
         let waits_for = self.change_waits_for.lock().clone();

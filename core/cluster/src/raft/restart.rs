@@ -3,6 +3,7 @@
 //! Elsewhere: the rules (`boot::vote_rules` in `minikv-node`).
 
 use minikv_base::ids::NodeId;
+use minikv_proto::peer::LogId;
 use openraft::raft::VoteRequest;
 
 use super::RaftError;
@@ -10,17 +11,26 @@ use super::handle::RaftHandle;
 use super::types::{log_id, raft_vote};
 
 /// Node IDs start at 1.
-const NOBODY: u64 = 0;
+const NO_CANDIDATE: u64 = 0;
 
 impl RaftHandle {
     /// Moves to `term`, unless this member has reached it, and spends that term's vote. The member can
     /// still follow the term's leader. Durable on return.
     pub async fn adopt_term(&self, term: u64) -> Result<(), RaftError> {
         let _awake = self.keep_awake();
-        let mut request = VoteRequest::new(raft_vote(term, NOBODY, false), Some(log_id(term, 0)));
+        let mut request =
+            VoteRequest::new(raft_vote(term, NO_CANDIDATE, false), Some(log_id(term, 0)));
         // Overrides the lease of an earlier term's leader.
         request.leadership_transfer = true;
         Ok(self.raft().vote(request).await.map(drop)?)
+    }
+
+    /// The entries for a `CheckHistory` request about a snapshot that ends at `last`.
+    pub fn term_starts(&self, last: LogId) -> Vec<LogId> {
+        let last = log_id(last.term, last.index);
+        self.among
+            .as_ref()
+            .map_or_else(Vec::new, |among| among.log.term_starts(&last))
     }
 
     /// Whether this member runs, has an intact log, and is a voter according to that log.

@@ -220,7 +220,7 @@ async fn repair(group: &Arc<Group>, fault: &Fault) -> Result<(), RepairError> {
             tracing::error!(group = %group.id, what, "the replica is damaged");
             until_written(|ack| group.log.declare_tail_lost(group.id, ack)).await?;
             stop(group).await;
-            group.set_status(group.status_when_damaged(what));
+            group.set_status_unless_refused(group.status_when_damaged(what));
             repair_log(group).await
         }
         Fault::Rows => {
@@ -241,7 +241,7 @@ async fn repair(group: &Arc<Group>, fault: &Fault) -> Result<(), RepairError> {
             let damaged = damaged_entries(group).await;
             if is_any_unapplied(&damaged, group.replica.mark().at.map(|at| at.index)) {
                 let what = "an entry that was not applied is damaged";
-                group.set_status(group.status_when_damaged(what));
+                group.set_status_unless_refused(group.status_when_damaged(what));
                 return repair_log(group).await;
             }
             if let Some(worst) = damaged.last()
@@ -335,6 +335,7 @@ async fn leader_snapshot(
         let vote = vote.ok_or(RepairError::Incomplete("a snapshot without a vote"))?;
         let source = LeaderCheckpoint::new(peers.clone(), node, group.id, offer.checkpoint);
         let received = receive(&group.replica, &source, &offer.manifest).await?;
+        check_not_refused(group)?;
         return Ok((received, vote));
     }
     Err(RepairError::NoLeader(why))
@@ -358,7 +359,7 @@ fn others(group: &Group) -> Vec<NodeId> {
 
 /// Stops openraft on this replica, and cancels any pending apply.
 pub async fn stop(group: &Group) {
-    group.set_status(MemberStatus::Starting);
+    group.set_status_unless_refused(MemberStatus::Starting);
     let raft = group.raft();
     group.set_raft(None);
     if let Some(raft) = raft {
@@ -375,6 +376,7 @@ async fn install(
     received: ReceivedSnapshot,
     is_doubtful: bool,
 ) -> Result<(), RepairError> {
+    check_not_refused(group)?;
     let replica = &group.replica;
     let at = mark_of(&received)?.at;
     let at = at.ok_or(RepairError::Incomplete("a snapshot without an index"))?;
@@ -418,30 +420,40 @@ async fn install(
     Ok(())
 }
 
+/// A refused replica may hold the last copy of acknowledged writes.
+fn check_not_refused(group: &Group) -> Result<(), RepairError> {
+    match group.status() {
+        MemberStatus::Refused(why) => Err(RepairError::Refused(why)),
+        _ => Ok(()),
+    }
+}
+
 /// Starts openraft on this member again.
 pub async fn start(group: &Group) -> Result<(), RepairError> {
-    if let MemberStatus::Refused(why) = group.status() {
-        return Err(RepairError::Refused(why));
-    }
+    check_not_refused(group)?;
     // openraft assumes that the entries in its log are durable and acknowledges them, so sync
     // first.
     let durable = group.log.sync().await;
     group.replica.resume();
     if let Err(error) = durable {
-        group.set_status(group.status_when_damaged(&error));
+        group.set_status_unless_refused(group.status_when_damaged(&error));
         return Err(error.into());
     }
     match group.start_raft().await {
         Ok(raft) => {
             group.set_raft(Some(raft));
-            group.set_status(MemberStatus::Serving {
+            if let Err(error) = check_not_refused(group) {
+                stop(group).await;
+                return Err(error);
+            }
+            group.set_status_unless_refused(MemberStatus::Serving {
                 single_voter: false,
             });
             Ok(())
         }
         Err(error) => {
             // The replica stays out of service, and the next round retries.
-            group.set_status(group.status_when_damaged(&error));
+            group.set_status_unless_refused(group.status_when_damaged(&error));
             Err(error.into())
         }
     }

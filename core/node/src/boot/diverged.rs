@@ -5,17 +5,19 @@
 //!
 //! Always true: a diverged replica is never repaired, restarted or deleted automatically.
 
-use minikv_base::ids::GroupId;
+use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::{Group, MemberStatus};
+use minikv_cluster::replica::peers::PeerError;
 use minikv_cluster::replica::snapshot_receiver::last_entry_of;
+use minikv_proto::control::{CheckHistory, request};
 use minikv_proto::peer::{self, LogId, appended, ask};
 
 use super::exchange::BootExchange;
 use super::markers::Markers;
-use super::positions;
+use super::positions::{self, TIMEOUT};
 use crate::StartError;
 
-pub(crate) const DIVERGED: &str = "the replica has diverged and was stopped: it has committed writes that its leader lacks, probably because a node was restored from a snapshot. Its files are kept. Stop this node, save its objects with `minikv export --stopped`, then replace it";
+pub(crate) const DIVERGED: &str = "the replica has diverged and was stopped: it has committed writes that its leader lacks, probably because a node was restored from a snapshot. Its files are kept. Stop this node, save its objects with `minikv export --stopped`, then replace it. If most replicas of the group have stopped, see `Restored and cloned nodes` in the manual first";
 
 fn marker(group: GroupId) -> String {
     format!("diverged-{group}")
@@ -79,6 +81,32 @@ pub(crate) fn conflict(group: &Group, request: &ask::What) -> Option<peer::Appen
         outcome: appended::Outcome::Conflict as i32,
         ..peer::Appended::default()
     })
+}
+
+/// On the leader: lets a replica that has requested a snapshot for its repair compare histories first.
+pub(crate) async fn check_receiver(
+    group: &Group,
+    node: NodeId,
+    offer: &peer::Install,
+) -> Result<(), PeerError> {
+    let (Some(peers), Some(raft), Some(vote), Some(last)) = (
+        &group.peers,
+        group.raft(),
+        offer.vote,
+        last_entry_of(&offer.manifest),
+    ) else {
+        let why = "the history of the snapshot is not available".to_owned();
+        return Err(PeerError { node, why });
+    };
+    let request = request::What::CheckHistory(CheckHistory {
+        group: u32::from(group.id.0),
+        term: vote.term,
+        entries: raft.term_starts(last).into_iter().chain([last]).collect(),
+    });
+    match peers.control(node, request, TIMEOUT).await {
+        Err(error) if !error.is_unsupported() => Err(error),
+        _ => Ok(()),
+    }
 }
 
 pub(crate) fn is_stopped(group: &Group) -> bool {

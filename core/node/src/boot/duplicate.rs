@@ -30,7 +30,7 @@ const ISOLATED_AFTER: Duration = Duration::from_secs(15);
 
 fn explanation() -> String {
     format!(
-        "this data directory was started while another process was running as the same node, so it is a clone. Empty it and join as a new node: `minikv server --join TOKEN@HOST:9002`. If the other process is gone for good, delete the file `{MARKER}` in this directory instead"
+        "this data directory was started while another process was running as the same node, so it is a clone. Check with `minikv cluster status` that the other process is serving. Only then empty this directory and join as a new node: `minikv server --join TOKEN@HOST:9002`. If the other process was rejected too, or is permanently gone, delete the file `{MARKER}` in this directory instead"
     )
 }
 

@@ -12,6 +12,7 @@
 //!   duplicate   a clone of a running node does not start
 //!   vote_guard  a disk that may be a snapshot elects no leader that lacks its forgotten entries
 //!               (`vote_rules`, `positions`)
+//!   sole_voter  a snapshot of a group's only voter does not overwrite later voters
 //!   diverged    a replica stops instead of giving up committed entries
 //!   markers     files that keep a clone or a diverged replica stopped
 //! ```
@@ -27,6 +28,7 @@ pub(crate) mod markers;
 pub(crate) mod number;
 pub(crate) mod positions;
 pub(crate) mod recovered;
+pub(crate) mod sole_voter;
 pub(crate) mod table_file;
 pub(crate) mod vote_guard;
 mod vote_rules;

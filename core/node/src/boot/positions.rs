@@ -54,10 +54,10 @@ pub(crate) fn voters(group: &Group) -> Vec<BTreeSet<NodeId>> {
     }
 }
 
-fn of_replica(group: &Group) -> Position {
+fn from_replica(group: &Group) -> Position {
+    let voters = voters(group);
     let is_electable = group.raft().is_some_and(|raft| raft.is_electable())
         && group.may_vote()
-        && !group.log.is_stalled()
         && !group.has_unreadable_rows();
     Position {
         group: u32::from(group.id.0),
@@ -65,7 +65,9 @@ fn of_replica(group: &Group) -> Position {
         last: last(group).filter(|_| is_electable),
         term: term(group),
         leads: group.leads(),
-        voters: voters(group).iter().flatten().map(|node| node.0).collect(),
+        stalled: group.log.is_stalled(),
+        joint: voters.len() > 1,
+        voters: voters.iter().flatten().map(|node| node.0).collect(),
     }
 }
 
@@ -81,7 +83,7 @@ pub(crate) fn report(inner: &Inner, request: &ReadPositions) -> Positions {
         .iter()
         .filter_map(|id| u16::try_from(*id).ok());
     let groups = ids.map(GroupId).map(|id| match registry.find(id) {
-        Some(group) if !matches!(group.status(), MemberStatus::Refused(_)) => of_replica(&group),
+        Some(group) if !matches!(group.status(), MemberStatus::Refused(_)) => from_replica(&group),
         _ => {
             let placed = inner.cluster_cache.with(|known| known.wanted(id));
             Position {
@@ -134,14 +136,16 @@ async fn request_from_older_build(peers: &dyn Peers, node: NodeId) -> Result<Pos
             .groups
             .iter()
             .find(|member| member.group == copy.group);
+        let joint = copy.voters.len() > 1;
         let voters: Vec<u64> = copy.voters.into_iter().flat_map(|set| set.nodes).collect();
-        let is_electable =
-            copy.trouble.is_empty() && !report.disk_stalled && voters.contains(&node.0);
+        let is_electable = copy.trouble.is_empty() && voters.contains(&node.0);
         Position {
             group: copy.group,
             term: member.map_or(0, |member| member.term),
             last: copy.last.filter(|_| is_electable),
             committed: None,
+            stalled: report.disk_stalled,
+            joint,
             leads: member.is_some_and(|member| member.leader == node.0),
             voters,
         }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use minikv_base::env::clock;
+use minikv_base::env::{clock, random};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::replica::peers::{PeerError, Peers};
@@ -23,8 +23,8 @@ use minikv_proto::control::{Position, Positions};
 use minikv_proto::peer::LogId;
 use parking_lot::Mutex;
 
-use super::positions;
 use super::vote_rules::{LogRank, VoterReports, rank};
+use super::{positions, sole_voter};
 use crate::transport::Inner;
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -157,6 +157,9 @@ async fn advance(inner: &Inner, group: &Group, reports: &mut VoterReports) -> Op
         reports.expect(voters.flatten());
     }
     reports.retain(|node| inner.is_peer(node));
+    if is_waiting && reports.is_empty() && !sole_voter::is_sole_voter(group) {
+        reports.expect(possible_voters(inner, group));
+    }
     if is_waiting && !reports.is_complete() {
         return Some(Restriction::Waiting);
     }
@@ -167,7 +170,7 @@ async fn advance(inner: &Inner, group: &Group, reports: &mut VoterReports) -> Op
     };
     let own = positions::term(group);
     let term = if is_waiting {
-        reports.term_after_wait(own)
+        reports.term_after_wait(own, random::below)
     } else {
         reports.term()
     };
@@ -183,6 +186,18 @@ async fn advance(inner: &Inner, group: &Group, reports: &mut VoterReports) -> Op
     (!is_done).then_some(catching_up)
 }
 
+/// The nodes to poll if the log is empty, or names only nodes that have left.
+fn possible_voters(inner: &Inner, group: &Group) -> Vec<NodeId> {
+    let placed = inner.cluster_cache.with(|known| known.wanted(group.id));
+    let mut nodes: Vec<NodeId> = placed.into_iter().flatten().map(NodeId).collect();
+    if nodes.is_empty() {
+        nodes = inner.boots.known_nodes();
+        nodes.extend(inner.boots.founders());
+    }
+    nodes.retain(|node| inner.is_peer(*node));
+    nodes
+}
+
 fn record(inner: &Inner, guarded: &mut BTreeMap<GroupId, VoterReports>, poll: &PositionPoll) {
     for id in &poll.groups {
         let (Some(reports), Some(group)) = (guarded.get_mut(id), inner.member(*id)) else {
@@ -195,6 +210,9 @@ fn record(inner: &Inner, guarded: &mut BTreeMap<GroupId, VoterReports>, poll: &P
                     .iter()
                     .find(|one| one.group == u32::from(id.0));
                 reports.note_position(poll.node, position.unwrap_or(&Position::default()));
+                if position.is_some_and(|position| position.stalled) {
+                    reports.note_starting(poll.node, poll.took);
+                }
             }
             _ if !inner.is_boot_confirmed(&group) => {}
             Ok(_) => reports.note_starting(poll.node, poll.took),

@@ -5,10 +5,10 @@
 //!
 //! Always true:
 //! * the replica waits until every voter has reported or has been silent for `UNREACHABLE_AFTER`;
-//! * a reported committed entry binds for good. Any leader must have it anyway;
-//! * a reported last entry binds only while its holder could be elected. It may be uncommitted, and
+//! * a reported committed entry is always required. Any leader must have it anyway;
+//! * a reported last entry is required only while its holder could be elected. It may be uncommitted, and
 //!   then no other node need ever have it;
-//! * a voter's later reports never raise its demands, so a replica can catch up with a busy group.
+//! * a voter's later reports never raise these IDs, so a replica can catch up with a busy group.
 //!
 //! Elsewhere: polling and enforcement (`vote_guard`).
 
@@ -20,10 +20,12 @@ use minikv_proto::control::Position;
 use minikv_proto::peer::LogId;
 
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
-/// A voter that is still opening its groups gets this many times as long.
+/// A voter that is still opening its groups, or whose disk has stalled, gets this many times as long.
 const STARTING_FACTOR: u32 = 6;
 /// See `term_after_wait`.
 const SKIPPED_TERMS: u64 = 1_000;
+/// The range of the random addition. Well below the jump of `vote_in_unused_term`.
+const SKIP_SPREAD: u64 = 1 << 17;
 
 /// Term and index, ordered as Raft compares logs.
 pub(super) type LogRank = Option<(u64, u64)>;
@@ -36,6 +38,7 @@ pub(super) fn rank(id: Option<LogId>) -> LogRank {
 struct VoterReport {
     has_reported: bool,
     leads: bool,
+    is_electable: bool,
     term: u64,
     committed: LogRank,
     last: LogRank,
@@ -54,6 +57,10 @@ impl VoterReports {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn retain(&mut self, is_peer: impl Fn(NodeId) -> bool) {
         self.0.retain(|node, _| is_peer(*node));
     }
@@ -63,14 +70,19 @@ impl VoterReports {
         self.expect(position.voters.iter().copied().map(NodeId));
         let voter = self.0.entry(from).or_default();
         // A sole voter has relied on no other node. It may be an old copy of the cluster's first node.
-        if !voter.has_reported && position.voters != [from.0] {
+        let is_sole = position.voters == [from.0];
+        if !voter.has_reported && !is_sole {
             voter.term = position.term;
             voter.committed = rank(position.committed);
-            voter.last = rank(position.last);
         }
         voter.leads = position.leads;
-        voter.last = voter.last.min(rank(position.last));
-        (voter.has_reported, voter.silence) = (true, Duration::ZERO);
+        let last = rank(position.last).filter(|_| !is_sole);
+        voter.is_electable = last.is_some();
+        voter.last = voter.last.into_iter().chain(last).min();
+        voter.has_reported = true;
+        if !position.stalled {
+            voter.silence = Duration::ZERO;
+        }
     }
 
     pub(super) fn note_silence(&mut self, from: NodeId, time: Duration) {
@@ -99,22 +111,24 @@ impl VoterReports {
 
     /// The term to adopt when the wait ends. A silent voter may know forgotten terms, so an election
     /// without it skips ahead. A reused term would give different entries the same ID, and hide a
-    /// divergence.
-    pub(super) fn term_after_wait(&self, own: u64) -> u64 {
+    /// divergence. The distance is random, because a forgotten term may itself follow a skip.
+    pub(super) fn term_after_wait(&self, own: u64, random: impl FnOnce(u64) -> u64) -> u64 {
         if self.have_all_reported() || self.0.values().any(|voter| voter.leads) {
             self.term()
         } else {
-            self.term().max(own) + SKIPPED_TERMS
+            self.term().max(own) + SKIPPED_TERMS + random(SKIP_SPREAD)
         }
     }
 
     /// The entry that a candidate must have reached.
     pub(super) fn required(&self) -> LogRank {
-        let demands = self.0.values().map(|voter| {
-            let last = voter.last.filter(|_| voter.silence < UNREACHABLE_AFTER);
+        let required = self.0.values().map(|voter| {
+            let last = voter
+                .last
+                .filter(|_| voter.is_electable && voter.silence < UNREACHABLE_AFTER);
             voter.committed.max(last)
         });
-        demands.max().flatten()
+        required.max().flatten()
     }
 
     /// The voters whose next report matters to a replica whose log ends at `own`.
@@ -168,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn last_entry_binds_only_while_its_holder_is_reachable_and_electable() {
+    fn last_entry_is_required_only_while_its_holder_is_reachable_and_electable() {
         let mut reports = after_one_report();
         assert_eq!(reports.required(), Some((5, 72)));
         reports.note_silence(ONE, UNREACHABLE_AFTER);
@@ -180,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_report_of_a_voter_raises_the_demands() {
+    fn only_the_first_report_of_a_voter_raises_the_required_id() {
         let mut reports = after_one_report();
         reports.note_position(ONE, &at(6, 90, Some(91)));
         assert_eq!((reports.term(), reports.required()), (5, Some((5, 72))));
@@ -191,7 +205,7 @@ mod tests {
     #[test]
     fn terms_are_skipped_only_if_a_voter_is_silent_and_none_leads() {
         let mut reports = after_one_report();
-        assert_eq!(reports.term_after_wait(7), 7 + SKIPPED_TERMS);
+        assert_eq!(reports.term_after_wait(7, |_| 3), 10 + SKIPPED_TERMS);
         reports.note_position(
             ONE,
             &Position {
@@ -199,14 +213,31 @@ mod tests {
                 ..at(5, 70, Some(72))
             },
         );
-        assert_eq!(reports.term_after_wait(4), 5);
+        assert_eq!(reports.term_after_wait(4, |_| 3), 5);
         let mut reports = after_one_report();
         reports.note_position(TWO, &Position::default());
-        assert_eq!(reports.term_after_wait(4), 5);
+        assert_eq!(reports.term_after_wait(4, |_| 3), 5);
     }
 
     #[test]
-    fn sole_voter_demands_nothing() {
+    fn last_entry_survives_a_stall_and_a_repair() {
+        let stalled = Position {
+            stalled: true,
+            ..at(5, 70, Some(72))
+        };
+        let mut reports = VoterReports::default();
+        reports.note_position(ONE, &stalled);
+        assert_eq!(reports.required(), Some((5, 72)));
+        reports.note_starting(ONE, STARTING_FACTOR * UNREACHABLE_AFTER);
+        reports.note_position(ONE, &stalled);
+        assert_eq!(reports.required(), Some((5, 70)));
+        reports.note_position(ONE, &at(5, 70, None));
+        reports.note_position(ONE, &at(5, 70, Some(80)));
+        assert_eq!(reports.required(), Some((5, 72)));
+    }
+
+    #[test]
+    fn report_of_a_sole_voter_is_ignored() {
         let mut reports = after_one_report();
         reports.note_position(
             TWO,

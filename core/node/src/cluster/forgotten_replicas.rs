@@ -8,6 +8,7 @@
 //!
 //! Elsewhere: creating a replica, and the floor (`hosting`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use minikv_base::jobs::JobError;
 use minikv_cluster::group::Group;
 use minikv_proto::control::{Rehost, request, response};
 use minikv_proto::peer;
+use parking_lot::Mutex;
 
 use super::HostError;
 use super::hosting::GroupHost;
@@ -30,11 +32,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs until dropped.
 pub(crate) async fn run(host: Arc<GroupHost>, transport: Arc<Transport>) {
     let job = host.router.jobs.register("replica-restore");
+    // The first floor of this run for each group. A busy group's latest one might never be reached.
+    let floors = Mutex::new(BTreeMap::new());
     while transport.boots().exclusion().is_none() {
         clock::sleep(clock::until_tick(INTERVAL)).await;
         let restored = incomplete(&host)
             .into_iter()
-            .map(|(id, nodes)| restore(&host, &transport, id, nodes));
+            .map(|(id, nodes)| restore(&host, &transport, &floors, id, nodes));
         let restored: Result<(), HostError> = join_all(restored).await.into_iter().collect();
         job.report(restored.map_err(JobError::transient));
     }
@@ -62,6 +66,7 @@ fn incomplete(host: &GroupHost) -> Vec<(GroupId, Vec<u64>)> {
 async fn restore(
     host: &Arc<GroupHost>,
     transport: &Transport,
+    floors: &Mutex<BTreeMap<GroupId, u64>>,
     id: GroupId,
     nodes: Vec<u64>,
 ) -> Result<(), HostError> {
@@ -79,6 +84,13 @@ async fn restore(
         return Ok(());
     };
     let (service, is_new) = (Arc::downgrade(host), host.router.groups.find(id).is_none());
+    let floor = *floors.lock().entry(id).or_insert(request.floor);
+    // A replica that was restored to when it was a learner has an obsolete floor.
+    if let Some(existing) = host.router.groups.find(id)
+        && (1..floor).contains(&existing.floor())
+    {
+        existing.set_floor(floor);
+    }
     service.host(id, request).await?;
     if is_new {
         transport.guard_votes(vec![id]);

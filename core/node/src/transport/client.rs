@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use super::Inner;
 use super::wire::{Request, Response};
+use crate::peer_requests::NOT_CONFIRMED;
 use crate::round_trips;
 
 /// The client through which groups send requests to their peers.
@@ -73,7 +74,12 @@ impl Peers for TransportPeers {
         }
         Box::pin(async move {
             if !inner.may_ask(group, &what) {
-                return Err(error(to, "this boot is not confirmed yet"));
+                return Err(error(to, NOT_CONFIRMED));
+            }
+            if matches!(what, ask::What::Append(_) | ask::What::Install(_))
+                && inner.replication_guard.holds(to, group)
+            {
+                return Err(error(to, NOT_CONFIRMED));
             }
             let sample_start = round_trips::is_sample(&what).then(clock::now);
             let response = inner.call(to, group, Request::Peer(what), timeout).await?;
@@ -95,6 +101,12 @@ impl Peers for TransportPeers {
     ) -> BoxFuture<'static, Result<control::response::What, PeerError>> {
         let inner = self.0.clone();
         Box::pin(async move {
+            if let control::request::What::CheckHistory(history) = &request
+                && let Ok(group) = u16::try_from(history.group)
+                && inner.replication_guard.holds(to, GroupId(group))
+            {
+                return Err(error(to, NOT_CONFIRMED));
+            }
             match inner
                 .call(to, GroupId(0), Request::Control(request), timeout)
                 .await?

@@ -52,6 +52,7 @@ use self::client::TransportPeers;
 use self::wire::{Request, Response};
 use super::boot::duplicate;
 use super::boot::exchange::BootExchange;
+use super::boot::sole_voter::{self, ReplicationGuard};
 use super::boot::vote_guard::{self, VoteGuard};
 use super::gateways::{self, Gateways, NotServed};
 use super::peer_requests::{self, NodeService};
@@ -78,6 +79,7 @@ pub(super) struct Inner {
     pub(super) node: NodeId,
     pub(super) boots: Arc<BootExchange>,
     pub(super) vote_guard: VoteGuard,
+    pub(super) replication_guard: ReplicationGuard,
     next_number: AtomicU64,
     /// Pending requests by number, each with its receiver.
     waiting: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<Response>)>>,
@@ -107,6 +109,7 @@ impl Transport {
             node,
             boots: Arc::new(boots),
             vote_guard: VoteGuard::default(),
+            replication_guard: ReplicationGuard::default(),
             next_number: AtomicU64::new(1),
             waiting: Mutex::default(),
             round_trips: RoundTrips::default(),
@@ -145,7 +148,14 @@ impl Transport {
                 let asking = Arc::new(TransportPeers(self.inner.clone()));
                 let (boots, gateways) = (self.inner.boots.clone(), self.inner.gateways.clone());
                 let exchange = match gateways.own() {
-                    None => task::spawn(boots.keep_asking(peer, asking)),
+                    None => {
+                        let net = self.inner.net.clone();
+                        task::spawn(async move {
+                            boots.keep_asking(peer, asking).await;
+                            // This process is excluded. It must not make the real node look like a clone.
+                            net.disconnect();
+                        })
+                    }
                     Some(own) => {
                         task::spawn(gateways::keep_greeting(gateways, own, boots, peer, asking))
                     }
@@ -166,6 +176,16 @@ impl Transport {
         self.guard_votes(groups.all().map(|group| group.id).collect());
         *served = Some(groups);
         *self.inner.service.write() = Some(service);
+        let guard = task::spawn(sole_voter::run(self.inner.clone(), self.peers()));
+        self.tasks.lock().push(guard);
+    }
+
+    /// Call before the groups start. See `sole_voter`.
+    pub(super) fn guard_replication(&self, groups: &Registry) {
+        let nodes = self.inner.boots.known_nodes();
+        for group in groups.all() {
+            self.inner.replication_guard.hold(&group, &nodes);
+        }
     }
 
     /// Holds these replicas back until they know what they may have forgotten.
