@@ -44,6 +44,8 @@ struct ShardFiles {
     current: Vec<FragmentName>,
     /// Those of them that are missing or truncated, each with a description.
     damaged: BTreeMap<FragmentName, String>,
+    /// Whether garbage was kept until the rollback check passes.
+    kept_garbage: bool,
 }
 
 struct DriveChecker<'a> {
@@ -170,10 +172,17 @@ impl DriveChecker<'_> {
             progress.to_compare = (0..=u8::MAX).map(VShard).collect();
         }
         // An error in one group must not keep the others from being checked.
-        let mut result = Ok(());
+        let mut result = if self.node.options.read_only.is_none() {
+            self.path.rollback.run(drive, self.node).await
+        } else {
+            Ok(())
+        };
         let mut failed = BTreeSet::new();
         let group_of = |vshard| self.node.router.map().home(vshard).group;
         for name in suspects {
+            if !self.may_delete(name.vshard).await {
+                progress.to_compare.insert(name.vshard);
+            }
             if !failed.contains(&group_of(name.vshard)) {
                 let Err(error) = self.check(name).await else {
                     continue;
@@ -190,7 +199,9 @@ impl DriveChecker<'_> {
             match self.compare(vshard).await {
                 Ok(files) => {
                     progress.bytes.insert(vshard, files.bytes);
-                    progress.to_compare.remove(&vshard);
+                    if !files.kept_garbage {
+                        progress.to_compare.remove(&vshard);
+                    }
                 }
                 Err(error) => {
                     failed.insert(group_of(vshard));
@@ -219,13 +230,16 @@ impl DriveChecker<'_> {
                 group.id
             )));
         }
-        if self.node.options.read_only.is_none() {
-            self.path.rollback.run(&self.path.drive, &group).await?;
-        }
         minikv_base::planted!("verdict-from-a-lagging-replica" => if !group.is_remote() {
             return look(&*group.replica.view()).map_err(minikv_storage::engine::unreadable);
         });
         group.query(look).await
+    }
+
+    /// Call before reading a verdict, because the rollback check turns garbage into orphans.
+    async fn may_delete(&self, vshard: VShard) -> bool {
+        let group = self.node.router.map().home(vshard).group;
+        self.path.rollback.has_passed(group).await
     }
 
     async fn delete(&self, name: FragmentName) -> Result<(), KvError> {
@@ -239,14 +253,17 @@ impl DriveChecker<'_> {
     }
 
     async fn check(&self, name: FragmentName) -> Result<(), KvError> {
+        let may_delete = self.may_delete(name.vshard).await;
         match self
             .query(name.vshard, |view| read::file_verdict(view, self.id, &name))
             .await?
         {
-            FileVerdict::Garbage => self.delete(name).await,
+            FileVerdict::Garbage if may_delete => self.delete(name).await,
             FileVerdict::Current { damaged: false } => self.verify(name).await.map(drop),
             FileVerdict::Orphan => self.compare(name.vshard).await.map(drop),
-            FileVerdict::Current { damaged: true } | FileVerdict::Pending => Ok(()),
+            FileVerdict::Current { damaged: true }
+            | FileVerdict::Pending
+            | FileVerdict::Garbage => Ok(()),
         }
     }
 
@@ -288,6 +305,7 @@ impl DriveChecker<'_> {
     async fn compare(&self, vshard: VShard) -> Result<ShardFiles, KvError> {
         let listed = self.path.drive.list(vshard).await.map_err(drive_failed)?;
         let listed: BTreeMap<FragmentName, u64> = listed.into_iter().collect();
+        let may_delete = self.may_delete(vshard).await;
         let judged = self.query(vshard, |view| {
             let expected: BTreeMap<_, _> =
                 read::fragments_on(view, vshard, self.id).collect::<Result<_, _>>()?;
@@ -304,11 +322,14 @@ impl DriveChecker<'_> {
             bytes: listed.values().sum(),
             current: expected.keys().copied().collect(),
             damaged: BTreeMap::new(),
+            kept_garbage: false,
         };
         let mut orphans = (0, 0);
         for (name, verdict) in verdicts {
             let len = listed.get(&name).copied().unwrap_or(0);
-            if verdict == FileVerdict::Garbage {
+            if verdict == FileVerdict::Garbage && !may_delete {
+                files.kept_garbage = true;
+            } else if verdict == FileVerdict::Garbage {
                 self.delete(name).await?;
                 files.bytes -= len;
             } else if verdict == FileVerdict::Orphan {
