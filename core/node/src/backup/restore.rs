@@ -197,17 +197,29 @@ fn holds_only_leftovers(
     let mut cluster = [0; 16];
     marker.read_at(&mut cluster, 0)?;
     let stored = identity::stored_node(disk, dir)?;
-    let is_leftover = |(path, _): &(PathBuf, bool)| {
-        let stem = path.file_prefix().unwrap_or_default();
-        NAMES
+    // Release 0.3 left the marker empty. A store that has served is still recognized, by its
+    // `credentials.toml`.
+    let is_own =
+        cluster == [0; 16] || stored.is_none_or(|node| node.cluster.to_be_bytes() == cluster);
+    Ok(is_own
+        && files_in(disk, dir)?
             .iter()
-            .chain(&["drives", "complete", "keyring", "clock"])
-            .any(|name| stem == *name)
-    };
-    Ok(
-        stored.is_none_or(|node| node.cluster.to_be_bytes() == cluster)
-            && files_in(disk, dir)?.iter().all(is_leftover),
-    )
+            .all(|(path, _)| is_leftover(path)))
+}
+
+/// Whether a restore writes a file or directory of this name.
+fn is_leftover(path: &Path) -> bool {
+    let name = path
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default();
+    let name = name.strip_suffix(".new").unwrap_or(name);
+    let name = name.strip_suffix(".twin").unwrap_or(name);
+    NAMES.contains(&name)
+        || matches!(
+            name,
+            "clock" | "drives" | "complete" | "log.manifest" | "keyring.toml"
+        )
 }
 
 /// The entries in `dir`, each with whether it is a directory. Excludes the lock, the marker and

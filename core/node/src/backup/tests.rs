@@ -241,7 +241,12 @@ fn files_copied_into_an_interrupted_restore_are_not_erased() {
         let other = disk(3);
         let _other = Node::start(other.env(), options()).await.unwrap();
         let identity = other.contents("/data/identity").unwrap();
-        for path in ["/data/identity", "/data/thesis.txt"] {
+        for path in [
+            "/data/identity",
+            "/data/thesis.txt",
+            "/data/keyring.toml.bak",
+            "/data/log.txt",
+        ] {
             let new = disk(2);
             drop(filled(backup.clone(), &new).await.unwrap());
             let new = new.after_kill();
@@ -251,5 +256,20 @@ fn files_copied_into_an_interrupted_restore_are_not_erased() {
             assert!(matches!(again, Err(RestoreError::NotEmpty(_))), "{path}");
             assert_eq!(new.files(), before);
         }
+    });
+}
+
+#[test]
+fn restore_that_left_an_empty_marker_can_be_repeated() {
+    run(1, async {
+        let (node, _) = one_object().await;
+        let backup = read_all(&node, node.begin_backup().await.unwrap()).await;
+        let other = disk(3);
+        let _other = Node::start(other.env(), options()).await.unwrap();
+        let identity = other.contents("/data/identity").unwrap();
+        let new = disk(2);
+        new.plant("/data/identity", &identity).unwrap();
+        new.plant("/data/minikv-restore.unfinished", &[]).unwrap();
+        drop(filled(backup, &new).await.unwrap());
     });
 }

@@ -9,16 +9,18 @@
 //!
 //! Always true:
 //! * no file is deleted while any manifest is unreadable;
-//! * a backup is deleted only if the newest one is a later state of the same store, with all its keys.
+//! * nothing is deleted unless all files of the newest backup exist;
+//! * a backup is deleted only if neither the next nor the newest one is behind it, and a remaining
+//!   backup has all its keys.
 
 use std::num::NonZeroUsize;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use minikv_admin::http::backups::{BackedUpGroup, BackedUpStore};
+use minikv_admin::http::backups::BackedUpStore;
 use minikv_base::env::clock;
 use minikv_model::object::encryption::ring::KeyRing;
 
-use super::destination::{BackupDestination, is_damage};
+use super::destination::{BackupDestination, damaged, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, UNFINISHED, is_data};
 use crate::exit::Failure;
 use crate::output::Output;
@@ -38,24 +40,33 @@ pub async fn run(
         return Ok(Vec::new());
     };
     let mut unused = place.list(DATA).await?;
-    let mut old = Vec::new();
+    // A host with a wrong clock may have taken this backup for dead, and deleted its files.
+    for (file, len) in newest.files() {
+        if unused.get(file) != Some(&len) {
+            let failure = damaged(file, "disappeared, so no older backup was deleted");
+            return Err(failure.fix("take another backup"));
+        }
+    }
+    let (mut old, mut stores) = (Vec::new(), Vec::new());
     for name in manifest::names(place, FINISHED).await? {
         let store = read(place, &name).await?.store;
         if name < newest.name && store.cluster == newest.store.cluster {
-            old.push((name, reason_to_keep(&store, &newest.store)));
+            old.push(name);
+            stores.push(store);
         }
     }
-    old.truncate(old.len().saturating_sub(keep.get() - 1));
+    stores.push(newest.store.clone());
+    let expired = old.len().saturating_sub(keep.get() - 1);
     let mut pruned = Vec::new();
-    for (name, reason) in old {
+    for (at, name) in old.into_iter().enumerate() {
         let file = manifest::file(FINISHED, &name);
-        if let Some(reason) = reason {
+        if let Some(reason) = reason_to_keep(&stores, at) {
             let what = format!("backup {name} was kept, because {reason}");
             output.hint(
                 &what,
                 &format!("delete {file} in {place} once you no longer need it"),
             );
-        } else {
+        } else if at < expired {
             place.delete(&file).await?;
             pruned.push(name);
         }
@@ -92,19 +103,31 @@ pub async fn run(
     Ok(pruned)
 }
 
-/// Why `newest` does not replace an earlier backup of the same store.
-fn reason_to_keep(old: &BackedUpStore, newest: &BackedUpStore) -> Option<&'static str> {
-    // Terms prove nothing, because an old copy of the store raises them at every start.
-    let is_ahead = |(old, new): (&BackedUpGroup, &BackedUpGroup)| old.index > new.index;
-    if old.groups.iter().zip(&newest.groups).any(is_ahead) {
+/// Terms prove nothing, because an old copy of the store raises them at every start.
+fn is_ahead(old: &BackedUpStore, new: &BackedUpStore) -> bool {
+    let mut groups = old.groups.iter().zip(&new.groups);
+    groups.any(|(old, new)| old.index > new.index)
+}
+
+/// Why later backups do not replace `backups[at]`. They are of one store, oldest first.
+fn reason_to_keep(backups: &[BackedUpStore], at: usize) -> Option<&'static str> {
+    let (old, later) = (&backups[at], &backups[at + 1..]);
+    if is_ahead(old, later.first()?) || is_ahead(old, later.last()?) {
         return Some(
             "it has changes that the server lacks; the server may be running on an old copy of its data",
         );
     }
-    let rings = (old.keyring.as_ref()?, newest.keyring.as_ref()?);
-    match (KeyRing::parse(rings.0), KeyRing::parse(rings.1)) {
+    // Once the server's indexes have caught up, only this pair shows the rollback.
+    if at > 0 && is_ahead(&backups[at - 1], old) {
+        return Some("it protects the backup before it, by showing that the store was rolled back");
+    }
+    let old_ring = old.keyring.as_ref()?;
+    let Some(new_ring) = later.iter().rev().find_map(|new| new.keyring.as_ref()) else {
+        return Some("it is the last one that includes the master keys");
+    };
+    match (KeyRing::parse(old_ring), KeyRing::parse(new_ring)) {
         (Ok(old), Ok(new)) if new.first_missing(&old).is_none() => None,
-        _ => Some("it has a master key that the server's key ring lacks"),
+        _ => Some("it has a master key that later backups lack"),
     }
 }
 
@@ -114,4 +137,46 @@ async fn read(place: &BackupDestination, name: &str) -> Result<Manifest, Failure
         true => failure.fix("delete that file; until then, --keep cannot free any space"),
         false => failure,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use minikv_admin::http::backups::BackedUpGroup;
+
+    use super::*;
+
+    fn backup(index: u64) -> BackedUpStore {
+        BackedUpStore {
+            cluster: String::new(),
+            cluster_version: 1,
+            groups: vec![BackedUpGroup {
+                group: 0,
+                node: 1,
+                term: 1,
+                index,
+                digest: String::new(),
+            }],
+            keyring: None,
+        }
+    }
+
+    fn kept(backups: &[BackedUpStore]) -> Vec<usize> {
+        let old = 0..backups.len() - 1;
+        old.filter(|at| reason_to_keep(backups, *at).is_some())
+            .collect()
+    }
+
+    #[test]
+    fn backup_from_before_a_rollback_stays_after_the_server_catches_up() {
+        assert_eq!(kept(&[10, 50, 20, 60, 70].map(backup)), [1, 2]);
+        assert_eq!(kept(&[50, 20, 70, 80].map(backup)), [0, 1]);
+        assert!(kept(&[20, 80, 80].map(backup)).is_empty());
+    }
+
+    #[test]
+    fn last_backup_with_a_key_ring_stays() {
+        let mut backups = [1, 2, 3].map(backup);
+        backups[0].keyring = Some(String::new());
+        assert_eq!(kept(&backups), [0]);
+    }
 }
