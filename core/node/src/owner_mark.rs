@@ -62,8 +62,8 @@ impl DirectoryOwner {
             if let Some(found) = names.find(|name| name.starts_with(PREFIX) && *name != own) {
                 return Err(StartError::Io {
                     what: format!(
-                        "{} holds files of another store, node or group; put this node's own \
-                         directory back, replace the node, or restore a backup",
+                        "{} holds files of another store, node or group; move it aside and put \
+                         this node's own directory back, replace the node, or restore a backup",
                         dir.display()
                     ),
                     cause: io::Error::other(format!("expected {own}, found {found}")),

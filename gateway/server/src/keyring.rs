@@ -228,8 +228,8 @@ pub async fn watch(path: PathBuf, ops: OpContext) {
                     ops.replace_ring(ring.opening(&all_loaded));
                     job.failed(JobError::persistent(format!(
                         "the key ring {} no longer has the key {id}, so data that it encrypted \
-                         will be unreadable after a restart; put the key back, or restart if you \
-                         removed it on purpose",
+                         will be unreadable after a restart and in new backups; put the key back, \
+                         or restart if you removed it on purpose",
                         path.display()
                     )));
                     continue;
