@@ -24,7 +24,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClockProblem {
     #[error(
-        "time is untrusted, because the clock shows a date before 2026. Expiry and the release of object locks are paused. Set the clock"
+        "time is untrusted, because the clock shows a date before 2020. Expiry and the release of object locks are paused. Set the clock"
     )]
     Unset,
     #[error(

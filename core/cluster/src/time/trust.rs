@@ -6,14 +6,14 @@
 //! Always true:
 //! * a start or a jump of the wall clock ends trust, and only evidence restores it;
 //! * only a trusted time lowers the floor;
-//! * a clock that shows a date before 2026 has not been set, however many others agree with it.
+//! * a clock that shows a date before 2020 has not been set, however many others agree with it.
 
 use minikv_proto::control::Time as PeerTime;
 
 /// Clocks agree if they differ by at most this much.
 pub const TOLERANCE_MS: u64 = 60_000;
-/// 2026-01-01.
-pub const EARLIEST_MS: u64 = 1_767_225_600_000;
+/// 2020-01-01.
+pub const EARLIEST_MS: u64 = 1_577_836_800_000;
 const DAY_MS: u64 = 86_400_000;
 /// A single node takes a gap of up to this length for downtime.
 const MAX_GAP_MS: u64 = 7 * DAY_MS;
