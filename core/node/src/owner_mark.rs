@@ -6,6 +6,8 @@
 //!
 //! Always true: no directory is opened while any of them has a foreign mark. One without a mark is
 //! accepted and marked, because earlier versions wrote none.
+//!
+//! A group's mark also shows that its replica has not been given up (`cluster::hosted_file`).
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -34,7 +36,7 @@ impl From<&Identity> for DirectoryOwner {
 }
 
 impl DirectoryOwner {
-    fn mark_name(self, dir: &Path) -> String {
+    pub(crate) fn mark_name(self, dir: &Path) -> String {
         let role = dir.file_name().unwrap_or_default().display();
         format!("{PREFIX}{:032x}-{}-{role}", self.cluster, self.node)
     }
@@ -71,6 +73,19 @@ impl DirectoryOwner {
             }
         }
         Ok(())
+    }
+
+    /// Durably removes the mark, if the directory exists. Idempotent.
+    pub(crate) async fn unmark(self, disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+        let unless_missing = |result: io::Result<()>| match result {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => result,
+        };
+        if let Err(error) = disk.names(dir) {
+            return unless_missing(Err(error));
+        }
+        unless_missing(disk.remove(&dir.join(self.mark_name(dir))))?;
+        disk.sync_dir(dir).await
     }
 
     /// Marks a directory that was opened successfully.

@@ -9,6 +9,8 @@
 //! Always true:
 //! * every group with data in the log or an engine is listed, so that startup either opens it or
 //!   finishes removing it;
+//! * a group's owner mark is removed before the file says that it is leaving. A file that gives up a
+//!   marked replica is therefore old or foreign, and stops the start;
 //! * the position that a removed replica had acknowledged is kept forever. If the group returns to
 //!   this node, the replica votes only after applying that much again; otherwise its vote could
 //!   elect a candidate that lacks those entries.
@@ -23,6 +25,8 @@ use minikv_base::ids::GroupId;
 use prost::Message;
 
 use crate::StartError;
+use crate::boot::identity::stored_node;
+use crate::owner_mark::DirectoryOwner;
 use minikv_storage::mirrored_file::{MirroredFile, MirroredRead};
 
 const FORMAT: u32 = 1;
@@ -115,6 +119,17 @@ impl HostedGroups {
                 let read = bodies.first().and_then(|body| decode(&body.bytes));
                 let read = read
                     .ok_or_else(|| StartError::damaged(dir, "hosted", "unreadable".to_owned()))?;
+                // Before the rewrite, because the other copy may be the right one.
+                if let Some(stored) = stored_node(disk, dir)? {
+                    let owner = DirectoryOwner {
+                        cluster: stored.cluster,
+                        node: stored.node,
+                    };
+                    let is_alone = !stored.has_peers && !stored.joined;
+                    for group in (0..=stored.data_groups).map(GroupId) {
+                        read.check_replica(disk, dir, owner, group, is_alone)?;
+                    }
+                }
                 if damage.is_some() || one_missing || bodies.len() > 1 {
                     let written = read.write(disk, dir).await;
                     written.map_err(StartError::io("rewrite hosted groups", dir))?;
@@ -122,6 +137,64 @@ impl HostedGroups {
                 Ok(Some(read))
             }
         }
+    }
+
+    /// Fails if this list would discard a replica that the node has not given up. Changes nothing.
+    fn check_replica(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        owner: DirectoryOwner,
+        group: GroupId,
+        is_alone: bool,
+    ) -> Result<(), StartError> {
+        if self.is_hosted(group) {
+            return Ok(());
+        }
+        let replica = dir.join("groups").join(group.to_string());
+        let names = match disk.names(&replica) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            names => names.map_err(StartError::io("list the files", &replica))?,
+        };
+        let mark = owner.mark_name(&replica);
+        let is_marked = names
+            .iter()
+            .any(|name| name.to_str() == Some(mark.as_str()));
+        let may_have_left = !is_alone && !is_marked && self.0.contains_key(&group);
+        if names.is_empty() || may_have_left {
+            return Ok(());
+        }
+        let remedy = if is_alone {
+            "a single node needs no such file, so move `hosted` and `hosted.twin` aside"
+        } else {
+            "put this node's current `hosted` and `hosted.twin` back, or replace the node"
+        };
+        Err(StartError::Io {
+            what: format!(
+                "{} is old or belongs to another node; {remedy}",
+                dir.join("hosted").display()
+            ),
+            cause: io::Error::other(format!(
+                "it would discard the replica in {}",
+                replica.display()
+            )),
+        })
+    }
+
+    /// Removes the owner marks of the groups that are leaving. Call before `write`.
+    pub(crate) async fn unmark_leaving(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        owner: DirectoryOwner,
+    ) -> io::Result<()> {
+        for (group, hosting) in &self.0 {
+            if matches!(hosting, Hosting::Leaving { .. }) {
+                let replica = dir.join("groups").join(group.to_string());
+                owner.unmark(disk, &replica).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes the `hosted` file. Durable on return.
@@ -247,6 +320,42 @@ mod tests {
         assert_eq!(hex, GOLDEN);
         let body = file.decode(&bytes).unwrap();
         assert_eq!(decode(&body.bytes), Some(groups()));
+    }
+
+    #[test]
+    fn list_discards_only_a_replica_that_this_node_gave_up() {
+        run(1, async {
+            let (disk, dir) = (SimDisk::new(1), Path::new("/data"));
+            let owner = DirectoryOwner {
+                cluster: 7,
+                node: 2,
+            };
+            let accepts = |list: &HostedGroups, disk: &SimDisk, is_alone: bool| {
+                list.check_replica(disk, dir, owner, GroupId(1), is_alone)
+                    .is_ok()
+            };
+            let list = |hosting: Hosting| HostedGroups([(GroupId(1), hosting)].into());
+            let leaves = list(leaving(Bytes::new(), LogEnd::default()));
+            let left = list(Hosting::Left(LogEnd::default()));
+            let omits = HostedGroups::default();
+            assert!(accepts(&omits, &disk, false));
+            leaves.unmark_leaving(&disk, dir, owner).await.unwrap();
+
+            // Earlier releases wrote no mark.
+            disk.plant("/data/groups/g1/CURRENT", b"rows".as_slice())
+                .unwrap();
+            assert!(accepts(&leaves, &disk, false));
+            assert!(!accepts(&leaves, &disk, true) && !accepts(&omits, &disk, false));
+
+            owner.mark(&disk, &dir.join("groups/g1")).await.unwrap();
+            assert!(accepts(&list(Hosting::FOUNDED), &disk, true));
+            assert!(!accepts(&leaves, &disk, false) && !accepts(&left, &disk, false));
+
+            leaves.unmark_leaving(&disk, dir, owner).await.unwrap();
+            for choice in disk.power_cuts() {
+                assert!(accepts(&leaves, &disk.after_power_cut(&choice), false));
+            }
+        });
     }
 
     #[test]

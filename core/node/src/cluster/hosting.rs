@@ -64,6 +64,7 @@ use crate::boot::diverged;
 use crate::boot::exchange::BootExchange;
 use crate::boot::identity::Identity;
 use crate::gateways::Gateways;
+use crate::owner_mark::DirectoryOwner;
 use crate::peer_requests::NodeService;
 use crate::start::start_group;
 use crate::storage::{Storage, checkpoint_limits};
@@ -300,7 +301,10 @@ impl GroupHost {
     }
 
     async fn write(&self, listed: &HostedGroups) -> Result<(), HostError> {
-        let written = listed.write(&*self.storage.disk, &self.options.data_dir);
+        let (disk, dir) = (&*self.storage.disk, &self.options.data_dir);
+        let unmarked = listed.unmark_leaving(disk, dir, DirectoryOwner::from(&self.identity));
+        unmarked.await.map_err(HostError::ListNotWritten)?;
+        let written = listed.write(disk, dir);
         written.await.map_err(HostError::ListNotWritten)
     }
 
