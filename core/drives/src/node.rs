@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::disk::Disk;
-use minikv_base::ids::{NodeId, PackId, VShard};
+use minikv_base::ids::{GroupId, NodeId, PackId, VShard};
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
 use minikv_cluster::pack::{DriveMap, Drives};
@@ -27,6 +27,7 @@ use minikv_storage::mirror::MirroredDisk;
 use parking_lot::Mutex;
 use prost::Message;
 
+use crate::local::rollback::GroupPosition;
 use crate::plan::space::DriveSpace;
 use crate::plan::topology::{NodeReports, Topology};
 
@@ -129,6 +130,8 @@ pub(crate) struct DriveNode {
     pub data_dir_device: Option<u64>,
     /// What each node, including this one, last reported about its data directory.
     pub data_dirs: Mutex<BTreeMap<NodeId, DataDirSpace>>,
+    /// Each group's position when this process first read it.
+    pub start_positions: Mutex<BTreeMap<GroupId, GroupPosition>>,
     reports: tokio::sync::Mutex<Option<(Instant, NodeReports)>>,
 }
 
@@ -191,6 +194,7 @@ impl DriveNode {
             context,
             data_dir_device,
             data_dirs: Mutex::default(),
+            start_positions: Mutex::default(),
             is_filling: AtomicBool::new(false),
             is_freeing: AtomicBool::new(true),
             own_report: std::sync::OnceLock::new(),

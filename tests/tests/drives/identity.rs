@@ -2,8 +2,9 @@
 
 use minikv_core::drives::DriveCondition;
 use minikv_core::env::sim::SimDisk;
-use minikv_sim::run;
+use minikv_sim::{SimMounts, run};
 use minikv_tests::cluster::drives::{empty_drive, path};
+use minikv_tests::invariants::packs::fragment_files;
 
 use super::machine::{Machine, empty_disks, options};
 
@@ -158,5 +159,59 @@ fn removing_a_missing_drive_does_not_format_its_possible_mount_point() {
         machine.problem(4).await;
         assert_eq!(machine.disks.disk(path(4)).unwrap().files(), []);
         machine.node.drives().add(None, &path(4)).await.unwrap();
+    });
+}
+
+#[test]
+fn mount_point_is_not_formatted_after_the_drives_file_is_lost() {
+    run(8, async {
+        let mut disks = Machine::packed(options(3), 0..4).await.kill();
+        let drive = disks.unmount(path(1)).unwrap();
+        for name in ["drives", "drives.twin"] {
+            let file = options(3).data_dir.join(name);
+            disks.env().disk.remove(&file).unwrap();
+        }
+        for _ in 0..2 {
+            let machine = Machine::start(disks, options(3)).await.unwrap();
+            let problem = machine.problem(1).await;
+            assert!(problem.contains("minikv drive replace"), "{problem}");
+            disks = machine.kill();
+            let files = disks.root().files();
+            assert!(!files.iter().any(|(file, _)| file.starts_with("/mnt")));
+        }
+        disks.mount(path(1), drive).unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        assert_eq!(machine.problem(1).await, "");
+        machine.read_all(0..4).await;
+    });
+}
+
+#[test]
+fn drives_mounted_after_an_old_data_directory_has_caught_up_keep_their_files() {
+    run(9, async {
+        let machine = Machine::packed(options(3), 0..1).await;
+        // The copy has the same start as the labels, so only the indexes show its age.
+        let old = SimMounts::new(machine.disks.root().after_kill());
+        for _ in 0..4 {
+            machine.put_all(1..2).await;
+        }
+        machine.flush().await;
+        let disks = machine.kill();
+        let drives = [0, 1, 2].map(|drive| disks.unmount(path(drive)).unwrap());
+        let before = drives.each_ref().map(fragment_files);
+
+        let machine = Machine::start(old, options(3)).await.unwrap();
+        for _ in 0..100 {
+            machine.put(1, "small".into()).await.unwrap();
+        }
+        for (n, drive) in drives.into_iter().enumerate() {
+            machine.disks.mount(path(n), drive).unwrap();
+        }
+        for (n, before) in before.iter().enumerate() {
+            assert_eq!(machine.problem(n).await, "");
+            let after = fragment_files(&machine.disks.disk(path(n)).unwrap());
+            assert!(before.iter().all(|file| after.contains(file)), "drive {n}");
+        }
+        assert!(machine.status().await.orphan_bytes > 0);
     });
 }

@@ -15,7 +15,7 @@ mod identify;
 pub(crate) mod known;
 pub(crate) mod open;
 pub(crate) mod register;
-mod rollback;
+pub(crate) mod rollback;
 mod scrub_pace;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +38,10 @@ pub(crate) struct LocalDrives {
     pub known: tokio::sync::Mutex<KnownDrives>,
     /// The drives in that file that have not been removed.
     in_use: Mutex<BTreeSet<DriveId>>,
+    /// The drives that this process may have written to.
+    opened: Mutex<BTreeSet<DriveId>>,
+    /// Runs `rollback::record_start_positions`.
+    start_reader: Mutex<Option<JoinHandle<()>>>,
     /// Mistakes in the options.
     warnings: Vec<String>,
 }
@@ -93,6 +97,8 @@ impl LocalDrives {
             paths: Mutex::default(),
             known: tokio::sync::Mutex::default(),
             in_use: Mutex::default(),
+            opened: Mutex::default(),
+            start_reader: Mutex::default(),
             warnings: Vec::new(),
         };
         for path in &node.options.paths {
@@ -172,6 +178,9 @@ impl LocalDrives {
 
     /// Closes all drives, for shutdown.
     pub(crate) fn close(&self) {
+        if let Some(reader) = self.start_reader.lock().take() {
+            reader.abort();
+        }
         for path in std::mem::take(&mut *self.paths.lock()) {
             if let Some(checker) = path.checker.lock().take() {
                 checker.abort();

@@ -6,25 +6,31 @@
 //! Always true:
 //! * a problem with one path affects no other;
 //! * a drive comes online only after the file `drives` durably lists it;
+//! * after the first start, only a command formats a path while group 0 lists a missing drive for
+//!   this node, or cannot be read;
 //! * a single node never uses a drive that is newer than its data directory. An old copy of that
 //!   directory would judge every newer pack to be garbage.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use minikv_base::env::{random, task};
+use minikv_base::env::{clock, random, task};
 use minikv_base::ids::{DriveId, GroupId};
 use minikv_cluster::group::damaged_log;
 use minikv_cluster::pack::DriveMap;
-use minikv_proto::drive::{KnownDrives, Label};
+use minikv_proto::drive::{KnownDrive, KnownDrives, Label};
 use minikv_proto::row::DriveState;
 use minikv_state::read;
 use minikv_storage::drive::{DriveContents, DriveError};
 
-use super::identify::{InspectedPath, PathAction, identify};
-use super::{DrivePath, LocalDrives, check, known};
+use super::identify::{InspectedPath, MAY_BE_MOUNT_POINT, PathAction, identify};
+use super::{DrivePath, LocalDrives, check, known, rollback};
+
+/// How long an empty path waits for group 0, before it is left to the next attempt.
+const MAP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The drives have seen a later state of this node than its data directory holds.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -96,6 +102,74 @@ impl LocalDrives {
                 .filter(|(path, action)| may_format || !stays_removed(path, action))
                 .collect(),
         )
+    }
+
+    /// Cancels formatting unless group 0 confirms that no drive is missing, because the file `drives`
+    /// may be lost or old. Adds the missing drives to that file.
+    pub(crate) async fn confirm_formatting(
+        &self,
+        known: &mut KnownDrives,
+        inspection: &mut Inspection,
+    ) -> io::Result<()> {
+        let formats = inspection.0.iter().any(|one| one.1 == PathAction::Format);
+        if !formats || self.node.boot.number <= 1 || self.node.options.read_only.is_some() {
+            return Ok(());
+        }
+        let loaded = clock::timeout(MAP_TIMEOUT, self.node.drives().reload_map()).await;
+        let why = if let Ok(Ok(map)) = loaded {
+            let mut missing = self.missing_records(&map, inspection);
+            let Some(first) = missing.first() else {
+                return Ok(());
+            };
+            let why = format!(
+                "{MAY_BE_MOUNT_POINT} of the drive that was at {}, which is missing; mount it, or see `minikv drive replace --help`",
+                first.path
+            );
+            missing.retain(|one| known.drives.iter().all(|other| other.drive != one.drive));
+            self.update_known(known, |known| known.drives.extend(missing))
+                .await?;
+            why
+        } else {
+            "the directory is empty, and will be formatted once the cluster confirms that none of this node's drives is missing".to_owned()
+        };
+        for (_, action) in &mut inspection.0 {
+            if *action == PathAction::Format {
+                *action = PathAction::Reject(why.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// The drives that `map` lists for this node, and that are neither online nor about to be.
+    fn missing_records(&self, map: &DriveMap, inspection: &Inspection) -> Vec<KnownDrive> {
+        let paths = self.paths().into_iter();
+        let mut found: Vec<DriveId> = paths.filter_map(|path| path.drive.online_id()).collect();
+        for (_, action) in &inspection.0 {
+            if let PathAction::Attach(label) = action {
+                found.push(DriveId(label.drive));
+            }
+        }
+        map.drives
+            .values()
+            .filter(|row| row.node == self.node.id.0 && row.state() != DriveState::Removed)
+            .filter(|row| !found.contains(&DriveId(row.id)))
+            .map(|row| KnownDrive {
+                path: row.path.clone(),
+                drive: row.id,
+                ..KnownDrive::default()
+            })
+            .collect()
+    }
+
+    /// Starts recording the positions that `rollback` needs. Call as soon as the groups have started.
+    pub(crate) fn record_start_positions(&self) {
+        if self.node.boot.number > 1
+            && self.node.options.read_only.is_none()
+            && !self.paths().is_empty()
+        {
+            let reader = task::spawn(rollback::record_start_positions(Arc::downgrade(&self.node)));
+            *self.start_reader.lock() = Some(reader);
+        }
     }
 
     fn incarnation(&self, group: GroupId) -> u32 {
@@ -201,10 +275,20 @@ impl LocalDrives {
         let is_read_only = self.node.options.read_only.is_some();
         let labeled = inspection.0.into_iter().map(|(path, action)| async move {
             let label = match action {
-                PathAction::Attach(found) => Ok(self.label(found.drive)),
+                PathAction::Attach(found) => {
+                    let id = DriveId(found.drive);
+                    let is_first = self.opened.lock().insert(id);
+                    if path.drive.online_id() != Some(id) {
+                        // Another node may have written to its drive since this one started.
+                        let is_own = found.node == self.node.id.0;
+                        path.drive.track_inherited(is_first && is_own);
+                    }
+                    Ok(self.label(found.drive))
+                }
                 PathAction::Format if is_read_only => Err("the directory is empty".to_owned()),
                 PathAction::Format => {
                     let label = self.label(random::u64().max(1));
+                    self.opened.lock().insert(DriveId(label.drive));
                     let formatted = path.drive.format(label.clone()).await;
                     formatted.map(|()| label).map_err(|error| error.to_string())
                 }
@@ -254,6 +338,7 @@ impl LocalDrives {
         inspection.0.retain(|(path, action)| {
             unattached.iter().any(|other| Arc::ptr_eq(path, other)) && !stays_removed(path, action)
         });
+        self.confirm_formatting(&mut known, &mut inspection).await?;
         self.open_checked(&mut known, inspection).await
     }
 

@@ -4,16 +4,23 @@
 //! that entry, it has lost entries, and would judge their files to be garbage. Raising its incarnation
 //! makes them orphans on all nodes, exactly as after `minikv recover`.
 //!
-//! Always true: a group is compared with its newest file on a drive before any of its files there is
-//! deleted. A group that has caught up with its lost index by then is not detected.
+//! Clients reuse the lost indexes while a drive is being listed, or is not mounted yet. So the files
+//! from before this start (*inherited* files) are compared with the group's position at this start.
+//!
+//! Always true:
+//! * a group is compared with its newest file on a drive before any of its files there is deleted;
+//! * a file is compared only with a linearizable read that began after it was written, so a lagging
+//!   replica is never taken for a rollback.
 //!
 //! Elsewhere: a single node, which refuses to start (`open`); the use of orphans (`leader::reattach`).
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::future::join_all;
-use minikv_base::ids::GroupId;
+use minikv_base::env::clock;
+use minikv_base::ids::{GroupId, VShard};
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
 use minikv_proto::entry::RaiseIncarnation;
@@ -24,8 +31,29 @@ use tokio::sync::Mutex;
 
 use crate::node::{DriveNode, commit, drive_failed};
 
-/// For each group, the incarnation and index of the entry that placed its newest file.
-type NewestEntries = BTreeMap<GroupId, (u32, u64)>;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The incarnation and index of an entry.
+pub(crate) type GroupPosition = (u32, u64);
+
+/// The entries that placed a group's newest files on a drive.
+#[derive(Clone, Copy, Default)]
+struct NewestFiles {
+    any: GroupPosition,
+    inherited: GroupPosition,
+}
+
+impl NewestFiles {
+    /// The incarnation that turns the files of lost entries into orphans, unless the group has it.
+    fn needed_incarnation(self, at_start: GroupPosition, now: GroupPosition) -> Option<u32> {
+        let pairs = [(self.any, now), (self.inherited, at_start)];
+        let lost = pairs.into_iter().filter(|(file, group)| file > group);
+        let needed = lost.map(|(file, _)| file.0.saturating_add(1)).max();
+        needed.filter(|needed| *needed > now.0)
+    }
+}
+
+type NewestEntries = BTreeMap<GroupId, NewestFiles>;
 
 /// The groups that have not been compared with one drive yet. `None` until the drive is listed.
 #[derive(Default)]
@@ -49,6 +77,7 @@ impl RollbackCheck {
     pub(super) async fn run(&self, drive: &Drive, node: &DriveNode) -> Result<(), KvError> {
         let mut guard = self.0.lock().await;
         let unchecked = match &mut *guard {
+            Some(unchecked) if unchecked.is_empty() => return Ok(()),
             Some(unchecked) => unchecked,
             unlisted => unlisted.insert(newest_entries(drive).await?),
         };
@@ -56,7 +85,7 @@ impl RollbackCheck {
         for (id, newest) in unchecked.clone() {
             // A group that this store does not have gives no verdicts.
             if let Ok(group) = node.router.groups.get(id) {
-                comparisons.push(compare(drive, group, newest));
+                comparisons.push(compare(drive, node, group, newest));
             }
         }
         let mut result = Ok(());
@@ -66,12 +95,44 @@ impl RollbackCheck {
                 Err(error) => result = Err(error),
             }
         }
+        if result.is_ok() {
+            drive.track_inherited(false);
+        }
         result
     }
 }
 
-/// Raises the incarnation of `group` if it has not reached `newest`. Returns its ID.
-async fn compare(drive: &Drive, group: Arc<Group>, newest: (u32, u64)) -> Result<GroupId, KvError> {
+/// Records each group's position as soon as it has a leader. Waits for no drive.
+pub(super) async fn record_start_positions(node: Weak<DriveNode>) {
+    let Some(map) = node.upgrade().map(|node| node.router.map()) else {
+        return;
+    };
+    let groups: BTreeSet<GroupId> = (0..=u8::MAX)
+        .map(|shard| map.home(VShard(shard)).group)
+        .collect();
+    let mut reads = Vec::new();
+    for id in groups {
+        reads.push(record_start_position(node.clone(), id));
+    }
+    join_all(reads).await;
+}
+
+async fn record_start_position(weak: Weak<DriveNode>, id: GroupId) {
+    while let Some(node) = weak.upgrade() {
+        // The drive's checker makes the same read, and reports its errors.
+        if let Ok(group) = node.router.groups.get(id)
+            && let Ok(now) = position(&group).await
+        {
+            node.start_positions.lock().entry(id).or_insert(now);
+            return;
+        }
+        drop(node);
+        clock::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// At least the position of every entry that was committed before this call.
+async fn position(group: &Group) -> Result<GroupPosition, KvError> {
     if group.has_unreadable_rows() {
         return Err(KvError::Unavailable(format!(
             "{} has damaged rows",
@@ -81,8 +142,19 @@ async fn compare(drive: &Drive, group: Arc<Group>, newest: (u32, u64)) -> Result
     let incarnation = group.query(read::incarnation).await?;
     let incarnation = incarnation
         .ok_or_else(|| KvError::Unavailable(format!("{} is not formed yet", group.id)))?;
-    if newest > (incarnation, group.newest_index_read()) {
-        let incarnation = newest.0.saturating_add(1);
+    Ok((incarnation, group.newest_index_read()))
+}
+
+/// Raises the incarnation of `group` if it has lost the entries of `newest`. Returns its ID.
+async fn compare(
+    drive: &Drive,
+    node: &DriveNode,
+    group: Arc<Group>,
+    newest: NewestFiles,
+) -> Result<GroupId, KvError> {
+    let now = position(&group).await?;
+    let at_start = *node.start_positions.lock().entry(group.id).or_insert(now);
+    if let Some(incarnation) = newest.needed_incarnation(at_start, now) {
         commit(
             &group,
             Body::RaiseIncarnation(RaiseIncarnation { incarnation }),
@@ -103,7 +175,11 @@ async fn newest_entries(drive: &Drive) -> Result<NewestEntries, KvError> {
     let mut entries = NewestEntries::new();
     for file in drive.newest_files().await.map_err(drive_failed)? {
         let newest = entries.entry(file.pack.0.group).or_default();
-        *newest = (file.incarnation, file.index).max(*newest);
+        newest.any = newest.any.max((file.incarnation, file.index));
+    }
+    for file in drive.newest_inherited_files().await.map_err(drive_failed)? {
+        let newest = entries.entry(file.pack.0.group).or_default();
+        newest.inherited = newest.inherited.max((file.incarnation, file.index));
     }
     Ok(entries)
 }
@@ -115,8 +191,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_inherited_files_are_compared_with_the_start() {
+        let files = NewestFiles {
+            any: (1, 90),
+            inherited: (1, 50),
+        };
+        assert_eq!(files.needed_incarnation((1, 49), (1, 100)), Some(2));
+        assert_eq!(files.needed_incarnation((1, 50), (1, 100)), None);
+        assert_eq!(files.needed_incarnation((1, 50), (1, 89)), Some(2));
+        // Another node has already raised it.
+        assert_eq!(files.needed_incarnation((1, 49), (2, 60)), None);
+    }
+
+    #[test]
     fn only_compared_groups_of_a_listed_drive_may_delete() {
-        let unchecked = NewestEntries::from([(GroupId(1), (1, 7))]);
+        let unchecked = NewestEntries::from([(GroupId(1), NewestFiles::default())]);
         let check = RollbackCheck(Mutex::new(Some(unchecked)));
         let passed = |group| check.has_passed(GroupId(group)).now_or_never().unwrap();
         assert!(!passed(1) && passed(2));

@@ -67,12 +67,16 @@ impl FoundDrives {
         Box::pin(async move {
             let FoundDrives {
                 manager,
-                inspection,
+                mut inspection,
             } = self;
-            manager
-                .local
-                .open(&mut *manager.local.known.lock().await, inspection)
+            let local = manager.local.clone();
+            local.record_start_positions();
+            let mut known = local.known.lock().await;
+            local
+                .confirm_formatting(&mut known, &mut inspection)
                 .await?;
+            local.open(&mut known, inspection).await?;
+            drop(known);
             if manager.node.options.read_only.is_none() {
                 let schedule =
                     Schedule::every(MONITOR_INTERVAL).woken_by(manager.wake_monitor.clone());

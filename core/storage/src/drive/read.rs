@@ -237,6 +237,30 @@ impl Drive {
     /// For each shard, the file that was placed last. Works before the drive is attached, and reads
     /// only directories.
     pub async fn newest_files(&self) -> Result<Vec<FragmentName>, DriveError> {
+        self.newest_where(|_, _| true).await
+    }
+
+    /// The same among the files that were there at `track_inherited(true)`. Empty unless they are tracked.
+    pub async fn newest_inherited_files(&self) -> Result<Vec<FragmentName>, DriveError> {
+        if self.state.uploads.written.lock().is_none() {
+            return Ok(Vec::new());
+        }
+        self.newest_where(|state, name| {
+            let written = state.uploads.written.lock();
+            written.as_ref().is_some_and(|names| !names.contains(name))
+        })
+        .await
+    }
+
+    /// Starts or stops telling the present files from those that are written later. Does no I/O.
+    pub fn track_inherited(&self, is_on: bool) {
+        *self.state.uploads.written.lock() = is_on.then(Default::default);
+    }
+
+    async fn newest_where(
+        &self,
+        counts: fn(&DriveState, &FragmentName) -> bool,
+    ) -> Result<Vec<FragmentName>, DriveError> {
         let state = self.state.clone();
         let shards = self.on_read_thread(Box::pin(async move {
             let names = names_in(&state, &state.path.join(FRAGMENTS))?;
@@ -253,6 +277,7 @@ impl Drive {
                 let names = names
                     .iter()
                     .filter_map(|name| FragmentName::parse(vshard, name));
+                let names = names.filter(|name| counts(&state, name));
                 Ok(names.max_by_key(|name| (name.incarnation, name.index)))
             }));
             newest.extend(last.await?);

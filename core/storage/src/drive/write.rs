@@ -51,6 +51,8 @@ pub(super) struct Uploads {
     min_free: AtomicU64,
     /// Held from the check of the free space until the file is allocated.
     allocating: tokio::sync::Mutex<()>,
+    /// The files that were begun since `Drive::track_inherited`, while that is on.
+    pub(super) written: Mutex<Option<BTreeSet<FragmentName>>>,
 }
 
 #[derive(Default)]
@@ -134,6 +136,9 @@ impl Drive {
             return Err(DriveError::Unavailable(
                 "invalid piece of a fragment".to_owned(),
             ));
+        }
+        if let Some(written) = self.state.uploads.written.lock().as_mut() {
+            written.insert(name);
         }
         let piece = Piece {
             name,
