@@ -63,7 +63,8 @@ class Server:
 
     def spawn(self, binary: str, *arguments: str, wrapper: Sequence[str] = ()) -> None:
         self.binary = binary
-        line = [*wrapper, binary, "server", "--s3-addr", self.s3, "--http-addr", self.http, "--rpc-addr", self.rpc, *arguments]
+        rpc = [] if "gateway" in arguments else ["--rpc-addr", self.rpc]
+        line = [*wrapper, binary, "server", "--s3-addr", self.s3, "--http-addr", self.http, *rpc, *arguments]
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(line, cwd=self.home, env=self.environment, stdout=log, stderr=log)
 
