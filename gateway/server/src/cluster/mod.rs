@@ -170,7 +170,7 @@ impl ClusterNode {
     }
 }
 
-/// Waits until a certificate from the Unix time `issued` is old, or lies in the future because the
+/// Waits until a certificate from the Unix time `issued` is old, or is dated in the future because the
 /// time was corrected. Returns the trusted time, or `None` if the node has stopped.
 async fn renewal_due(node: &Weak<Node>, issued: u64) -> Option<u64> {
     loop {
