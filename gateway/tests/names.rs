@@ -616,10 +616,13 @@ fn files(data_dir: &Path) -> Vec<String> {
                 continue;
             }
             let name = path.strip_prefix(root).unwrap().to_str().unwrap();
-            // SSTable names end in a hash.
+            // SSTable names end in a hash, and owner marks in the store's ID.
             let (name, end) = match name.split_once(".run") {
                 Some((name, end)) => (name.rsplit_once('-').unwrap().0, format!("-HASH.run{end}")),
-                None => (name, String::new()),
+                None => match name.split_once("owner-") {
+                    Some((dir, _)) => (dir, "owner-ID".to_owned()),
+                    None => (name, String::new()),
+                },
             };
             let mut plain = String::new();
             for c in name.chars() {

@@ -270,7 +270,9 @@ fn every_response_matches_the_document() {
         .lines()
         .find_map(|line| line.strip_prefix("x-amz-request-id: "));
     let known = format!("/admin/v1/requests/{}", id.unwrap().trim());
-    let asked = ASKED.iter().copied().chain([("GET", &*known, "")]);
+    let now_ms = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let confirm = format!("/admin/v1/clock/confirm?time_ms={now_ms}");
+    let asked = [&[("POST", &*confirm, "")], ASKED, &[("GET", &*known, "")]].concat();
     let encoded_home = encode(home.path().to_str().unwrap(), false);
     cli(home.path(), "bucket create versioned");
     cli(home.path(), "bucket versioning versioned enable");
