@@ -215,6 +215,21 @@ fn one_fast_leg_does_not_strike_out_two_slow_ones() {
 }
 
 #[test]
+fn outdated_leg_is_reported_as_leftovers_once_its_drive_is_back() {
+    run(1, async {
+        let machine = stopped_store(2).await;
+        let mirror = open(&machine, 2).await;
+        machine.set_health("/d1", MountHealth::Failing).unwrap();
+        put(&mirror, "a", b"second").await.unwrap();
+        mirror.close().await.unwrap();
+        drop(mirror);
+        machine.heal("/d1").unwrap();
+        let mirror = open(&machine, 2).await;
+        assert!(mirror.has_leftovers(&drive(1)) && !mirror.has_leftovers(&drive(2)));
+    });
+}
+
+#[test]
 fn leg_that_stalls_again_gets_the_full_deadline() {
     run(1, async {
         let machine = stopped_store(2).await;
@@ -225,7 +240,6 @@ fn leg_that_stalls_again_gets_the_full_deadline() {
                 .unwrap();
             put(&mirror, "a", b"second").await.unwrap();
             assert_equal_legs(&machine, &mirror, legs);
-            assert_eq!(mirror.has_leftovers(&drive(1)), legs == 1);
             machine.heal("/d1").unwrap();
             clock::sleep(Duration::from_secs(600)).await;
             mirror.maintain(&drives(1..=2), 2).await.unwrap();
