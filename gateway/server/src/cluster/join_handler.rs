@@ -100,7 +100,9 @@ impl JoinHandler {
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         loop {
             let ready = match self.parts() {
-                Ok((node, network)) => authority(&node).await.map(|text| (node, network, text)),
+                Ok((node, network)) => authority_once_founded(&node)
+                    .await
+                    .map(|text| (node, network, text)),
                 Err(error) => Err(error),
             };
             match ready {
@@ -340,6 +342,12 @@ pub async fn authority(node: &Node) -> Result<Zeroizing<String>, JoinHandlerErro
         true => Err(JoinHandlerError::NotReady),
         false => Ok(Zeroizing::new(text)),
     }
+}
+
+/// The CA may be written before the entry that founds the cluster and sets its root credentials.
+async fn authority_once_founded(node: &Node) -> Result<Zeroizing<String>, JoinHandlerError> {
+    node.kv().root_credentials().await?;
+    authority(node).await
 }
 
 impl JoinAdmission for JoinHandler {
