@@ -101,7 +101,7 @@ enum DriveCommand {
     },
     /// Delete the fragment files that were kept after a recovery and that no object refers to
     #[command(
-        after_help = "Examples:\n  # Show how much would be deleted and ask for confirmation\n  minikv drive purge\n  # Skip the confirmation\n  minikv drive purge --yes\n\nRun it only after all drives are online and `minikv verify` finds no damage."
+        after_help = "Examples:\n  # Show how much would be deleted and ask for confirmation\n  minikv drive purge\n  # Skip the confirmation\n  minikv drive purge --yes\n\nRun it only after all drives are online and `minikv verify` finds no damage. If you did not run a recovery, the data directories may be old copies: put the current ones back instead."
     )]
     Purge {
         /// Do not ask for confirmation
