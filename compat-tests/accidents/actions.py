@@ -289,7 +289,7 @@ def restore_node(store: Deployment) -> None:
     """A node returns to a snapshot of its disks, sometimes while another node lacks the same writes."""
     node, *lagging = store.chance.sample(store.nodes, store.chance.choice([1, 2]))
     say(f"  take a snapshot of {node}")
-    number, snapshot = node_id(node), node.snapshot()
+    snapshot = node.snapshot()
     store.wait_for_health()
     for other in lagging:
         shut_down(store, other)
@@ -299,11 +299,8 @@ def restore_node(store: Deployment) -> None:
         roll_back(disk, snapshot / disk.path.name)
     node.launch()
     start_all(lagging, store.timeout)
-    if node.becomes_ready(store.timeout):
-        verify(store, node)
-    else:
-        assert not node.is_running() and "--replace" in node.log.read_text()[-2000:], f"{node} was neither repaired nor rejected"
-        replace_node(store, node, number)
+    assert node.becomes_ready(store.timeout), f"{node} did not catch up"
+    verify(store, node)
 
 
 def clone_node(store: Deployment) -> None:
