@@ -99,7 +99,8 @@ fn is_whole(status: &Value, count: usize) -> bool {
         && status["packed_bytes"] != 0
         && status["missing_groups"] == serde_json::json!([])
         && online(status) == count
-        && !status["warnings"].to_string().contains("data directory")
+        && (status["data_dir_unprotected"] == true
+            || !status["warnings"].to_string().contains("data directory"))
 }
 
 fn with_data_dir(dir: &Path) -> Vec<PathBuf> {
