@@ -22,6 +22,7 @@ trap 'rm -r "$work"' EXIT
 mkdir "$work/src"
 cd "$root"
 cp -r --parents ./*.md docs docker proto/minikv packaging/helm/minikv/values.yaml "$work/src"
+grep -oP '\]\(\.\./\K[^)]+\.rs' docs/reliability.md | sort -u | xargs cp --parents -t "$work/src"
 cp docs/book.toml "$work"
 sed 's|](|](docs/|; s|](docs/\.\./|](|' docs/SUMMARY.md >"$work/src/SUMMARY.md"
 for page in $(cd docs && find . -name '*.md' ! -name SUMMARY.md -printf '%P\n'); do
