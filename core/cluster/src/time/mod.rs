@@ -64,6 +64,9 @@ pub struct NodeClock {
     is_right: AtomicBool,
 }
 
+// Keeps the exported `ClusterCache` unwind safe.
+impl std::panic::RefUnwindSafe for NodeClock {}
+
 fn read_clocks() -> Reading {
     Reading {
         wall_ms: clock::wall_ms(),
