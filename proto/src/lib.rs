@@ -29,6 +29,13 @@ pub mod control {
     include!("generated/minikv.control.rs");
 }
 
+/// Appendable packs, which are not part of the public API.
+#[doc(hidden)]
+#[allow(clippy::all, reason = "generated")]
+pub mod append {
+    include!("generated/minikv.append.rs");
+}
+
 /// Backup requests and pages.
 #[allow(clippy::all, reason = "generated")]
 pub mod backup {

@@ -10,7 +10,8 @@ use std::path::Path;
 
 use prost::Message;
 
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
+    "minikv/append.proto",
     "minikv/backup.proto",
     "minikv/control.proto",
     "minikv/drive.proto",

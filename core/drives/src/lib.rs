@@ -28,6 +28,7 @@ pub use manager::{
     DriveCommandError, DriveCondition, DriveManager, DriveMetrics, DriveStatus, ErasureStatus,
     FlushMark, FlushProgress, FoundDrives,
 };
+pub use minikv_cluster::pack::DirectWriteCounts;
 pub use minikv_storage::erasure::{Scheme, SchemeError};
 pub use node::{DriveOptions, NodeBoot, NodeContext, PackLimits};
 pub use plan::scheme::SchemeChoice;

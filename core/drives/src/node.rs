@@ -21,7 +21,7 @@ use minikv_proto::entry::{self, change_packs::Change};
 use minikv_proto::row;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::entry::Body;
-use minikv_storage::drive::{BLOCK_BYTES, CELL_BLOCKS, DriveError};
+use minikv_storage::drive::{BLOCK_BYTES, CELL_BLOCKS, DriveError, PAGE_BLOCK_BYTES};
 use minikv_storage::log::Log;
 use minikv_storage::mirror::MirroredDisk;
 use parking_lot::Mutex;
@@ -35,6 +35,10 @@ use crate::plan::topology::{NodeReports, Topology};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same for a node whose drives are all lost, so that it does not slow their rebuild.
 const LOST_NODE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How often a choice of drives for a client refreshes the reports, and how long it waits for them.
+const REFRESH_EVERY: Duration = Duration::from_secs(1);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The drives that a node is started with.
 #[derive(Clone, Default)]
@@ -132,7 +136,10 @@ pub(crate) struct DriveNode {
     pub data_dirs: Mutex<BTreeMap<NodeId, DataDirSpace>>,
     /// Each group's position when this process first read it.
     pub start_positions: Mutex<BTreeMap<GroupId, GroupPosition>>,
-    reports: tokio::sync::Mutex<Option<(Instant, NodeReports)>>,
+    /// When the other nodes were last asked for their reports. Held while they are asked.
+    asked_at: tokio::sync::Mutex<Option<Instant>>,
+    reports: Mutex<NodeReports>,
+    refreshed_for_client_at: Mutex<Option<Instant>>,
 }
 
 impl std::ops::Deref for DriveNode {
@@ -198,7 +205,9 @@ impl DriveNode {
             is_filling: AtomicBool::new(false),
             is_freeing: AtomicBool::new(true),
             own_report: std::sync::OnceLock::new(),
-            reports: tokio::sync::Mutex::default(),
+            asked_at: tokio::sync::Mutex::default(),
+            reports: Mutex::default(),
+            refreshed_for_client_at: Mutex::default(),
         }
     }
 
@@ -235,15 +244,21 @@ impl DriveNode {
 
     /// The reports of all nodes. Those of other nodes are at most `max_age` old.
     pub(crate) async fn reports(&self, max_age: Duration) -> NodeReports {
-        let asked = clock::now();
-        let mut cached = self.reports.lock().await;
-        if cached.as_ref().is_none_or(|(at, _)| *at + max_age < asked) {
-            *cached = Some((clock::now(), self.request_reports(false).await));
+        self.refresh_reports(max_age).await;
+        self.latest_reports()
+    }
+
+    async fn refresh_reports(&self, max_age: Duration) {
+        let wanted_at = clock::now();
+        let mut asked_at = self.asked_at.lock().await;
+        if asked_at.is_none_or(|at| at + max_age < wanted_at) {
+            let (began, reports) = (clock::now(), self.request_reports(false).await);
+            (*asked_at, *self.reports.lock()) = (Some(began), reports);
         }
-        let mut reports = cached
-            .as_ref()
-            .map(|(_, reports)| reports.clone())
-            .unwrap_or_default();
+    }
+
+    fn latest_reports(&self) -> NodeReports {
+        let mut reports = self.reports.lock().clone();
         if let Some(own) = self.own_report.get().filter(|_| !self.id.is_gateway()) {
             reports.insert(self.id, own());
         }
@@ -278,6 +293,43 @@ impl DriveNode {
     pub(crate) async fn topology(&self, max_age: Duration) -> Result<Topology, KvError> {
         let map = self.drives().refresh_map().await?;
         Ok(self.topology_of(&map, &self.reports(max_age).await))
+    }
+
+    /// Like `topology`, for a client that is waiting. A silent node delays few clients, and those
+    /// only briefly.
+    pub(crate) async fn latest_topology(&self) -> Result<Topology, KvError> {
+        let map = self.drives().refresh_map().await?;
+        let is_due = {
+            let mut at = self.refreshed_for_client_at.lock();
+            let is_due = at.is_none_or(|at| at.elapsed() >= REFRESH_EVERY);
+            if is_due {
+                *at = Some(clock::now());
+            }
+            is_due
+        };
+        if is_due {
+            // Older reports cost at most a retry in the log.
+            _ = clock::timeout(REFRESH_TIMEOUT, self.refresh_reports(REFRESH_EVERY)).await;
+        }
+        Ok(self.topology_of(&map, &self.latest_reports()))
+    }
+
+    /// Changes while this node reads or writes fragments.
+    pub(crate) fn bytes_transferred(&self) -> u64 {
+        let own = self.own_report.get().map(|own| own()).unwrap_or_default();
+        let local = own.drives.iter();
+        let local: u64 = local.map(|one| one.read_bytes + one.written_bytes).sum();
+        local + self.drives().direct_write_counts().bytes
+    }
+
+    /// Longer runs are written straight to the drives: 4 MiB, unless a test has smaller cells.
+    pub(crate) fn direct_threshold(&self) -> u64 {
+        u64::from(self.limits.block_bytes) * u64::from(self.limits.cell_blocks)
+    }
+
+    /// The cells of such runs are smaller, because a writer holds a whole stripe in memory.
+    pub(crate) fn appended_cell_blocks(&self) -> u32 {
+        (self.direct_threshold() / 4 / u64::from(PAGE_BLOCK_BYTES)).max(2) as u32
     }
 
     pub(crate) fn space_of(&self, topology: Topology) -> DriveSpace {

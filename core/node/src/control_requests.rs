@@ -5,7 +5,11 @@
 //!
 //! Elsewhere: all other requests (`peer_requests`).
 
+use std::sync::Arc;
+
 use minikv_base::ids::NodeId;
+use minikv_cluster::pack::AppendService;
+use minikv_drives::DriveManager;
 use minikv_proto::control::{HistoryChecked, request, response};
 use minikv_proto::peer::reply;
 
@@ -16,7 +20,8 @@ use super::peer_requests::failed;
 use super::transport::Inner;
 
 fn is_open_to_gateways(request: &request::What) -> bool {
-    matches!(request, request::What::ReadTime(_))
+    use request::What::{Append, ChoosePack, ReadTime};
+    matches!(request, ReadTime(_) | ChoosePack(_) | Append(_))
 }
 
 impl Inner {
@@ -65,6 +70,21 @@ impl Inner {
             request::What::ReadTime(_) => {
                 Ok(response::What::Time(self.cluster_cache.clock().report()))
             }
+
+            request::What::ChoosePack(request) => {
+                let offer = self.drives()?.choose_pack(request).await;
+                offer.map(response::What::Offer).map_err(failed)
+            }
+            request::What::Append(piece) => {
+                let written = self.drives()?.append(piece, from.is_gateway()).await;
+                Ok(response::What::Appended(written))
+            }
         }
+    }
+
+    #[allow(clippy::result_large_err, reason = "the error is sent at once")]
+    fn drives(&self) -> Result<Arc<DriveManager>, reply::What> {
+        let drives = self.service.read().as_ref().and_then(|node| node.drives());
+        drives.ok_or_else(|| failed("this node has not opened its drives"))
     }
 }

@@ -29,6 +29,8 @@ use minikv_proto::drive::ask::What as DriveAsk;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use minikv_state::entry::{self, Body};
+use minikv_state::identity;
+use minikv_state::packs::appends;
 use parking_lot::{Mutex, RwLock};
 
 use super::Node;
@@ -248,7 +250,7 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
 /// and operators propose.
 fn is_of_clients(body: &Body) -> bool {
     if let Body::PutOpaque(put) = body {
-        return minikv_state::identity::is_sign_in(put);
+        return identity::is_sign_in(put) || appends::is_lease(put);
     }
     matches!(
         body,

@@ -21,6 +21,7 @@ use minikv_cluster::leader::balance;
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::SnapshotError;
 use minikv_cluster::replica::peers::PeerError;
+use minikv_drives::DriveManager;
 use minikv_proto::drive;
 use minikv_proto::peer::{self, ask, proposed, reply};
 use minikv_proto::{backup, row};
@@ -55,6 +56,8 @@ pub(super) trait NodeService: Send + Sync {
     fn backup(&self, asked: backup::Ask) -> BoxFuture<'_, Result<backup::Answer, HostError>>;
     /// Serves a request about drives or packs.
     fn drive(&self, asked: drive::Ask) -> BoxFuture<'_, Result<drive::Answer, HostError>>;
+    /// This node's drives, once they are open.
+    fn drives(&self) -> Option<Arc<DriveManager>>;
     /// Continues without the nodes that were declared lost.
     fn go_on(&self, asked: peer::GoOn) -> BoxFuture<'_, Result<(), HostError>>;
 }

@@ -321,6 +321,11 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     let Some(body) = frame.entry.body else {
         return "an entry written by a newer version".to_owned();
     };
+    let leased = match &body {
+        Body::PutOpaque(put) => minikv_state::packs::appends::opened_stage(put),
+        _ => None,
+    };
+    let body = leased.map_or(body, Body::OpenStage);
     let (verb, target) = match &body {
         Body::Put(it) => ("put", &it.target),
         Body::OpenStage(it) => ("start of an upload of", &it.target),

@@ -21,6 +21,7 @@ use minikv_storage::engine::{EngineError, View};
 use super::apply_context::{ApplyContext, Stop, unsupported};
 use super::apply_result::{ApplyResult, Done};
 use super::entry::{Body, Entry};
+use super::packs::appends;
 use super::session::CommandAdmission;
 
 pub const MAX_OPERATIONS: u32 = 1000;
@@ -184,6 +185,7 @@ fn apply_rules(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
         Body::ChangeBucket(change) => applying.change_bucket(change),
         Body::FactsConfirmed(confirmed) => applying.facts_confirmed(confirmed),
         Body::PutTenant(put) => applying.put_tenant(put),
+        Body::PutOpaque(put) if put.table == appends::TABLE => applying.change_appendable(put),
         Body::PutOpaque(put) => applying.put_opaque(put),
         Body::PutCredential(put) => applying.put_credential(put),
         Body::PutNode(put) => applying.put_node(put),

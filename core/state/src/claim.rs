@@ -16,7 +16,8 @@
 //! Failures this prevents: a claim counts a copy on a member that has just left, or one that a
 //! member removed when it left earlier. The next crash then loses the chunk.
 //!
-//! Elsewhere: how a member knows its life (`chunk::receive`), fetching missing copies (`repair`).
+//! Elsewhere: how a member knows its life (`chunk::receive`), fetching missing copies (`repair`), runs
+//! that are on drives instead of members (`packs::appends`).
 
 use std::collections::BTreeSet;
 
@@ -31,6 +32,7 @@ use super::apply_result::TryAgain;
 use super::content::of_row;
 use super::keys;
 use super::members::nodes_with_role;
+use super::packs::appends::acknowledgments_of;
 use super::usage::Delta;
 
 /// The maximum size of a chunk, in bytes.
@@ -110,10 +112,17 @@ impl ApplyContext<'_> {
         upload: &[u8],
     ) -> Result<row::Content, Stop> {
         let (id, stage) = self.claimable_stage(place, staged, upload)?;
-        let content = self.claimed_content(place, id, staged, size)?;
+        let content = if let Some(acks) = acknowledgments_of(staged) {
+            let run = staged_run(place, id, staged, size)?;
+            self.commit_append(&run, acks)?;
+            content_of(&run)
+        } else {
+            let content = self.claimed_content(place, id, staged, size)?;
+            self.queue_content(place.vshard, Some(&content))?;
+            content
+        };
         self.ledger.delete(keys::stage(place.vshard, id))?;
         self.charge(place.bucket, stage_room(&stage, -1))?;
-        self.queue_content(place.vshard, Some(&content))?;
         Ok(content)
     }
 
@@ -147,14 +156,7 @@ impl ApplyContext<'_> {
         staged: &wire::Staged,
         size: u64,
     ) -> Result<row::Content, Stop> {
-        let run = ChunkRun {
-            vshard: place.vshard,
-            stage: id,
-            count: staged.count,
-            chunk_size: staged.chunk_size,
-            len: staged.len,
-        };
-        check_shape(&run, size)?;
+        let run = staged_run(place, id, staged, size)?;
         let members = ChunkMembers::of(&self.members()?.members);
         if staged.copies.len() > MAX_COPY_RUNS {
             return Err(unsupported("a claim of more than 16 runs of chunks"));
@@ -191,12 +193,10 @@ impl ApplyContext<'_> {
         if next != run.count {
             return Err(TryAgain::StalePlacement.into());
         }
-        let kind = row::content::Kind::Chunks(run.to_row());
+        self.end_lease(place.vshard, id)?;
+        let content = content_of(&run);
         self.claimed.push(run);
-        Ok(row::Content {
-            kind: Some(kind),
-            shared: false,
-        })
+        Ok(content)
     }
 
     /// Ends a stage without a claim. Its chunks can have no readers, so they skip the free list.
@@ -205,7 +205,7 @@ impl ApplyContext<'_> {
         self.ledger.delete(keys::stage(vshard, id))?;
         self.charge(BucketId(stage.bucket), stage_room(stage, -1))?;
         self.dropped.push(Dropped::Stage(vshard, id));
-        Ok(())
+        self.end_lease(vshard, id)
     }
 
     /// Releases a stage whose transaction was aborted. The stage's owner can then claim or abandon
@@ -236,7 +236,26 @@ pub(super) fn stage_room(stage: &row::Stage, sign: i64) -> Delta {
     )
 }
 
-fn check_shape(run: &ChunkRun, size: u64) -> Result<(), Malformed> {
+fn content_of(run: &ChunkRun) -> row::Content {
+    row::Content {
+        kind: Some(row::content::Kind::Chunks(run.to_row())),
+        shared: false,
+    }
+}
+
+fn staged_run(
+    place: &WriteTarget,
+    id: StageId,
+    staged: &wire::Staged,
+    size: u64,
+) -> Result<ChunkRun, Malformed> {
+    let run = ChunkRun {
+        vshard: place.vshard,
+        stage: id,
+        count: staged.count,
+        chunk_size: staged.chunk_size,
+        len: staged.len,
+    };
     let full = u64::from(run.count) * u64::from(run.chunk_size);
     let fits = run.count > 0
         && (1..=MAX_CHUNK).contains(&run.chunk_size)
@@ -244,7 +263,7 @@ fn check_shape(run: &ChunkRun, size: u64) -> Result<(), Malformed> {
         && run.len <= full
         && run.len > full - u64::from(run.chunk_size);
     if fits {
-        Ok(())
+        Ok(run)
     } else {
         Err(Malformed("shape of the chunks"))
     }

@@ -27,7 +27,7 @@ pub struct DataDirSpace {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
-    #[prost(oneof = "request::What", tags = "1, 2, 3, 10")]
+    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -44,11 +44,16 @@ pub mod request {
         /// Clocks.
         #[prost(message, tag = "10")]
         ReadTime(super::ReadTime),
+        /// Direct writes.
+        #[prost(message, tag = "20")]
+        ChoosePack(super::super::append::ChoosePack),
+        #[prost(message, tag = "21")]
+        Append(super::super::append::Piece),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
-    #[prost(oneof = "response::What", tags = "1, 2, 3, 10")]
+    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21")]
     pub what: ::core::option::Option<response::What>,
 }
 /// Nested message and enum types in `Response`.
@@ -65,6 +70,11 @@ pub mod response {
         /// Clocks.
         #[prost(message, tag = "10")]
         Time(super::Time),
+        /// Direct writes.
+        #[prost(message, tag = "20")]
+        Offer(super::super::append::Offer),
+        #[prost(message, tag = "21")]
+        Appended(super::super::append::PieceWritten),
     }
 }
 /// Sent by a node that has just started, and may have forgotten votes and entries.

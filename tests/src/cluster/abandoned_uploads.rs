@@ -17,7 +17,7 @@ use minikv_core::kv::{Staged, VersionSelector};
 
 use super::clients::{BUCKET, Clients, RequestResult};
 use super::history::Value;
-use super::objects::{CUT_OFF, content, fill, is_large, read_all};
+use super::objects::{CUT_OFF, content, fill, is_large, may_be_direct, open_stage, read_all};
 use crate::rng::Rng;
 
 /// Longer than any client pauses.
@@ -117,9 +117,8 @@ async fn upload(
 ) -> Result<UploadFinding, KvError> {
     let key = Bytes::from(format!("left-{value}"));
     let bytes = content(value);
-    let declared = Some(bytes.len() as u64);
-    let any = Conditions::default();
-    let mut stage = kv.open_stage(bucket, key.clone(), declared, &any).await?;
+    let (any, is_direct) = (Conditions::default(), may_be_direct(bytes.len()));
+    let mut stage = open_stage(kv, bucket, &key, bytes.len(), &any, is_direct).await?;
     match leaves {
         AbandonPoint::MidBody | AbandonPoint::Abandoning => {
             let half = bytes.slice(..bytes.len() * 3 / 4);

@@ -160,7 +160,7 @@ impl Clients {
             let (bytes, always) = (content(value), Conditions::default());
             let mut writes = Vec::new();
             for key in names.clone() {
-                let sent = send(&kv, &bucket, &key, bytes.clone(), &always).await?;
+                let sent = send(&kv, &bucket, &key, bytes.clone(), &always, false).await?;
                 let new = NewVersion {
                     etag: value.to_string(),
                     size: bytes.len() as u64,

@@ -16,7 +16,7 @@ use minikv_core::kv::{Bucket, Conditions, ContentStream, Kv, KvError, VersionSel
 
 use super::history::Value;
 use super::nodes::Nodes;
-use super::objects::{content, is_large, put_bytes};
+use super::objects::{content, is_large, put_bytes, put_if};
 use super::trace::Trace;
 
 /// The prefix of their keys.
@@ -119,7 +119,15 @@ async fn begin(
     key: &Bytes,
     bytes: Bytes,
 ) -> Result<(ContentStream, Bytes), KvError> {
-    put_bytes(kv, bucket, key.clone(), bytes, "download").await?;
+    put_if(
+        kv,
+        bucket,
+        key.clone(),
+        bytes,
+        "download",
+        Default::default(),
+    )
+    .await?;
     let version = kv.head(bucket, key, &VersionSelector::Current).await?;
     let not_there = || KvError::Unavailable("the object is missing".to_owned());
     let version = version.ok_or_else(not_there)?;

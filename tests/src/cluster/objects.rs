@@ -32,7 +32,12 @@ pub fn content(value: Value) -> Bytes {
     Bytes::from(text.repeat((len as usize).div_ceil(text.len()))).slice(..len as usize)
 }
 
-/// Writes an object.
+/// Whether a client of the storm lets a body of this length go straight to the drives.
+pub(super) fn may_be_direct(len: usize) -> bool {
+    !len.is_multiple_of(3)
+}
+
+/// Writes an object through the log.
 pub async fn put_bytes(
     kv: &Kv,
     bucket: &Bucket,
@@ -40,9 +45,20 @@ pub async fn put_bytes(
     bytes: Bytes,
     etag: &str,
 ) -> Result<(), KvError> {
-    let conditions = Conditions::default();
-    let written = put_if(kv, bucket, key, bytes, etag, conditions).await;
-    written.map(drop)
+    let put = put_with(kv, bucket, key, bytes, etag, Conditions::default(), false);
+    put.await.map(drop)
+}
+
+/// Writes an object, straight to the drives if it is large.
+pub async fn put_direct(
+    kv: &Kv,
+    bucket: &Bucket,
+    key: Bytes,
+    bytes: Bytes,
+    etag: &str,
+) -> Result<(), KvError> {
+    let put = put_with(kv, bucket, key, bytes, etag, Conditions::default(), true);
+    put.await.map(drop)
 }
 
 /// Writes an object if the conditions hold, in chunks if it is large.
@@ -54,13 +70,43 @@ pub(super) async fn put_if(
     etag: &str,
     conditions: Conditions,
 ) -> Result<Written, KvError> {
+    let is_direct = may_be_direct(bytes.len());
+    put_with(kv, bucket, key, bytes, etag, conditions, is_direct).await
+}
+
+async fn put_with(
+    kv: &Kv,
+    bucket: &Bucket,
+    key: Bytes,
+    bytes: Bytes,
+    etag: &str,
+    conditions: Conditions,
+    is_direct: bool,
+) -> Result<Written, KvError> {
     let new = NewVersion {
         etag: etag.to_owned(),
         size: bytes.len() as u64,
         ..NewVersion::default()
     };
-    let content = send(kv, bucket, &key, bytes, &conditions).await?;
+    let content = send(kv, bucket, &key, bytes, &conditions, is_direct).await?;
     kv.put(bucket, key, new, content, conditions).await
+}
+
+pub(super) async fn open_stage(
+    kv: &Kv,
+    bucket: &Bucket,
+    key: &Bytes,
+    len: usize,
+    conditions: &Conditions,
+    is_direct: bool,
+) -> Result<StageWriter, KvError> {
+    let (key, declared) = (key.clone(), Some(len as u64));
+    if is_direct {
+        kv.open_direct_stage(bucket, key, declared, conditions)
+            .await
+    } else {
+        kv.open_stage(bucket, key, declared, conditions).await
+    }
 }
 
 /// Sends the chunks of a large body. A small body is sent inline with the write.
@@ -70,11 +116,12 @@ pub(super) async fn send(
     key: &Bytes,
     bytes: Bytes,
     conditions: &Conditions,
+    is_direct: bool,
 ) -> Result<NewContent, KvError> {
     if bytes.len() <= kv.inline_limit() {
         return Ok(NewContent::Inline(bytes));
     }
-    let stage = kv.open_stage(bucket, key.clone(), Some(bytes.len() as u64), conditions);
+    let stage = open_stage(kv, bucket, key, bytes.len(), conditions, is_direct);
     // Before the claim the object does not exist, whatever happened to the stage.
     let stage = stage.await.map_err(not_started)?;
     fill(stage, bytes).await.map_err(not_started)
@@ -152,8 +199,14 @@ async fn put_part(
         true => NewContent::Inline(part),
         false => {
             let declared = Some(part.len() as u64);
-            let stage = kv.open_part_stage(bucket, key.clone(), upload, number, declared);
-            let stage = stage.await.map_err(not_started)?;
+            let stage = if may_be_direct(part.len()) {
+                kv.open_direct_part_stage(bucket, key.clone(), upload, declared)
+                    .await
+            } else {
+                kv.open_part_stage(bucket, key.clone(), upload, number, declared)
+                    .await
+            };
+            let stage = stage.map_err(not_started)?;
             fill(stage, part).await.map_err(not_started)?
         }
     };

@@ -3,7 +3,7 @@
 //!
 //! Always true: the files are read from the disks, not through a node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crc_fast::CrcAlgorithm;
@@ -45,7 +45,7 @@ pub fn check(rows: &PackRows, disks: &[(u64, SimDisk)], demands: PackDemands) ->
         .iter()
         .filter_map(|(node, disk)| Some((drive_id(disk)?, (*node, disk))));
     let drives: BTreeMap<u64, (u64, &SimDisk)> = drives.collect();
-    let (mut broken, mut expected) = (Vec::new(), BTreeSet::new());
+    let (mut broken, mut expected) = (Vec::new(), BTreeMap::new());
     for extent in &rows.extents {
         if !rows
             .packs
@@ -73,7 +73,7 @@ pub fn check(rows: &PackRows, disks: &[(u64, SimDisk)], demands: PackDemands) ->
                 payloads.insert(slot, payload);
                 *per_node.entry(*node).or_insert(0) += 1;
             }
-            expected.insert((drive.0, path));
+            expected.insert((drive.0, path), pack.file_len());
         }
         let (scheme, id) = (pack.layout.scheme, pack.id);
         let needed = match demands {
@@ -107,13 +107,16 @@ pub fn check(rows: &PackRows, disks: &[(u64, SimDisk)], demands: PackDemands) ->
         }
     }
     for (drive, (node, disk)) in drives.iter().filter(|_| demands != PackDemands::Readable) {
-        let files = fragment_files(disk)
-            .into_iter()
-            .map(|(path, _)| (*drive, path));
-        let strays = files.filter(|file| !expected.contains(file));
-        broken.extend(
-            strays.map(|(_, path)| format!("node {node} has the stray file {}", path.display())),
-        );
+        for (path, len) in fragment_files(disk) {
+            let shown = path.display().to_string();
+            match expected.get(&(*drive, path)) {
+                None => broken.push(format!("node {node} has the stray file {shown}")),
+                Some(committed) if *committed < len => {
+                    broken.push(format!("node {node} has uncommitted bytes in {shown}"));
+                }
+                Some(_) => {}
+            }
+        }
     }
     broken
 }
@@ -121,7 +124,10 @@ pub fn check(rows: &PackRows, disks: &[(u64, SimDisk)], demands: PackDemands) ->
 /// The bytes of a fragment without checksums and trailer. `None` if it is not intact.
 fn payload(pack: &StoredPack, slot: usize, mut file: Vec<u8>) -> Option<Vec<u8>> {
     let body_len = pack.layout.body_len() as usize;
-    let trailer = PackTrailer::decode(file.get(body_len..)?).ok()?;
+    let rest = file.get(body_len..)?;
+    if !pack.is_appended() && PackTrailer::decode(rest).ok()?.pack != pack.id {
+        return None;
+    }
     file.truncate(body_len);
     let crc64 = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &file);
     let blocks = SlotBlocks {
@@ -131,7 +137,7 @@ fn payload(pack: &StoredPack, slot: usize, mut file: Vec<u8>) -> Option<Vec<u8>>
     };
     blocks.verify(0, &file).ok()?;
     let file = blocks.strip(&mut file).to_vec();
-    (trailer.pack == pack.id && crc64 == pack.row.slots[slot].crc64).then_some(file)
+    (crc64 == pack.row.slots[slot].crc64).then_some(file)
 }
 
 /// Whether the last k of these fragments yield the others.

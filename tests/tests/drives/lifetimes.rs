@@ -30,6 +30,8 @@ struct Lifetime {
     options: NodeOptions,
     rng: Rng,
     parity: usize,
+    /// Whether most objects may go straight to the drives.
+    is_direct: bool,
     /// Half of the keys are in one shard, so that their packs collect garbage.
     keys: Vec<u64>,
     objects: BTreeMap<u64, Bytes>,
@@ -40,7 +42,7 @@ struct Lifetime {
 }
 
 impl Lifetime {
-    async fn start(seed: u64) -> Lifetime {
+    async fn start(seed: u64, is_direct: bool) -> Lifetime {
         let mut rng = Rng::named(seed, "drives");
         let parity = 1 + rng.below(3) as usize;
         let drives = parity + 1 + rng.below(5) as usize;
@@ -61,6 +63,7 @@ impl Lifetime {
             options,
             rng,
             parity,
+            is_direct,
             keys,
             objects: BTreeMap::new(),
             damaged: BTreeSet::new(),
@@ -83,7 +86,11 @@ impl Lifetime {
         match self.rng.below(20) {
             0..=6 => {
                 let bytes = content(self.rng.below(1 << 20), 1_000 + self.rng.below(60_000));
-                self.machine.put(key, bytes.clone()).await.unwrap();
+                if self.is_direct && self.rng.percent(70) {
+                    self.machine.put_direct(key, bytes.clone()).await.unwrap();
+                } else {
+                    self.machine.put(key, bytes.clone()).await.unwrap();
+                }
                 self.objects.insert(key, bytes);
             }
             7..=8 if self.objects.remove(&key).is_some() => self.machine.delete(key).await,
@@ -143,7 +150,7 @@ impl Lifetime {
         }
         let disk = self.machine.disks.disk(path(drive)).unwrap();
         for (file, len) in fragment_files(&disk) {
-            if file.starts_with("/fragments") {
+            if file.starts_with("/fragments") && len > 0 {
                 disk.flip_bit(&file, self.rng.below(len), 0).unwrap();
             }
         }
@@ -222,9 +229,9 @@ impl Lifetime {
     }
 }
 
-fn run_lifetime(seed: u64) {
+fn run_lifetime(seed: u64, is_direct: bool) {
     run(seed, async move {
-        let mut lifetime = Lifetime::start(seed).await;
+        let mut lifetime = Lifetime::start(seed, is_direct).await;
         // The scheme must be set before anything is packed.
         lifetime.machine.flush().await;
         for _ in 0..ROUNDS {
@@ -242,17 +249,20 @@ fn run_lifetime(seed: u64) {
 fn packs_survive_random_faults_commands_and_crashes() {
     let seeds = std::env::var("MINIKV_DRIVE_SEEDS").unwrap_or_else(|_| "1..3".to_owned());
     let (from, to) = seeds.split_once("..").unwrap();
-    (from.parse().unwrap()..to.parse().unwrap()).for_each(run_lifetime);
+    for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
+        println!("seed {seed}");
+        run_lifetime(seed, !seed.is_multiple_of(4));
+    }
 }
 
 #[test]
 #[ignore = "slow"]
 fn drive_wiped_while_it_is_attached_can_be_replaced() {
-    run_lifetime(1476);
+    run_lifetime(1476, false);
 }
 
 #[test]
 #[ignore = "slow"]
 fn drive_wiped_between_the_copies_of_its_label_is_rebuilt() {
-    run_lifetime(1378);
+    run_lifetime(1378, false);
 }

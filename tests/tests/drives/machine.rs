@@ -15,7 +15,7 @@ use minikv_core::node::{Node, NodeOptions, PackRows, StartError};
 use minikv_sim::SimMounts;
 use minikv_tests::client::TENANT;
 use minikv_tests::cluster::drives::{empty_drive, path, small_packs};
-use minikv_tests::cluster::objects::put_bytes;
+use minikv_tests::cluster::objects::{put_bytes, put_direct};
 use minikv_tests::invariants::packs::{self, PackDemands};
 use minikv_tests::world::small_options;
 
@@ -110,6 +110,11 @@ impl Machine {
             "etag",
         )
         .await
+    }
+
+    pub async fn put_direct(&self, n: u64, bytes: Bytes) -> Result<(), KvError> {
+        let (kv, key) = (self.node.kv(), n.to_string().into());
+        put_direct(&kv, &self.bucket, key, bytes, "etag").await
     }
 
     pub async fn put_all(&self, objects: Range<u64>) {

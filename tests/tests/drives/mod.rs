@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod cluster;
+mod direct;
+mod direct_cluster;
 mod identity;
 mod lifetimes;
 mod machine;

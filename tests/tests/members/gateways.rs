@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_core::env::disk::MemoryDisk;
-use minikv_core::env::sim::{Scope, Sim};
+use minikv_core::env::sim::{Scope, Sim, SimNet};
 use minikv_core::env::{Env, clock};
 use minikv_core::ids::NodeId;
 use minikv_core::kv::{AccountId, KvError, Limit, NewContent, NewPart, Refusal};
 use minikv_core::node::{Cluster, GatewayTokens, Joining, Node, NodeOptions};
+use minikv_tests::cluster::drives::small_packs;
 use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS};
 use minikv_tests::cluster::objects::{content, put_bytes};
 
@@ -22,10 +23,14 @@ pub struct Gateway {
 
 impl Gateway {
     pub async fn start(world: &World, token: u32) -> Gateway {
+        Gateway::join(&world.net, token).await
+    }
+
+    pub async fn join(net: &SimNet, token: u32) -> Gateway {
         let this = NodeId::of_gateway(token, &[5; 32]).0;
         let env = Env {
             disk: Arc::new(MemoryDisk::default()),
-            net: world.net.of(this),
+            net: net.of(this),
         };
         let mut options = NodeOptions::new("/gateway");
         options.data_groups = DATA_GROUPS;
@@ -33,6 +38,7 @@ impl Gateway {
         // The same limits as the simulated nodes, whose segments are short.
         options.limits.inline_bytes = 8 << 10;
         options.limits.chunk_bytes = 16 << 10;
+        options.limits.packs = small_packs();
         options.cluster = Some(Cluster::Join(Joining {
             cluster: CLUSTER,
             this,

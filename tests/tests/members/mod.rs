@@ -8,7 +8,7 @@ mod clocks;
 mod consensus;
 mod copies;
 mod full_disks;
-mod gateways;
+pub mod gateways;
 mod leaving;
 mod moving;
 mod reads;

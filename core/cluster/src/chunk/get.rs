@@ -5,7 +5,8 @@
 //!   truncated;
 //! * data that is missing or corrupt on this node is fetched from another replica, and the local
 //!   copy is repaired afterward. The reader gets an error only if no replica has the data;
-//! * a stream holds at most `READ_AHEAD` frames in memory, in addition to the one being sent;
+//! * a stream holds at most `READ_AHEAD` frames in memory, in addition to the one being sent. It reads
+//!   further ahead in a pack, to use all of its drives, but only within a budget that all streams share;
 //! * chunks that a stream has yet to read are pinned, so they are not released. If they are packed
 //!   meanwhile, the stream continues from their pack.
 
@@ -13,13 +14,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use minikv_base::ids::{ChunkId, PayloadId, StageId};
 use minikv_base::steps::{self, WaitStep as Waits};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
 use minikv_state::read::PackedRun;
 use minikv_storage::log::LogItem;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::fetch::{self, NotFetched};
 use crate::group::Group;
@@ -29,6 +31,8 @@ use crate::store::{ReadItemError, ReadSource};
 
 /// Number of frames read ahead of the one being sent.
 const READ_AHEAD: usize = 2;
+/// The same for a run in a pack, while the shared budget lasts.
+const MAX_READ_AHEAD: usize = 16;
 
 /// A contiguous part of an object's data, and the range to read from it.
 #[derive(Clone, Debug)]
@@ -97,12 +101,8 @@ async fn steps(
     };
     let reader = Arc::new(RunReader::new(drives, run));
     if let Some(at) = reader.locate(&group).await? {
-        let (offset, mut next) = (at.extent.offset, wanted.start);
-        let parts = at
-            .pack
-            .layout
-            .locate(offset + wanted.start..offset + wanted.end);
-        if offset + wanted.end > at.pack.layout.len {
+        let (parts, mut next) = (at.locate(wanted.clone()), wanted.start);
+        if !at.fits() {
             return Err(KvError::Damaged(format!("an extent exceeds {}", at.pack.id)).into());
         }
         reader.check_available(&group, &at, &wanted).await?;
@@ -288,6 +288,19 @@ pub(crate) async fn payload_on_peer(group: &Group, payload: PayloadId) -> ReadIt
     }
 }
 
+/// Permission to hold the result of one read.
+async fn read_permit(
+    own: Arc<Semaphore>,
+    shared: Option<Arc<Semaphore>>,
+) -> Option<OwnedSemaphorePermit> {
+    let spare = || shared?.try_acquire_owned().ok();
+    match own.clone().try_acquire_owned().ok().or_else(spare) {
+        Some(permit) => Some(permit),
+        // The semaphore is never closed.
+        None => own.acquire_owned().await.ok(),
+    }
+}
+
 /// Streams the bytes of these extents sequentially. `source` applies to loose frames on this node.
 pub fn content(
     drives: Arc<Drives>,
@@ -296,25 +309,32 @@ pub fn content(
     source: ReadSource,
 ) -> impl Stream<Item = Result<Bytes, ReadItemError>> + Send {
     let pins = Pins::on(group.clone(), &extents);
+    let (own, shared) = (
+        Arc::new(Semaphore::new(READ_AHEAD)),
+        drives.reads_ahead.clone(),
+    );
     let of_group = group.clone();
     let steps = stream::iter(extents)
         .then(move |extent| steps(drives.clone(), of_group.clone(), extent))
         .map_ok(|steps| stream::iter(steps.map(Ok::<Step, ReadItemError>)))
-        .try_flatten();
-    let reads = steps.map(move |step| {
+        .try_flatten()
+        .then(move |step| {
+            let shared = matches!(step, Ok(Step::Packed(..))).then(|| shared.clone());
+            read_permit(own.clone(), shared).map(|permit| (step, permit))
+        });
+    let reads = steps.map(move |(step, permit)| {
         let group = group.clone();
         let _held = &pins;
         async move {
-            steps::waits(
-                Waits::ReadContent,
-                Some(group.id),
-                read(&group, step?, source),
-            )
-            .await
+            let read = read(&group, step?, source);
+            let bytes = steps::waits(Waits::ReadContent, Some(group.id), read).await?;
+            Ok((bytes, permit))
         }
     });
     // Nothing is read after an error.
     reads
-        .buffered(READ_AHEAD)
-        .try_filter(|bytes| std::future::ready(!bytes.is_empty()))
+        .buffered(MAX_READ_AHEAD)
+        .try_filter_map(|(bytes, _permit)| {
+            std::future::ready(Ok((!bytes.is_empty()).then_some(bytes)))
+        })
 }

@@ -5,8 +5,9 @@
 //! replica stores its frames in its blob stream.
 //!
 //! ```text
-//!   body ──> put ──> replicate ──> receive, on each member ──> blob stream
-//!                      └── window, tally: which member has which frame
+//!   body ──> route ──> put ──> replicate ──> receive, on each member ──> blob stream
+//!              │                 └── window, tally: which member has which frame
+//!              └─────> `pack::append` ──> the drives
 //!   range ─> get ──> this node's disk, or `fetch` from another member ──> verified bytes
 //! ```
 //! Belongs here: moving object data between a request, this node's disk and the other replicas.
@@ -20,5 +21,6 @@ pub mod get;
 pub mod put;
 pub mod receive;
 pub(crate) mod replicate;
+pub(crate) mod route;
 pub(crate) mod tally;
 mod window;

@@ -23,7 +23,7 @@ use futures::stream::FuturesUnordered;
 use minikv_base::env::task;
 use minikv_base::ids::{StageId, VShard};
 use minikv_base::steps::{self, WaitStep};
-use minikv_base::types::content::ChunkRun;
+use minikv_base::types::content::{ChunkRun, Copies};
 use minikv_base::types::{KvError, Staged};
 use minikv_storage::log::Stream;
 
@@ -127,6 +127,14 @@ impl Stager {
         })
     }
 
+    pub(super) fn opened(&self) -> &WritableStage {
+        &self.opened
+    }
+
+    pub(super) fn store(&self) -> &LocalStore {
+        &self.store
+    }
+
     pub fn taken(&self) -> u64 {
         self.cutter.taken()
     }
@@ -140,15 +148,20 @@ impl Stager {
         self.opened.group.memory.touch(self.opened.stage);
     }
 
-    /// Accepts the next bytes of the body. Waits while the window is full.
-    pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), KvError> {
+    /// Checks that the stage is still open, and reserves quota for a body of `len` bytes.
+    pub(super) async fn admit(&mut self, len: u64) -> Result<(), KvError> {
         if self.opened.group.memory.is_abandoned(self.opened.stage) {
             return Err(KvError::Unavailable(
                 "the upload was abandoned because no data arrived for too long".to_owned(),
             ));
         }
         self.touch();
-        self.reserve(self.taken() + bytes.len() as u64).await?;
+        self.reserve(len).await
+    }
+
+    /// Accepts the next bytes of the body. Waits while the window is full.
+    pub async fn write(&mut self, mut bytes: Bytes) -> Result<(), KvError> {
+        self.admit(self.taken() + bytes.len() as u64).await?;
         while !bytes.is_empty() {
             if let Some((at, frame)) = self.cutter.take(&mut bytes) {
                 self.send(at, frame).await?;
@@ -211,14 +224,7 @@ impl Stager {
         self.flush().await?;
         self.touch();
         let len = self.taken();
-        let cut = ChunkLayout::of(self.opened.chunk_size);
-        let run = ChunkRun {
-            vshard: self.opened.vshard,
-            stage: self.opened.stage,
-            count: cut.map_or(0, |cut| cut.chunks(len)),
-            chunk_size: self.opened.chunk_size,
-            len,
-        };
+        let run = self.run_of(len);
         let copies = match self.replicator.take() {
             Some(replicator) if len > 0 => {
                 let group = Some(self.opened.group.id);
@@ -226,13 +232,29 @@ impl Stager {
             }
             _ => Vec::new(),
         };
+        Ok(self.finish_with(len, copies))
+    }
+
+    pub(super) fn run_of(&self, len: u64) -> ChunkRun {
+        let cut = ChunkLayout::of(self.opened.chunk_size);
+        ChunkRun {
+            vshard: self.opened.vshard,
+            stage: self.opened.stage,
+            count: cut.map_or(0, |cut| cut.chunks(len)),
+            chunk_size: self.opened.chunk_size,
+            len,
+        }
+    }
+
+    /// Ends a body of `len` bytes that is durable in these places.
+    pub(super) fn finish_with(mut self, len: u64, copies: Vec<Copies>) -> Staged {
         self.is_open = false;
         self.opened.group.memory.end_writing(self.opened.stage);
-        Ok(Staged {
+        Staged {
             stage: self.opened.stage,
-            run,
+            run: self.run_of(len),
             copies,
-        })
+        }
     }
 
     /// Abandons a body that will not be completed.

@@ -222,7 +222,7 @@ impl Group {
 
     /// The node to propose a command to. `asked` is the node that failed the last attempt, and
     /// `since` is the time of the first attempt.
-    pub(super) async fn leader_to_ask(
+    pub(crate) async fn leader_to_ask(
         &self,
         peers: &dyn Peers,
         asked: Option<NodeId>,

@@ -12,6 +12,7 @@ use minikv_state::apply_result::Done;
 use minikv_state::cluster_version::{REPLACES_TAGS, REVISIONS};
 use minikv_state::entry::{self, Body};
 use minikv_state::lock;
+use minikv_state::packs::appends::are_acknowledgments;
 use minikv_state::read::{self, Decisions, Lookup};
 use minikv_storage::log::WriteKind;
 
@@ -19,7 +20,7 @@ use super::Kv;
 use super::plan::{CommandOutcome, CommandPlan};
 use super::read_fence::needs_fence;
 use crate::chunk::put::abandon;
-use crate::chunk::replicate;
+use crate::chunk::{replicate, route};
 use crate::txn::resolver;
 
 impl Kv {
@@ -383,7 +384,7 @@ impl ContentClaim {
 
     /// Proposes the command that `make` builds from the target and content, and retries until there
     /// is a final result. If replicas without the chunks have joined in the meantime, sends them
-    /// the chunks and claims again.
+    /// the chunks and claims again. A run whose pack was closed moves to the log first.
     pub(super) async fn run(
         &mut self,
         plan: &mut CommandPlan<'_>,
@@ -400,10 +401,17 @@ impl ContentClaim {
                 return outcome.done();
             };
             let group = &plan.route.group;
-            // This node must first learn the membership that caused the claim to be rejected.
-            Box::pin(group.query(read::members)).await?;
-            let copies = std::mem::take(&mut staged.copies);
-            staged.copies = Box::pin(replicate::complete(group, &staged.run, copies)).await?;
+            if are_acknowledgments(&staged.copies) {
+                let drives = &plan.kv.router().drives;
+                let moved = Box::pin(route::move_to_log(drives, group, staged)).await;
+                *staged = moved.map_err(|error| drives.space.explain(error))?;
+                plan.restart_timeout();
+            } else {
+                // This node must first learn the membership that caused the claim to be rejected.
+                Box::pin(group.query(read::members)).await?;
+                let copies = std::mem::take(&mut staged.copies);
+                staged.copies = Box::pin(replicate::complete(group, &staged.run, copies)).await?;
+            }
             self.content = entry::staged(staged);
         }
         Err(KvError::Unavailable(

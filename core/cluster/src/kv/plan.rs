@@ -35,7 +35,7 @@ pub(super) enum CommandOutcome {
     PartsChanged,
     /// The copy's source has been replaced by another version.
     SourceChanged,
-    /// Too few of the current replicas hold the chunks.
+    /// Too few of the current replicas hold the chunks, or a pack accepts no further run.
     StalePlacement,
 }
 
@@ -55,7 +55,7 @@ impl CommandOutcome {
 
 /// A command on one key while it is being planned.
 pub(super) struct CommandPlan<'a> {
-    kv: &'a Kv,
+    pub kv: &'a Kv,
     pub bucket: Bucket,
     pub key: &'a Bytes,
     pub route: Route,
@@ -78,6 +78,11 @@ impl<'a> CommandPlan<'a> {
             deadline: clock::now() + REPLAN_TIMEOUT,
             lacked_room: 0,
         })
+    }
+
+    /// Call after work that takes time in proportion to the content.
+    pub(super) fn restart_timeout(&mut self) {
+        self.deadline = clock::now() + REPLAN_TIMEOUT;
     }
 
     pub(super) fn target(&self) -> wire::Target {

@@ -4,19 +4,90 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use minikv_base::ids::StageId;
 use minikv_base::types::{Bucket, Conditions, KvError, NewContent, Refusal, Staged, UploadId};
+use minikv_proto::append::take_lease;
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
 use minikv_state::entry::{self, Body};
+use minikv_state::read::StoredPack;
 use minikv_storage::log::WriteKind;
 
 use super::Kv;
 use super::objects::unexpected;
-use super::plan::CommandPlan;
+use super::plan::{CommandOutcome, CommandPlan};
 use crate::chunk::put::{Extend, Stager, WritableStage, abandon, chunk_size};
+use crate::chunk::route::{DirectPlan, RoutedStager};
+use crate::pack::lease_command;
 
 /// The initial reservation for a body without a declared length. It is extended as the body grows.
 const FIRST_RESERVE: u64 = 4 << 20;
+
+/// How often a writer asks for another pack if the one that it was offered has been taken.
+const LEASE_ATTEMPTS: usize = 2;
+
+/// What a stage is opened for.
+struct StageRequest {
+    key: Bytes,
+    declared: Option<u64>,
+    conditions: Option<wire::Conditions>,
+    /// Empty unless the body is a part.
+    upload: Bytes,
+    /// Whether a large body may go straight to the drives.
+    is_direct: bool,
+}
+
+impl StageRequest {
+    fn for_object(key: Bytes, declared: Option<u64>, conditions: &Conditions) -> StageRequest {
+        StageRequest {
+            key,
+            declared,
+            conditions: entry::conditions(conditions),
+            upload: Bytes::new(),
+            is_direct: false,
+        }
+    }
+
+    fn for_part(
+        key: Bytes,
+        declared: Option<u64>,
+        upload: UploadId,
+    ) -> Result<StageRequest, KvError> {
+        let name = upload.open().ok_or(Refusal::NoSuchUpload)?;
+        Ok(StageRequest {
+            upload: Bytes::copy_from_slice(&name),
+            ..StageRequest::for_object(key, declared, &Conditions::default())
+        })
+    }
+
+    fn direct(self) -> StageRequest {
+        StageRequest {
+            is_direct: true,
+            ..self
+        }
+    }
+
+    fn reserve(&self) -> u64 {
+        self.declared.unwrap_or(FIRST_RESERVE)
+    }
+
+    fn entry(&self, target: wire::Target) -> wire::OpenStage {
+        wire::OpenStage {
+            target: Some(target),
+            conditions: self.conditions.clone(),
+            principal: Bytes::new(),
+            reserve: self.reserve(),
+            upload: self.upload.clone(),
+        }
+    }
+}
+
+fn opened_stage(outcome: CommandOutcome) -> Result<StageId, KvError> {
+    match outcome.done()? {
+        Done::Stage(stage) => Ok(stage),
+        other => Err(unexpected(&other)),
+    }
+}
 
 impl Kv {
     /// Opens a stage for a large body. Objects larger than `inline_limit` need one. `declared` is
@@ -30,14 +101,22 @@ impl Kv {
         conditions: &Conditions,
     ) -> Result<StageWriter, KvError> {
         self.prepare_for(conditions).await?;
-        self.stage(
-            bucket,
-            key,
-            declared,
-            entry::conditions(conditions),
-            Bytes::new(),
-        )
-        .await
+        let request = StageRequest::for_object(key, declared, conditions);
+        self.stage(bucket, request).await
+    }
+
+    /// Like `open_stage`, but a body of several MiB may go straight to the drives. Claim it with `put`,
+    /// not in a transaction.
+    pub async fn open_direct_stage(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        declared: Option<u64>,
+        conditions: &Conditions,
+    ) -> Result<StageWriter, KvError> {
+        self.prepare_for(conditions).await?;
+        let request = StageRequest::for_object(key, declared, conditions);
+        self.stage(bucket, request.direct()).await
     }
 
     /// Opens a stage for a part. A part of up to `inline_limit` bytes may go inline instead.
@@ -49,9 +128,20 @@ impl Kv {
         _number: u32,
         declared: Option<u64>,
     ) -> Result<StageWriter, KvError> {
-        let name = upload.open().ok_or(Refusal::NoSuchUpload)?;
-        self.stage(bucket, key, declared, None, Bytes::copy_from_slice(&name))
-            .await
+        let request = StageRequest::for_part(key, declared, upload)?;
+        self.stage(bucket, request).await
+    }
+
+    /// Like `open_part_stage`, but a part of several MiB may go straight to the drives.
+    pub async fn open_direct_part_stage(
+        &self,
+        bucket: &Bucket,
+        key: Bytes,
+        upload: UploadId,
+        declared: Option<u64>,
+    ) -> Result<StageWriter, KvError> {
+        let request = StageRequest::for_part(key, declared, upload)?;
+        self.stage(bucket, request.direct()).await
     }
 
     /// Abandons a staged body that will not be claimed.
@@ -70,37 +160,78 @@ impl Kv {
         self.inner.inline_bytes
     }
 
+    /// Commits the entry that opens the stage. If the body is known to be large, that entry also
+    /// leases a pack.
+    async fn commit_stage(
+        &self,
+        plan: &mut CommandPlan<'_>,
+        request: &StageRequest,
+    ) -> Result<(StageId, Option<DirectPlan>), KvError> {
+        let drives = &self.router().drives;
+        let threshold = drives.direct_threshold().filter(|_| request.is_direct);
+        let mut direct = None;
+        match (threshold, request.declared) {
+            (Some(threshold), None) => direct = Some(DirectPlan::Undecided { threshold }),
+            (Some(threshold), Some(declared)) if declared > threshold => {
+                if let Some(memory) = drives.admit_run(declared).await
+                    && let Some((stage, pack)) = self.lease(plan, request, declared).await?
+                {
+                    let leased = DirectPlan::Leased {
+                        memory,
+                        pack,
+                        declared,
+                    };
+                    return Ok((stage, Some(leased)));
+                }
+                drives.count_fallback();
+                plan.restart_timeout();
+            }
+            _ => {}
+        }
+        let open = |target| Body::OpenStage(request.entry(target));
+        let opened = plan.run(WriteKind::Ordinary, &[], open).await?;
+        Ok((opened_stage(opened)?, direct))
+    }
+
+    /// Opens the stage together with a lease. `None` if it has opened nothing.
+    async fn lease(
+        &self,
+        plan: &mut CommandPlan<'_>,
+        request: &StageRequest,
+        len: u64,
+    ) -> Result<Option<(StageId, StoredPack)>, KvError> {
+        for _ in 0..LEASE_ATTEMPTS {
+            let (drives, route) = (&self.router().drives, &plan.route);
+            let Some(pack) = drives.choose_pack(&route.group, route.vshard, len).await else {
+                break;
+            };
+            plan.restart_timeout();
+            let open =
+                |target| lease_command(&pack, take_lease::Stage::Open(request.entry(target)));
+            match plan.run(WriteKind::Ordinary, &[], open).await? {
+                CommandOutcome::StalePlacement => {}
+                opened => return Ok(Some((opened_stage(opened)?, pack))),
+            }
+        }
+        Ok(None)
+    }
+
     fn stage<'a>(
         &'a self,
         bucket: &'a Bucket,
-        key: Bytes,
-        declared: Option<u64>,
-        conditions: Option<wire::Conditions>,
-        upload: Bytes,
+        request: StageRequest,
     ) -> BoxFuture<'a, Result<StageWriter, KvError>> {
         Box::pin(async move {
-            let reserve = declared.unwrap_or(FIRST_RESERVE);
-            let mut plan = CommandPlan::new(self, bucket, &key)?;
-            let opened = plan.run(WriteKind::Ordinary, &[], |target| {
-                Body::OpenStage(wire::OpenStage {
-                    target: Some(target),
-                    conditions: conditions.clone(),
-                    principal: Bytes::new(),
-                    reserve,
-                    upload: upload.clone(),
-                })
-            });
-            let stage = match opened.await?.done()? {
-                Done::Stage(stage) => stage,
-                other => return Err(unexpected(&other)),
-            };
+            let mut plan = CommandPlan::new(self, bucket, &request.key)?;
+            let (stage, direct) = self.commit_stage(&mut plan, &request).await?;
             let opened = WritableStage {
                 group: plan.route.group.clone(),
                 vshard: plan.route.vshard,
                 stage,
                 chunk_size: chunk_size(self.inner.chunk_bytes, self.inner.store.arriving()),
-                reserved: reserve,
+                reserved: request.reserve(),
             };
+            let key = request.key.clone();
             let (kv, bucket) = (self.clone(), Arc::new(plan.bucket));
             let extend: Extend = Box::new(move |total| {
                 let (kv, bucket, key) = (kv.clone(), bucket.clone(), key.clone());
@@ -118,7 +249,7 @@ impl Kv {
             });
             let stager = Stager::new(self.inner.store.clone(), opened, extend).await?;
             Ok(StageWriter {
-                stager,
+                stager: RoutedStager::new(stager, self.router().drives.clone(), direct).await?,
                 kv: self.clone(),
             })
         })
@@ -130,20 +261,19 @@ impl Kv {
 ///
 /// If it is dropped without `finish`, the stage is abandoned soon.
 pub struct StageWriter {
-    stager: Stager,
+    stager: RoutedStager,
     kv: Kv,
 }
 
 impl StageWriter {
     /// The length of a whole frame. A body that comes in pieces of this length is not copied.
     pub fn frame_len(&self) -> usize {
-        self.stager.frame_len()
+        self.stager.stager().frame_len()
     }
 
     /// Waits while too many bytes are in flight to the disk, or while packing frees space on it.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), KvError> {
         let space = &self.kv.router().drives.space;
-        space.wait(&self.kv.inner.store.log).await;
         self.stager
             .write(bytes)
             .await
@@ -153,7 +283,7 @@ impl StageWriter {
     /// Call this when the client has sent data, but not yet enough to write. It keeps a slow stage
     /// from being abandoned.
     pub fn touch(&self) {
-        self.stager.touch();
+        self.stager.stager().touch();
     }
 
     /// Bytes accepted so far.
@@ -165,7 +295,7 @@ impl StageWriter {
         self.len() == 0
     }
 
-    /// Ends the body. Returns once every frame is durable on a majority of the group's members.
+    /// Ends the body. Returns once it is durable on a majority of the group's members, or on the drives.
     pub fn finish(self) -> BoxFuture<'static, Result<Staged, KvError>> {
         Box::pin(async move {
             let space = &self.kv.router().drives.space;

@@ -48,7 +48,7 @@ impl Default for Hedging {
 }
 
 impl Hedging {
-    fn avoid(&self, pack: &StoredPack, slot: usize) {
+    pub(super) fn avoid(&self, pack: &StoredPack, slot: usize) {
         if let Some((drive, _)) = pack.file(slot) {
             self.avoided.lock().insert(drive, clock::now());
         }
@@ -81,7 +81,7 @@ impl Drives {
         })
     }
 
-    /// Reads at most `BLOCKS_PER_READ` blocks of a slot as they are stored, including their checksums.
+    /// Reads at most a MiB of blocks of a slot as they are stored, including their checksums.
     pub async fn read_blocks(
         &self,
         pack: &StoredPack,

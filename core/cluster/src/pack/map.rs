@@ -10,6 +10,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{DriveId, GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_proto::row;
+use minikv_state::cluster_version::VersionRow;
 use minikv_state::read;
 use parking_lot::RwLock;
 
@@ -81,9 +82,12 @@ impl Drives {
         let directory = self.groups.get(GroupId::DIRECTORY)?;
         let rows = directory.query(|view| {
             let (settings, drives) = (read::drive_settings(view), read::drives(view));
-            Ok((ClusterState::read(view)?, settings?, drives?))
+            let version = VersionRow::read(view);
+            Ok((ClusterState::read(view)?, version?, settings?, drives?))
         });
-        let (cluster, settings, drives) = rows.await?;
+        let (cluster, version, settings, drives) = rows.await?;
+        // Direct writes depend on it, and a node without peers reads it only rarely.
+        self.cluster_cache.learn_version(version.version());
         // Placement depends on the nodes too, and must never see drives without them.
         self.cluster_cache.learn(cluster);
         self.cluster_cache.learn_drives_revision(settings.revision);

@@ -6,12 +6,16 @@
 //! | `rpc` | requests to a drive, and the handler on its node |
 //! | `blocks` | reads blocks of a fragment, and decodes them from other fragments if that fails |
 //! | `run` | reads a run from its pack, and follows it when it moves |
+//! | `direct` | the memory and the pack for a run that bypasses the log |
+//! | `append` | encodes such a run, and appends it to the pack |
 //! | `space` | holds back writes while packing frees space in the data directories |
 //!
-//! Elsewhere: the files on a drive (`storage::drive`), the rows (`state::packs`), writing and
-//! repairing packs (`minikv-drives`).
+//! Elsewhere: the files on a drive (`storage::drive`), the rows (`state::packs`), packing loose runs
+//! and repairing packs (`minikv-drives`).
 
+mod append;
 mod blocks;
+mod direct;
 mod map;
 mod rpc;
 mod run;
@@ -20,15 +24,20 @@ mod space;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-use minikv_base::ids::GroupId;
-use minikv_base::ids::{DriveId, NodeId, StageId};
+use minikv_base::env::host;
+use minikv_base::ids::{DriveId, GroupId, NodeId, StageId};
 use minikv_storage::drive::Drive;
 use parking_lot::RwLock;
+use tokio::sync::Semaphore;
 
+pub(crate) use self::append::{RunAppender, read_back};
 use self::blocks::Hedging;
+use self::direct::DirectWrites;
+pub use self::direct::{AppendService, DirectWriteCounts};
+pub(crate) use self::direct::{MemoryShare, lease_command};
 pub use self::map::DriveMap;
 use self::map::MapCache;
-pub use self::rpc::error_answer;
+pub use self::rpc::{error_answer, piece_from_wire};
 pub(crate) use self::run::RunReader;
 pub use self::space::SpaceGate;
 use crate::group::cluster_cache::ClusterCache;
@@ -53,6 +62,9 @@ pub struct Drives {
     local: RwLock<Vec<Arc<Drive>>>,
     map: MapCache,
     hedging: Hedging,
+    direct: DirectWrites,
+    /// One permit for each read of about a MiB that downloads may start beyond their own share.
+    pub(crate) reads_ahead: Arc<Semaphore>,
     pub space: SpaceGate,
     /// Reads that were decoded from parity since the process started.
     pub degraded_reads: AtomicU64,
@@ -76,6 +88,10 @@ impl Drives {
             local: RwLock::default(),
             map: MapCache::default(),
             hedging: Hedging::default(),
+            direct: DirectWrites::default(),
+            reads_ahead: Arc::new(Semaphore::new(
+                (host::memory_bytes() >> 28).clamp(16, 1024) as usize
+            )),
             space: SpaceGate::default(),
             degraded_reads: AtomicU64::new(0),
         }

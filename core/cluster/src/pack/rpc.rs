@@ -13,14 +13,20 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use minikv_base::buffers::Buffer;
 use minikv_base::env::clock;
-use minikv_base::ids::{DriveId, GroupId, NodeId, VShard};
+use minikv_base::ids::{DriveId, GroupId, NodeId, StageId, VShard};
 use minikv_base::types::content::vshard_of;
+use minikv_proto::append::Piece;
+use minikv_proto::control::{request, response};
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_proto::peer::{ask, reply};
 use minikv_state::entry::crc64;
-use minikv_storage::drive::{Drive, DriveError, FragmentName, PackLayout, PackTrailer, SlotBlocks};
+use minikv_storage::drive::{
+    AppendPiece, Drive, DriveError, FragmentName, PAGE_BLOCK_BYTES, PackLayout, PackTrailer,
+    SlotBlocks,
+};
 
 use super::Drives;
+use crate::replica::peers::{PeerError, Peers};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// A lost message is sent again, for about as long as a slow drive may take.
@@ -42,6 +48,68 @@ fn file_to_wire(drive: DriveId, name: &FragmentName) -> wire::FragmentFile {
         vshard: u32::from(name.vshard.0),
         name: name.to_string(),
     }
+}
+
+fn file_from_wire(file: Option<wire::FragmentFile>) -> Result<(DriveId, FragmentName), DriveError> {
+    let file = file.unwrap_or_default();
+    let name = FragmentName::parse(vshard_of(file.vshard).map_err(unavailable)?, &file.name);
+    let name = name.ok_or_else(|| unavailable("invalid name of a fragment"))?;
+    Ok((DriveId(file.drive), name))
+}
+
+/// Decodes a piece, and verifies its blocks.
+pub fn piece_from_wire(piece: Piece) -> Result<(DriveId, AppendPiece), DriveError> {
+    let (drive, name) = file_from_wire(piece.file)?;
+    let checksums = SlotBlocks {
+        pack: name.pack,
+        slot: name.slot,
+        block_bytes: PAGE_BLOCK_BYTES,
+    };
+    let fits = piece.offset < u64::MAX / 2;
+    if !fits || checksums.verify(piece.offset, &piece.bytes).is_err() {
+        return Err(unavailable("blocks were corrupted in transit"));
+    }
+    let piece = AppendPiece {
+        name,
+        stage: StageId::of_row(piece.stage.as_ref()).map_err(unavailable)?,
+        start: piece.start,
+        offset: piece.offset,
+        expected_end: piece.expected_end,
+        is_last: piece.last,
+        bytes: piece.bytes,
+    };
+    Ok((drive, piece))
+}
+
+/// Sends a request again if it has timed out.
+async fn repeat<T>(
+    attempts: u32,
+    timeout: Duration,
+    send: impl Fn() -> BoxFuture<'static, Result<T, PeerError>>,
+) -> Result<T, DriveError> {
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        let began = clock::now();
+        match send().await {
+            Err(_) if attempt < attempts && began.elapsed() >= timeout => {}
+            outcome => return outcome.map_err(unavailable),
+        }
+    }
+}
+
+fn outcome_from_wire(error: String, is_damaged: bool) -> Result<(), DriveError> {
+    if error.is_empty() {
+        Ok(())
+    } else if is_damaged {
+        Err(DriveError::Damaged(error))
+    } else {
+        Err(DriveError::Unavailable(error))
+    }
+}
+
+fn unexpected(node: NodeId) -> DriveError {
+    unavailable(format!("node {} sent an unexpected response", node.0))
 }
 
 /// The response that carries an error.
@@ -94,34 +162,23 @@ impl Drives {
         timeout: Duration,
         attempts: u32,
     ) -> Result<wire::Answer, DriveError> {
-        let peers = self.link.get().and_then(|link| link.peers.as_ref());
-        let peers = peers.ok_or_else(|| unavailable(format!("node {} is not running", node.0)))?;
+        let peers = self.peers_for(node)?;
         let request = ask::What::Drive(wire::Ask { what: Some(what) });
-        let mut attempt = 0;
-        loop {
-            attempt += 1;
-            let began = clock::now();
-            return match peers
-                .ask(node, GroupId::DIRECTORY, request.clone(), timeout)
-                .await
-            {
-                Ok(reply::What::Drive(answer)) if answer.error.is_empty() => Ok(answer),
-                Ok(reply::What::Drive(answer)) if answer.damaged => {
-                    Err(DriveError::Damaged(answer.error))
-                }
-                Ok(reply::What::Drive(answer)) => Err(unavailable(answer.error)),
-                Ok(_) => Err(unavailable(format!(
-                    "node {} sent an unexpected response",
-                    node.0
-                ))),
-                Err(_) if attempt < attempts && began.elapsed() >= timeout => continue,
-                Err(error) => Err(unavailable(error)),
-            };
-        }
+        let send = || peers.ask(node, GroupId::DIRECTORY, request.clone(), timeout);
+        let reply::What::Drive(mut answer) = repeat(attempts, timeout, send).await? else {
+            return Err(unexpected(node));
+        };
+        outcome_from_wire(std::mem::take(&mut answer.error), answer.damaged)?;
+        Ok(answer)
+    }
+
+    fn peers_for(&self, node: NodeId) -> Result<&dyn Peers, DriveError> {
+        let peers = self.link.get().and_then(|link| link.peers.as_deref());
+        peers.ok_or_else(|| unavailable(format!("node {} is not running", node.0)))
     }
 
     /// Names the drive in an error.
-    fn of_drive(&self, drive: DriveId, error: DriveError) -> DriveError {
+    pub(super) fn of_drive(&self, drive: DriveId, error: DriveError) -> DriveError {
         let name = match self.map().drives.get(&drive) {
             Some(row) => format!("drive {}", row.number),
             None => format!("drive {:016x}", drive.0),
@@ -218,6 +275,38 @@ impl Drives {
                 .map(drop)
         };
         write.await.map_err(|error| self.of_drive(drive, error))
+    }
+
+    /// Writes the next piece of a run. After the last piece, the run is durable.
+    pub(super) async fn append(
+        &self,
+        drive: DriveId,
+        piece: AppendPiece,
+    ) -> Result<(), DriveError> {
+        let append = async {
+            let node = match self.route(drive).await? {
+                Route::Local(local) => return local.append(piece).await,
+                Route::Remote(node) => node,
+            };
+            let peers = self.peers_for(node)?;
+            let request = request::What::Append(Piece {
+                file: Some(file_to_wire(drive, &piece.name)),
+                stage: Some(piece.stage.to_row()),
+                start: piece.start,
+                offset: piece.offset,
+                expected_end: piece.expected_end,
+                last: piece.is_last,
+                bytes: piece.bytes,
+            });
+            let send = || peers.control(node, request.clone(), ATTEMPT_TIMEOUT);
+            match repeat(WRITE_ATTEMPTS, ATTEMPT_TIMEOUT, send).await? {
+                response::What::Appended(outcome) => {
+                    outcome_from_wire(outcome.error, outcome.damaged)
+                }
+                _ => Err(unexpected(node)),
+            }
+        };
+        append.await.map_err(|error| self.of_drive(drive, error))
     }
 
     /// The files of a shard on a drive.
@@ -329,7 +418,8 @@ impl Drives {
         Ok(answer)
     }
 
-    async fn require_local(&self, drive: DriveId) -> Result<Arc<Drive>, DriveError> {
+    /// The drive, if it is online on this node.
+    pub async fn require_local(&self, drive: DriveId) -> Result<Arc<Drive>, DriveError> {
         match self.route(drive).await? {
             Route::Local(local) => Ok(local),
             Route::Remote(node) => Err(unavailable(format!("it has moved to node {}", node.0))),
@@ -340,9 +430,7 @@ impl Drives {
         &self,
         file: Option<wire::FragmentFile>,
     ) -> Result<(Arc<Drive>, FragmentName), DriveError> {
-        let file = file.unwrap_or_default();
-        let name = FragmentName::parse(vshard_of(file.vshard).map_err(unavailable)?, &file.name);
-        let name = name.ok_or_else(|| unavailable("invalid name of a fragment"))?;
-        Ok((self.require_local(DriveId(file.drive)).await?, name))
+        let (drive, name) = file_from_wire(file)?;
+        Ok((self.require_local(drive).await?, name))
     }
 }

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use minikv_base::ids::ChunkId;
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
-use minikv_state::read::{self, PackedRun};
-use minikv_storage::drive::{DriveError, SlotBlocks};
+use minikv_state::read::{self, PackedRun, StoredPack};
+use minikv_storage::drive::{DriveError, FragmentRange, SlotBlocks};
 use minikv_storage::log::LogItem;
 use parking_lot::Mutex;
 
@@ -101,13 +101,13 @@ impl RunReader {
         at: &Arc<PackedRun>,
         wanted: &Range<u64>,
     ) -> Result<(), ReadItemError> {
-        let (pack, offset) = (&at.pack, at.extent.offset);
+        let pack = &at.pack;
         let is_out = |slot: &usize| self.drives.is_likely_unreadable(pack, *slot);
         if (0..pack.layout.scheme.width()).filter(is_out).count() <= pack.layout.scheme.parity() {
             return Ok(());
         }
         let mut next = wanted.start;
-        for part in pack.layout.locate(offset + next..offset + wanted.end) {
+        for part in at.locate(wanted.clone()) {
             if is_out(&part.slot) {
                 return Box::pin(self.read(group, at.clone(), next..next + 1))
                     .await
@@ -119,26 +119,13 @@ impl RunReader {
     }
 
     async fn read_at(&self, at: &PackedRun, wanted: &Range<u64>) -> Result<Bytes, DriveError> {
-        let (pack, offset) = (&at.pack, at.extent.offset);
         let mut joined = Vec::new();
-        for part in pack
-            .layout
-            .locate(offset + wanted.start..offset + wanted.end)
-        {
-            let mut blocks = self
-                .drives
-                .read_blocks(pack, part.slot, part.blocks)
-                .await?;
-            let checksums = SlotBlocks {
-                pack: pack.id,
-                slot: part.slot as u8,
-                block_bytes: pack.layout.block_bytes(),
-            };
-            checksums.strip(&mut blocks);
-            if part.wanted.len() as u64 == wanted.end - wanted.start {
-                return Ok(Bytes::from(blocks).slice(part.wanted));
+        for part in at.locate(wanted.clone()) {
+            let bytes = self.drives.read_part(&at.pack, part).await?;
+            if bytes.len() as u64 == wanted.end - wanted.start {
+                return Ok(bytes);
             }
-            joined.extend_from_slice(&blocks[part.wanted]);
+            joined.extend_from_slice(&bytes);
         }
         if joined.len() as u64 != wanted.end - wanted.start {
             return Err(DriveError::Damaged(
@@ -173,6 +160,22 @@ fn unreadable(at: &PackedRun, error: DriveError) -> KvError {
 }
 
 impl Drives {
+    /// Reads contiguous bytes of one data fragment, without their checksums.
+    pub async fn read_part(
+        &self,
+        pack: &StoredPack,
+        part: FragmentRange,
+    ) -> Result<Bytes, DriveError> {
+        let mut blocks = self.read_blocks(pack, part.slot, part.blocks).await?;
+        let checksums = SlotBlocks {
+            pack: pack.id,
+            slot: part.slot as u8,
+            block_bytes: pack.layout.block_bytes(),
+        };
+        checksums.strip(&mut blocks);
+        Ok(Bytes::from(blocks).slice(part.wanted))
+    }
+
     /// Reads what used to be one frame of a run. Returns `None` if the run is not packed.
     pub async fn read_frame(
         self: &Arc<Self>,

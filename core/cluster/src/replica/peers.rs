@@ -59,7 +59,8 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<reply::What, PeerError>>;
 
-    /// Sends a control request to node `to`. It does not wait behind entries or object data.
+    /// Sends a control request to node `to`. Unless it carries object data, it waits behind neither
+    /// entries nor object data.
     fn control(
         &self,
         to: NodeId,

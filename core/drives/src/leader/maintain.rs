@@ -217,14 +217,17 @@ impl Packer {
     }
 
     async fn drop_pack(&self, group: &Group, pack: &StoredPack) -> Result<bool, KvError> {
-        if pack
-            .live_files()
-            .any(|(_, name)| self.writing.lock().contains(&name.nonce))
-        {
+        if self.is_about_to_grow(pack) {
             return Ok(false);
         }
         // The pack may have been sealed and attached since the scan.
-        let now = read::pack(&*group.replica.view(), pack.vshard, pack.id).map_err(unreadable)?;
+        let now = {
+            let view = group.replica.view();
+            let appendable =
+                read::appendable_pack(&*view, pack.vshard, pack.id).map_err(unreadable)?;
+            let now = read::pack(&*view, pack.vshard, pack.id).map_err(unreadable)?;
+            now.filter(|_| appendable.is_none_or(|one| one.lease.is_none()))
+        };
         let Some(pack) = now.filter(|pack| pack.row.live == 0) else {
             return Ok(false);
         };
@@ -242,6 +245,9 @@ impl Packer {
         let files: Vec<_> = slots
             .filter_map(|(at, slot)| Some(pack.file_at(at, slot.pending.as_ref()?)))
             .collect();
+        if files.is_empty() {
+            return Ok(self.close_pack(group, pack, false).await?.is_some());
+        }
         let stale = files
             .first()
             .filter(|(_, name)| !self.writing.lock().contains(&name.nonce));
@@ -270,10 +276,14 @@ impl Packer {
         let fits = moves
             .iter()
             .all(|(_, to)| with_space.iter().any(|drive| drive.id == *to));
-        if fits {
-            self.move_fragments(group, &available, pack, moves).await?;
+        if !fits {
+            return Ok(false);
         }
-        Ok(fits)
+        let Some(pack) = self.close_pack(group, pack, false).await? else {
+            return Ok(false);
+        };
+        self.move_fragments(group, &available, &pack, moves).await?;
+        Ok(true)
     }
 
     async fn repair(&self, group: &Group, pack: &StoredPack) -> Result<bool, KvError> {
@@ -284,7 +294,15 @@ impl Packer {
         if moves.is_empty() || self.recently_unreadable(pack.id.0).is_some() {
             return Ok(false);
         }
-        let moved = self.move_fragments(group, topology, pack, &moves).await;
+        // A drain can wait for an upload. Lost redundancy cannot.
+        let is_complete = health::margin(topology, pack) == Some(pack.layout.scheme.parity());
+        if is_complete && Packer::strands_writer(group, pack, &moves)? {
+            return Ok(false);
+        }
+        let Some(pack) = self.close_pack(group, pack, true).await? else {
+            return Ok(false);
+        };
+        let moved = self.move_fragments(group, topology, &pack, &moves).await;
         if let Err(KvError::Damaged(what)) = &moved {
             self.note_unreadable(pack.id.0, what.clone());
         }
@@ -312,9 +330,17 @@ impl Packer {
         };
         let mut sources = Vec::new();
         for pack in packs {
-            let (trailer, _) = self.trailer_of(pack, topology).await?;
+            let revoke = tasks::is_hurt(topology, pack);
+            let Some(pack) = self.close_pack(group, pack, revoke).await? else {
+                continue;
+            };
+            let stored = if pack.is_appended() {
+                self.appended_runs(&pack).await?
+            } else {
+                self.trailer_of(&pack, topology).await?.0.runs
+            };
             let (view, mut runs) = (group.replica.view(), Vec::new());
-            for run in trailer.runs {
+            for run in stored {
                 let extent = read::extent(&*view, run.vshard, run.stage).map_err(unreadable)?;
                 if extent.is_some_and(|extent| extent.pack == pack.id) {
                     runs.push(PackSource {

@@ -6,6 +6,7 @@
 //! | `pack_loose` | decides when loose runs are packed |
 //! | `on_request` | packs given runs during a restore |
 //! | `write` | writes one pack |
+//! | `appends` | offers packs to writers that append their own runs, and closes those packs |
 //! | `release` | releases superseded locations, and tracks the space in the data directory |
 //! | `maintain` | drops, repairs, repacks and rebalances |
 //! | `moves` | rebuilds or moves fragments of one pack |
@@ -15,6 +16,7 @@
 //! Always true: nothing here must survive a change of leader. Apply rejects entries that are out of
 //! date, and the next leader abandons unfinished files.
 
+mod appends;
 mod backfill;
 mod lost;
 mod maintain;
@@ -59,6 +61,9 @@ pub(crate) struct Packer {
     node: Arc<DriveNode>,
     /// The nonces of the placements that this process is writing.
     writing: Mutex<BTreeSet<u64>>,
+    offers: Mutex<appends::Offers>,
+    /// `DriveNode::bytes_transferred` at the last round of packing.
+    transferred: AtomicU64,
     /// One permit per MiB of buffers.
     memory: Semaphore,
     /// For each drive to which fragments are being copied.
@@ -113,6 +118,8 @@ impl Packer {
         Packer {
             node,
             writing: Mutex::default(),
+            offers: Mutex::default(),
+            transferred: AtomicU64::new(0),
             memory: Semaphore::new(write::MEMORY_MIB as usize),
             repair_budgets: Mutex::default(),
             unreadable: Mutex::default(),

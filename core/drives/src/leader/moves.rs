@@ -79,7 +79,11 @@ impl Packer {
     ) -> Result<(), KvError> {
         let (writing, drives) = (self.begin_writing(), self.node.drives());
         let change = |change| change_packs(group, pack.vshard, Some(pack.id), change);
-        let (_, trailer) = self.trailer_of(pack, topology).await?;
+        let trailer = if pack.is_appended() {
+            Bytes::new()
+        } else {
+            self.trailer_of(pack, topology).await?.1
+        };
         let place = wire::PlaceFragments {
             nonce: writing.nonce,
             moves: moves
@@ -176,27 +180,34 @@ impl Packer {
             minikv_base::planted!("rebuilt-fragment-not-compared" => blocks[0] ^= 1);
             digest.update(&blocks);
             let len = blocks.len() as u32;
+            // Before the file is complete, because a recovery may adopt any complete file.
+            if offset + u64::from(len) == pack.layout.body_len() {
+                require_original(pack, slot, digest.finalize())?;
+            }
             let write = drives.write(to, pack.file_len(), offset, blocks.into());
             offset += u64::from(len);
             let written;
             (written, next) = paced(budget, len, join(write, reads.next())).await;
             written.map_err(drive_failed)?;
         }
-        let crc64 = digest.finalize();
-        if minikv_base::planted!(
-            "rebuilt-fragment-not-compared",
-            false,
-            crc64 != pack.row.slots[slot].crc64
-        ) {
-            return Err(KvError::Damaged(format!(
-                "rebuilt fragment {slot} of {} differs from the original",
-                pack.id
-            )));
+        if !trailer.is_empty() {
+            let written = drives.write(to, pack.file_len(), offset, trailer.clone());
+            written.await.map_err(drive_failed)?;
         }
-        drives
-            .write(to, pack.file_len(), offset, trailer.clone())
-            .await
-            .map_err(drive_failed)?;
-        Ok(crc64)
+        Ok(digest.finalize())
     }
+}
+
+fn require_original(pack: &StoredPack, slot: usize, crc64: u64) -> Result<(), KvError> {
+    if minikv_base::planted!(
+        "rebuilt-fragment-not-compared",
+        false,
+        crc64 != pack.row.slots[slot].crc64
+    ) {
+        return Err(KvError::Damaged(format!(
+            "rebuilt fragment {slot} of {} differs from the original",
+            pack.id
+        )));
+    }
+    Ok(())
 }

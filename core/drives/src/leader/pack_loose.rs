@@ -17,7 +17,7 @@ use minikv_cluster::group::Group;
 use minikv_proto::drive::{Flush, GroupFlush};
 use minikv_proto::row;
 use minikv_state::read;
-use minikv_storage::drive::{CELL_BUFFERS, PackTrailer};
+use minikv_storage::drive::{CELL_BUFFERS, PackTrailer, READ_BUFFERS, SMALL_CELL_BUFFERS};
 use minikv_storage::engine::{EngineError, View, unreadable};
 
 use super::backfill::unfinished_shards;
@@ -117,6 +117,11 @@ impl Packer {
         let is_busy = results.iter().any(|result| matches!(result, Ok(true)));
         if !is_busy && self.writing.lock().is_empty() {
             CELL_BUFFERS.shrink();
+        }
+        let transferred = node.bytes_transferred();
+        if self.transferred.swap(transferred, Ordering::Relaxed) == transferred {
+            SMALL_CELL_BUFFERS.shrink();
+            READ_BUFFERS.shrink();
         }
         let error = results.into_iter().find_map(Result::err);
         *self.blocked.lock() = error.as_ref().filter(|_| !is_busy).map(ToString::to_string);

@@ -230,6 +230,22 @@ impl Packer {
                 .filter(|file| listing.files.contains(file)),
         );
         files.sort_by_key(|(_, name)| (name.incarnation, name.index));
+        let newest = |slot: usize| {
+            let found = files
+                .iter()
+                .rfind(|(_, name)| usize::from(name.slot) == slot);
+            found.map(|(drive, name)| name.placement(drive.0))
+        };
+        // A run is in such a pack from its claim on, so there are no runs to reattach. A file that was
+        // moved later is at least as long as the row says.
+        if let Some(known) = known.as_ref().filter(|known| known.is_appended()) {
+            let mut found = known.clone();
+            for (at, slot) in found.row.slots.iter_mut().enumerate() {
+                slot.current = newest(at);
+            }
+            replace_missing_files(group, known, &found, orphans, listing).await?;
+            return Ok(None);
+        }
         let mut trailer = None;
         for (drive, name) in &files {
             match self.node.drives().read_trailer(*drive, *name).await {
@@ -241,15 +257,11 @@ impl Packer {
         let Some((trailer, bytes)) = trailer else {
             return Ok(None);
         };
-        let slots = trailer.crc64.iter().enumerate().map(|(slot, crc64)| {
-            let newest = files
-                .iter()
-                .rfind(|(_, name)| usize::from(name.slot) == slot);
-            row::Slot {
-                current: newest.map(|(drive, name)| name.placement(drive.0)),
-                crc64: *crc64,
-                ..row::Slot::default()
-            }
+        let slots = trailer.crc64.iter().enumerate();
+        let slots = slots.map(|(slot, crc64)| row::Slot {
+            current: newest(slot),
+            crc64: *crc64,
+            ..row::Slot::default()
         });
         let row = row::Pack {
             layout: Some(trailer.layout.to_row()),
@@ -264,27 +276,7 @@ impl Packer {
             row,
         };
         if let Some(known) = known.filter(|known| known.row.sealed) {
-            let (mut adopted, mut replaces) = (found.row.clone(), Vec::new());
-            for (at, slot) in adopted.slots.iter_mut().enumerate() {
-                let is_orphan = found.file(at).is_some_and(|file| orphans.contains(&file));
-                if is_orphan && listing.lacks(&known, at) {
-                    let placement = known.row.slots[at].current;
-                    replaces.push(wire::SlotPlacement {
-                        slot: at as u32,
-                        placement,
-                        crc64: 0,
-                    });
-                } else {
-                    slot.current = None;
-                }
-            }
-            if !replaces.is_empty() {
-                let adopt = wire::AdoptFragments {
-                    found: Some(adopted),
-                    replaces,
-                };
-                change_packs(group, vshard, Some(id), Change::Adopt(adopt)).await?;
-            }
+            replace_missing_files(group, &known, &found, orphans, listing).await?;
             found.row.sealed = true;
         }
         Ok(Some((found, trailer)))
@@ -318,6 +310,37 @@ impl Packer {
         }
         Ok(())
     }
+}
+
+/// Gives the slots of `known` that have lost their files the orphans in `found`.
+async fn replace_missing_files(
+    group: &Group,
+    known: &StoredPack,
+    found: &StoredPack,
+    orphans: &[(DriveId, FragmentName)],
+    listing: &ShardListing,
+) -> Result<(), KvError> {
+    let (mut adopted, mut replaces) = (found.row.clone(), Vec::new());
+    for (at, slot) in adopted.slots.iter_mut().enumerate() {
+        let is_orphan = found.file(at).is_some_and(|file| orphans.contains(&file));
+        if is_orphan && listing.lacks(known, at) {
+            replaces.push(wire::SlotPlacement {
+                slot: at as u32,
+                placement: known.row.slots[at].current,
+                crc64: 0,
+            });
+        } else {
+            slot.current = None;
+        }
+    }
+    if !replaces.is_empty() {
+        let adopt = wire::AdoptFragments {
+            found: Some(adopted),
+            replaces,
+        };
+        change_packs(group, known.vshard, Some(known.id), Change::Adopt(adopt)).await?;
+    }
+    Ok(())
 }
 
 /// The runs of a pack that are still referenced, but whose recorded location has lost its bytes.

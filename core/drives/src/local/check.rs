@@ -7,7 +7,7 @@
 //! | spread over the scrub period (`scrub_pace`) | all | read completely, bypassing the page cache |
 //!
 //! Always true:
-//! * a file is deleted only on a linearizable verdict of its group, from undamaged rows, that was
+//! * a file is deleted or truncated only on a linearizable verdict of its group, from undamaged rows, that was
 //!   taken after the file was seen;
 //! * a fragment is reported as damaged only if the drive itself works;
 //! * between these checks the drive is not accessed, so a hard disk can sleep.
@@ -242,14 +242,19 @@ impl DriveChecker<'_> {
         self.path.rollback.has_passed(group).await
     }
 
-    async fn delete(&self, name: FragmentName) -> Result<(), KvError> {
+    /// Deletes a file, or only the bytes after `keep`.
+    async fn discard(&self, name: FragmentName, keep: Option<u64>) -> Result<(), KvError> {
         let health = self.path.drive.health();
         if health.read_only.is_some() && health.free > 0 {
             // The drive is compared again once it is writable. One that is merely full needs the space now.
             return Ok(());
         }
         self.node.sync_log().await?;
-        self.path.drive.remove(name).await.map_err(drive_failed)
+        let discarded = match keep {
+            Some(len) => self.path.drive.trim(name, len).await,
+            None => self.path.drive.remove(name).await,
+        };
+        discarded.map_err(drive_failed)
     }
 
     async fn check(&self, name: FragmentName) -> Result<(), KvError> {
@@ -258,8 +263,8 @@ impl DriveChecker<'_> {
             .query(name.vshard, |view| read::file_verdict(view, self.id, &name))
             .await?
         {
-            FileVerdict::Garbage if may_delete => self.delete(name).await,
-            FileVerdict::Current { damaged: false } => self.verify(name).await.map(drop),
+            FileVerdict::Garbage if may_delete => self.discard(name, None).await,
+            FileVerdict::Current { damaged: false } => self.check_current(name, may_delete).await,
             FileVerdict::Orphan => self.compare(name.vshard).await.map(drop),
             FileVerdict::Current { damaged: true }
             | FileVerdict::Pending
@@ -267,10 +272,40 @@ impl DriveChecker<'_> {
         }
     }
 
+    /// Every failed upload makes the files of its pack suspect, so those are not read without cause.
+    async fn check_current(&self, name: FragmentName, may_delete: bool) -> Result<(), KvError> {
+        let drive = &self.path.drive;
+        let mut must_read = drive.take_failed_read(&name);
+        let tail = self.query(name.vshard, |view| read::tail_verdict(view, self.id, &name));
+        let Some((committed, verdict)) = tail.await? else {
+            return self.verify(name).await.map(drop);
+        };
+        match drive.file_len(name).await.map_err(drive_failed)? {
+            Some(len) if len > committed && verdict == FileVerdict::Garbage && may_delete => {
+                self.discard(name, Some(committed)).await?;
+            }
+            Some(len) if len > committed && verdict == FileVerdict::Orphan => {
+                self.compare(name.vshard).await?;
+            }
+            len => must_read |= len.is_none_or(|len| len < committed),
+        }
+        if must_read {
+            // The damage has been logged and reported.
+            _ = self.verify(name).await?;
+        }
+        Ok(())
+    }
+
     /// Reads a whole file, and returns its length. If it is damaged, tells its group, and returns a
     /// description.
     async fn verify(&self, name: FragmentName) -> Result<Result<u64, String>, KvError> {
-        let what = match self.path.drive.verify(name).await {
+        let pack = self.query(name.vshard, |view| read::pack(view, name.vshard, name.pack));
+        let Some(pack) = pack.await? else {
+            // The pack has been dropped in the meantime.
+            return Ok(Ok(0));
+        };
+        let committed = pack.is_appended().then_some(pack.layout);
+        let what = match self.path.drive.verify_file(name, committed).await {
             Ok(len) => return Ok(Ok(len)),
             Err(DriveError::Damaged(what)) => what,
             Err(error) => return Err(drive_failed(error)),
@@ -309,14 +344,22 @@ impl DriveChecker<'_> {
         let judged = self.query(vshard, |view| {
             let expected: BTreeMap<_, _> =
                 read::fragments_on(view, vshard, self.id).collect::<Result<_, _>>()?;
-            let others = listed.keys().filter(|name| !expected.contains_key(name));
-            let verdicts = others.map(|name| Ok((*name, read::file_verdict(view, self.id, name)?)));
+            let verdicts = listed.iter().map(|(name, len)| {
+                let excess = match expected.get(name) {
+                    None => Some((None, read::file_verdict(view, self.id, name)?)),
+                    Some(committed) if committed < len => {
+                        let tail = read::tail_verdict(view, self.id, name)?;
+                        tail.map(|(committed, verdict)| (Some(committed), verdict))
+                    }
+                    Some(_) => None,
+                };
+                Ok(excess.map(|excess| (*name, excess)))
+            });
             let verdicts: Vec<Result<_, minikv_storage::engine::EngineError>> = verdicts.collect();
-            Ok((
-                verdicts.into_iter().collect::<Result<Vec<_>, _>>()?,
-                expected,
-            ))
+            let verdicts = verdicts.into_iter().filter_map(Result::transpose);
+            Ok((verdicts.collect::<Result<BTreeMap<_, _>, _>>()?, expected))
         });
+        // For each file with bytes that no row refers to: the length to keep, and their verdict.
         let (verdicts, expected) = judged.await?;
         let mut files = ShardFiles {
             bytes: listed.values().sum(),
@@ -325,12 +368,12 @@ impl DriveChecker<'_> {
             kept_garbage: false,
         };
         let mut orphans = (0, 0);
-        for (name, verdict) in verdicts {
-            let len = listed.get(&name).copied().unwrap_or(0);
+        for (&name, &(keep, verdict)) in &verdicts {
+            let len = listed.get(&name).map_or(0, |len| len - keep.unwrap_or(0));
             if verdict == FileVerdict::Garbage && !may_delete {
                 files.kept_garbage = true;
             } else if verdict == FileVerdict::Garbage {
-                self.delete(name).await?;
+                self.discard(name, keep).await?;
                 files.bytes -= len;
             } else if verdict == FileVerdict::Orphan {
                 orphans = (orphans.0 + 1, orphans.1 + len);
@@ -338,7 +381,7 @@ impl DriveChecker<'_> {
         }
         self.path.orphans.lock().insert(vshard, orphans);
         for (name, len) in expected {
-            if listed.get(&name) != Some(&len) {
+            if listed.get(&name) != Some(&len) && !verdicts.contains_key(&name) {
                 // The file may be newer than the listing.
                 let what = self.verify(name).await?.err();
                 files.damaged.extend(what.map(|what| (name, what)));

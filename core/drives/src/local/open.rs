@@ -31,6 +31,8 @@ use super::{DrivePath, LocalDrives, check, known, rollback};
 
 /// How long an empty path waits for group 0, before it is left to the next attempt.
 const MAP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a start may spend comparing the lengths of appendable packs.
+const APPENDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The drives have seen a later state of this node than its data directory holds.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -201,6 +203,48 @@ impl LocalDrives {
             }
             ahead.ok().flatten()
         });
+        let seen = join_all(checked).await.into_iter().flatten().max();
+        self.require_current(known, seen).await
+    }
+
+    /// Like `check_age`, for runs that were appended. Call it once the groups have replayed their logs.
+    pub(crate) async fn check_appends(
+        &self,
+        known: &mut KnownDrives,
+        inspection: &Inspection,
+    ) -> Result<(), OpenDrivesError> {
+        if !self.node.is_alone || self.node.options.read_only.is_some() {
+            return Ok(());
+        }
+        let mut checks = Vec::new();
+        for (path, action) in &inspection.0 {
+            let PathAction::Attach(label) = action else {
+                continue;
+            };
+            let id = DriveId(label.drive);
+            for group in self.node.router.groups.data() {
+                let idle = rollback::idle_files(&*group.replica.view(), id);
+                if idle.is_ok_and(|files| !files.is_empty()) {
+                    checks.push(async move {
+                        let lost = rollback::lost_appends(&path.drive, id, &group);
+                        // The drive's checker repeats this before it deletes anything, and reports errors.
+                        clock::timeout(APPENDS_TIMEOUT, lost).await.ok()?.ok()?
+                    });
+                }
+            }
+        }
+        let Some(seen) = join_all(checks).await.into_iter().flatten().max() else {
+            return Ok(());
+        };
+        self.require_current(known, Some(seen)).await
+    }
+
+    /// `ahead` is the highest incarnation of a drive that is newer than the data directory, if any.
+    async fn require_current(
+        &self,
+        known: &mut KnownDrives,
+        ahead: Option<u32>,
+    ) -> Result<(), OpenDrivesError> {
         let incarnations = || {
             self.node
                 .router
@@ -208,7 +252,7 @@ impl LocalDrives {
                 .all()
                 .map(|group| self.incarnation(group.id))
         };
-        if let Some(seen) = join_all(checked).await.into_iter().flatten().max() {
+        if let Some(seen) = ahead {
             let behind = incarnations().fold(seen, u32::max);
             self.update_known(known, |known| known.behind_incarnation = behind)
                 .await?;

@@ -8,6 +8,8 @@
 //! from before this start (*inherited* files) are compared with the group's position at this start.
 //! Clients can also overtake the first read of that position, but not the election of their leader.
 //!
+//! Appends change no name. They show in a pack that is idle although its file is longer than its row.
+//!
 //! Always true:
 //! * a group is compared with its newest file on a drive before any of its files there is deleted;
 //! * a file is compared only with a linearizable read or an election that began after it was written,
@@ -21,13 +23,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use minikv_base::env::clock;
-use minikv_base::ids::{GroupId, VShard};
+use minikv_base::ids::{DriveId, GroupId, VShard};
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
 use minikv_proto::entry::RaiseIncarnation;
 use minikv_state::entry::Body;
-use minikv_state::read;
-use minikv_storage::drive::Drive;
+use minikv_state::read::{self, AppendState, AppendablePack};
+use minikv_storage::drive::{Drive, FragmentName, PAGE_BLOCK_BYTES};
+use minikv_storage::engine::{EngineError, View};
 use tokio::sync::Mutex;
 
 use crate::node::{DriveNode, commit, drive_failed};
@@ -161,7 +164,12 @@ async fn compare(
     let now = position(&group).await?;
     let first_read = *node.start_positions.lock().entry(group.id).or_insert(now);
     let at_start = start_position(first_read, group.first_led_index());
-    if let Some(incarnation) = newest.needed_incarnation(at_start, now) {
+    let mut needed = newest.needed_incarnation(at_start, now);
+    if let Some(id) = drive.online_id().filter(|_| needed.is_none()) {
+        let lost = lost_appends(drive, id, &group).await?;
+        needed = lost.map(|incarnation| incarnation.saturating_add(1));
+    }
+    if let Some(incarnation) = needed {
         commit(
             &group,
             Body::RaiseIncarnation(RaiseIncarnation { incarnation }),
@@ -176,6 +184,47 @@ async fn compare(
         );
     }
     Ok(group.id)
+}
+
+/// The files of idle packs that are on this drive, each with its committed length.
+pub(super) fn idle_files(
+    view: &dyn View,
+    drive: DriveId,
+) -> Result<Vec<(FragmentName, u64)>, EngineError> {
+    let shards = read::vshards(view)?.into_iter();
+    let shards: Vec<_> = shards
+        .map(|owned| read::appendable_packs(view, owned.vshard))
+        .collect();
+    let mut files = Vec::new();
+    for packs in shards {
+        files.extend(packs?.iter().filter_map(|one| idle_file(one, drive)));
+    }
+    Ok(files)
+}
+
+fn idle_file(one: &AppendablePack, drive: DriveId) -> Option<(FragmentName, u64)> {
+    let (_, name) = one.pack.live_files().find(|file| file.0 == drive)?;
+    let committed = one.pack.committed_blocks() * u64::from(PAGE_BLOCK_BYTES);
+    (one.state == AppendState::Idle).then_some((name, committed))
+}
+
+/// If the drive holds runs whose leases the group has lost, the incarnation that granted them.
+pub(super) async fn lost_appends(
+    drive: &Drive,
+    id: DriveId,
+    group: &Group,
+) -> Result<Option<u32>, KvError> {
+    for (name, committed) in group.query(|view| idle_files(view, id)).await? {
+        if drive.file_len(name).await.map_err(drive_failed)? <= Some(committed) {
+            continue;
+        }
+        // A lease since the first read would have lengthened or closed the pack.
+        let now = group.query(|view| read::appendable_pack(view, name.vshard, name.pack));
+        if now.await?.and_then(|now| idle_file(&now, id)) == Some((name, committed)) {
+            return Ok(Some(name.incarnation));
+        }
+    }
+    Ok(None)
 }
 
 async fn newest_entries(drive: &Drive) -> Result<NewestEntries, KvError> {

@@ -3,12 +3,14 @@
 //!
 //! | file | |
 //! |---|---|
+//! | `appends` | serves writers that append runs to packs |
 //! | `commands` | add, replace, drain and remove drives; set the scheme; flush; purge |
 //! | `inspect` | checks this node's fragments for `minikv verify` |
 //! | `mirror` | keeps the copies of a mirrored data directory on healthy drives |
 //! | `restore` | packs on request, for `minikv restore` |
 //! | `status` | the state of all drives and packs, and this node's metrics |
 
+mod appends;
 mod commands;
 mod inspect;
 mod mirror;
@@ -72,12 +74,16 @@ impl FoundDrives {
             let local = manager.local.clone();
             local.record_start_positions();
             let mut known = local.known.lock().await;
+            local.check_appends(&mut known, &inspection).await?;
             local
                 .confirm_formatting(&mut known, &mut inspection)
                 .await?;
             local.open(&mut known, inspection).await?;
             drop(known);
             if manager.node.options.read_only.is_none() {
+                let (node, service) = (&manager.node, Arc::downgrade(&manager));
+                node.drives()
+                    .enable_direct_writes(service, node.direct_threshold());
                 let schedule =
                     Schedule::every(MONITOR_INTERVAL).woken_by(manager.wake_monitor.clone());
                 manager.spawn("drive-monitor", schedule, |manager| {

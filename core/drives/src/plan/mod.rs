@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `topology` | nothing: it describes the drives and what packs must survive |
 //! | `placement` | which drives get the fragments of a pack |
+//! | `appends` | which pack a run is appended to |
 //! | `scheme` | the scheme of new packs |
 //! | `space` | how much free space each kind of work may use |
 //! | `outlook` | whether rebuilds, drains and conversions can finish, and why not |
@@ -11,6 +12,7 @@
 //! | `readable` | whether a run can be read from given drives |
 //! | `tasks` | which packs to drop, rebuild, repack or rebalance |
 
+pub(crate) mod appends;
 pub mod health;
 pub(crate) mod outlook;
 pub mod placement;

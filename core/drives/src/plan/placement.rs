@@ -19,8 +19,6 @@ use super::topology::{DriveInfo, Topology};
 const COPYSETS_FROM: usize = 3;
 /// The number of copysets from which a pack takes the emptiest.
 const COPYSET_CHOICES: u64 = 4;
-/// The limit of the space that a drive keeps free for repacking.
-const MAX_WORKING_SPACE: u64 = 16 << 30;
 
 /// What new fragments are for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,9 +29,8 @@ pub enum Purpose {
     Maintenance,
 }
 
-/// The space that a drive keeps free for repacking. Files of other programs do not increase it.
 pub(super) fn working_space(drive: &DriveInfo) -> u64 {
-    (drive.free.saturating_add(drive.fragment_bytes) / 32).min(MAX_WORKING_SPACE)
+    minikv_storage::drive::working_space(drive.free, drive.fragment_bytes)
 }
 
 /// Returns each drive's share of the space for rebuilding the fullest one.

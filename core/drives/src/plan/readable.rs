@@ -29,10 +29,10 @@ pub fn intact_fragments(pack: &StoredPack, has: impl Fn(DriveId) -> bool) -> usi
 }
 
 pub fn readability(at: &PackedRun, has: impl Fn(DriveId) -> bool) -> Readability {
-    let (pack, offset) = (&at.pack, at.extent.offset);
+    let pack = &at.pack;
     let suffices = |is_usable: &dyn Fn(usize) -> bool| {
         let usable = (0..pack.row.slots.len()).filter(|slot| is_usable(*slot));
-        let mut parts = pack.layout.locate(offset..offset + at.extent.run.len);
+        let mut parts = at.locate(0..at.extent.run.len);
         usable.count() >= pack.layout.scheme.data() || parts.all(|part| is_usable(part.slot))
     };
     if suffices(&|slot| is_intact(pack, slot, &has)) {

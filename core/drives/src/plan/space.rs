@@ -43,7 +43,7 @@ pub(crate) enum SpaceUse {
     Rebuilding,
     /// Moves loose data to the drives.
     Packing,
-    /// Rebalances, merges, or converts to a scheme with about the same overhead.
+    /// Rebalances, merges, converts to a scheme with about the same overhead, or appends a new run.
     Tidying,
     /// Drains, or converts to a scheme with more overhead.
     Growing,
@@ -78,6 +78,14 @@ impl PackRequest {
             may_keep: None,
             replaces: 0,
             uses: (SpaceUse::Packing, SpaceUse::Packing),
+        }
+    }
+
+    /// A run that finds no space goes to the log, so this leaves as much free as work that can wait.
+    pub(crate) fn for_append(len: u64) -> PackRequest {
+        PackRequest {
+            uses: (SpaceUse::Tidying, SpaceUse::Tidying),
+            ..PackRequest::for_loose(len, false)
         }
     }
 

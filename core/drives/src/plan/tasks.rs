@@ -2,14 +2,15 @@
 //!
 //! Always true:
 //! * each list has a bounded length. What does not fit is found by the next scan;
-//! * no move takes a pack below the tolerance that it needs, or lower than it already is.
+//! * no move takes a pack below the tolerance that it needs, or lower than it already is;
+//! * a leased pack is touched only to repair it, and an appendable one is not merged.
 
 use std::collections::BTreeMap;
 
 use minikv_base::ids::{DriveId, PackId};
 use minikv_proto::entry::Domains;
 use minikv_state::packs::tolerance::Tolerance;
-use minikv_state::read::{self, StoredPack};
+use minikv_state::read::{self, AppendState, StoredPack};
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::erasure::Scheme;
 
@@ -41,7 +42,8 @@ pub struct TaskInputs<'a> {
 pub struct PackTasks {
     /// Packs without live bytes. They are dropped unless they are being written.
     pub empty: Vec<StoredPack>,
-    /// Packs with pending placements, which are abandoned unless they are being written.
+    /// Packs with unfinished writes: pending placements, which are abandoned unless they are being
+    /// written, or a run whose lease has ended without a claim.
     pub pending: Vec<StoredPack>,
     /// Packs with fragments to rebuild or move, those with the fewest fragments first.
     pub repairs: Vec<StoredPack>,
@@ -95,6 +97,10 @@ fn garbage_threshold(topology: &Topology) -> u64 {
     ((free * 100 / capacity) as u64).clamp(MIN_GARBAGE_PERCENT, 25)
 }
 
+pub(super) fn is_worth_rewriting(topology: &Topology, pack: &StoredPack) -> bool {
+    100 - live_percent(pack) >= garbage_threshold(topology)
+}
+
 pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineError> {
     let (topology, mut tasks) = (inputs.topology, PackTasks::default());
     let (mut repairs, mut repacks, mut healthy) = (
@@ -108,13 +114,18 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
     for owned in read::vshards(view)? {
         let mut rewrites = Lowest(BTreeMap::new());
         let mut small: BTreeMap<u32, Vec<StoredPack>> = BTreeMap::new();
+        let appendable = read::appendable_packs(view, owned.vshard)?;
         for pack in read::packs(view, owned.vshard) {
             let pack = pack?;
+            let appending = appendable.iter().find(|one| one.pack.id == pack.id);
+            let is_leased = appending.is_some_and(|one| one.lease.is_some());
+            let is_closed = appending.is_some_and(|one| one.state == AppendState::Closed);
             let has_pending = pack.row.slots.iter().any(|slot| slot.pending.is_some());
-            if has_pending && tasks.pending.len() < MAX_TASKS {
+            if (has_pending || (is_closed && pack.row.live > 0)) && tasks.pending.len() < MAX_TASKS
+            {
                 tasks.pending.push(pack.clone());
             }
-            if pack.row.live == 0 && tasks.empty.len() < MAX_TASKS {
+            if pack.row.live == 0 && !is_leased && tasks.empty.len() < MAX_TASKS {
                 tasks.empty.push(pack.clone());
             }
             if pack.attached_bytes() == 0 {
@@ -135,12 +146,15 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
                 repairs.insert((urgency, tie), || pack.clone());
             }
             let live_share = live_percent(&pack);
-            if urgency == u64::MAX {
+            if urgency == u64::MAX || (is_leased && !is_hurt) {
                 continue;
             } else if is_converted || 100 - live_share >= threshold {
                 let key = if is_hurt { urgency } else { 100 + live_share };
                 rewrites.insert((key, tie), || pack.clone());
-            } else if inputs.merges && pack.layout.len < inputs.pack_bytes / MERGED_AT_ONCE as u64 {
+            } else if inputs.merges
+                && appending.is_none()
+                && pack.layout.len < inputs.pack_bytes / MERGED_AT_ONCE as u64
+            {
                 // Merging only packs of similar size rewrites each byte a few times at most.
                 let class = small
                     .entry(pack.layout.len.ilog(MERGED_AT_ONCE as u64))
@@ -181,7 +195,7 @@ pub(super) fn has_garbage(pack: &StoredPack) -> bool {
 }
 
 /// Whether any fragment must be rebuilt or moved.
-pub(super) fn is_hurt(topology: &Topology, pack: &StoredPack) -> bool {
+pub(crate) fn is_hurt(topology: &Topology, pack: &StoredPack) -> bool {
     (0..pack.row.slots.len()).any(|slot| must_move(topology, pack, slot))
 }
 

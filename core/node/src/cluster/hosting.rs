@@ -478,8 +478,12 @@ impl GroupHost {
 /// Implemented on a weak reference, because the node owns the transport, which holds this service.
 impl NodeService for Weak<GroupHost> {
     fn drive(&self, asked: drive::Ask) -> BoxFuture<'_, Result<drive::Answer, HostError>> {
-        let drives = self.upgrade().and_then(|host| host.drives.get().cloned());
+        let drives = self.drives();
         Box::pin(async move { Ok(drives.ok_or(HostError::NotRunning)?.answer(asked).await) })
+    }
+
+    fn drives(&self) -> Option<Arc<DriveManager>> {
+        self.upgrade()?.drives.get().cloned()
     }
 
     fn backup(&self, asked: BackupAsk) -> BoxFuture<'_, Result<BackupAnswer, HostError>> {

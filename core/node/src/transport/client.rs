@@ -150,9 +150,9 @@ impl Inner {
         }));
         let deadline = clock::now() + timeout;
         let response = clock::timeout(timeout, async {
-            self.send(to, lane, &mut message, &envelope, deadline)
+            self.send(to, lane, &mut message, envelope.as_deref(), deadline)
                 .await?;
-            drop(message);
+            drop((message, envelope));
             Ok::<_, NotSent>(response.await)
         });
         match response.await {

@@ -43,6 +43,7 @@ use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
 use minikv_cluster::replica::peers::Peers;
+use minikv_proto::control;
 use minikv_proto::peer::{self, ask, message::Content, reply};
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
@@ -423,7 +424,7 @@ impl Inner {
         message.content = Some(Content::Reply(peer::Reply { what }));
         let sent = clock::timeout_at(
             deadline,
-            self.send(from, lane, &mut message, &envelope, deadline),
+            self.send(from, lane, &mut message, envelope.as_deref(), deadline),
         )
         .await;
         if let Ok(Err(error)) = sent {
@@ -448,7 +449,7 @@ impl Inner {
         to: NodeId,
         lane: TrafficClass,
         message: &mut peer::Message,
-        envelope: &[u8],
+        envelope: Option<&control::Envelope>,
         deadline: Instant,
     ) -> Result<(), NotSent> {
         loop {

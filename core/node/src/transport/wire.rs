@@ -22,16 +22,16 @@ impl Request {
             .or_else(|| control().map(Request::Control))
     }
 
-    /// The content of the `peer::Ask`, and the encoded envelope that follows the message.
-    pub(super) fn into_wire(self) -> (Option<ask::What>, Vec<u8>) {
+    /// The content of the `peer::Ask`, and the envelope that follows the message.
+    pub(super) fn into_wire(self) -> (Option<ask::What>, Option<Box<control::Envelope>>) {
         match self {
-            Request::Peer(what) => (Some(what), Vec::new()),
+            Request::Peer(what) => (Some(what), None),
             Request::Control(what) => {
                 let envelope = control::Envelope {
                     request: Some(control::Request { what: Some(what) }),
                     response: None,
                 };
-                (None, envelope.encode_to_vec())
+                (None, Some(Box::new(envelope)))
             }
         }
     }
@@ -40,6 +40,7 @@ impl Request {
     pub(super) fn lane(&self) -> TrafficClass {
         match self {
             Request::Peer(what) => lane_of(what),
+            Request::Control(control::request::What::Append(_)) => TrafficClass::Bulk,
             Request::Control(_) => TrafficClass::Urgent,
         }
     }
@@ -62,31 +63,34 @@ impl Response {
             .or_else(|| control().map(Response::Control))
     }
 
-    pub(super) fn into_wire(self) -> (Option<reply::What>, Vec<u8>) {
+    pub(super) fn into_wire(self) -> (Option<reply::What>, Option<Box<control::Envelope>>) {
         match self {
-            Response::Peer(what) => (Some(what), Vec::new()),
+            Response::Peer(what) => (Some(what), None),
             Response::Control(what) => {
                 let envelope = control::Envelope {
                     request: None,
                     response: Some(control::Response { what: Some(what) }),
                 };
-                (None, envelope.encode_to_vec())
+                (None, Some(Box::new(envelope)))
             }
         }
     }
 }
 
-pub(super) fn encode(message: &peer::Message, envelope: &[u8]) -> Result<Bytes, NotSent> {
-    let len = message.encoded_len();
-    if len < buffers::MIN_POOLED_MESSAGE || !envelope.is_empty() {
-        let mut bytes = message.encode_to_vec();
-        bytes.extend_from_slice(envelope);
-        return Ok(bytes.into());
+pub(super) fn encode(
+    message: &peer::Message,
+    envelope: Option<&control::Envelope>,
+) -> Result<Bytes, NotSent> {
+    let len = message.encoded_len() + envelope.map_or(0, Message::encoded_len);
+    if len < buffers::MIN_POOLED_MESSAGE && envelope.is_none() {
+        return Ok(message.encode_to_vec().into());
     }
     let mut buffer = buffers::for_message(len);
-    message
-        .encode(&mut &mut buffer[..])
-        .map_err(|_| NotSent::TooLong)?;
+    let mut rest = &mut buffer[..];
+    message.encode(&mut rest).map_err(|_| NotSent::TooLong)?;
+    if let Some(envelope) = envelope {
+        envelope.encode(&mut rest).map_err(|_| NotSent::TooLong)?;
+    }
     Ok(buffer.into())
 }
 

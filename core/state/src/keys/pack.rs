@@ -11,6 +11,8 @@ const LOOSE: u8 = 0x09;
 const EXTENT: u8 = 0x0A;
 const PACK: u8 = 0x0B;
 const FRAGMENT: u8 = 0x0C;
+const APPENDABLE: u8 = 0x0D;
+const LEASE: u8 = 0x0E;
 // In the group's space.
 const SUPERSEDED: u8 = 0x12;
 // In the directory's space.
@@ -29,9 +31,7 @@ pub fn object_rows(vshard: VShard) -> KeyRange {
 pub fn is_of_packs(row_key: &[u8]) -> bool {
     matches!(
         row_key,
-        [0, _, PACKING..=FRAGMENT, ..]
-            | [1, 0, SUPERSEDED, ..]
-            | [2, 0, DRIVE_SETTINGS | DRIVE, ..]
+        [0, _, PACKING..=LEASE, ..] | [1, 0, SUPERSEDED, ..] | [2, 0, DRIVE_SETTINGS | DRIVE, ..]
     )
 }
 
@@ -86,6 +86,23 @@ pub fn fragments_on(vshard: VShard, drive: DriveId) -> KeyRange {
 pub fn parse_fragment(row_key: &[u8]) -> Option<(PackId, u8)> {
     let (slot, pack) = fields(row_key, FRAGMENT)?.get(8..)?.split_last()?;
     Some((pack_id(pack)?, *slot))
+}
+
+pub fn appendable(vshard: VShard, pack: PackId) -> Bytes {
+    Key::of(vshard, APPENDABLE, 14).stage(pack.0).done()
+}
+
+pub fn appendables(vshard: VShard) -> KeyRange {
+    Key::of(vshard, APPENDABLE, 0).range()
+}
+
+/// The pack of an `appendable` row.
+pub fn parse_appendable(row_key: &[u8]) -> Option<PackId> {
+    pack_id(fields(row_key, APPENDABLE)?)
+}
+
+pub fn lease(vshard: VShard, stage: StageId) -> Bytes {
+    Key::of(vshard, LEASE, 14).stage(stage).done()
 }
 
 /// The n-th location that the entry at `index` superseded.

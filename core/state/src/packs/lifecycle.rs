@@ -96,6 +96,7 @@ impl ApplyContext<'_> {
         if minikv_base::planted!("live-pack-dropped", 0, pack.row.live) > 0 {
             return Err(TryAgain::NotYet.into());
         }
+        self.end_appends(vshard, id)?;
         for slot in 0..pack.row.slots.len() {
             self.set_current(&mut pack, slot, None)?;
         }

@@ -2,13 +2,15 @@
 //!
 //! ```text
 //!   claim ──> loose ── open, seal, attach ──> extent ── deleted, released ──> live bytes fall ──> drop
-//!                                     └─> superseded frames ── released ──> dropped from the data directories
+//!     │                               └─> superseded frames ── released ──> dropped from the data directories
+//!     └── of a run that was appended ──> extent
 //! ```
 //! | file | |
 //! |---|---|
 //! | `loose` | the queue of runs that wait to be packed |
 //! | `lifecycle` | opening, sealing and dropping a pack |
 //! | `extents` | attaching runs to a pack, and releasing their previous locations |
+//! | `appends` | packs that writers append their runs to |
 //! | `moves` | replacing single fragments |
 //! | `adopt` | restoring rows from files after a recovery |
 //! | `tolerance` | how many failures a set of drives survives |
@@ -22,6 +24,7 @@
 //! Elsewhere: reading these rows (`read::packs`), proposing these entries (`minikv-drives`).
 
 mod adopt;
+pub mod appends;
 mod extents;
 mod lifecycle;
 mod loose;

@@ -27,6 +27,7 @@ impl ApplyContext<'_> {
         place: &wire::PlaceFragments,
     ) -> Result<Done, Stop> {
         let mut pack = self.sealed_pack(vshard, id)?;
+        self.require_closed(vshard, id)?;
         let mut pending = pack.row.slots.iter().filter_map(|slot| slot.pending);
         if let Some(same) = pending.find(|pending| pending.nonce == place.nonce) {
             let (incarnation, index) = (same.incarnation, same.index);

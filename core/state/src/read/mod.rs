@@ -5,6 +5,7 @@
 //! * A key with an undecided intent yields no result: the caller fetches the transaction's decision
 //!   and reads again.
 
+mod appends;
 mod changes;
 mod directory;
 mod group;
@@ -16,6 +17,7 @@ mod upload;
 
 use std::collections::BTreeMap;
 
+pub use appends::*;
 use bytes::Bytes;
 pub use changes::*;
 pub use directory::*;

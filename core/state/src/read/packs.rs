@@ -1,13 +1,15 @@
 //! Reads of the rows about drives and packs, and the verdict on a fragment file.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use minikv_base::ids::{DriveId, PackId, StageId, VShard};
 use minikv_base::types::content::{ChunkRun, Malformed};
 use minikv_proto::row;
-use minikv_storage::drive::{FragmentName, PackLayout};
+use minikv_storage::drive::{AppendedRun, FragmentName, FragmentRange, PackLayout};
 use minikv_storage::engine::{EngineError, View};
 
-use super::{row, rows, sound};
+use super::{committed_blocks, row, rows, sound};
 use crate::keys;
 use crate::write_set::damaged;
 
@@ -96,7 +98,8 @@ pub struct StoredPack {
 }
 
 impl StoredPack {
-    fn of_row(vshard: VShard, id: PackId, row: row::Pack) -> Result<StoredPack, Malformed> {
+    #[doc(hidden)]
+    pub fn of_row(vshard: VShard, id: PackId, row: row::Pack) -> Result<StoredPack, Malformed> {
         let layout = PackLayout::of_row(row.layout.as_ref())?;
         if row.slots.len() != layout.scheme.width() {
             return Err(Malformed("slots of a pack"));
@@ -131,6 +134,25 @@ impl StoredPack {
             let placements = slot.current.iter().chain(&slot.pending);
             placements.map(move |placement| self.file_at(at, placement))
         })
+    }
+
+    /// Whether its runs were appended one at a time. Its files then have no trailer, and may be longer
+    /// than `file_len`.
+    pub fn is_appended(&self) -> bool {
+        self.row.sealed && self.row.trailer_len == 0
+    }
+
+    /// Whether a slot's file is a copy, which has only the blocks that were committed.
+    #[doc(hidden)]
+    pub fn has_moved(&self, slot: usize) -> bool {
+        let opened = (self.id.0.incarnation, self.id.0.index);
+        self.file(slot)
+            .is_none_or(|(_, name)| (name.incarnation, name.index) != opened)
+    }
+
+    /// The blocks of each file that entries have committed.
+    pub fn committed_blocks(&self) -> u64 {
+        committed_blocks(&self.row, &self.layout)
     }
 
     /// The length of each fragment file.
@@ -170,6 +192,33 @@ pub fn packs(
 pub struct PackedRun {
     pub extent: RunExtent,
     pub pack: StoredPack,
+}
+
+impl PackedRun {
+    fn appended(&self) -> Option<AppendedRun> {
+        let RunExtent { run, offset, .. } = &self.extent;
+        let place = || AppendedRun::at_offset(&self.pack.layout, *offset, run.len);
+        self.pack.is_appended().then(place)
+    }
+
+    /// Whether the pack is long enough to hold the run.
+    #[doc(hidden)]
+    pub fn fits(&self) -> bool {
+        let len = self.appended().map(|run| run.layout.len);
+        let len = len.unwrap_or(self.extent.run.len);
+        self.extent.offset.saturating_add(len) <= self.pack.layout.len
+    }
+
+    /// The reads that make up these bytes of the run, in order.
+    #[doc(hidden)]
+    pub fn locate(&self, range: Range<u64>) -> impl Iterator<Item = FragmentRange> + Send + use<> {
+        let (appended, offset) = (self.appended(), self.extent.offset);
+        let in_pack = offset + range.start..offset + range.end;
+        let whole = appended.is_none().then(|| self.pack.layout.locate(in_pack));
+        let appended = appended.map(|run| run.locate(range));
+        let whole = whole.into_iter().flatten();
+        whole.chain(appended.into_iter().flatten())
+    }
 }
 
 /// `None` if the run is not packed.
@@ -276,6 +325,14 @@ pub fn file_verdict(
             return Ok(FileVerdict::Pending);
         }
     }
+    unreferenced_verdict(view, name)
+}
+
+/// The verdict on bytes of a file that no row refers to.
+pub(super) fn unreferenced_verdict(
+    view: &dyn View,
+    name: &FragmentName,
+) -> Result<FileVerdict, EngineError> {
     // The absence of a row proves nothing in a group that does not have the shard's rows.
     let is_owned = super::vshard(view, name.vshard)?.is_some_and(|shard| !shard.frozen);
     let Some(group) = row::<row::Group>(view, &keys::the_group())?.filter(|_| is_owned) else {

@@ -6,6 +6,8 @@ pub mod ttl_helpers;
 pub mod world;
 
 #[cfg(test)]
+mod appends;
+#[cfg(test)]
 mod changes;
 #[cfg(test)]
 mod delete_bucket;

@@ -14,12 +14,13 @@ use minikv_base::types::{
 use minikv_proto::entry as wire;
 use minikv_proto::row;
 use minikv_storage::engine::{EngineError, RowIter, View, digest};
+use prost::Message;
 
 use crate::apply::{Applied, Dropped, GroupContext, MAX_OPERATIONS, apply};
 use crate::apply_result::{ApplyResult, Completed, Done, versioning_to_row};
 use crate::entry::{self, Body, Entry};
 use crate::read::{self, Decisions, Lookup, Reference};
-use crate::{list_versions, usage};
+use crate::{keys, list_versions, usage};
 
 /// Rows in memory.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -164,9 +165,12 @@ impl World {
         for run in &applied.claimed {
             self.runs.insert(run.stage);
         }
-        let superseded = read::superseded(&self.rows, index);
-        self.packed
-            .extend(superseded.map(|old| old.unwrap().run.stage));
+        let extents = applied.changes.iter().filter_map(|(key, row)| {
+            let extent = row::Extent::decode(row.clone()?).ok()?;
+            let run = ChunkRun::of_row(&extent.run?).ok()?;
+            (*key == keys::extent(run.vshard, run.stage)).then_some(run.stage)
+        });
+        self.packed.extend(extents);
         for dropped in &applied.dropped {
             match dropped {
                 Dropped::Payload(id) => assert!(self.payloads.remove(id), "{id:?} dropped twice"),

@@ -6,7 +6,7 @@
 //! * a file counts as missing or corrupt only if the drive's label is readable at that moment.
 //!   Otherwise an unmounted disk would look like the loss of all its files.
 //!
-//! Elsewhere: fragment files (`read`, `write`), when a drive is probed or attached (`minikv-drives`).
+//! Elsewhere: fragment files (`read`, `write`, `append`), when a drive is probed or attached (`minikv-drives`).
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -21,6 +21,7 @@ use minikv_proto::drive::Label;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::append::Appends;
 use super::label::{self, DriveContents};
 use super::queue::IoQueue;
 use super::read::OpenFiles;
@@ -28,7 +29,8 @@ use super::write::Uploads;
 use super::{DriveError, FragmentName};
 
 const READ_THREADS: usize = 4;
-const WRITE_THREADS: usize = 2;
+/// Concurrent fsyncs share a commit of the file system's journal.
+const WRITE_THREADS: usize = 4;
 /// Long enough for a sleeping hard disk to spin up.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,6 +71,7 @@ pub(super) struct DriveState {
     pub health: Mutex<DriveHealth>,
     pub files: OpenFiles,
     pub uploads: Uploads,
+    pub appends: Appends,
     /// The last file whose verification timed out, and how many times in a row.
     pub stalled: Mutex<Option<(FragmentName, u32)>>,
     lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -80,6 +83,8 @@ pub(super) struct DriveState {
 struct Suspects {
     names: BTreeSet<FragmentName>,
     everything: bool,
+    /// The files of which a read has failed.
+    unreadable: BTreeSet<FragmentName>,
 }
 
 impl Drive {
@@ -96,6 +101,7 @@ impl Drive {
                 health: Mutex::new(health),
                 files: OpenFiles::default(),
                 uploads: Uploads::default(),
+                appends: Appends::default(),
                 stalled: Mutex::default(),
                 lock: Mutex::default(),
                 suspects: Mutex::default(),
@@ -242,8 +248,17 @@ impl Drive {
 
     /// The suspect files, and whether all files are suspect.
     pub fn take_suspects(&self) -> (BTreeSet<FragmentName>, bool) {
-        let Suspects { names, everything } = std::mem::take(&mut *self.state.suspects.lock());
-        (names, everything)
+        let suspects = &mut *self.state.suspects.lock();
+        (
+            std::mem::take(&mut suspects.names),
+            std::mem::take(&mut suspects.everything),
+        )
+    }
+
+    /// Whether a read of this file has failed since the last call.
+    #[doc(hidden)]
+    pub fn take_failed_read(&self, name: &FragmentName) -> bool {
+        self.state.suspects.lock().unreadable.remove(name)
     }
 
     /// Resolves when a file has become suspect. Supports one waiting task.
@@ -347,6 +362,7 @@ impl DriveState {
     fn close_files(&self) {
         self.files.clear();
         self.uploads.close();
+        self.appends.close();
         let lock = self.lock.lock().take();
         drop(lock);
     }
@@ -373,6 +389,16 @@ impl DriveState {
             tracing::warn!(path = %self.path.display(), why, "a drive takes no new fragments");
         }
         DriveError::Unavailable(why)
+    }
+
+    pub(super) fn suspect_unreadable(&self, name: FragmentName) {
+        let mut suspects = self.suspects.lock();
+        if suspects.unreadable.len() >= MAX_SUSPECTS {
+            suspects.unreadable.pop_first();
+        }
+        suspects.unreadable.insert(name);
+        drop(suspects);
+        self.suspect(name);
     }
 
     pub(super) fn suspect(&self, name: FragmentName) {

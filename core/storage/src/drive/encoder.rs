@@ -15,6 +15,9 @@ use crate::erasure::{Codec, Decoder};
 
 /// Each holds a full cell. Shrink it when no pack is being written.
 pub static CELL_BUFFERS: BufferPool = BufferPool::new((CELL_BLOCKS * BLOCK_BYTES) as usize, 32);
+/// The same for the cells of a run that is appended.
+pub static SMALL_CELL_BUFFERS: BufferPool = BufferPool::new(SMALL_CELL, 64);
+const SMALL_CELL: usize = 1 << 20;
 
 /// Parity did not decode to the data that it was computed from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -26,10 +29,12 @@ pub struct PackEncoder {
     layout: PackLayout,
     codec: Codec,
     checks: Vec<ParityCheck>,
-    /// One block for each slot that a check decodes.
+    /// One buffer for each slot that a check decodes.
     decoded: Vec<Vec<u8>>,
     crc64: Vec<Digest>,
     next_stripe: u64,
+    /// The file offset of the next cell.
+    offset: u64,
 }
 
 /// Decodes the first data slots from the remaining ones and as many parity slots.
@@ -63,6 +68,19 @@ impl PackEncoder {
                 .map(|_| Digest::new(CrcAlgorithm::Crc64Nvme))
                 .collect(),
             next_stripe: 0,
+            offset: 0,
+        }
+    }
+
+    /// Continues files of `len` bytes that have these checksums. Use it with `encode_next`.
+    #[doc(hidden)]
+    pub fn continuing(pack: PackId, layout: PackLayout, len: u64, crc64: &[u64]) -> PackEncoder {
+        // The checksum is the inverse of the state.
+        let resume = |crc64: &u64| Digest::new_with_init_state(CrcAlgorithm::Crc64Nvme, !crc64);
+        PackEncoder {
+            crc64: crc64.iter().map(resume).collect(),
+            offset: len,
+            ..PackEncoder::new(pack, layout)
         }
     }
 
@@ -72,47 +90,62 @@ impl PackEncoder {
         &mut self,
         source: &mut VecDeque<Bytes>,
     ) -> Result<Vec<Bytes>, WrongParity> {
-        let (layout, stripe) = (self.layout, self.next_stripe);
         self.next_stripe += 1;
-        let (cell, payload) = (layout.cell_len(stripe) as usize, layout.payload() as usize);
-        let block_bytes = layout.block_bytes() as usize;
-        let stored_len = cell + cell.div_ceil(payload) * (block_bytes - payload);
+        self.encode_next(source, self.layout.stripe_len(self.next_stripe - 1))
+    }
 
-        let mut left = layout.stripe_len(stripe) as usize;
+    /// Like `encode_stripe`, for a stripe of `len` bytes.
+    #[doc(hidden)]
+    pub fn encode_next(
+        &mut self,
+        source: &mut VecDeque<Bytes>,
+        len: u64,
+    ) -> Result<Vec<Bytes>, WrongParity> {
+        let (layout, mut left) = (self.layout, len as usize);
+        let (cell, payload) = (
+            left.div_ceil(layout.scheme.data()),
+            layout.payload() as usize,
+        );
+        let block_bytes = layout.block_bytes() as usize;
+        let checksum_len = block_bytes - payload;
+        let stored_len = cell + cell.div_ceil(payload) * checksum_len;
+
         let mut sources: Vec<VecDeque<Bytes>> = Vec::new();
         for _ in 0..layout.scheme.data() {
             sources.push(split_off_front(source, left.min(cell)));
             left = left.saturating_sub(cell);
         }
+        let pool = if stored_len <= SMALL_CELL {
+            &SMALL_CELL_BUFFERS
+        } else {
+            &CELL_BUFFERS
+        };
         let mut cells: Vec<Buffer> = (0..layout.scheme.width())
-            .map(|_| CELL_BUFFERS.take(stored_len))
+            .map(|_| pool.take(stored_len))
             .collect();
-        // One block of every slot at a time, so that all steps work on cached memory.
-        for start in (0..stored_len).step_by(block_bytes) {
-            let end = stored_len.min(start + block_bytes);
-            let payload_end = end - (block_bytes - payload);
+        // About 64 KiB of every slot at a time, so that all steps work on cached memory.
+        let span = BLOCK_BYTES as usize / block_bytes * block_bytes;
+        for start in (0..stored_len).step_by(span) {
+            let end = stored_len.min(start + span);
             for (cell, source) in cells.iter_mut().zip(&mut sources) {
-                let mut at = start;
-                for piece in split_off_front(source, payload_end - start) {
-                    cell[at..at + piece.len()].copy_from_slice(&piece);
-                    at += piece.len();
+                for block in cell[start..end].chunks_mut(block_bytes) {
+                    let payload_len = block.len() - checksum_len;
+                    fill_from_front(source, &mut block[..payload_len]);
                 }
-                cell[at..payload_end].fill(0);
             }
-            self.add_parity(&mut cells, start, payload_end)?;
+            // The places of the checksums are encoded too, and then overwritten.
+            self.add_parity(&mut cells, start, end)?;
             for (slot, cell) in cells.iter_mut().enumerate() {
                 let blocks = SlotBlocks {
                     pack: self.pack,
                     slot: slot as u8,
                     block_bytes: layout.block_bytes(),
                 };
-                blocks.stamp(
-                    layout.cell_offset(stripe) + start as u64,
-                    &mut cell[start..end],
-                );
+                blocks.stamp(self.offset + start as u64, &mut cell[start..end]);
                 self.crc64[slot].update(&cell[start..end]);
             }
         }
+        self.offset += stored_len as u64;
         Ok(cells.into_iter().map(Bytes::from).collect())
     }
 
@@ -162,8 +195,23 @@ impl PackEncoder {
     }
 }
 
+/// Moves bytes from the front into `target`, and fills the rest of it with zeros.
+fn fill_from_front(source: &mut VecDeque<Bytes>, mut target: &mut [u8]) {
+    while !target.is_empty()
+        && let Some(first) = source.front_mut()
+    {
+        let (now, later) = target.split_at_mut(target.len().min(first.len()));
+        first.copy_to_slice(now);
+        if !first.has_remaining() {
+            source.pop_front();
+        }
+        target = later;
+    }
+    target.fill(0);
+}
+
 /// Removes up to `len` bytes from the front, without copying them.
-fn split_off_front(source: &mut VecDeque<Bytes>, mut len: usize) -> VecDeque<Bytes> {
+pub fn split_off_front(source: &mut VecDeque<Bytes>, mut len: usize) -> VecDeque<Bytes> {
     let mut front = VecDeque::new();
     while len > 0
         && let Some(first) = source.front_mut()

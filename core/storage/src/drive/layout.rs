@@ -22,8 +22,20 @@ use crate::erasure::Scheme;
 pub const BLOCK_BYTES: u32 = 64 << 10;
 /// Blocks in a full cell.
 pub const CELL_BLOCKS: u32 = 64;
-/// The maximum number of blocks in one read or write.
+/// The maximum number of blocks in one read or write, unless they are pages.
 pub const BLOCKS_PER_READ: u64 = 16;
+/// The length of a block in a pack that is appended to.
+pub const PAGE_BLOCK_BYTES: u32 = 4096;
+/// The maximum number of such blocks in a cell, and in one read or write.
+const PAGES_PER_READ: u32 = 256;
+
+pub(super) fn blocks_per_read(block_bytes: u32) -> u64 {
+    if block_bytes == PAGE_BLOCK_BYTES {
+        PAGES_PER_READ.into()
+    } else {
+        BLOCKS_PER_READ
+    }
+}
 
 const CHECKSUM: usize = 4;
 /// No run is this long. The limit keeps arithmetic on untrusted lengths from overflowing.
@@ -42,7 +54,7 @@ pub struct PackLayout {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FragmentRange {
     pub slot: usize,
-    /// At most `BLOCKS_PER_READ`.
+    /// At most as many as one read takes.
     pub blocks: Range<u64>,
     /// The bytes within the payload of these blocks.
     pub wanted: Range<usize>,
@@ -50,9 +62,10 @@ pub struct FragmentRange {
 
 impl PackLayout {
     pub fn new(scheme: Scheme, len: u64, block_bytes: u32, cell_blocks: u32) -> Option<PackLayout> {
+        let max_cell_blocks = blocks_per_read(block_bytes).max(CELL_BLOCKS.into());
         let is_valid = (1..=MAX_LEN).contains(&len)
             && (16..=BLOCK_BYTES).contains(&block_bytes)
-            && (1..=CELL_BLOCKS).contains(&cell_blocks);
+            && (1..=max_cell_blocks).contains(&cell_blocks.into());
         is_valid.then_some(PackLayout {
             scheme,
             len,
@@ -88,6 +101,19 @@ impl PackLayout {
 
     pub(super) fn payload(&self) -> u64 {
         u64::from(self.block_bytes) - CHECKSUM as u64
+    }
+
+    /// Bytes of the pack in one block of every data slot.
+    pub(super) fn bytes_per_block(&self) -> u64 {
+        self.payload() * self.scheme.data() as u64
+    }
+
+    /// The same layout with this many whole blocks in each fragment.
+    pub(super) fn with_blocks(&self, blocks: u64) -> PackLayout {
+        PackLayout {
+            len: blocks.saturating_mul(self.bytes_per_block()),
+            ..*self
+        }
     }
 
     fn full_cell(&self) -> u64 {
@@ -140,15 +166,24 @@ impl PackLayout {
         at(blocks.start)..at(blocks.end)
     }
 
-    /// All blocks of a fragment, `BLOCKS_PER_READ` at a time.
+    /// All blocks of a fragment, one read at a time.
     pub fn block_ranges(&self) -> impl Iterator<Item = Range<u64>> + Send + use<> {
-        let blocks = self.blocks();
-        let starts = (0..blocks).step_by(BLOCKS_PER_READ as usize);
-        starts.map(move |first| first..blocks.min(first + BLOCKS_PER_READ))
+        let (blocks, per_read) = (self.blocks(), blocks_per_read(self.block_bytes));
+        let starts = (0..blocks).step_by(per_read as usize);
+        starts.map(move |first| first..blocks.min(first + per_read))
     }
 
-    /// The reads that make up these bytes of the pack, in order.
+    /// The reads that make up these bytes of a pack that was written as a whole, in order.
     pub fn locate(&self, range: Range<u64>) -> impl Iterator<Item = FragmentRange> + Send + use<> {
+        self.locate_from(0, range)
+    }
+
+    /// Like `locate`, if the first stripe starts at this block of each file.
+    pub(super) fn locate_from(
+        &self,
+        first_block: u64,
+        range: Range<u64>,
+    ) -> impl Iterator<Item = FragmentRange> + Send + use<> {
         let (layout, mut at, end) = (*self, range.start, range.end.min(self.len));
         std::iter::from_fn(move || {
             if at >= end {
@@ -156,11 +191,11 @@ impl PackLayout {
             }
             let (stripe, in_stripe) = (at / layout.full_stripe(), at % layout.full_stripe());
             let (cell, payload) = (layout.cell_len(stripe), layout.payload());
-            let from = stripe * layout.full_cell() + in_stripe % cell;
+            let from = first_block * payload + stripe * layout.full_cell() + in_stripe % cell;
             let skip = from % payload;
             let len = (end - at)
                 .min(cell - in_stripe % cell)
-                .min(BLOCKS_PER_READ * payload - skip);
+                .min(blocks_per_read(layout.block_bytes) * payload - skip);
             at += len;
             Some(FragmentRange {
                 slot: (in_stripe / cell) as usize,

@@ -1,18 +1,20 @@
-//! A drive: a disk that holds only a label and immutable fragment files (docs/formats/drive.md).
+//! A drive: a disk that holds only a label and fragment files (docs/formats/drive.md).
 //!
 //! | file | |
 //! |---|---|
-//! | `name`, `layout`, `trailer` | the format of fragment files (pure) |
+//! | `name`, `layout`, `trailer`, `appended` | the format of fragment files (pure) |
 //! | `encoder` | turns the bytes of a pack into fragments (pure) |
 //! | `label` | identifies a drive, and tells an empty directory from a foreign one |
 //! | `queue` | the threads of one drive |
 //! | `device` | a drive's state and health |
-//! | `read`, `write` | I/O on fragment files |
+//! | `read`, `write`, `append` | I/O on fragment files |
 //! | `erase` | empties a drive again |
 //!
 //! A drive decides nothing. Elsewhere: which files it should hold (`state::packs`), which paths are
 //! drives (`minikv-drives`).
 
+mod append;
+mod appended;
 mod device;
 mod encoder;
 mod erase;
@@ -27,14 +29,18 @@ mod tests;
 mod trailer;
 mod write;
 
+pub use append::AppendPiece;
+pub use appended::AppendedRun;
 pub use device::{Drive, DriveHealth};
-pub use encoder::{CELL_BUFFERS, PackEncoder, WrongParity};
+pub use encoder::{CELL_BUFFERS, PackEncoder, SMALL_CELL_BUFFERS, WrongParity, split_off_front};
 pub use erase::erase;
 pub use error::DriveError;
 pub use label::{DATA_DIR_ON_DRIVE, DriveContents};
 pub use layout::{
-    BLOCK_BYTES, BLOCKS_PER_READ, CELL_BLOCKS, FragmentRange, PackLayout, SlotBlocks,
+    BLOCK_BYTES, BLOCKS_PER_READ, CELL_BLOCKS, FragmentRange, PAGE_BLOCK_BYTES, PackLayout,
+    SlotBlocks,
 };
 pub use name::FragmentName;
 pub use read::READ_BUFFERS;
 pub use trailer::PackTrailer;
+pub use write::working_space;

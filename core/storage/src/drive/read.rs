@@ -16,14 +16,14 @@ use minikv_base::ids::VShard;
 use parking_lot::Mutex;
 
 use super::device::{DriveState, NOT_RESPONDING};
-use super::layout::{BLOCK_BYTES, BLOCKS_PER_READ, SlotBlocks};
+use super::layout::{BLOCK_BYTES, BLOCKS_PER_READ, PackLayout, SlotBlocks, blocks_per_read};
 use super::name::{self, FRAGMENTS};
 use super::trailer::FOOTER;
 use super::{Drive, DriveError, FragmentName, PackTrailer};
 
 /// Each holds the blocks of one read.
 pub static READ_BUFFERS: BufferPool =
-    BufferPool::new(BLOCKS_PER_READ as usize * BLOCK_BYTES as usize, 24);
+    BufferPool::new(BLOCKS_PER_READ as usize * BLOCK_BYTES as usize, 64);
 
 const MAX_OPEN_FILES: usize = 64;
 const MAX_STALLS: u32 = 2;
@@ -109,7 +109,7 @@ impl Drive {
         self.require_online()?;
         let len = range.end.saturating_sub(range.start);
         if !(1..=BLOCK_BYTES).contains(&block_bytes)
-            || len > BLOCKS_PER_READ * u64::from(block_bytes)
+            || len > blocks_per_read(block_bytes) * u64::from(block_bytes)
         {
             return Err(DriveError::Unavailable(
                 "invalid range of blocks".to_owned(),
@@ -160,7 +160,14 @@ impl Drive {
         let state = self.state.clone();
         self.on_read_thread(Box::pin(async move {
             let read = state.open_with_trailer(&name).await;
-            let (_, _, bytes) = read.map_err(|what| state.suspect_after(name, what))?;
+            let (_, _, bytes) = read.map_err(|what| {
+                if what != NO_TRAILER {
+                    return state.suspect_after(name, what);
+                }
+                // It may be a file that was appended to, which is no fault of the drive.
+                state.suspect(name);
+                state.read_failed(name, what)
+            })?;
             Ok(bytes.into())
         }))
         .await
@@ -172,6 +179,17 @@ impl Drive {
     /// A file that stalls the drive repeatedly is damaged. A disk can retry a bad sector for longer
     /// than the deadline, and every scrub would otherwise end there.
     pub async fn verify(&self, name: FragmentName) -> Result<u64, DriveError> {
+        self.verify_file(name, None).await
+    }
+
+    /// Like `verify`. A file that was appended to has no trailer, so `committed` gives its layout.
+    /// Whatever follows those blocks is ignored.
+    #[doc(hidden)]
+    pub async fn verify_file(
+        &self,
+        name: FragmentName,
+        committed: Option<PackLayout>,
+    ) -> Result<u64, DriveError> {
         self.require_online()?;
         let stalled = *self.state.stalled.lock();
         let stalls = stalled
@@ -184,7 +202,7 @@ impl Drive {
                 path.display()
             )));
         }
-        let verified = self.verify_blocks(name).await;
+        let verified = self.verify_blocks(name, committed).await;
         if matches!(&verified, Err(DriveError::Unavailable(why)) if why == NOT_RESPONDING) {
             *self.state.stalled.lock() = Some((name, stalls + 1));
         } else if stalls > 0 {
@@ -193,13 +211,23 @@ impl Drive {
         verified
     }
 
-    async fn verify_blocks(&self, name: FragmentName) -> Result<u64, DriveError> {
+    async fn verify_blocks(
+        &self,
+        name: FragmentName,
+        committed: Option<PackLayout>,
+    ) -> Result<u64, DriveError> {
         let state = self.state.clone();
         let opened = self.on_read_thread(Box::pin(async move {
-            let read = state.open_with_trailer(&name).await;
-            read.map_err(|what| state.count_damage(name, what))
+            let opened = match committed {
+                Some(layout) => state.open(&name).map(|file| (file, layout, 0)),
+                None => {
+                    let read = state.open_with_trailer(&name).await;
+                    read.map(|(file, trailer, bytes)| (file, trailer.layout, bytes.len()))
+                }
+            };
+            opened.map_err(|what| state.count_damage(name, what))
         }));
-        let (file, PackTrailer { layout, .. }, trailer) = opened.await?;
+        let (file, layout, trailer_len) = opened.await?;
         for blocks in layout.block_ranges() {
             let (state, file, began) = (self.state.clone(), file.clone(), clock::now());
             let range = layout.file_range(&blocks);
@@ -216,7 +244,7 @@ impl Drive {
             task::yield_now().await;
             clock::sleep(began.elapsed()).await;
         }
-        Ok(layout.body_len() + trailer.len() as u64)
+        Ok(layout.body_len() + trailer_len as u64)
     }
 
     /// The files of a shard, each with its length. Files with other names are ignored.
@@ -337,8 +365,7 @@ impl DriveState {
         };
         let mut footer = [0; FOOTER];
         read_end(&mut footer)?;
-        let mut bytes =
-            vec![0; PackTrailer::len_from_footer(&footer).map_err(|what| what.to_string())?];
+        let mut bytes = vec![0; PackTrailer::len_from_footer(&footer).map_err(|_| NO_TRAILER)?];
         read_end(&mut bytes)?;
         let trailer = PackTrailer::decode(&bytes).map_err(|what| what.to_string())?;
         if trailer.pack != name.pack || trailer.layout.body_len() + bytes.len() as u64 != len {
@@ -370,10 +397,11 @@ impl DriveState {
     fn suspect_after(&self, name: FragmentName, what: String) -> DriveError {
         let error = self.count_damage(name, what);
         if matches!(error, DriveError::Damaged(_)) {
-            self.suspect(name);
+            self.suspect_unreadable(name);
         }
         error
     }
 }
 
 const MISSING: &str = "the file is missing";
+const NO_TRAILER: &str = "malformed: end of a fragment";

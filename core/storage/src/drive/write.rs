@@ -34,9 +34,16 @@ pub(super) const TMP: &str = "tmp";
 /// Files of at least this length bypass the page cache.
 const DIRECT_FROM: u64 = 256 << 10;
 /// Bytes between two fsyncs, so that the last one is quick.
-const SYNC_EVERY: u64 = 32 << 20;
+pub(super) const SYNC_EVERY: u64 = 32 << 20;
 /// An upload that has received nothing for this long is deleted.
 const ABANDON_AFTER: Duration = Duration::from_secs(120);
+/// The limit of `working_space`.
+const MAX_WORKING_SPACE: u64 = 16 << 30;
+
+/// The space that a drive keeps free for repacking. Files of other programs do not increase it.
+pub fn working_space(free: u64, fragment_bytes: u64) -> u64 {
+    (free.saturating_add(fragment_bytes) / 32).min(MAX_WORKING_SPACE)
+}
 
 type SharedUpload = Arc<tokio::sync::Mutex<Upload>>;
 
@@ -91,6 +98,12 @@ fn create_again_if_empty(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
 }
 
 impl Uploads {
+    pub(super) fn note_created(&self, name: FragmentName) {
+        if let Some(written) = self.written.lock().as_mut() {
+            written.insert(name);
+        }
+    }
+
     /// Gives up all unfinished files.
     pub(super) fn close(&self) {
         let closed = std::mem::take(&mut *self.open.lock());
@@ -101,6 +114,7 @@ impl Uploads {
     /// offline.
     pub(super) async fn reset(&self, drive: &DriveState) -> io::Result<()> {
         self.close();
+        drive.appends.close();
         let mut directories = self.directories.lock().await;
         directories.clear();
         let (disk, tmp) = (&*drive.disk, drive.path.join(TMP));
@@ -128,18 +142,13 @@ impl Drive {
         offset: u64,
         bytes: Bytes,
     ) -> Result<(), DriveError> {
-        self.require_online()?;
-        if let Some(why) = self.health().read_only {
-            return Err(DriveError::Unavailable(why));
-        }
+        self.require_writable()?;
         if offset.saturating_add(bytes.len() as u64) > file_len {
             return Err(DriveError::Unavailable(
                 "invalid piece of a fragment".to_owned(),
             ));
         }
-        if let Some(written) = self.state.uploads.written.lock().as_mut() {
-            written.insert(name);
-        }
+        self.state.uploads.note_created(name);
         let piece = Piece {
             name,
             file_len,
@@ -149,6 +158,12 @@ impl Drive {
         let state = self.state.clone();
         self.on_write_thread(Box::pin(async move { state.write(piece).await }))
             .await
+    }
+
+    pub(super) fn require_writable(&self) -> Result<(), DriveError> {
+        self.require_online()?;
+        let read_only = self.health().read_only;
+        read_only.map_or(Ok(()), |why| Err(DriveError::Unavailable(why)))
     }
 
     /// Sets the free space that new files must leave to other users of the file system.
@@ -184,15 +199,13 @@ impl Drive {
         self.on_write_thread(Box::pin(async move {
             let path = name.path(&state.path);
             state.files.close(&name);
+            state.appends.forget(&name);
             let len = state
                 .disk
                 .open(&path, Open::Read)
                 .and_then(|file| file.len());
             remove_if_present(&*state.disk, &path).map_err(|error| state.write_failed(&error))?;
-            let mut health = state.health.lock();
-            let len = len.unwrap_or(0);
-            health.fragment_bytes = health.fragment_bytes.saturating_sub(len);
-            health.free = health.capacity.min(health.free + len);
+            state.note_freed(len.unwrap_or(0));
             Ok(())
         }))
         .await
@@ -200,6 +213,7 @@ impl Drive {
 
     /// Deletes the files whose writers have stopped. Does no I/O if there are none.
     pub async fn remove_abandoned(&self) -> Result<(), DriveError> {
+        self.state.appends.forget_idle();
         let abandoned: Vec<_> = {
             let mut open = self.state.uploads.open.lock();
             let is_idle =
@@ -224,6 +238,42 @@ impl Drive {
 impl DriveState {
     fn draft(&self, name: &FragmentName) -> PathBuf {
         self.path.join(TMP).join(name.to_string())
+    }
+
+    pub(super) fn note_freed(&self, len: u64) {
+        let mut health = self.health.lock();
+        health.fragment_bytes = health.fragment_bytes.saturating_sub(len);
+        health.free = health.capacity.min(health.free + len);
+    }
+
+    /// Checks that `len` bytes fit, beside what `kept` keeps of the free space. Allocate them before
+    /// dropping the guard.
+    pub(super) async fn take_space(
+        &self,
+        len: u64,
+        kept: impl FnOnce(u64) -> u64,
+    ) -> Result<tokio::sync::MutexGuard<'_, ()>, DriveError> {
+        let allocating = self.uploads.allocating.lock().await;
+        let space = self.disk.space(&self.path);
+        let free = space.map_err(|error| self.write_failed(&error))?.free;
+        let min_free = self.uploads.min_free.load(Ordering::Relaxed);
+        let usable = free.saturating_sub(min_free.saturating_add(kept(free)));
+        if usable < len {
+            return Err(DriveError::Unavailable(format!(
+                "it is full: a fragment needs {len} bytes, and {usable} are available"
+            )));
+        }
+        self.health.lock().free = free - len;
+        Ok(allocating)
+    }
+
+    /// Creates an empty file whose name is durable.
+    pub(super) async fn create_empty(&self, name: &FragmentName) -> io::Result<Arc<dyn File>> {
+        let draft = self.draft(name);
+        remove_if_present(&*self.disk, &draft)?;
+        let file = self.disk.open(&draft, Open::CreateNew)?;
+        self.publish(name).await?;
+        Ok(file)
     }
 
     async fn write(&self, piece: Piece) -> Result<(), DriveError> {
@@ -315,19 +365,11 @@ impl DriveState {
         }
         // Whole pages, because a direct write ends with one.
         let len = piece.file_len.next_multiple_of(4096);
-        let _allocating = self.uploads.allocating.lock().await;
-        let free = disk.space(&self.path).map_err(failed)?.free;
-        let usable = free.saturating_sub(self.uploads.min_free.load(Ordering::Relaxed));
-        if usable < len {
-            return Err(DriveError::Unavailable(format!(
-                "it is full: a fragment needs {len} bytes, and {usable} are available"
-            )));
-        }
+        let _allocating = self.take_space(len, |_| 0).await?;
         let file = disk
             .open(&self.draft(name), Open::CreateNew)
             .map_err(failed)?;
         file.allocate(len).map_err(failed)?;
-        self.health.lock().free = free - len;
         if piece.file_len >= DIRECT_FROM {
             file.expect_appends();
         }

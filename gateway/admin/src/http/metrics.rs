@@ -39,6 +39,9 @@ pub async fn scrape(State(state): State<Arc<HttpState>>, headers: HeaderMap) -> 
     });
     if node.drives().has_drives() {
         state.metrics.drives(node.drives().metrics());
+        state
+            .metrics
+            .direct_writes(node.drives().direct_write_counts());
     }
     state.metrics.in_flight((state.s3_in_flight)());
     state

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use minikv_node::drives::DriveMetrics;
+use minikv_node::drives::{DirectWriteCounts, DriveMetrics};
 use minikv_proto::drive::{DriveReport, GroupSurvey};
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
@@ -153,22 +153,30 @@ struct OfWork {
 }
 
 #[derive(Clone, Default, Debug)]
-pub struct DriveCollector(Arc<Mutex<Option<DriveMetrics>>>);
+pub struct DriveCollector {
+    metrics: Arc<Mutex<Option<DriveMetrics>>>,
+    direct: Arc<Mutex<DirectWriteCounts>>,
+}
 
 impl DriveCollector {
     pub fn set(&self, metrics: DriveMetrics) {
-        *self.0.lock() = Some(metrics);
+        *self.metrics.lock() = Some(metrics);
+    }
+
+    pub fn set_direct_writes(&self, counts: DirectWriteCounts) {
+        *self.direct.lock() = counts;
     }
 }
 
 impl Collector for DriveCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let Some(metrics) = self.0.lock().clone() else {
+        let Some(metrics) = self.metrics.lock().clone() else {
             return Ok(());
         };
         encode_drives(&mut encoder, &metrics.drives)?;
         encode_packs(&mut encoder, &metrics.groups)?;
-        encode_work(&mut encoder, &metrics)
+        encode_work(&mut encoder, &metrics)?;
+        encode_direct_writes(&mut encoder, *self.direct.lock())
     }
 }
 
@@ -223,4 +231,23 @@ fn encode_work(encoder: &mut DescriptorEncoder, metrics: &DriveMetrics) -> fmt::
     let help = "Reads that were decoded from parity because a drive was offline, corrupt or slow";
     let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
     ConstCounter::new(metrics.degraded_reads).encode(counter)
+}
+
+fn encode_direct_writes(encoder: &mut DescriptorEncoder, counts: DirectWriteCounts) -> fmt::Result {
+    for (name, help, value) in [
+        (
+            "minikv_erasure_direct_bytes",
+            "Bytes of uploads that this node wrote straight to the drives",
+            counts.bytes,
+        ),
+        (
+            "minikv_erasure_direct_fallbacks",
+            "Uploads that were meant for the drives, but went to the data directory",
+            counts.fallbacks,
+        ),
+    ] {
+        let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        ConstCounter::new(value).encode(counter)?;
+    }
+    Ok(())
 }

@@ -14,7 +14,7 @@ pub mod traffic;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use minikv_node::drives::DriveMetrics;
+use minikv_node::drives::{DirectWriteCounts, DriveMetrics};
 use minikv_service::ops::replication::Replicated;
 use minikv_service::outbound::Delivered;
 use minikv_service::trace::ExportCounts;
@@ -304,6 +304,11 @@ impl Metrics {
 
     pub fn drives(&self, metrics: DriveMetrics) {
         self.drives.set(metrics);
+    }
+
+    #[doc(hidden)]
+    pub fn direct_writes(&self, counts: DirectWriteCounts) {
+        self.drives.set_direct_writes(counts);
     }
 
     pub fn text(&self) -> Result<String, std::fmt::Error> {

@@ -336,7 +336,7 @@ async fn rewrite(
     let open = |declared| {
         store
             .kv()
-            .open_stage(bucket, key.to_bytes(), declared, &conditions)
+            .open_direct_stage(bucket, key.to_bytes(), declared, &conditions)
     };
     let coding = Coding {
         sealer: guarded.as_ref().map(WriteEncryption::sealer),

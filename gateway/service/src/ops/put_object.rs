@@ -158,7 +158,7 @@ pub(super) fn store<'a>(
         let open = |declared| {
             store
                 .kv()
-                .open_stage(bucket, name.clone(), declared, &request.conditions)
+                .open_direct_stage(bucket, name.clone(), declared, &request.conditions)
         };
         let coding = Coding {
             sealer: guarded.as_ref().map(WriteEncryption::sealer),

@@ -121,11 +121,10 @@ impl<'a> PartTarget<'a> {
         let store = self.bucket.store();
         let failed = |error| OpError::intake(error, &self.bucket.name, self.key.as_str());
         let open = |declared| {
-            store.kv().open_part_stage(
+            store.kv().open_direct_part_stage(
                 self.bucket,
                 self.key.to_bytes(),
                 self.upload,
-                self.number,
                 declared,
             )
         };

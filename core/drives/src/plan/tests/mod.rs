@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod appends;
 mod health;
 mod placement;
 mod schemes;

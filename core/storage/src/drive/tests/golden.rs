@@ -4,7 +4,7 @@
 use super::*;
 use crate::drive::{DriveContents, SlotBlocks};
 
-const PAGE: &str = include_str!("../../../../../docs/formats/drive.md");
+pub(super) const PAGE: &str = include_str!("../../../../../docs/formats/drive.md");
 const LABEL: &str = include_str!("../golden/label.hex");
 const BLOCKS: &str = include_str!("../golden/blocks.hex");
 const TRAILER: &str = include_str!("../golden/trailer.hex");
@@ -13,7 +13,7 @@ const RUNS: [&str; 2] = [
     "packs hold runs of chunks.\n\n\n\n",
 ];
 
-fn bytes_of(hex: &str) -> Vec<u8> {
+pub(super) fn bytes_of(hex: &str) -> Vec<u8> {
     let digits: String = hex.split_whitespace().collect();
     let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
     (0..digits.len()).step_by(2).map(byte).collect()

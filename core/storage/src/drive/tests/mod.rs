@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod appends;
 mod golden;
 mod labels;
 mod packs;

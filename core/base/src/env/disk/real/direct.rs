@@ -90,6 +90,14 @@ impl DirectWriter {
         if end.next_multiple_of(BLOCK as u64) > self.len {
             return Ok(Appended::Unsupported);
         }
+        if let [part] = parts
+            && at.is_multiple_of(BLOCK as u64)
+            && part.len().is_multiple_of(BLOCK)
+            && part.as_ptr().addr().is_multiple_of(BLOCK)
+        {
+            self.tail = None;
+            return write(&self.file, part, at);
+        }
         with_buffer(|buffer| self.append_through(buffer, cached, parts, at..end))
     }
 

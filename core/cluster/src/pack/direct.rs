@@ -1,0 +1,236 @@
+//! What a node needs before it writes a run straight to the drives: memory, and a pack from the
+//! group's leader.
+//!
+//! Always true:
+//! * every step has a deadline, after which the run goes to the log instead;
+//! * the stripes of all runs stay within a share of the machine's memory, however many there are.
+//!
+//! Elsewhere: writing the run (`append`), the leader's choice (`minikv-drives`).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::host;
+use minikv_base::ids::{DriveId, GroupId, PackId, VShard};
+use minikv_base::types::KvError;
+use minikv_proto::append::{ChoosePack, Offer, TakeLease, command, take_lease};
+use minikv_proto::control::{request, response};
+use minikv_state::cluster_version::DIRECT_WRITES;
+use minikv_state::entry::Body;
+use minikv_state::packs::appends;
+use minikv_state::read::StoredPack;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::Drives;
+use crate::group::Group;
+
+/// Slow clients may hold all buffers. A new run does not wait for them longer than this.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A leader that did not respond is not asked again for this long.
+const SKIP_LEADER_FOR: Duration = Duration::from_secs(2);
+/// By then, a drive that hangs has reported that itself.
+const AVOID_DRIVE_FOR: Duration = Duration::from_secs(40);
+
+/// The part of direct writes that needs this node's drive manager.
+pub trait AppendService: Send + Sync {
+    /// Fails unless this node leads the shard's group.
+    fn choose_pack(&self, request: ChoosePack) -> BoxFuture<'_, Result<Offer, KvError>>;
+    /// Makes the committed entries durable.
+    fn sync_log(&self) -> BoxFuture<'_, Result<(), KvError>>;
+}
+
+/// Memory that is handed out in the order of the requests.
+pub(super) struct MemoryBudget {
+    free_kib: Arc<Semaphore>,
+    total_kib: u64,
+}
+
+/// Returns to its budget when it is dropped.
+pub(crate) struct MemoryShare {
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl MemoryBudget {
+    fn new(bytes: u64) -> MemoryBudget {
+        let total_kib = bytes >> 10;
+        MemoryBudget {
+            free_kib: Arc::new(Semaphore::new(total_kib as usize)),
+            total_kib,
+        }
+    }
+
+    pub(super) async fn take(&self, bytes: u64) -> MemoryShare {
+        let kib = bytes.div_ceil(1024).min(self.total_kib) as u32;
+        // The semaphore is never closed.
+        let permit = self.free_kib.clone().acquire_many_owned(kib).await;
+        MemoryShare {
+            _permit: permit.ok(),
+        }
+    }
+}
+
+/// Counts since the process started.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DirectWriteCounts {
+    /// Bytes of the runs that were written straight to the drives.
+    pub bytes: u64,
+    /// Runs that were large enough for that, but went to the log.
+    pub fallbacks: u64,
+}
+
+pub(super) struct DirectWrites {
+    /// With the length of the longest run that always goes to the log.
+    service: OnceLock<(Weak<dyn AppendService>, u64)>,
+    /// For stripes that clients are still sending.
+    pub(super) receiving: MemoryBudget,
+    /// For stripes that are being encoded and written. No client can hold on to it.
+    pub(super) writing: MemoryBudget,
+    /// The length of a stripe in the pack that was offered last.
+    stripe_len: AtomicU64,
+    failed_drives: Mutex<BTreeMap<DriveId, Instant>>,
+    silent_leaders: Mutex<BTreeMap<GroupId, Instant>>,
+    pub(super) counts: Mutex<DirectWriteCounts>,
+}
+
+impl Default for DirectWrites {
+    fn default() -> DirectWrites {
+        let each = (host::memory_bytes() / 192).clamp(16 << 20, 1 << 30);
+        DirectWrites {
+            service: OnceLock::new(),
+            receiving: MemoryBudget::new(each),
+            writing: MemoryBudget::new(each),
+            stripe_len: AtomicU64::new(0),
+            failed_drives: Mutex::default(),
+            silent_leaders: Mutex::default(),
+            counts: Mutex::default(),
+        }
+    }
+}
+
+impl DirectWrites {
+    pub(super) fn avoid(&self, drive: DriveId) {
+        self.failed_drives.lock().insert(drive, clock::now());
+    }
+
+    fn avoided(&self) -> Vec<u64> {
+        let mut failed = self.failed_drives.lock();
+        failed.retain(|_, since| since.elapsed() < AVOID_DRIVE_FOR);
+        failed.keys().map(|drive| drive.0).collect()
+    }
+
+    pub(super) fn service(&self) -> Result<Arc<dyn AppendService>, KvError> {
+        let service = self.service.get().and_then(|(weak, _)| weak.upgrade());
+        service.ok_or_else(|| KvError::Unavailable("the node is stopping".to_owned()))
+    }
+}
+
+/// The entry that leases a pack, if it is still as the leader offered it.
+pub(crate) fn lease_command(pack: &StoredPack, stage: take_lease::Stage) -> Body {
+    let lease = TakeLease {
+        pack: Some(pack.id.to_row()),
+        blocks: pack.committed_blocks(),
+        stage: Some(stage),
+    };
+    appends::command(pack.vshard, command::What::Lease(lease))
+}
+
+impl Drives {
+    /// Enables direct writes of runs that are longer than `threshold`. Only the first call has an effect.
+    pub fn enable_direct_writes(&self, service: Weak<dyn AppendService>, threshold: u64) {
+        _ = self.direct.service.set((service, threshold));
+    }
+
+    pub fn direct_write_counts(&self) -> DirectWriteCounts {
+        *self.direct.counts.lock()
+    }
+
+    pub(crate) fn count_fallback(&self) {
+        self.direct.counts.lock().fallbacks += 1;
+    }
+
+    /// Longer runs may go straight to the drives. `None` if no run may. This never raises a single
+    /// node's version, because that would end its rollback window.
+    pub(crate) fn direct_threshold(&self) -> Option<u64> {
+        let (_, threshold) = self.direct.service.get()?;
+        (self.exist() && self.cluster_cache.version() >= DIRECT_WRITES).then_some(*threshold)
+    }
+
+    /// The memory for the first stripe of a run, or `None` if the wait is too long.
+    pub(crate) async fn admit_run(&self, len: u64) -> Option<MemoryShare> {
+        let stripe = self.direct.stripe_len.load(Ordering::Relaxed);
+        let stripe = stripe.max(self.direct_threshold()?);
+        let memory = self.direct.receiving.take(stripe.min(len));
+        clock::timeout(ADMISSION_TIMEOUT, memory).await.ok()
+    }
+
+    /// The memory for a piece of a body that may turn out to be small, if it is free now.
+    pub(crate) fn admit_piece(&self, len: usize) -> Option<MemoryShare> {
+        let kib = u32::try_from(len.div_ceil(1024)).ok()?;
+        let free = self.direct.receiving.free_kib.clone();
+        Some(MemoryShare {
+            _permit: Some(free.try_acquire_many_owned(kib).ok()?),
+        })
+    }
+
+    /// An idle pack with space for `len` more bytes, or `None` if the run must go to the log.
+    pub(crate) async fn choose_pack(
+        &self,
+        group: &Group,
+        vshard: VShard,
+        len: u64,
+    ) -> Option<StoredPack> {
+        let silent_since = self.direct.silent_leaders.lock().get(&group.id).copied();
+        if silent_since.is_some_and(|since| since.elapsed() < SKIP_LEADER_FOR) {
+            return None;
+        }
+        let request = ChoosePack {
+            vshard: vshard.0.into(),
+            len,
+            avoid: self.direct.avoided(),
+        };
+        let offer = match clock::timeout(CHOICE_TIMEOUT, self.ask_leader(group, request)).await {
+            Ok(Ok(offer)) => offer,
+            Ok(Err(error)) => {
+                tracing::debug!(group = %group.id, %error, "could not get a pack to append to");
+                return None;
+            }
+            Err(_) => {
+                let mut silent = self.direct.silent_leaders.lock();
+                silent.insert(group.id, clock::now());
+                return None;
+            }
+        };
+        let id = PackId::of_row(offer.pack.as_ref()).ok()?;
+        let pack = StoredPack::of_row(vshard, id, offer.row?).ok()?;
+        let stripe = pack.layout.full_stripe();
+        self.direct.stripe_len.store(stripe, Ordering::Relaxed);
+        Some(pack)
+    }
+
+    async fn ask_leader(&self, group: &Group, request: ChoosePack) -> Result<Offer, KvError> {
+        let (mut asked, mut why) = (None, "no leader is known".to_owned());
+        // The first node is only a guess if the group has no replica here.
+        for _ in 0..2 {
+            let Some(peers) = group.peers.as_deref().filter(|_| !group.leads()) else {
+                return self.direct.service()?.choose_pack(request).await;
+            };
+            asked = group.leader_to_ask(peers, asked, clock::now()).await;
+            let Some(leader) = asked.filter(|leader| *leader != group.replica.node) else {
+                break;
+            };
+            let what = request::What::ChoosePack(request.clone());
+            why = match peers.control(leader, what, 2 * CHOICE_TIMEOUT).await {
+                Ok(response::What::Offer(offer)) => return Ok(offer),
+                Ok(_) => "the leader sent an unexpected response".to_owned(),
+                Err(error) => error.to_string(),
+            };
+        }
+        Err(KvError::Unavailable(why))
+    }
+}

@@ -1,0 +1,505 @@
+//! Large bodies that are written straight to the drives of one node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use futures::future::join_all;
+use minikv_core::drives::{DriveCondition, PackLimits, SchemeChoice};
+use minikv_core::env::clock;
+use minikv_core::env::sim::PowerCut;
+use minikv_core::kv::{
+    AccountId, ClusterVersion, Conditions, KvError, Limit, NewContent, NewVersion, StageWriter,
+    VersionSelector,
+};
+use minikv_core::node::{FsyncPolicy, NodeOptions, recover_all};
+use minikv_sim::{MountHealth, SimMounts, run};
+use minikv_tests::cluster::drives::{CAPACITY, path};
+use minikv_tests::invariants::packs::{PackDemands, fragment_files};
+
+use super::machine::{COMPLETE, Machine, content, options};
+
+/// Six stripes and a short one under 4+2.
+const LEN: u64 = 200_000;
+
+fn object(n: u64) -> Bytes {
+    content(n, LEN)
+}
+
+impl Machine {
+    /// A node whose drives are registered.
+    async fn ready(options: NodeOptions) -> Machine {
+        Machine::packed(options, 0..0).await
+    }
+
+    fn keys_of_one_shard(&self, count: usize) -> Vec<u64> {
+        let keys = (0..).filter(|n| self.shard(*n) == self.shard(0));
+        keys.take(count).collect()
+    }
+
+    async fn open(&self, n: u64, declared: Option<u64>) -> StageWriter {
+        let (kv, any) = (self.node.kv(), Conditions::default());
+        let stage = kv.open_direct_stage(&self.bucket, n.to_string().into(), declared, &any);
+        stage.await.unwrap()
+    }
+
+    /// Opens a stage, and waits until the first half of the object is on the drives.
+    async fn begin(&self, n: u64) -> StageWriter {
+        let mut stage = self.open(n, Some(LEN)).await;
+        let half = object(n).slice(..LEN as usize / 2);
+        stage.write(half).await.unwrap();
+        clock::sleep(Duration::from_millis(500)).await;
+        stage
+    }
+
+    async fn finish(&self, n: u64, mut stage: StageWriter) -> Result<(), KvError> {
+        stage.write(object(n).slice(stage.len() as usize..)).await?;
+        self.claim(n, NewContent::Staged(stage.finish().await?), LEN)
+            .await
+    }
+
+    async fn claim(&self, n: u64, content: NewContent, size: u64) -> Result<(), KvError> {
+        let new = NewVersion {
+            size,
+            ..NewVersion::default()
+        };
+        let (kv, key) = (self.node.kv(), n.to_string().into());
+        let put = kv.put(&self.bucket, key, new, content, Conditions::default());
+        put.await.map(drop)
+    }
+
+    async fn append_all(&self, keys: &[u64]) {
+        for n in keys {
+            self.put_direct(*n, object(*n)).await.unwrap();
+        }
+    }
+
+    async fn expect(&self, keys: &[u64]) {
+        for n in keys {
+            assert!(self.get(*n).await.unwrap() == object(*n), "object {n}");
+        }
+    }
+
+    fn fallbacks(&self) -> u64 {
+        self.node.drives().direct_write_counts().fallbacks
+    }
+
+    fn bytes_on_drives(&self) -> u64 {
+        let disks = self.disks.mounts().into_iter();
+        let files = disks.flat_map(|(_, disk)| fragment_files(&disk));
+        files.map(|(_, len)| len).sum()
+    }
+
+    fn set_health(&self, drives: &[usize], health: MountHealth) {
+        for drive in drives {
+            self.disks.set_health(path(*drive), health).unwrap();
+        }
+    }
+
+    /// These drives beside another data directory.
+    fn with_data_directory(self, old: SimMounts) -> SimMounts {
+        for (path, drive) in self.kill().mounts() {
+            old.mount(path, drive).unwrap();
+        }
+        old
+    }
+}
+
+#[test]
+fn large_object_is_written_once_and_survives_m_drives() {
+    run(1, async {
+        let machine = Machine::ready(options(6)).await;
+        let keys = machine.keys_of_one_shard(3);
+        machine.append_all(&keys).await;
+        let status = machine.status().await;
+        assert_eq!((status.packs, status.loose_bytes), (1, 0));
+        assert_eq!(machine.bytes_on_drives(), 3 * 6 * 13 * 4096);
+        assert_eq!(machine.violations(COMPLETE), [""; 0]);
+        let root = machine.disks.root();
+        let sample = object(0).slice(1000..1032);
+        for (file, _) in root.files() {
+            let contents = root.contents(&file).unwrap();
+            assert!(!contents.windows(32).any(|it| it == sample), "{file:?}");
+        }
+
+        machine.set_health(&[0, 3], MountHealth::Failing);
+        machine.expect(&keys).await;
+        let (kv, key) = (machine.node.kv(), keys[1].to_string());
+        let version = kv.head(&machine.bucket, key.as_bytes(), &VersionSelector::Current);
+        let version = version.await.unwrap().unwrap();
+        for range in [0..1, 8_000..40_000, 196_400..LEN] {
+            let read = kv.content(&version, range.clone()).try_collect::<Vec<_>>();
+            let wanted = object(keys[1]).slice(range.start as usize..range.end as usize);
+            assert!(read.await.unwrap().concat() == wanted, "{range:?}");
+        }
+    });
+}
+
+#[test]
+fn packs_are_reused_after_a_restart_until_they_are_full() {
+    run(2, async {
+        let mut options = options(6);
+        options.limits.packs.pack_bytes = 2 * LEN;
+        let machine = Machine::ready(options.clone()).await;
+        let keys = machine.keys_of_one_shard(7);
+        let stages = join_all(keys[..3].iter().map(|n| machine.begin(*n))).await;
+        for (n, stage) in keys.iter().zip(stages) {
+            machine.finish(*n, stage).await.unwrap();
+        }
+        let machine = Machine::start(machine.kill(), options).await.unwrap();
+        machine.flush().await;
+        machine.append_all(&keys[3..6]).await;
+        assert_eq!(machine.status().await.packs, 3);
+        machine.append_all(&keys[6..]).await;
+        assert_eq!((machine.status().await.packs, machine.fallbacks()), (4, 0));
+        machine.expect(&keys).await;
+    });
+}
+
+#[test]
+fn body_of_unknown_length_goes_to_the_drives_only_if_it_is_large() {
+    run(3, async {
+        let machine = Machine::ready(options(6)).await;
+        for (n, len) in [(1, 8_192), (2, 8_196), (3, LEN)] {
+            let mut stage = machine.open(n, None).await;
+            for piece in content(n, len).chunks(3_000) {
+                stage.write(Bytes::copy_from_slice(piece)).await.unwrap();
+            }
+            let staged = NewContent::Staged(stage.finish().await.unwrap());
+            machine.claim(n, staged, len).await.unwrap();
+            assert!(machine.get(n).await.unwrap() == content(n, len));
+            assert_eq!(machine.status().await.loose_bytes, 8_192);
+        }
+    });
+}
+
+#[test]
+fn store_at_an_older_cluster_version_uses_the_log() {
+    run(4, async {
+        let mut older = options(3);
+        older.newest_version = ClusterVersion(12);
+        let machine = Machine::ready(older).await;
+        let machine = Machine::start(machine.kill(), options(3)).await.unwrap();
+        machine.flush().await;
+        machine.append_all(&[1]).await;
+        assert_eq!(machine.status().await.loose_bytes, LEN);
+        assert_eq!(machine.node.kv().cluster_version(), ClusterVersion(12));
+    });
+}
+
+#[test]
+fn upload_survives_m_drives_that_fail_hang_or_fill_up() {
+    let faults: [fn(&Machine); 4] = [
+        |machine| machine.set_health(&[1, 4], MountHealth::Failing),
+        |machine| machine.set_health(&[2], MountHealth::Hanging),
+        |machine| machine.set_health(&[0, 5], MountHealth::ReadOnly),
+        |machine| machine.disks.disk(path(3)).unwrap().set_capacity(0),
+    ];
+    for (seed, fault) in (5..).zip(faults) {
+        run(seed, async move {
+            let machine = Machine::ready(options(6)).await;
+            let keys = machine.keys_of_one_shard(3);
+            machine.append_all(&keys[..1]).await;
+            // Without a length, nothing is allocated in advance.
+            let mut stage = machine.open(keys[1], None).await;
+            stage.write(object(keys[1]).slice(..100_000)).await.unwrap();
+            clock::sleep(Duration::from_millis(500)).await;
+            fault(&machine);
+            let began = clock::now();
+            machine.finish(keys[1], stage).await.unwrap();
+            machine.append_all(&keys[2..]).await;
+            assert!(
+                began.elapsed() < Duration::from_secs(8),
+                "{:?}",
+                began.elapsed()
+            );
+            assert_eq!(machine.fallbacks(), 2);
+            machine.expect(&keys).await;
+
+            for (at, disk) in machine.disks.mounts() {
+                disk.set_capacity(CAPACITY);
+                machine.disks.heal(at).unwrap();
+            }
+            machine.flush().await;
+            machine.settle().await;
+            machine.expect(&keys).await;
+        });
+    }
+}
+
+#[test]
+fn upload_fails_without_harm_if_more_than_m_drives_fail() {
+    run(10, async {
+        let machine = Machine::ready(options(6)).await;
+        let keys = machine.keys_of_one_shard(2);
+        machine.append_all(&keys[..1]).await;
+        let stage = machine.begin(keys[1]).await;
+        machine.set_health(&[0, 1, 2], MountHealth::Failing);
+        let finished = machine.finish(keys[1], stage).await;
+        assert!(
+            matches!(finished, Err(KvError::Unavailable(_))),
+            "{finished:?}"
+        );
+        (0..3).for_each(|drive| machine.disks.heal(path(drive)).unwrap());
+        machine.settle().await;
+        machine.expect(&keys[..1]).await;
+    });
+}
+
+#[test]
+fn space_of_an_abandoned_upload_is_freed_without_reading_its_pack() {
+    run(11, async {
+        let machine = Machine::ready(options(6)).await;
+        let keys = machine.keys_of_one_shard(3);
+        machine.append_all(&keys[..1]).await;
+        let before = machine.bytes_on_drives();
+        let stages = [machine.begin(keys[1]).await, machine.begin(keys[2]).await];
+        clock::sleep(Duration::from_secs(10)).await;
+        assert_eq!(machine.bytes_on_drives(), 3 * before);
+        drop(stages);
+        clock::sleep(Duration::from_secs(10)).await;
+        assert_eq!(machine.bytes_on_drives(), before);
+        let drives = machine.node.drives().metrics().drives;
+        assert!(drives.iter().all(|(_, drive)| drive.read_bytes == 0));
+        machine.expect(&keys[..1]).await;
+    });
+}
+
+#[test]
+fn drain_revokes_a_lease_and_the_upload_still_succeeds() {
+    run(12, async {
+        let machine = Machine::ready(options(7)).await;
+        let keys = machine.keys_of_one_shard(2);
+        machine.append_all(&keys[..1]).await;
+        let mut stage = machine.open(keys[1], Some(LEN)).await;
+        stage.write(object(keys[1])).await.unwrap();
+        let staged = NewContent::Staged(stage.finish().await.unwrap());
+
+        let drives = machine.status().await.drives;
+        let used = drives.iter().position(|drive| drive.fragments > 0).unwrap();
+        let number = drives[used].number.unwrap();
+        machine.node.drives().drain(number).await.unwrap();
+        clock::sleep(Duration::from_secs(15)).await;
+        assert_eq!(
+            machine.status().await.drives[used].condition,
+            DriveCondition::Drained
+        );
+        machine.claim(keys[1], staged, LEN).await.unwrap();
+        assert_eq!(machine.status().await.loose_bytes, LEN);
+        machine.settle().await;
+        machine.expect(&keys).await;
+    });
+}
+
+#[test]
+fn drain_of_more_than_m_drives_waits_for_an_upload() {
+    run(21, async {
+        let mut options = options(5);
+        options.drives.parity = Some(1);
+        let machine = Machine::ready(options).await;
+        let (drives, keys) = (machine.node.drives(), machine.keys_of_one_shard(2));
+        let scheme = SchemeChoice::Fixed("2+1".parse().unwrap());
+        drives.set_scheme(scheme).await.unwrap();
+        machine.append_all(&keys[..1]).await;
+        let stage = machine.begin(keys[1]).await;
+        let status = machine.status().await.drives;
+        for drive in status.iter().filter(|drive| drive.fragments > 0).take(2) {
+            drives.drain(drive.number.unwrap()).await.unwrap();
+        }
+        clock::sleep(Duration::from_secs(20)).await;
+        machine.finish(keys[1], stage).await.unwrap();
+        clock::sleep(Duration::from_secs(20)).await;
+        let status = machine.status().await.drives.into_iter();
+        let drained = status.filter(|drive| drive.condition == DriveCondition::Drained);
+        assert_eq!(drained.count(), 2);
+        machine.expect(&keys).await;
+    });
+}
+
+#[test]
+fn body_with_a_rejected_piece_is_not_finished() {
+    run(22, async {
+        let machine = Machine::ready(options(6)).await;
+        let limit = Limit {
+            bytes: Some(LEN),
+            objects: None,
+        };
+        let (kv, account) = (machine.node.kv(), AccountId::Bucket(machine.bucket.id));
+        kv.set_limit(account, limit).await.unwrap();
+        let mut stage = machine.open(1, Some(LEN - 2)).await;
+        stage.write(object(1).slice(2..)).await.unwrap();
+        assert!(stage.write(Bytes::from_static(b"x")).await.is_err());
+        assert!(stage.finish().await.is_err());
+    });
+}
+
+#[test]
+fn scrub_finds_and_rebuilds_a_corrupt_fragment_of_an_appendable_pack() {
+    run(13, async {
+        let machine = Machine::ready(options(3)).await;
+        let keys = machine.keys_of_one_shard(2);
+        machine.append_all(&keys).await;
+        let disk = machine.disks.disk(path(1)).unwrap();
+        let (file, len) = fragment_files(&disk).remove(0);
+        disk.flip_bit(file, len - 100, 1).unwrap();
+        let (_, damaged) = machine.node.drives().scrub_now().await.unwrap();
+        assert_eq!(damaged.len(), 1);
+        machine.settle().await;
+        machine.set_health(&[0], MountHealth::Failing);
+        machine.expect(&keys).await;
+    });
+}
+
+#[test]
+fn deletes_free_the_space_of_an_appendable_pack() {
+    run(14, async {
+        let mut options = options(6);
+        options.limits.sweep_every = Duration::from_secs(1);
+        let machine = Machine::ready(options).await;
+        let keys = machine.keys_of_one_shard(4);
+        machine.append_all(&keys).await;
+        let before = machine.bytes_on_drives();
+        machine.delete(keys[1]).await;
+        machine.delete(keys[3]).await;
+        clock::sleep(Duration::from_secs(30)).await;
+        assert!(machine.bytes_on_drives() <= before / 2);
+        machine.expect(&[keys[0], keys[2]]).await;
+        machine.settle().await;
+    });
+}
+
+#[test]
+fn stalled_uploads_cannot_take_unbounded_memory_or_block_others() {
+    run(15, async {
+        let mut options = options(6);
+        options.limits.packs = PackLimits::default();
+        let machine = Machine::ready(options).await;
+        let mut stalled = Vec::new();
+        while machine.fallbacks() == 0 {
+            stalled.push(machine.open(stalled.len() as u64, Some(8 << 20)).await);
+            // A simulated machine has 16 GiB, of which a 192nd holds 21 stripes.
+            assert!(stalled.len() <= 22);
+        }
+        assert_eq!(stalled.len(), 22);
+    });
+}
+
+#[test]
+fn download_reads_from_all_data_drives_at_once() {
+    run(16, async {
+        let machine = Machine::ready(options(6)).await;
+        machine.append_all(&[1]).await;
+        let delay = Duration::from_millis(100);
+        machine.set_health(&[0, 1, 2, 3, 4, 5], MountHealth::Slow(delay));
+        let began = clock::now();
+        machine.expect(&[1]).await;
+        // The object has 25 cells.
+        assert!(began.elapsed() < 5 * delay, "{:?}", began.elapsed());
+    });
+}
+
+#[test]
+fn old_data_directory_is_detected_although_no_file_is_new() {
+    run(17, async {
+        let machine = Machine::ready(options(3)).await;
+        let keys = machine.keys_of_one_shard(2);
+        machine.append_all(&keys[..1]).await;
+        let old = SimMounts::new(machine.disks.root().after_kill());
+        machine.append_all(&keys[1..]).await;
+        let newer = machine.bytes_on_drives();
+        let disks = machine.with_data_directory(old);
+        let error = Machine::start(disks.clone(), options(3))
+            .await
+            .err()
+            .unwrap();
+        assert!(error.to_string().contains("minikv recover"), "{error}");
+
+        recover_all(disks.env(), options(3), true).await.unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        clock::sleep(Duration::from_secs(20)).await;
+        assert_eq!(machine.bytes_on_drives(), newer);
+        assert_eq!(machine.status().await.orphan_bytes, newer / 2);
+        machine.node.drives().purge().await.unwrap();
+        machine.settle().await;
+        machine.expect(&keys[..1]).await;
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn recovery_adopts_fragments_that_grew_and_moved_afterwards() {
+    run(18, async {
+        let machine = Machine::ready(options(3)).await;
+        let keys = machine.keys_of_one_shard(2);
+        machine.append_all(&keys[..1]).await;
+        let old = SimMounts::new(machine.disks.root().after_kill());
+        machine.append_all(&keys[1..]).await;
+        for drive in 0..2 {
+            let disk = machine.disks.disk(path(drive)).unwrap();
+            disk.flip_bit(&fragment_files(&disk)[0].0, 100, 1).unwrap();
+            machine.node.drives().scrub_now().await.unwrap();
+            machine.settle().await;
+        }
+        let disks = machine.with_data_directory(old);
+        assert!(Machine::start(disks.clone(), options(3)).await.is_err());
+        recover_all(disks.env(), options(3), true).await.unwrap();
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        clock::sleep(Duration::from_secs(30)).await;
+        machine.expect(&keys[..1]).await;
+        machine.node.drives().purge().await.unwrap();
+        machine.settle().await;
+    });
+}
+
+#[test]
+fn power_cut_with_a_relaxed_fsync_is_not_taken_for_an_old_data_directory() {
+    run(19, async {
+        let mut options = options(3);
+        options.fsync = FsyncPolicy::Never;
+        let machine = Machine::ready(options.clone()).await;
+        let keys = machine.keys_of_one_shard(3);
+        machine.append_all(&keys).await;
+        let disks = machine.kill().after_power_cut(|_, _| PowerCut::None);
+        let machine = Machine::start(disks, options).await.unwrap();
+        machine.expect(&keys[..2]).await;
+    });
+}
+
+/// `MINIKV_PACK_CRASHES=all` tries every state instead of a sample.
+#[test]
+#[ignore = "slow"]
+fn power_cut_at_any_step_of_a_direct_write_loses_nothing_and_leaves_nothing() {
+    let is_full = std::env::var("MINIKV_PACK_CRASHES").is_ok_and(|value| value == "all");
+    run(20, async move {
+        let mut options = options(3);
+        options.limits.abandon_after = Duration::from_secs(10);
+        let machine = Machine::ready(options.clone()).await;
+        let keys = machine.keys_of_one_shard(3);
+        let small = |n| content(n, 40_000);
+        let mut states = Vec::new();
+        for (acknowledged, n) in keys[..2].iter().enumerate() {
+            machine.disks.record_states();
+            machine.put_direct(*n, small(*n)).await.unwrap();
+            let during = machine.disks.take_states().into_iter();
+            states.extend(during.map(|state| (acknowledged, state)));
+        }
+        states.push((2, machine.kill()));
+        assert!(states.len() > 40, "{}", states.len());
+        let step = if is_full { 1 } else { states.len() / 10 };
+        for (seed, (acknowledged, state)) in (0..).zip(states.into_iter().rev()).step_by(step) {
+            let disks = state.after_power_cut(|_, _| PowerCut::Random(seed));
+            let machine = Machine::start(disks, options.clone()).await.unwrap();
+            assert_eq!(
+                machine.violations(PackDemands::Readable),
+                [""; 0],
+                "state {seed}"
+            );
+            machine.put_direct(keys[2], small(keys[2])).await.unwrap();
+            machine.settle().await;
+            for n in keys[..acknowledged].iter().chain(&keys[2..]) {
+                assert!(machine.get(*n).await.unwrap() == small(*n), "state {seed}");
+            }
+            machine.kill();
+        }
+    });
+}
