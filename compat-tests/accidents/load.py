@@ -42,6 +42,7 @@ class Kind:
 KINDS = [
     Kind("small", "data", SMALL, 10, 100),
     Kind("large", "data", LARGE, 2, 20),
+    Kind("direct", "data", (4 * MIB + 1, 5 * MIB), 1, 3),
     Kind("encrypted", "data", (*SMALL, 100 * KIB), 2, 20),
     Kind("lifecycle", "lifecycle", SMALL, 2, 30),
     Kind("ttl", "data", SMALL[:2], 2, 30),
