@@ -3,7 +3,7 @@
   bench/drives.sh [--minio BINARY] [--gib N] [SECTION...]
 
 Run `cargo build --release -p minikv -p s3load` first. The drives are directories in MINIKV_BENCH_DIR or a temporary directory,
-which needs five times N GiB. The section `ingest` mounts a loop device, and therefore needs root.
+which needs five times N GiB. The sections `writes` and `ingest` mount loop devices, and therefore need root.
 """
 
 import argparse
@@ -18,7 +18,7 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -127,11 +127,13 @@ def started(line: list[str], env: dict[str, str], home: Path, ports: tuple[int, 
 
 
 @contextmanager
-def minikv(home: Path, drives: int = DRIVES, data_dir: Path | None = None) -> Iterator[Server]:
-    ports = free_port(), free_port()
-    line = [str(RELEASE / "minikv"), "server", "--quiet", f"--data-dir={data_dir or home / 'data'}"]
-    line += [f"--s3-addr=127.0.0.1:{ports[0]}", f"--http-addr=127.0.0.1:{ports[1]}"]
-    line += [f"--drives={home}/d{{1...{drives}}}"] if drives else []
+def minikv(home: Path, drives: int = DRIVES, data_dir: Path | None = None, is_mirrored: bool = False) -> Iterator[Server]:
+    ports, paths = (free_port(), free_port()), f"{home}/d{{1...{drives}}}"
+    line = [str(RELEASE / "minikv"), "server", "--quiet", f"--s3-addr=127.0.0.1:{ports[0]}", f"--http-addr=127.0.0.1:{ports[1]}"]
+    if is_mirrored:
+        line += [paths]
+    else:
+        line += [f"--data-dir={data_dir or home / 'data'}", *([f"--drives={paths}"] if drives else [])]
     with started(line, environment(), home, ports, "/readyz") as server:
         yield server
 
@@ -151,6 +153,22 @@ def minio(binary: str, home: Path) -> Iterator[Server]:
 def directory(options: Options) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(dir=options.home) as name:
         yield Path(name)
+
+
+@contextmanager
+def loop_device(mounted: Path, mib: int) -> Iterator[Path]:
+    """Mounts a new ext4 file system, and yields the file with its device's statistics."""
+    image = mounted.with_suffix(".image")
+    mounted.mkdir()
+    # Otherwise the kernel initializes the file system during the measurement.
+    mkfs = ["mkfs.ext4", "-q", "-m0", "-T", "largefile", "-E", "lazy_itable_init=0,lazy_journal_init=0", str(image), f"{mib}M"]
+    subprocess.run(mkfs, stdout=subprocess.DEVNULL, check=True)
+    subprocess.run(["mount", "-o", "loop", str(image), str(mounted)], check=True)
+    try:
+        device = mounted.stat().st_dev
+        yield Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    finally:
+        subprocess.run(["umount", str(mounted)], check=True)
 
 
 def bytes_in(home: Path, pattern: str) -> int:
@@ -237,8 +255,8 @@ def cpu(options: Options) -> None:
 
 
 def upload_with_retries(server: Server, mib: int) -> str:
-    """Uploads objects of 8 MiB from four clients. A request that fails ten times in a row ends the run."""
-    body = random.Random(1).randbytes(8 * MIB)
+    """Uploads objects of 4 MiB from four clients. A request that fails ten times in a row ends the run."""
+    body = random.Random(1).randbytes(4 * MIB)
     Connection(server.port).call("PUT", f"/{BUCKET}")
 
     def upload(index: int) -> int:
@@ -254,25 +272,88 @@ def upload_with_retries(server: Server, mib: int) -> str:
 
     began = time.monotonic()
     with ThreadPoolExecutor(4) as clients:
-        retries = list(clients.map(upload, range(mib // 8)))
+        retries = list(clients.map(upload, range(mib // 4)))
     return f"{mib * MIB / 1e6 / (time.monotonic() - began):.0f} MB/s, {sum(retries)} retries in {len(retries)} uploads, at most {max(retries)} for one"
 
 
 def ingest(options: Options) -> None:
-    """Uploads three times the capacity of the data directory."""
-    with directory(options) as home:
-        image, mounted = home / "image", home / "small"
-        mounted.mkdir()
-        subprocess.run(["mkfs.ext4", "-q", "-m0", str(image), f"{options.mib}M"], stdout=subprocess.DEVNULL, check=True)
-        subprocess.run(["mount", "-o", "loop", str(image), str(mounted)], check=True)
-        try:
-            with minikv(home, data_dir=mounted / "data") as server:
-                print(f"minikv: {upload_with_retries(server, 3 * options.mib)}", flush=True)
-        finally:
-            subprocess.run(["umount", str(mounted)], check=True)
+    """Uploads three times the capacity of the data directory, in objects that pass through it."""
+    with directory(options) as home, loop_device(home / "small", options.mib), minikv(home, data_dir=home / "small/data") as server:
+        print(f"minikv: {upload_with_retries(server, 3 * options.mib)}", flush=True)
     if options.minio:
         with directory(options) as home, minio(options.minio, home) as server:
             print(f"MinIO: {upload_with_retries(server, 3 * options.mib)}")
+
+
+def device_totals(devices: list[Path]) -> tuple[int, int]:
+    """Bytes written, and flushes."""
+    os.sync()
+    rows = [[int(field) for field in device.read_text().split()] for device in devices]
+    return sum(row[6] * 512 for row in rows), sum(row[15] for row in rows)
+
+
+def writes(options: Options) -> None:
+    """Four clients upload to six loop devices, which also hold minikv's data directory. Includes background work."""
+    print("| Uploads | Server | Bytes written per byte | Flushes per 8 MiB | CPU-s/GB | MB/s | Download MB/s |\n|---|---|---|---|---|---|---|")
+    count = options.mib // 256
+    for uploads, operation in ("Parts of 8 MiB", "multipart"), ("PUTs of 256 MiB", "put"):
+        for name in ["minikv", *(["MinIO"] if options.minio else [])]:
+            with directory(options) as home, ExitStack() as stack:
+                devices = [stack.enter_context(loop_device(home / f"d{number}", options.mib // 3 + 4096)) for number in range(1, DRIVES + 1)]
+                server = stack.enter_context(minikv(home, is_mirrored=True) if name == "minikv" else minio(options.minio or "", home))
+                server.load("--op put --size 1KiB --count 1")
+                server.wait_until_idle()
+                (bytes_before, flushes_before), cpu_before, began = device_totals(devices), server.cpu_seconds(), time.monotonic()
+                server.load(f"--op {operation} --size 256MiB --concurrency 4 --count {count} --prefix large/ --timeout 600")
+                if name == "minikv" and server.status()["loose_bytes"]:
+                    server.command("drive", "flush")
+                seconds, uploaded = time.monotonic() - began, count * 256 * MIB
+                server.wait_until_idle()
+                written, flushes = device_totals(devices)
+                cells = [f"{(written - bytes_before) / uploaded:.2f}", f"{(flushes - flushes_before) / (32 * count):.1f}"]
+                cells += [f"{(server.cpu_seconds() - cpu_before) / uploaded * 1e9:.2f}", f"{uploaded / 1e6 / seconds:.0f}", ""]
+                if operation == "put":
+                    began = time.monotonic()
+                    server.load(f"--op get --size 256MiB --concurrency 1 --objects {count} --no-preload --prefix large/ --verify --count 8")
+                    cells[-1] = f"{8 * 256 * MIB / 1e6 / (time.monotonic() - began):.0f}"
+                print(f"| {uploads} | {name} | {' | '.join(cells)} |", flush=True)
+
+
+def crowd(options: Options) -> None:
+    """Memory with 500 concurrent uploads of 8 MiB."""
+    with directory(options) as home, minikv(home) as server:
+        server.fill(8, 8)
+        server.wait_until_idle()
+        idle_mib = server.rss_mib()
+        server.load("--op put --size 8MiB --concurrency 500 --count 500 --timeout 600")
+        peak_mib = next(int(line.split()[1]) for line in server.proc("status").splitlines() if line.startswith("VmHWM")) / 1024
+        fallbacks = server.metric("minikv_erasure_direct_fallbacks_total")
+        print(f"peak {peak_mib - idle_mib:.0f} MiB above idle; {fallbacks:.0f} uploads went to the data directory")
+
+
+def network(options: Options) -> None:
+    """Bytes between three nodes with three drives each, per byte uploaded in parts of 8 MiB."""
+    base = 19100
+
+    def bytes_between_nodes() -> int:
+        ports = " or ".join(f"{end} = :{base + 10 * node + 2}" for node in range(3) for end in ("sport", "dport"))
+        sockets = subprocess.run(["ss", "-tinH", ports], capture_output=True, text=True, check=True).stdout
+        return sum(int(field.split(":")[1]) for field in sockets.split() if field.startswith("bytes_received:"))
+
+    with directory(options) as home:
+        line = [str(RELEASE / "minikv"), "dev-cluster", "3", "--drives=3", f"--dir={home}/cluster", f"--base-port={base}"]
+        with started(line, environment(), home, (base, base + 1), "/readyz") as server:
+            try:
+                until("all drives are online", lambda: server.status()["scheme"] == "6+3")
+                server.fill(1, 1)
+                before, count = bytes_between_nodes(), options.mib // 256
+                server.load(f"--op multipart --size 256MiB --concurrency 4 --count {count} --timeout 600")
+                server.command("drive", "flush")
+                print(f"{(bytes_between_nodes() - before) / (count * 256 * MIB):.2f} bytes between nodes per byte")
+            finally:
+                # A kill would leave its nodes running.
+                server.process.terminate()
+                server.process.wait()
 
 
 def rebuild(options: Options) -> None:
@@ -331,7 +412,7 @@ def idle(options: Options) -> None:
             print(f"system calls on drives in an idle minute: {len(on_drives)} of {len(calls)}", *on_drives[:3], sep="\n")
 
 
-SECTIONS: dict[str, Callable[[Options], None]] = {section.__name__: section for section in (space, cpu, ingest, rebuild, idle)}
+SECTIONS: dict[str, Callable[[Options], None]] = {section.__name__: section for section in (space, cpu, writes, crowd, network, ingest, rebuild, idle)}
 
 
 def main() -> None:
