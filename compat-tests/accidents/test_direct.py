@@ -82,6 +82,22 @@ def power_cut_during_uploads_loses_none_that_was_acknowledged(lab: Lab, fs: str 
     objects.check(node, retry_seconds=30)
 
 
+@case()
+def backup_and_export_work_without_two_drives(lab: Lab) -> None:
+    node, objects = direct_store(lab, 512, "ext4", separate=True)
+    vault, exported, restored = lab.home / "vault", lab.home / "exported", lab.node()
+    for drive in node.drives[:2]:
+        drive.cut()
+    node.command("backup", str(vault))
+    node.end(crash=True)
+    node.command("export", "data", str(exported), "--stopped", *node.storage_options())
+    assert {f"/data/{file.name}": file.read_bytes() for file in exported.glob("[!.]*")} == objects.contents
+    restored.options = ["--data-dir", str(restored.root / "data"), "--drives", str(restored.root / "drive-{1...6}")]
+    subprocess.run([restored.binary, "restore", str(vault), *restored.options], env=restored.environment, stdout=subprocess.DEVNULL, check=True)
+    restored.start()
+    objects.check(restored)
+
+
 @case(five_gib={"mib": 5120})
 def aws_cli_copies_a_file_while_a_drive_is_cut_off(lab: Lab, mib: int = 96) -> None:
     node, _ = direct_store(lab, 512 + 3 * mib // 2, "ext4", separate=True)
