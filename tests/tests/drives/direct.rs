@@ -317,6 +317,58 @@ fn drain_of_more_than_m_drives_waits_for_an_upload() {
 }
 
 #[test]
+fn drive_is_in_use_during_the_first_run_of_a_pack() {
+    run(22, async {
+        let mut options = options(5);
+        options.drives.parity = Some(1);
+        let machine = Machine::ready(options).await;
+        let drives = machine.node.drives();
+        let scheme = SchemeChoice::Fixed("2+1".parse().unwrap());
+        drives.set_scheme(scheme).await.unwrap();
+        let stage = machine.begin(0).await;
+        let status = machine.status().await.drives;
+        let used: Vec<_> = (0..5).filter(|at| status[*at].fragments > 0).collect();
+        assert_eq!(used.len(), 3);
+        let number = |index: usize| status[used[index]].number.unwrap();
+
+        drives.drain(number(0)).await.unwrap();
+        clock::sleep(Duration::from_secs(20)).await;
+        let condition = machine.status().await.drives[used[0]].condition;
+        assert_eq!(condition, DriveCondition::Draining);
+        drives.remove(number(0), false).await.unwrap();
+        let error = drives.remove(number(1), false).await.unwrap_err();
+        assert!(error.to_string().contains("cannot be read"), "{error}");
+        machine.finish(0, stage).await.unwrap();
+        machine.expect(&[0]).await;
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn uploads_do_not_wait_for_a_hanging_drive_one_after_another() {
+    run(23, async {
+        let mut options = options(6);
+        options.limits.packs = PackLimits::default();
+        let machine = Machine::ready(options).await;
+        // A simulated machine writes eight stripes at once.
+        let (len, mut stages) = ((4 << 20) + 1, Vec::new());
+        for n in 0..10 {
+            stages.push(machine.open(n, Some(len)).await);
+        }
+        machine.set_health(&[2], MountHealth::Hanging);
+        let (body, began) = (content(0, len), clock::now());
+        let uploads = stages.into_iter().map(|mut stage| async {
+            stage.write(body.clone()).await.unwrap();
+            stage.finish().await.unwrap();
+        });
+        join_all(uploads).await;
+        assert_eq!(machine.fallbacks(), 10);
+        let elapsed = began.elapsed();
+        assert!(elapsed < Duration::from_secs(8), "{elapsed:?}");
+    });
+}
+
+#[test]
 fn body_with_a_rejected_piece_is_not_finished() {
     run(22, async {
         let machine = Machine::ready(options(6)).await;

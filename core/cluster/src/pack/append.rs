@@ -145,7 +145,7 @@ impl RunAppender {
     async fn send_stripe(&mut self) -> Result<(), DriveError> {
         let (encoder, len) = (self.settle().await?, self.stripe_len());
         let (to, number) = (self.to.clone(), self.written / len);
-        let memory = to.take_memory(len).await;
+        let memory = to.take_memory(len).await?;
         let source = split_off_front(&mut self.buffered, len as usize);
         (self.buffered_len, self.memory) = (self.buffered_len - len, None);
         self.in_flight = Some(task::spawn(async move {
@@ -189,7 +189,7 @@ impl RunAppender {
         let stripes = appended.layout.stripes();
         for number in self.written / self.stripe_len()..stripes {
             let len = appended.layout.stripe_len(number);
-            let _memory = to.take_memory(len).await;
+            let _memory = to.take_memory(len).await?;
             self.memory = None;
             let source = split_off_front(&mut rest, len as usize);
             let written = to.write_stripe(encoder, source, number, number + 1 == stripes);
@@ -213,10 +213,20 @@ impl RunAppender {
 }
 
 impl Destination {
-    /// For a stripe's bytes and its cells.
-    async fn take_memory(&self, len: u64) -> MemoryShare {
+    /// For a stripe's bytes and its cells. Fails if one of the drives fails meanwhile, because otherwise
+    /// the queued stripes would wait for a hanging drive one after another.
+    async fn take_memory(&self, len: u64) -> Result<MemoryShare, DriveError> {
         let bytes = len as f64 * (1.0 + self.pack.layout.scheme.overhead());
-        self.drives.direct.writing.take(bytes as u64).await
+        let (direct, began) = (&self.drives.direct, clock::now());
+        let memory = direct.writing.take(bytes as u64).await;
+        let mut drives = self.files.iter().map(|(drive, _)| *drive);
+        match drives.find(|drive| direct.has_failed_after(*drive, began)) {
+            Some(drive) => {
+                let error = DriveError::Unavailable("another write to it failed".to_owned());
+                Err(self.drives.of_drive(drive, error))
+            }
+            None => Ok(memory),
+        }
     }
 
     async fn write_stripe(

@@ -3,7 +3,7 @@
 //!
 //! Always true:
 //! * every step has a deadline, after which the run goes to the log instead;
-//! * the stripes of all runs stay within a share of the machine's memory, however many there are.
+//! * the stripes of all runs that are going to the drives stay within a share of the machine's memory.
 //!
 //! Elsewhere: writing the run (`append`), the leader's choice (`minikv-drives`).
 
@@ -116,6 +116,11 @@ impl Default for DirectWrites {
 impl DirectWrites {
     pub(super) fn avoid(&self, drive: DriveId) {
         self.failed_drives.lock().insert(drive, clock::now());
+    }
+
+    pub(super) fn has_failed_after(&self, drive: DriveId, time: Instant) -> bool {
+        let failed = self.failed_drives.lock();
+        failed.get(&drive).is_some_and(|failed| *failed > time)
     }
 
     fn avoided(&self) -> Vec<u64> {

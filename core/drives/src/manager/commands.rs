@@ -414,7 +414,7 @@ impl DriveManager {
         if bytes > 0 {
             let number = drive.number;
             return rejected(format!(
-                "{bytes} bytes of objects cannot be read without drive {number}; reconnect the offline drives, \
+                "{bytes} bytes of objects or uploads cannot be read without drive {number}; reconnect the offline drives, \
                  or run `minikv drive drain {number}` and wait. Use --force only if that data is permanently lost"
             ));
         }

@@ -1,6 +1,6 @@
 //! How many more failures each pack survives, and the totals of a group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_base::ids::{DriveId, GroupId};
 use minikv_proto::drive::{DriveUse, GroupSurvey};
@@ -88,10 +88,14 @@ pub fn survey(
     for owned in read::vshards(view)? {
         survey.loose_bytes +=
             read::packing(view, owned.vshard)?.map_or(0, |packing| packing.loose_bytes);
+        let appendable = read::appendable_packs(view, owned.vshard)?.into_iter();
+        let leased = appendable.filter_map(|one| one.lease.map(|_| one.pack.id));
+        let leased: BTreeSet<_> = leased.collect();
         for pack in read::packs(view, owned.vshard) {
             let pack = pack?;
-            if pack.row.sealed {
-                add_pack(&mut survey, &mut uses, topology, &pack);
+            let is_leased = leased.contains(&pack.id);
+            if pack.row.sealed || is_leased {
+                add_pack(&mut survey, &mut uses, topology, &pack, is_leased);
                 if target.is_some_and(|target| target != pack.layout.scheme)
                     && !is_kept(topology, &pack, kept)
                 {
@@ -109,6 +113,7 @@ fn add_pack(
     uses: &mut BTreeMap<DriveId, DriveUse>,
     topology: &Topology,
     pack: &StoredPack,
+    is_leased: bool,
 ) {
     let (bytes, scheme) = (pack.attached_bytes(), pack.layout.scheme);
     survey.packs += 1;
@@ -129,7 +134,8 @@ fn add_pack(
             used.rebuild_bytes += pack.file_len();
         }
         if drives.iter().filter(|other| other.id != drive).count() < scheme.data() {
-            used.essential_bytes += bytes;
+            // An upload in progress has an unknown length, but needs k drives too.
+            used.essential_bytes += bytes.max(is_leased.into());
         }
     }
     if bytes == 0 {
