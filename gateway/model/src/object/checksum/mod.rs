@@ -12,6 +12,7 @@
 //!   `x-amz-checksum-sha256` are the same SHA-256).
 
 mod claims;
+mod combine;
 mod hasher;
 mod simd_md5;
 
@@ -238,7 +239,7 @@ pub fn of_parts(
             })
         }
         ChecksumKind::FullObject => {
-            let crc = algorithm.crc()?;
+            let crc = combine::CrcPolynomial::new(algorithm)?;
             let number = |value: &[u8]| {
                 value
                     .iter()
@@ -246,7 +247,7 @@ pub fn of_parts(
             };
             let (first, rest) = parts.split_first()?;
             let whole = rest.iter().fold(number(first.0), |so_far, (value, len)| {
-                crc_fast::checksum_combine(crc, so_far, number(value), *len)
+                crc.combine(so_far, number(value), *len)
             });
             Some(Checksum::full(
                 algorithm,
