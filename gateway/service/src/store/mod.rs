@@ -9,6 +9,7 @@ mod decrypt;
 mod encoder;
 mod feed;
 mod fetch;
+mod frame_buffer;
 mod intake;
 pub mod lifecycle;
 mod lookup;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use minikv_base::env::task;
 use minikv_base::steps::{self, WaitStep};
 use minikv_cluster::kv::{KvError, NewContent, StageWriter};
@@ -11,6 +11,7 @@ use minikv_model::object::compression::Compression;
 use minikv_model::object::put_plan::{BodyTooLarge, MAX_BODY};
 
 use super::encoder::{Encoded, Encoder};
+use super::frame_buffer::FrameBuffer;
 use super::intake::{IntakeError, StoredBody};
 use super::md5::{Hashers, Md5Stream};
 use super::payload::{Beginning, Payload, PayloadError};
@@ -24,7 +25,7 @@ pub(super) struct Staging {
     hashers: Arc<Hashers>,
     md5: Md5Stream,
     /// The next frame.
-    gathered: BytesMut,
+    gathered: FrameBuffer,
     /// The encoder leaves the bytes as they are.
     is_plain: bool,
     taken: u64,
@@ -39,7 +40,7 @@ impl Staging {
             is_plain: encoder.is_plain(),
             encoder: Some(encoder),
             job: None,
-            gathered: BytesMut::new(),
+            gathered: FrameBuffer::default(),
             taken: 0,
         }
     }
@@ -79,7 +80,7 @@ impl Staging {
                 self.take(piece?).await?;
             }
         }
-        let rest = self.gathered.split().freeze();
+        let rest = self.gathered.take();
         if !rest.is_empty() {
             self.hand_on(rest).await?;
         }
@@ -110,13 +111,7 @@ impl Staging {
                 self.hand_on(piece.split_to(frame)).await?;
                 continue;
             }
-            if self.gathered.capacity() == 0 {
-                self.gathered.reserve(frame);
-            }
-            let part = piece.split_to(piece.len().min(frame - self.gathered.len()));
-            self.gathered.extend_from_slice(&part);
-            if self.gathered.len() == frame {
-                let whole = self.gathered.split().freeze();
+            if let Some(whole) = self.gathered.fill(&mut piece, frame) {
                 self.hand_on(whole).await?;
             }
         }
