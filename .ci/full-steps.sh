@@ -48,7 +48,7 @@ step membership full 30 simulator
 step_membership() { MINIKV_MEMBER_SEEDS=20 simulation_tests --include-ignored members::; }
 
 step drive-faults full 30 simulator
-step_drive_faults() { MINIKV_PACK_CRASHES=all MINIKV_DRIVE_SEEDS=1..3001 simulation_tests --include-ignored drives::; }
+step_drive_faults() { MINIKV_PACK_CRASHES=all MINIKV_SNAPSHOT_SEEDS=200 MINIKV_DRIVE_SEEDS=1..3001 simulation_tests --include-ignored drives::; }
 
 step transaction-model full 30
 step_transaction_model() { MINIKV_MODEL_THOROUGH=1 cargo test --workspace --locked --lib -- --include-ignored txn::model; }
@@ -89,7 +89,7 @@ step accidents-disks full 30 simulator
 step_accidents_disks() { accident_tests --full space: drives: mirror:; }
 
 step accidents-direct full 30 simulator
-step_accidents_direct() { accident_tests --full direct:; }
+step_accidents_direct() { accident_tests --full direct: snapshots:; }
 
 step operator-one-node full 30 simulator
 step_operator_one_node() { operator_test --nodes 1 --minutes 20; }

@@ -3,7 +3,7 @@
   bench/drives.sh [--minio BINARY] [--gib N] [SECTION...]
 
 Run `cargo build --release -p minikv -p s3load` first. The drives are directories in MINIKV_BENCH_DIR or a temporary directory,
-which needs five times N GiB. The sections `writes` and `ingest` mount loop devices, and therefore need root.
+which needs five times N GiB. The sections `writes`, `ingest` and `small` mount loop devices, and therefore need root.
 """
 
 import argparse
@@ -156,12 +156,12 @@ def directory(options: Options) -> Iterator[Path]:
 
 
 @contextmanager
-def loop_device(mounted: Path, mib: int) -> Iterator[Path]:
+def loop_device(mounted: Path, mib: int, bytes_per_inode: int = MIB) -> Iterator[Path]:
     """Mounts a new ext4 file system, and yields the file with its device's statistics."""
     image = mounted.with_suffix(".image")
     mounted.mkdir()
     # Otherwise the kernel initializes the file system during the measurement.
-    mkfs = ["mkfs.ext4", "-q", "-m0", "-T", "largefile", "-E", "lazy_itable_init=0,lazy_journal_init=0", str(image), f"{mib}M"]
+    mkfs = ["mkfs.ext4", "-q", "-m0", "-T", "largefile", "-i", str(bytes_per_inode), "-E", "lazy_itable_init=0,lazy_journal_init=0", str(image), f"{mib}M"]
     subprocess.run(mkfs, stdout=subprocess.DEVNULL, check=True)
     subprocess.run(["mount", "-o", "loop", str(image), str(mounted)], check=True)
     try:
@@ -285,6 +285,30 @@ def ingest(options: Options) -> None:
             print(f"MinIO: {upload_with_retries(server, 3 * options.mib)}")
 
 
+def small(options: Options) -> None:
+    """Fills six loop devices of N GiB in total, which also hold the data directory, with objects of 48 KiB."""
+    with directory(options) as home, ExitStack() as stack:
+        for number in range(1, DRIVES + 1):
+            stack.enter_context(loop_device(home / f"d{number}", options.mib // DRIVES, bytes_per_inode=64 << 10))
+        raw = sum(shutil.disk_usage(home / f"d{number}").free for number in range(1, DRIVES + 1))
+        server, body = stack.enter_context(minikv(home, is_mirrored=True)), random.Random(1).randbytes(48 << 10)
+        Connection(server.port).call("PUT", f"/{BUCKET}")
+
+        def upload_until_full(client: int) -> int:
+            connection, stored, stored_at = Connection(server.port), 0, time.monotonic()
+            while time.monotonic() < stored_at + 60:
+                if connection.once("PUT", f"/{BUCKET}/{client}/{stored}", body=body)[0] == 200:
+                    stored, stored_at = stored + 1, time.monotonic()
+                else:
+                    time.sleep(0.5)
+            return stored
+
+        began = time.monotonic()
+        with ThreadPoolExecutor(8) as clients:
+            stored = sum(clients.map(upload_until_full, range(8))) * len(body)
+        print(f"full at {stored / MIB:.0f} MiB after {time.monotonic() - began - 60:.0f} s: {stored / (raw / 1.5):.0%} of the raw capacity divided by 1.5")
+
+
 def device_totals(devices: list[Path]) -> tuple[int, int]:
     """Bytes written, and flushes."""
     os.sync()
@@ -358,13 +382,13 @@ def network(options: Options) -> None:
 
 def rebuild(options: Options) -> None:
     """Replaces a wiped drive while clients send 200 small requests per second."""
-    small = "--op mixed --size 4KiB --concurrency 8 --rate 200 --objects 100 --prefix small/ --duration 2"
+    mixed = "--op mixed --size 4KiB --concurrency 8 --rate 200 --objects 100 --prefix small/ --duration 2"
     with directory(options) as home, minikv(home) as server, ThreadPoolExecutor(1) as background:
         server.fill(16, 2 * options.mib)
         server.command("drive", "flush")
         server.wait_until_idle()
         os.sync()
-        quiet = [server.load(small)["p99_ms"] for _ in range(5)]
+        quiet = [server.load(mixed)["p99_ms"] for _ in range(5)]
         drive = next(drive for drive in server.status()["drives"] if drive["path"].endswith("d1"))
         for path in (home / "d1").iterdir():
             shutil.rmtree(path) if path.is_dir() else path.unlink()
@@ -381,7 +405,7 @@ def rebuild(options: Options) -> None:
 
         rebuilding, busy = background.submit(replace), []
         while not rebuilding.done():
-            busy.append(server.load(small)["p99_ms"])
+            busy.append(server.load(mixed)["p99_ms"])
         rate = drive["fragment_bytes"] / 1e6 / rebuilding.result()
         print(f"rebuilt {drive['fragment_bytes'] / MIB:.0f} MiB at {rate:.0f} MB/s, reading {4 * rate:.0f} MB/s from the other drives")
         print(f"client p99 (median of 2 s intervals): {statistics.median(quiet):.1f} ms before, {statistics.median(busy):.1f} ms during the rebuild")
@@ -412,7 +436,7 @@ def idle(options: Options) -> None:
             print(f"system calls on drives in an idle minute: {len(on_drives)} of {len(calls)}", *on_drives[:3], sep="\n")
 
 
-SECTIONS: dict[str, Callable[[Options], None]] = {section.__name__: section for section in (space, cpu, writes, crowd, network, ingest, rebuild, idle)}
+SECTIONS: dict[str, Callable[[Options], None]] = {section.__name__: section for section in (space, cpu, writes, crowd, network, ingest, small, rebuild, idle)}
 
 
 def main() -> None:

@@ -239,7 +239,15 @@ def six_drives_with_tls_are_repaired_and_restored(node: Machine, *_: Machine) ->
 
 
 def drive_layouts(separate: Machine, mirrored: Machine, *_: Machine) -> None:
-    separate.follow("drives.md", "--data-dir /ssd")
+    separate.follow("drives.md", "server --data-dir /ssd")
+    separate.run("export MINIKV_DATA_DIR='/ssd/minikv'")
+    separate.follow("drives.md", "snapshot set")
+    separate.run("minikv drive snapshot set --interval 1s && minikv put demo/a README.md")
+    separate.wait_for("minikv erasure status --json | jq -e '.snapshots | .copies == 1 and .lag_seconds == 0'")
+    separate.stop()
+    separate.run("rm -r /ssd/minikv")
+    separate.follow("drives.md", "snapshot restore", "server --data-dir /ssd")
+    expect("hello", separate.run("minikv get demo/a"))
     mirrored.follow("drives.md", "server '/mnt")
 
 

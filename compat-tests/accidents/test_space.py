@@ -67,3 +67,17 @@ def removed_node_is_not_reported_as_a_failure(lab: Lab, drives: int = 1, number:
     time.sleep(3)  # A node counts as down after two seconds.
     lab.within(20, "status reports no failure", lambda: (text := staying.run("erasure", "status").stdout) and "FAILS" not in text)
     objects.check(staying, retry_seconds=60)
+
+
+@case(separate={"separate": True}, xfs={"fs": "xfs", "mib": 320})
+def small_objects_use_all_drives(lab: Lab, mib: int = 128, fs: str = "ext4", separate: bool = False) -> None:
+    """120 MiB do not fit in the data directory."""
+    node, objects = lab.node_with_disks(6, mib, fs, separate), Objects()
+    form_store(node)
+    stored = objects.fill(node, mib - 8, 48 * KIB, 40 * lab.patience)
+    assert stored >= mib - 9, f"full at {stored} MiB; MiB free: {[drive.free() // MIB for drive in node.drives]}"
+    assert node.erasure()["packed_bytes"] > 0
+    assert len(node.command("drive", "ls")["data_dir_copies"]) == 3
+    for drive in node.drives[4:]:
+        drive.cut()
+    objects.check(node, retry_seconds=30)

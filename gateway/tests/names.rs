@@ -271,6 +271,7 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/drives/1/replace?path=relative"),
         ("POST", "/admin/v1/drives/flush"),
         ("POST", "/admin/v1/drives/purge"),
+        ("POST", "/admin/v1/drives/snapshots?keys=true"),
         ("GET", "/admin/v1/erasure"),
         ("POST", "/admin/v1/erasure/scheme/auto"),
         ("GET", "/admin/v1/tenants"),
@@ -570,6 +571,7 @@ fn ask_of_drives(dir: &Path, answers: &mut Answers) {
     ask("drive flush", &[]);
     ask("drive purge", &[]);
     ask("drive purge", &["--yes"]);
+    ask("drive snapshot set", &["--interval", "1m"]);
     // It warns that the drives share a file system, which is certain only while both are online.
     ask("erasure status", &[]);
     std::fs::rename(dir.join("d2"), dir.join("unmounted")).unwrap();

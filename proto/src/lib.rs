@@ -29,6 +29,20 @@ pub mod control {
     include!("generated/minikv.control.rs");
 }
 
+/// Rows and commands about packs that are not part of the public API.
+#[doc(hidden)]
+#[allow(clippy::all, reason = "generated")]
+pub mod packs {
+    include!("generated/minikv.packs.rs");
+}
+
+/// Snapshots of a data directory, which are not part of the public API.
+#[doc(hidden)]
+#[allow(clippy::all, reason = "generated")]
+pub mod snapshot {
+    include!("generated/minikv.snapshot.rs");
+}
+
 /// Appendable packs, which are not part of the public API.
 #[doc(hidden)]
 #[allow(clippy::all, reason = "generated")]

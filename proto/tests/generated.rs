@@ -10,12 +10,14 @@ use std::path::Path;
 
 use prost::Message;
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 10] = [
     "minikv/append.proto",
     "minikv/backup.proto",
     "minikv/control.proto",
     "minikv/drive.proto",
+    "minikv/packs.proto",
     "minikv/row.proto",
+    "minikv/snapshot.proto",
     "minikv/entry.proto",
     "minikv/peer.proto",
     KV,
@@ -38,6 +40,7 @@ fn generated_code_matches_the_proto_files() {
     // Payloads stay slices of the buffer they arrived in.
     prost_build::Config::new()
         .bytes(["."])
+        .btree_map([".minikv.snapshot"])
         .out_dir(made)
         .compile_fds(descriptors)
         .unwrap();

@@ -5,7 +5,7 @@
 //!   one simulated node        world (the node), client (sends requests, keeps the history), observe and counts (read everything back),
 //!                             steps (what the node does), phases (first start, work, recovery),
 //!                             crash (every crash of a few steps), crash_cycles (many crashes in a row),
-//!                             on_disk and damaged (flipped bits)
+//!                             on_disk and damaged (flipped bits), hard_disks (their timing)
 //!   a simulated cluster       cluster (nodes, network, clients, faults), invariants (what must hold)
 //!   tests of the tests        planted (bugs that can be switched on), planted_check (whether one was caught)
 //!   real processes            server (starts and kills them), s3 (talks to them), load (keeps the history),
@@ -23,6 +23,7 @@ pub mod content;
 pub mod crash;
 pub mod crash_cycles;
 pub mod damaged;
+pub mod hard_disks;
 pub mod invariants;
 pub mod load;
 pub mod lost_files;

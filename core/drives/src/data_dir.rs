@@ -1,7 +1,7 @@
-//! Protects the data directory's space on file systems that it shares with drives.
+//! Measures the data directory, and protects its space on file systems that it shares with drives.
 //!
 //! Always true: while the data directory accepts writes, fragments cannot take the space that it needs
-//! for that, except for as much as its loose data takes up. The drive checks this as it
+//! for that, except for what packing will return. The drive checks this as it
 //! allocates each file, so it holds however many leaders write to it.
 //!
 //! Elsewhere: the wider margins that leaders keep (`plan::space`).
@@ -12,13 +12,16 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use minikv_base::env::clock;
-use minikv_base::ids::DriveId;
+use minikv_base::ids::{DriveId, NodeId};
 use minikv_proto::control::DataDirSpace;
 use minikv_storage::drive::Drive;
-use minikv_storage::log::LogSpace;
+use minikv_storage::log::{LogSpace, Stream};
 use minikv_storage::mirror::LegState;
 
 use crate::node::DriveNode;
+use crate::plan::topology::NodeReports;
+
+type LocalDrive = (DriveId, Arc<Drive>);
 
 /// A drive that takes longer keeps its last figure.
 const MEASURE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -33,40 +36,102 @@ fn needed_for_writes(space: &LogSpace) -> u64 {
     }
 }
 
+/// The live bytes of this node's log.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LogContents {
+    pub loose: u64,
+    /// Everything else: mostly small objects, but also frames that are about to be claimed or released.
+    pub small: u64,
+    /// The part of both that is in the blob stream.
+    blob: u64,
+}
+
+impl LogContents {
+    /// Whether small objects take up over two thirds of the space that they can have, and enough
+    /// for moving them to matter.
+    fn is_crowded(&self, space: &LogSpace) -> bool {
+        self.small / 2 > space.spare() + self.loose && self.small >= space.soft_mark / 4
+    }
+
+    pub(crate) fn is_mostly_loose(&self) -> bool {
+        self.loose > self.blob / 2
+    }
+}
+
 impl DriveNode {
-    /// The file systems that hold the data directory, or are receiving a copy.
-    fn data_dir_devices(&self, local: &[(DriveId, Arc<Drive>)]) -> BTreeSet<u64> {
+    pub(crate) fn log_contents(&self, loose: u64) -> LogContents {
+        let group = self.router.groups.data().next();
+        let segments = group.map(|group| group.replica.store.places.segments());
+        let (mut all, mut blob) = (0_u64, 0);
+        for (stream, _, live) in segments.unwrap_or_default() {
+            all += live.bytes;
+            blob += if stream == Stream::Blob {
+                live.bytes
+            } else {
+                0
+            };
+        }
+        let small = all.saturating_sub(loose);
+        LogContents { loose, small, blob }
+    }
+
+    /// Those of the reporting nodes whose small objects should move to the drives.
+    pub(crate) fn crowded_nodes(&self, reports: &NodeReports) -> BTreeSet<NodeId> {
+        let data_dirs = self.data_dirs.lock();
+        let is_crowded = |node: &NodeId| data_dirs.get(node).is_some_and(|dir| dir.crowded);
+        reports.keys().copied().filter(is_crowded).collect()
+    }
+
+    /// The drives that hold the data directory, or are receiving a copy.
+    fn data_dir_holders<'a>(&self, local: &'a [LocalDrive]) -> Vec<&'a LocalDrive> {
         let Some(mirror) = &self.options.mirror else {
-            return self.data_dir_device.into_iter().collect();
+            let is_shared =
+                |(_, drive): &&LocalDrive| Some(drive.health().device) == self.data_dir_device;
+            return local.iter().filter(is_shared).collect();
         };
         let mut legs = mirror.status().drives;
         legs.retain(|drive| matches!(drive.leg, LegState::InSync | LegState::Copying));
-        let drives = local.iter().map(|(_, drive)| drive);
-        let drives = drives.filter(|drive| legs.iter().any(|leg| leg.path == drive.path()));
-        drives.map(|drive| drive.health().device).collect()
+        let is_leg = |(_, drive): &&LocalDrive| legs.iter().any(|leg| leg.path == drive.path());
+        local.iter().filter(is_leg).collect()
     }
 
-    /// Updates the limits and the free space of this node's drives. Returns whether any shares a file
-    /// system with the data directory.
-    pub(crate) async fn protect_data_dir(&self, space: &LogSpace, loose_bytes: u64) -> bool {
+    /// Updates the limits and the free space of this node's drives, and returns its new report.
+    /// `data_fragments` is the k of new packs.
+    pub(crate) async fn protect_data_dir(
+        &self,
+        space: &LogSpace,
+        contents: LogContents,
+        data_fragments: usize,
+    ) -> DataDirSpace {
         let map = self.drives().map();
         let own = map.drives.iter().filter(|(_, row)| row.node == self.id.0);
         let local: Vec<_> = own
             .filter_map(|(id, _)| Some((*id, self.drives().local(*id)?)))
             .collect();
-        let devices = self.data_dir_devices(&local);
-        let mut report = DataDirSpace {
-            drives: Vec::new(),
+        let holders = self.data_dir_holders(&local);
+        let devices: BTreeSet<u64> = holders.iter().map(|one| one.1.health().device).collect();
+        let is_shared = |(_, drive): &&LocalDrive| devices.contains(&drive.health().device);
+        let drives: Vec<u64> = local.iter().filter(is_shared).map(|(id, _)| id.0).collect();
+        let copies = self.options.mirror.as_ref().map_or(1, |_| holders.len());
+        // Otherwise a pack takes as much from these file systems as it frees there.
+        let frees_space = drives.len() < data_fragments * copies;
+        let crowded = frees_space && contents.is_crowded(space) && self.has_pack_commands();
+        let returning = contents.loose + if crowded { space.soft_mark } else { 0 };
+        let report = DataDirSpace {
+            drives,
             reserved: 2 * space.soft_mark,
-            min_free: needed_for_writes(space).saturating_sub(loose_bytes),
-            loose_bytes,
+            min_free: needed_for_writes(space).saturating_sub(returning),
+            loose_bytes: contents.loose,
+            crowded,
+            used: self.data_dir_bytes() * copies as u64 / holders.len().max(1) as u64,
+            holders: holders.iter().map(|(id, _)| id.0).collect(),
+            snapshots: self.snapshot_state(),
         };
         let mut measurements = Vec::new();
         for (id, drive) in &local {
             let health = drive.health();
-            let is_shared = devices.contains(&health.device);
+            let is_shared = report.drives.contains(&id.0);
             drive.set_min_free(if is_shared { report.min_free } else { 0 });
-            report.drives.extend(is_shared.then_some(id.0));
             // No write measures a drive that seems full, so freed space would go unnoticed.
             if is_shared || health.free <= health.capacity / 2 {
                 measurements.push(clock::timeout(MEASURE_TIMEOUT, drive.measure_space()));
@@ -74,20 +139,51 @@ impl DriveNode {
         }
         // The outcome is part of each drive's health.
         join_all(measurements).await;
-        let is_shared = !report.drives.is_empty();
-        self.data_dirs.lock().insert(self.id, report);
-        is_shared
+        self.data_dirs.lock().insert(self.id, report.clone());
+        report
+    }
+
+    /// About how much space one copy of the data directory takes up.
+    pub(crate) fn data_dir_bytes(&self) -> u64 {
+        let segments = self.log.segments().into_iter();
+        let log = segments.map(|segment| u64::from(segment.length));
+        // Every SSTable is stored twice.
+        log.sum::<u64>() + 2 * self.row_bytes() + self.log.overlay_budget()
+    }
+
+    /// The size of all groups' SSTables.
+    pub(crate) fn row_bytes(&self) -> u64 {
+        let groups = self.router.groups.all();
+        groups
+            .map(|group| group.replica.engine.durable().bytes)
+            .sum()
     }
 
     /// About how much free space a drive needs to take a copy of the data directory without stopping
     /// writes.
     pub(crate) fn space_for_data_dir_copy(&self) -> u64 {
-        let segments = self.log.segments().into_iter();
-        let log = segments.map(|segment| u64::from(segment.length));
-        // Every SSTable is stored twice.
-        let groups = self.router.groups.all();
-        let rows = groups.map(|group| 2 * group.replica.engine.durable().bytes);
-        let ballast = self.log.overlay_budget();
-        log.chain(rows).sum::<u64>() + ballast + needed_for_writes(&self.log.room())
+        self.data_dir_bytes() + needed_for_writes(&self.log.room())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_directory_is_crowded_only_by_small_objects() {
+        let is_crowded = |small, loose, spare: u64| {
+            let space = LogSpace {
+                free: 200 + spare,
+                soft_mark: 100,
+                ballast_whole: true,
+                ..LogSpace::default()
+            };
+            let blob = loose;
+            LogContents { loose, small, blob }.is_crowded(&space)
+        };
+        assert!(is_crowded(700, 0, 300) && !is_crowded(600, 0, 400));
+        assert!(!is_crowded(600, 400, 0), "packing the loose data is enough");
+        assert!(is_crowded(25, 0, 0) && !is_crowded(24, 0, 0));
     }
 }

@@ -5,9 +5,10 @@
 //! |---|---|---|
 //! | `plan` | | chooses schemes, drives and repairs (pure) |
 //! | `node` | every node | the state that all of the following share, and the other nodes' reports |
-//! | `data_dir` | every node | protects the data directory's space on file systems that it shares with drives |
+//! | `data_dir` | every node | measures the data directory, and protects its space on file systems that it shares with drives |
 //! | `local` | a drive's node | opens and registers drives, deletes garbage, finds missing and corrupt files |
-//! | `leader` | a group's leader | packs loose runs, rebuilds and moves fragments, repacks |
+//! | `leader` | a group's leader | packs loose runs and small objects, rebuilds and moves fragments, repacks |
+//! | `snapshots` | a single node | copies its separate data directory to the drives, and restores it |
 //! | `manager` | any node | starts the jobs, serves other nodes, and runs operator commands |
 //!
 //! Elsewhere: the files (`storage::drive`), the rows (`state::packs`), reading (`cluster::pack`).
@@ -18,6 +19,7 @@ mod local;
 mod manager;
 mod node;
 pub mod plan;
+mod snapshots;
 
 pub use local::known::behind_incarnation;
 pub use local::known::paths_in_use;
@@ -29,6 +31,8 @@ pub use manager::{
     FlushMark, FlushProgress, FoundDrives,
 };
 pub use minikv_cluster::pack::DirectWriteCounts;
+pub use minikv_proto::snapshot::State as SnapshotState;
 pub use minikv_storage::erasure::{Scheme, SchemeError};
 pub use node::{DriveOptions, NodeBoot, NodeContext, PackLimits};
 pub use plan::scheme::SchemeChoice;
+pub use snapshots::{KEY_RING_REQUIRED, RestoredSnapshot, SnapshotRestoreError, restore_snapshot};

@@ -20,6 +20,7 @@ use minikv_proto::drive::{self as wire, ask::What};
 use minikv_proto::entry::{self, change_packs::Change};
 use minikv_proto::row;
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
+use minikv_state::cluster_version::PACK_COMMANDS;
 use minikv_state::entry::Body;
 use minikv_storage::drive::{BLOCK_BYTES, CELL_BLOCKS, DriveError, PAGE_BLOCK_BYTES};
 use minikv_storage::log::Log;
@@ -30,6 +31,7 @@ use prost::Message;
 use crate::local::rollback::GroupPosition;
 use crate::plan::space::DriveSpace;
 use crate::plan::topology::{NodeReports, Topology};
+use crate::snapshots::Snapshots;
 
 /// A node that takes longer to report counts as offline.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -136,6 +138,7 @@ pub(crate) struct DriveNode {
     pub data_dirs: Mutex<BTreeMap<NodeId, DataDirSpace>>,
     /// Each group's position when this process first read it.
     pub start_positions: Mutex<BTreeMap<GroupId, GroupPosition>>,
+    pub snapshots: Snapshots,
     /// When the other nodes were last asked for their reports. Held while they are asked.
     asked_at: tokio::sync::Mutex<Option<Instant>>,
     reports: Mutex<NodeReports>,
@@ -198,6 +201,7 @@ impl DriveNode {
             None
         });
         DriveNode {
+            snapshots: Snapshots::load(&*context.disk, &context.data_dir),
             context,
             data_dir_device,
             data_dirs: Mutex::default(),
@@ -257,7 +261,7 @@ impl DriveNode {
         }
     }
 
-    fn latest_reports(&self) -> NodeReports {
+    pub(crate) fn latest_reports(&self) -> NodeReports {
         let mut reports = self.reports.lock().clone();
         if let Some(own) = self.own_report.get().filter(|_| !self.id.is_gateway()) {
             reports.insert(self.id, own());
@@ -330,6 +334,17 @@ impl DriveNode {
     /// The cells of such runs are smaller, because a writer holds a whole stripe in memory.
     pub(crate) fn appended_cell_blocks(&self) -> u32 {
         (self.direct_threshold() / 4 / u64::from(PAGE_BLOCK_BYTES)).max(2) as u32
+    }
+
+    /// Smaller contents stay in the data directory: 1 KiB, unless a test has smaller blocks. Their rows
+    /// in a pack would take up much of what they free.
+    pub(crate) fn min_packed_len(&self) -> u32 {
+        self.limits.block_bytes / 64
+    }
+
+    /// A single node does not raise its cluster version for these, which would end its rollback window.
+    pub(crate) fn has_pack_commands(&self) -> bool {
+        self.router.cluster_cache.version() >= PACK_COMMANDS
     }
 
     pub(crate) fn space_of(&self, topology: Topology) -> DriveSpace {

@@ -345,3 +345,64 @@ fn restore_rejects_drives_that_are_in_use_or_too_small() {
         assert_eq!(all_files(&small), 0);
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn restore_packs_small_objects_that_do_not_fit_into_the_data_directory() {
+    run(30, async {
+        let (_, node) = six_drives(30).await;
+        let (kv, value) = (node.kv(), |n: u32| {
+            Bytes::from(n.to_le_bytes().repeat(1000))
+        });
+        let bucket = make_bucket(&kv, "bucket").await;
+        for n in 0..3000 {
+            put(&kv, &bucket, &n.to_string(), value(n)).await;
+        }
+        // The backup was begun before the objects moved.
+        let moment = node.begin_backup().await.unwrap();
+        node.drives().move_small_objects().unwrap();
+        wait_for(&node, |status| status.packed_bytes == 3000 * 4000).await;
+        let backup = backups::read_all(&node, moment).await;
+
+        let (machine, options) = new_machine(40);
+        machine.root().set_capacity(14 << 20);
+        let copy = restored_onto(backup, &machine, options).await;
+        assert_eq!(copy.status().await.log_live_bytes, 0);
+        for n in (0..3000).step_by(7) {
+            assert_eq!(get(&copy.kv(), &bucket, &n.to_string()).await, value(n));
+        }
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn recovery_finds_small_objects_whose_move_it_has_discarded() {
+    run(31, async {
+        let (machine, mut options) = new_machine(31);
+        options.limits.checkpoint_entries = u64::MAX;
+        let scope = Scope::new("node");
+        let started = scope.enter(Node::start(machine.env(), options.clone()));
+        let node = started.await.unwrap().unwrap();
+        let (kv, value) = (node.kv(), Bytes::from(vec![7; 3000]));
+        let bucket = make_bucket(&kv, "bucket").await;
+        put(&kv, &bucket, "a small object", value.clone()).await;
+        flush(&node).await;
+        node.checkpoint_now().await.unwrap();
+        node.drives().move_small_objects().unwrap();
+        clock::sleep(Duration::from_secs(5)).await;
+        assert_eq!(node.status().await.log_live_bytes, 0);
+        node.store.checkpoint_places().await.unwrap();
+        scope.kill();
+
+        let machine = machine.after_kill();
+        let (segment, root) = ("/data/log/meta-0000000001.seg", machine.root());
+        let log = root.contents(segment).unwrap();
+        let attach = log.windows(14).rposition(|it| it == b"a small object");
+        root.flip_bit(segment, attach.unwrap() as u64, 0).unwrap();
+        let recovered = super::recover_all(machine.env(), options.clone(), true);
+        assert!(recovered.await.unwrap().iter().any(|group| group.accepted));
+        let node = Node::start(machine.env(), options).await.unwrap();
+        clock::sleep(Duration::from_secs(40)).await;
+        assert_eq!(get(&node.kv(), &bucket, "a small object").await, value);
+    });
+}

@@ -79,6 +79,10 @@ impl Inner {
                 let written = self.drives()?.append(piece, from.is_gateway()).await;
                 Ok(response::What::Appended(written))
             }
+            request::What::ReadLength(file) => {
+                let length = self.drives()?.file_len(file).await;
+                length.map(response::What::Length).map_err(failed)
+            }
         }
     }
 

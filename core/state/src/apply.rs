@@ -21,7 +21,7 @@ use minikv_storage::engine::{EngineError, View};
 use super::apply_context::{ApplyContext, Stop, unsupported};
 use super::apply_result::{ApplyResult, Done};
 use super::entry::{Body, Entry};
-use super::packs::appends;
+use super::packs::{self, appends};
 use super::session::CommandAdmission;
 
 pub const MAX_OPERATIONS: u32 = 1000;
@@ -186,6 +186,7 @@ fn apply_rules(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
         Body::FactsConfirmed(confirmed) => applying.facts_confirmed(confirmed),
         Body::PutTenant(put) => applying.put_tenant(put),
         Body::PutOpaque(put) if put.table == appends::TABLE => applying.change_appendable(put),
+        Body::PutOpaque(put) if put.table == packs::COMMAND_TABLE => applying.pack_command(put),
         Body::PutOpaque(put) => applying.put_opaque(put),
         Body::PutCredential(put) => applying.put_credential(put),
         Body::PutNode(put) => applying.put_node(put),

@@ -18,6 +18,7 @@
 //!   version 11  website configurations of buckets
 //!   version 12  corrections of a group's time
 //!   version 13  appendable packs
+//!   version 14  small objects in packs; records of who placed fragments
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -28,7 +29,7 @@ use minikv_proto::{entry as wire, row};
 use minikv_storage::engine::{EngineError, View};
 
 use super::entry::Body;
-use super::packs::appends;
+use super::packs::{self, appends};
 use super::write_set::decode;
 use super::{group_time, identity, keys, read, ttl};
 
@@ -40,7 +41,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(13);
+    pub const NEWEST: ClusterVersion = ClusterVersion(14);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -84,6 +85,8 @@ pub const WEBSITES: ClusterVersion = ClusterVersion(11);
 pub const TIME_CORRECTIONS: ClusterVersion = ClusterVersion(12);
 /// Appendable packs need this version. So do their claims, which are valid only with a lease.
 pub const DIRECT_WRITES: ClusterVersion = ClusterVersion(13);
+/// The commands of `packs::command` need this version.
+pub const PACK_COMMANDS: ClusterVersion = ClusterVersion(14);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -98,6 +101,7 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
         Body::PutOpaque(put) if put.table == u32::from(group_time::TABLE) => TIME_CORRECTIONS,
         Body::PutOpaque(put) if put.table == appends::TABLE => DIRECT_WRITES,
+        Body::PutOpaque(put) if put.table == packs::COMMAND_TABLE => PACK_COMMANDS,
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
         Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
         Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,

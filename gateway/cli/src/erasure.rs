@@ -1,10 +1,14 @@
 //! `minikv erasure`: shows and sets the erasure coding scheme.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use http::Method;
+use minikv_admin::http::drives::SnapshotReport;
 use minikv_admin::http::drives::{
     DriveFinding, ErasureResponse, SchemeChanged, Severity, choice_text, parse_choice,
 };
+use minikv_model::object::span;
 use minikv_node::drives::SchemeChoice;
 use serde_json::json;
 
@@ -109,6 +113,25 @@ pub(super) fn tolerance(response: &ErasureResponse) -> String {
     }
 }
 
+fn snapshot_text(state: &SnapshotReport) -> String {
+    if state.interval_seconds == 0 {
+        return "off".to_owned();
+    }
+    if state.time_ms.is_none() {
+        return "none".to_owned();
+    }
+    let lag = match state.lag_seconds {
+        0 => "up to date".to_owned(),
+        1 => "1s behind".to_owned(),
+        seconds => format!("{} behind", span::text(Duration::from_secs(seconds))),
+    };
+    format!(
+        "of the data directory, {lag}, on {}, {} the key ring",
+        counted(state.copies as u64, "drive"),
+        if state.keys { "with" } else { "without" }
+    )
+}
+
 fn text(response: &ErasureResponse) -> String {
     let report = &response.report;
     if report.drives.is_empty() {
@@ -142,6 +165,12 @@ fn text(response: &ErasureResponse) -> String {
         ("degraded", size(report.degraded_bytes)),
         ("rebuilding", size(report.rebuilding_bytes)),
     ];
+    lines.extend(
+        response
+            .snapshots
+            .as_ref()
+            .map(|state| ("snapshot", snapshot_text(state))),
+    );
     let rare = [
         ("converting", report.converting_bytes),
         ("unreadable", report.unreadable_bytes),

@@ -27,8 +27,8 @@ pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the data directory {data_dir} is empty, but {drive} is a drive of an existing store\n  fix: mount the disk with the data \
-     directory. If it is lost, rejoin the cluster with --join TOKEN@HOST:9002 --replace NODE, or restore a backup to empty \
-     drives. To create a new store, list only empty drives"
+     directory. If it is lost, run `minikv drive snapshot restore` on a single node, rejoin the cluster with --join \
+     TOKEN@HOST:9002 --replace NODE, or restore a backup to empty drives. To create a new store, list only empty drives"
 )]
 pub struct MissingDataDir {
     pub data_dir: PathBuf,

@@ -22,6 +22,7 @@ use minikv_model::config::text_file;
 use minikv_model::object::encryption::keys::MasterKey;
 use minikv_model::object::encryption::ring::{KeyRing, RingError};
 use minikv_model::object::text::{self, Syntax};
+use minikv_node::drives::KEY_RING_REQUIRED;
 use minikv_service::ops::{OpContext, random_key};
 use rustix::fs::FlockOperation;
 
@@ -134,11 +135,16 @@ pub fn open(data_dir: impl Into<DiskPath>, named: Option<&Path>) -> Result<KeyRi
         None if is_named(named) => Err(KeyringError::Missing(path)),
         None => {
             // The first start writes the credentials file after the ring. If only the credentials
-            // file exists, the ring was lost.
-            match credentials::file_in(&data_dir).try_exists() {
-                Ok(false) => {}
-                Ok(true) => return Err(KeyringError::Lost(path)),
-                Err(cause) => return Err(KeyringError::Io { path, cause }),
+            // file or the mark of a restore exists, the ring was lost.
+            for witness in [
+                credentials::file_in(&data_dir),
+                data_dir.with_path(data_dir.path.join(KEY_RING_REQUIRED)),
+            ] {
+                match witness.try_exists() {
+                    Ok(false) => {}
+                    Ok(true) => return Err(KeyringError::Lost(path)),
+                    Err(cause) => return Err(KeyringError::Io { path, cause }),
+                }
             }
             let ring = change(&file, |ring| match ring {
                 // Another process created it.

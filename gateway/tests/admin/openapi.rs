@@ -94,6 +94,11 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("POST", "/admin/v1/drives/flush", ""),
     ("POST", "/admin/v1/drives/flush?mark=x", ""),
     ("POST", "/admin/v1/drives/purge", ""),
+    (
+        "POST",
+        "/admin/v1/drives/snapshots?interval_seconds=60&keys=true",
+        "",
+    ),
     ("POST", "/admin/v1/drives/2/replace?path=HOME%2Fd3", ""),
     ("POST", "/admin/v1/drives/2/drain", ""),
     ("POST", "/admin/v1/drives/9/drain", ""),

@@ -135,6 +135,8 @@ const TOPICS: [(&str, &[&str]); 18] = [
             "drive replace",
             "drive flush",
             "drive purge",
+            "drive snapshot set",
+            "drive snapshot restore",
             "erasure status",
             "erasure set",
         ],

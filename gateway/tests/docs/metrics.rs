@@ -130,6 +130,10 @@ const TOPICS: [Topic; 15] = [
         &[
             ("A drive is offline", "minikv_drive_online == 0"),
             (
+                "The snapshot of the data directory is over 10 minutes behind",
+                "minikv_drive_snapshot_lag_seconds > 600",
+            ),
+            (
                 "Less than 10% of a drive is free",
                 "minikv_drive_free_bytes / minikv_drive_capacity_bytes < 0.1",
             ),

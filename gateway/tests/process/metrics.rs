@@ -33,6 +33,7 @@ pub fn of(server: &Server) -> Vec<Metric> {
     // A server exposes these only if it has drives, has rejected a request or has sent events.
     let others = Metrics::default();
     others.slow_down();
+    others.snapshots(Some(Default::default()));
     others.drives(DriveMetrics {
         drives: vec![Default::default()],
         ..DriveMetrics::default()

@@ -127,3 +127,9 @@ pub struct PieceWritten {
     #[prost(bool, tag = "2")]
     pub damaged: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FileLength {
+    /// Absent if there is no such file.
+    #[prost(uint64, optional, tag = "1")]
+    pub len: ::core::option::Option<u64>,
+}

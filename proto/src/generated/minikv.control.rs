@@ -10,7 +10,7 @@ pub struct Envelope {
 }
 /// What a data directory needs of the file systems that it shares with drives. It is sent in the `bytes`
 /// of the response to a `drive.Report`. An older build sends none.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DataDirSpace {
     /// The drives on those file systems.
     #[prost(fixed64, repeated, tag = "1")]
@@ -24,10 +24,21 @@ pub struct DataDirSpace {
     /// What packing will free.
     #[prost(uint64, tag = "4")]
     pub loose_bytes: u64,
+    /// Small objects should move to the drives.
+    #[prost(bool, tag = "5")]
+    pub crowded: bool,
+    /// About how much it takes up on each of the drives that hold it.
+    #[prost(uint64, tag = "6")]
+    pub used: u64,
+    #[prost(fixed64, repeated, tag = "7")]
+    pub holders: ::prost::alloc::vec::Vec<u64>,
+    /// Absent unless it is the only data directory of its store.
+    #[prost(message, optional, tag = "8")]
+    pub snapshots: ::core::option::Option<super::snapshot::State>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
-    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21")]
+    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -49,11 +60,13 @@ pub mod request {
         ChoosePack(super::super::append::ChoosePack),
         #[prost(message, tag = "21")]
         Append(super::super::append::Piece),
+        #[prost(message, tag = "22")]
+        ReadLength(super::super::drive::FragmentFile),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
-    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21")]
+    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22")]
     pub what: ::core::option::Option<response::What>,
 }
 /// Nested message and enum types in `Response`.
@@ -75,6 +88,8 @@ pub mod response {
         Offer(super::super::append::Offer),
         #[prost(message, tag = "21")]
         Appended(super::super::append::PieceWritten),
+        #[prost(message, tag = "22")]
+        Length(super::super::append::FileLength),
     }
 }
 /// Sent by a node that has just started, and may have forgotten votes and entries.

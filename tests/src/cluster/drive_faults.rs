@@ -23,6 +23,7 @@ pub(super) struct DriveFaults {
     rng: Rng,
     remounts: Rng,
     space_rng: Rng,
+    small_objects: Rng,
     /// The node whose drives lose data.
     pub damaged: Option<u64>,
 }
@@ -38,6 +39,7 @@ impl DriveFaults {
             rng,
             remounts: Rng::named(seed, "remounts"),
             space_rng: Rng::named(seed, "drive space"),
+            small_objects: Rng::named(seed, "small objects"),
         }
     }
 
@@ -53,6 +55,9 @@ impl DriveFaults {
                 2..=3 => self.nodes.drives(node, |drives| drives.heal()),
                 4..=5 => self.damage(drive),
                 _ => self.command(node, drive),
+            }
+            if self.small_objects.percent(20) {
+                self.move_small_objects(node);
             }
             if self.space_rng.percent(5) {
                 self.drain_without_space(node).await;
@@ -70,6 +75,18 @@ impl DriveFaults {
                 "drives {drive} and {other} of node {node} change places"
             ));
         }
+    }
+
+    fn move_small_objects(&self, node: u64) {
+        let (nodes, trace) = (self.nodes.clone(), self.trace.clone());
+        task::spawn(async move {
+            let begun = nodes.command(
+                node,
+                |node| async move { node.drives().move_small_objects() },
+            );
+            let begun = begun.await;
+            trace.say(format!("node {node} moves small objects: {begun:?}"));
+        });
     }
 
     /// Nearly fills all drives, just before or after a drain is requested.

@@ -7,15 +7,13 @@ use futures::TryStreamExt;
 use futures::future::join_all;
 use minikv_core::drives::{DriveCondition, PackLimits, SchemeChoice};
 use minikv_core::env::clock;
-use minikv_core::env::sim::PowerCut;
 use minikv_core::kv::{
     AccountId, ClusterVersion, Conditions, KvError, Limit, NewContent, NewVersion, StageWriter,
     VersionSelector,
 };
-use minikv_core::node::{FsyncPolicy, NodeOptions, recover_all};
-use minikv_sim::{MountHealth, SimMounts, run};
+use minikv_sim::{MountHealth, run};
 use minikv_tests::cluster::drives::{CAPACITY, path};
-use minikv_tests::invariants::packs::{PackDemands, fragment_files};
+use minikv_tests::invariants::packs::fragment_files;
 
 use super::machine::{COMPLETE, Machine, content, options};
 
@@ -27,16 +25,6 @@ fn object(n: u64) -> Bytes {
 }
 
 impl Machine {
-    /// A node whose drives are registered.
-    async fn ready(options: NodeOptions) -> Machine {
-        Machine::packed(options, 0..0).await
-    }
-
-    fn keys_of_one_shard(&self, count: usize) -> Vec<u64> {
-        let keys = (0..).filter(|n| self.shard(*n) == self.shard(0));
-        keys.take(count).collect()
-    }
-
     async fn open(&self, n: u64, declared: Option<u64>) -> StageWriter {
         let (kv, any) = (self.node.kv(), Conditions::default());
         let stage = kv.open_direct_stage(&self.bucket, n.to_string().into(), declared, &any);
@@ -68,13 +56,13 @@ impl Machine {
         put.await.map(drop)
     }
 
-    async fn append_all(&self, keys: &[u64]) {
+    pub async fn append_all(&self, keys: &[u64]) {
         for n in keys {
             self.put_direct(*n, object(*n)).await.unwrap();
         }
     }
 
-    async fn expect(&self, keys: &[u64]) {
+    pub async fn expect(&self, keys: &[u64]) {
         for n in keys {
             assert!(self.get(*n).await.unwrap() == object(*n), "object {n}");
         }
@@ -82,26 +70,6 @@ impl Machine {
 
     fn fallbacks(&self) -> u64 {
         self.node.drives().direct_write_counts().fallbacks
-    }
-
-    fn bytes_on_drives(&self) -> u64 {
-        let disks = self.disks.mounts().into_iter();
-        let files = disks.flat_map(|(_, disk)| fragment_files(&disk));
-        files.map(|(_, len)| len).sum()
-    }
-
-    fn set_health(&self, drives: &[usize], health: MountHealth) {
-        for drive in drives {
-            self.disks.set_health(path(*drive), health).unwrap();
-        }
-    }
-
-    /// These drives beside another data directory.
-    fn with_data_directory(self, old: SimMounts) -> SimMounts {
-        for (path, drive) in self.kill().mounts() {
-            old.mount(path, drive).unwrap();
-        }
-        old
     }
 }
 
@@ -447,111 +415,5 @@ fn download_reads_from_all_data_drives_at_once() {
         machine.expect(&[1]).await;
         // The object has 25 cells.
         assert!(began.elapsed() < 5 * delay, "{:?}", began.elapsed());
-    });
-}
-
-#[test]
-fn old_data_directory_is_detected_although_no_file_is_new() {
-    run(17, async {
-        let machine = Machine::ready(options(3)).await;
-        let keys = machine.keys_of_one_shard(2);
-        machine.append_all(&keys[..1]).await;
-        let old = SimMounts::new(machine.disks.root().after_kill());
-        machine.append_all(&keys[1..]).await;
-        let newer = machine.bytes_on_drives();
-        let disks = machine.with_data_directory(old);
-        let error = Machine::start(disks.clone(), options(3))
-            .await
-            .err()
-            .unwrap();
-        assert!(error.to_string().contains("minikv recover"), "{error}");
-
-        recover_all(disks.env(), options(3), true).await.unwrap();
-        let machine = Machine::start(disks, options(3)).await.unwrap();
-        clock::sleep(Duration::from_secs(20)).await;
-        assert_eq!(machine.bytes_on_drives(), newer);
-        assert_eq!(machine.status().await.orphan_bytes, newer / 2);
-        machine.node.drives().purge().await.unwrap();
-        machine.settle().await;
-        machine.expect(&keys[..1]).await;
-    });
-}
-
-#[test]
-#[ignore = "slow"]
-fn recovery_adopts_fragments_that_grew_and_moved_afterwards() {
-    run(18, async {
-        let machine = Machine::ready(options(3)).await;
-        let keys = machine.keys_of_one_shard(2);
-        machine.append_all(&keys[..1]).await;
-        let old = SimMounts::new(machine.disks.root().after_kill());
-        machine.append_all(&keys[1..]).await;
-        for drive in 0..2 {
-            let disk = machine.disks.disk(path(drive)).unwrap();
-            disk.flip_bit(&fragment_files(&disk)[0].0, 100, 1).unwrap();
-            machine.node.drives().scrub_now().await.unwrap();
-            machine.settle().await;
-        }
-        let disks = machine.with_data_directory(old);
-        assert!(Machine::start(disks.clone(), options(3)).await.is_err());
-        recover_all(disks.env(), options(3), true).await.unwrap();
-        let machine = Machine::start(disks, options(3)).await.unwrap();
-        clock::sleep(Duration::from_secs(30)).await;
-        machine.expect(&keys[..1]).await;
-        machine.node.drives().purge().await.unwrap();
-        machine.settle().await;
-    });
-}
-
-#[test]
-fn power_cut_with_a_relaxed_fsync_is_not_taken_for_an_old_data_directory() {
-    run(19, async {
-        let mut options = options(3);
-        options.fsync = FsyncPolicy::Never;
-        let machine = Machine::ready(options.clone()).await;
-        let keys = machine.keys_of_one_shard(3);
-        machine.append_all(&keys).await;
-        let disks = machine.kill().after_power_cut(|_, _| PowerCut::None);
-        let machine = Machine::start(disks, options).await.unwrap();
-        machine.expect(&keys[..2]).await;
-    });
-}
-
-/// `MINIKV_PACK_CRASHES=all` tries every state instead of a sample.
-#[test]
-#[ignore = "slow"]
-fn power_cut_at_any_step_of_a_direct_write_loses_nothing_and_leaves_nothing() {
-    let is_full = std::env::var("MINIKV_PACK_CRASHES").is_ok_and(|value| value == "all");
-    run(20, async move {
-        let mut options = options(3);
-        options.limits.abandon_after = Duration::from_secs(10);
-        let machine = Machine::ready(options.clone()).await;
-        let keys = machine.keys_of_one_shard(3);
-        let small = |n| content(n, 40_000);
-        let mut states = Vec::new();
-        for (acknowledged, n) in keys[..2].iter().enumerate() {
-            machine.disks.record_states();
-            machine.put_direct(*n, small(*n)).await.unwrap();
-            let during = machine.disks.take_states().into_iter();
-            states.extend(during.map(|state| (acknowledged, state)));
-        }
-        states.push((2, machine.kill()));
-        assert!(states.len() > 40, "{}", states.len());
-        let step = if is_full { 1 } else { states.len() / 10 };
-        for (seed, (acknowledged, state)) in (0..).zip(states.into_iter().rev()).step_by(step) {
-            let disks = state.after_power_cut(|_, _| PowerCut::Random(seed));
-            let machine = Machine::start(disks, options.clone()).await.unwrap();
-            assert_eq!(
-                machine.violations(PackDemands::Readable),
-                [""; 0],
-                "state {seed}"
-            );
-            machine.put_direct(keys[2], small(keys[2])).await.unwrap();
-            machine.settle().await;
-            for n in keys[..acknowledged].iter().chain(&keys[2..]) {
-                assert!(machine.get(*n).await.unwrap() == small(*n), "state {seed}");
-            }
-            machine.kill();
-        }
     });
 }

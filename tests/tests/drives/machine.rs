@@ -12,11 +12,11 @@ use minikv_core::env::sim::{Scope, SimDisk};
 use minikv_core::ids::VShard;
 use minikv_core::kv::{Bucket, Conditions, CreateBucket, KvError, VersionSelector, Versioning};
 use minikv_core::node::{Node, NodeOptions, PackRows, StartError};
-use minikv_sim::SimMounts;
+use minikv_sim::{MountHealth, SimMounts};
 use minikv_tests::client::TENANT;
 use minikv_tests::cluster::drives::{empty_drive, path, small_packs};
 use minikv_tests::cluster::objects::{put_bytes, put_direct};
-use minikv_tests::invariants::packs::{self, PackDemands};
+use minikv_tests::invariants::packs::{self, PackDemands, fragment_files};
 use minikv_tests::world::small_options;
 
 pub const COMPLETE: PackDemands = PackDemands::Complete { node_failures: 0 };
@@ -49,6 +49,21 @@ fn object(n: u64) -> Bytes {
     content(n, 40_000 + n % 16 * 1_000)
 }
 
+pub async fn bucket_of(node: &Node) -> Bucket {
+    let create = CreateBucket {
+        name: "bucket".to_owned(),
+        tenant: TENANT,
+        owner: "owner".to_owned(),
+        versioning: Versioning::Off,
+        lock: false,
+        settings: Bytes::new(),
+    };
+    match node.kv().bucket("bucket").await.unwrap() {
+        Some(bucket) => bucket,
+        None => node.kv().create_bucket(create).await.unwrap(),
+    }
+}
+
 pub struct Machine {
     pub disks: SimMounts,
     pub node: Arc<Node>,
@@ -58,23 +73,15 @@ pub struct Machine {
 
 impl Machine {
     pub async fn start(disks: SimMounts, options: NodeOptions) -> Result<Machine, StartError> {
-        let scope = Scope::new("node");
+        let (scope, is_member) = (Scope::new("node"), options.cluster.is_some());
         let node = scope
             .enter(Node::start(disks.env(), options))
             .await
             .unwrap()?;
-        let create = CreateBucket {
-            name: "bucket".to_owned(),
-            tenant: TENANT,
-            owner: "owner".to_owned(),
-            versioning: Versioning::Off,
-            lock: false,
-            settings: Bytes::new(),
-        };
-        let bucket = match node.kv().bucket("bucket").await.unwrap() {
-            Some(bucket) => bucket,
-            None => node.kv().create_bucket(create).await.unwrap(),
-        };
+        if is_member {
+            node.kv().ensure_tenant("tenant").await.unwrap();
+        }
+        let bucket = bucket_of(&node).await;
         Ok(Machine {
             disks,
             node,
@@ -90,6 +97,36 @@ impl Machine {
         machine.put_all(objects).await;
         machine.flush().await;
         machine
+    }
+
+    /// A node whose drives are registered.
+    pub async fn ready(options: NodeOptions) -> Machine {
+        Machine::packed(options, 0..0).await
+    }
+
+    pub fn keys_of_one_shard(&self, count: usize) -> Vec<u64> {
+        let keys = (0..).filter(|n| self.shard(*n) == self.shard(0));
+        keys.take(count).collect()
+    }
+
+    pub fn bytes_on_drives(&self) -> u64 {
+        let disks = self.disks.mounts().into_iter();
+        let files = disks.flat_map(|(_, disk)| fragment_files(&disk));
+        files.map(|(_, len)| len).sum()
+    }
+
+    pub fn set_health(&self, drives: &[usize], health: MountHealth) {
+        for drive in drives {
+            self.disks.set_health(path(*drive), health).unwrap();
+        }
+    }
+
+    /// These drives beside another data directory.
+    pub fn with_data_directory(self, old: SimMounts) -> SimMounts {
+        for (path, drive) in self.kill().mounts() {
+            old.mount(path, drive).unwrap();
+        }
+        old
     }
 
     pub fn kill(self) -> SimMounts {

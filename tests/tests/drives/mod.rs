@@ -4,10 +4,14 @@
 mod cluster;
 mod direct;
 mod direct_cluster;
+mod direct_recovery;
+mod hard_disks;
 mod identity;
 mod lifetimes;
 mod machine;
 mod misplaced;
 mod packs;
 mod recovery;
+mod small_objects;
+mod snapshots;
 mod space;

@@ -9,7 +9,7 @@ use minikv_core::node::recover_all;
 use minikv_sim::{SimMounts, run};
 use minikv_tests::cluster::drives::path;
 
-use super::machine::{Machine, options};
+use super::machine::{Machine, content, options};
 
 /// Objects 0 to 3 are in the old copy. They were repacked afterwards, and further objects were packed.
 async fn old_data_directory() -> SimMounts {
@@ -120,5 +120,33 @@ fn dropping_a_pack_does_not_repeat_the_reattachment() {
         let operations = drive.op_count() - before;
         assert!(operations < 256, "{operations}");
         assert!(machine.status().await.orphan_bytes > orphans);
+    });
+}
+
+#[test]
+fn old_data_directory_that_caught_up_and_restarted_without_its_drives_keeps_their_files() {
+    run(5, async {
+        let machine = Machine::packed(options(3), 0..1).await;
+        let old = SimMounts::new(machine.disks.root().after_kill());
+        machine.put_all(1..3).await;
+        machine.flush().await;
+        let newer = machine.bytes_on_drives();
+        let drives = machine.kill().mounts();
+
+        let machine = Machine::start(old, options(3)).await.unwrap();
+        for _ in 0..60 {
+            machine.put(9, content(9, 100)).await.unwrap();
+        }
+        let disks = machine.kill();
+        for (path, drive) in drives {
+            disks.mount(path, drive).unwrap();
+        }
+        let machine = Machine::start(disks, options(3)).await.unwrap();
+        clock::sleep(Duration::from_secs(30)).await;
+        assert_eq!(machine.bytes_on_drives(), newer);
+        assert!(machine.status().await.orphan_bytes > 0);
+        machine.node.drives().purge().await.unwrap();
+        machine.settle().await;
+        machine.read_all(0..1).await;
     });
 }

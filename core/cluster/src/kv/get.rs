@@ -1,13 +1,17 @@
 //! Reads the bytes of a version.
+//!
+//! Inline content can move to a pack after its row was read. A reader that misses it therefore looks
+//! for a run with the index of its payload.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
-use minikv_base::ids::VShard;
+use minikv_base::ids::{PayloadId, VShard};
 use minikv_base::steps::{self, WaitStep};
-use minikv_base::types::content::Content;
+use minikv_base::types::content::{ChunkRun, Content};
 use minikv_base::types::{
     ByteRange, ContentStream, KvError, Part, Refusal, Version, VersionSelector,
 };
@@ -37,12 +41,13 @@ impl Kv {
                 }
                 Err(error) => return Err(error),
             };
-            let pieces = get::content(
-                kv.router().drives.clone(),
-                group,
-                extents,
-                ReadSource::Cache,
-            );
+            // All streams are created now, because they pin their chunks.
+            let is_chunks = |extent: &Extent| matches!(extent, Extent::Chunks { .. });
+            let pieces: Vec<_> = extents
+                .chunk_by(|one, next| is_chunks(one) && is_chunks(next))
+                .map(|extents| kv.pieces(&group, &version, extents))
+                .collect();
+            let pieces = stream::iter(pieces).flatten();
             let store = kv.inner.store.clone();
             let pieces = pieces.inspect(move |_| store.repair_budget.note_request());
             let with_reason = pieces.or_else(move |fault| {
@@ -52,6 +57,84 @@ impl Kv {
             Ok::<_, KvError>(with_reason)
         };
         stream::once(begun).try_flatten().boxed()
+    }
+
+    /// Streams extents of chunks, or one inline extent.
+    fn pieces(
+        &self,
+        group: &Arc<Group>,
+        version: &Arc<Version>,
+        extents: &[Extent],
+    ) -> BoxStream<'static, Result<Bytes, ReadItemError>> {
+        let drives = self.router().drives.clone();
+        let pieces = get::content(drives, group.clone(), extents.to_vec(), ReadSource::Cache);
+        let [
+            Extent::Inline {
+                payload, wanted, ..
+            },
+        ] = extents
+        else {
+            return pieces.boxed();
+        };
+        let reader = (self.clone(), group.clone(), version.clone());
+        let (payload, wanted) = (*payload, wanted.clone());
+        let followed = pieces.or_else(move |fault| {
+            let ((kv, group, version), wanted) = (reader.clone(), wanted.clone());
+            async move { kv.follow(&group, &version, payload, wanted, fault).await }
+        });
+        followed.boxed()
+    }
+
+    /// Reads inline content from the pack that it has moved to. Returns `fault` if it has not moved.
+    fn follow<'a>(
+        &'a self,
+        group: &'a Arc<Group>,
+        version: &'a Version,
+        payload: PayloadId,
+        wanted: ByteRange,
+        fault: ReadItemError,
+    ) -> BoxFuture<'a, Result<Bytes, ReadItemError>> {
+        Box::pin(async move {
+            let Some(run) = self.run_of_payload(group, version, payload).await? else {
+                return Err(fault);
+            };
+            let (drives, extents) = (
+                self.router().drives.clone(),
+                vec![Extent::Chunks { run, wanted }],
+            );
+            let pieces = get::content(drives, group.clone(), extents, ReadSource::Cache);
+            Ok(pieces.try_collect::<Vec<_>>().await?.concat().into())
+        })
+    }
+
+    async fn run_of_payload(
+        &self,
+        group: &Group,
+        version: &Version,
+        payload: PayloadId,
+    ) -> Result<Option<ChunkRun>, KvError> {
+        if !self.router().drives.exist() {
+            return Ok(None);
+        }
+        let Some(now) = self.look_up_again(version).await? else {
+            return Ok(None);
+        };
+        let mut contents = vec![now.content.clone()];
+        if let Content::Upload { upload, parts } = &now.content {
+            let (vshard, all) = (VShard::of(now.bucket, &now.key), 0..now.new.size);
+            let look = |view: &dyn View| read::part_contents(view, vshard, *upload, parts, &all);
+            contents.extend(
+                group
+                    .query(look)
+                    .await?
+                    .into_iter()
+                    .map(|part| part.content),
+            );
+        }
+        Ok(contents.into_iter().find_map(|content| match content {
+            Content::Chunks(run) if run.stage.index == payload.index => Some(run),
+            _ => None,
+        }))
     }
 
     /// The whole verified content of an empty or inline version. Returns `None` if it has chunks or
@@ -69,7 +152,11 @@ impl Kv {
                 let group = self.router().route(version.bucket, &version.key)?.group;
                 let read = get::inline(&group, *payload, *offset, *len, *crc64);
                 let mut read = steps::waits(WaitStep::ReadContent, Some(group.id), read).await;
-                if matches!(read, Err(ReadItemError::Absent(_)))
+                if let Err(fault) = read {
+                    let wanted = 0..u64::from(*len);
+                    read = self.follow(&group, version, *payload, wanted, fault).await;
+                }
+                if matches!(read, Err(ReadItemError::Absent(LogItem::Payload(_))))
                     && group.peers.is_some()
                     && self.still_exists(version).await?
                 {
@@ -158,13 +245,17 @@ impl Kv {
         }
     }
 
+    async fn look_up_again(&self, version: &Version) -> Result<Option<Version>, KvError> {
+        let Some(bucket) = self.router().bucket_by_id(version.bucket).await? else {
+            return Ok(None);
+        };
+        let which = VersionSelector::Id(version.id);
+        self.head(&bucket, &version.key, &which).await
+    }
+
     fn still_exists<'a>(&'a self, version: &'a Version) -> BoxFuture<'a, Result<bool, KvError>> {
         Box::pin(async move {
-            let Some(bucket) = self.router().bucket_by_id(version.bucket).await? else {
-                return Ok(false);
-            };
-            let which = VersionSelector::Id(version.id);
-            let now = self.head(&bucket, &version.key, &which).await?;
+            let now = self.look_up_again(version).await?;
             Ok(now.is_some_and(|now| now.content == version.content))
         })
     }

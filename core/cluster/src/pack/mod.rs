@@ -111,6 +111,19 @@ impl Drives {
         self.cluster_cache.drives_revision() > 0
     }
 
+    /// The drives that `local` finds.
+    #[doc(hidden)]
+    pub fn local_ids(&self) -> Vec<DriveId> {
+        let mut ids: Vec<_> = self
+            .local
+            .read()
+            .iter()
+            .filter_map(|drive| drive.online_id())
+            .collect();
+        ids.retain(|id| self.local(*id).is_some());
+        ids
+    }
+
     /// The drive, if it is online here. A drive that group 0 assigns to another node is not used,
     /// because it may be a clone.
     pub fn local(&self, id: DriveId) -> Option<Arc<Drive>> {

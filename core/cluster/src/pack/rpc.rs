@@ -15,7 +15,7 @@ use minikv_base::buffers::Buffer;
 use minikv_base::env::clock;
 use minikv_base::ids::{DriveId, GroupId, NodeId, StageId, VShard};
 use minikv_base::types::content::vshard_of;
-use minikv_proto::append::Piece;
+use minikv_proto::append::{FileLength, Piece};
 use minikv_proto::control::{request, response};
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_proto::peer::{ask, reply};
@@ -307,6 +307,37 @@ impl Drives {
             }
         };
         append.await.map_err(|error| self.of_drive(drive, error))
+    }
+
+    /// The length of a file, or `None` if the drive does not have it.
+    #[doc(hidden)]
+    pub async fn file_len(
+        &self,
+        (drive, name): (DriveId, FragmentName),
+    ) -> Result<Option<u64>, DriveError> {
+        let read = async {
+            let node = match self.route(drive).await? {
+                Route::Local(local) => return local.file_len(name).await,
+                Route::Remote(node) => node,
+            };
+            let request = request::What::ReadLength(file_to_wire(drive, &name));
+            let asked = self
+                .peers_for(node)?
+                .control(node, request, ATTEMPT_TIMEOUT);
+            match asked.await.map_err(unavailable)? {
+                response::What::Length(length) => Ok(length.len),
+                _ => Err(unexpected(node)),
+            }
+        };
+        read.await.map_err(|error| self.of_drive(drive, error))
+    }
+
+    /// Serves another node's `file_len`.
+    #[doc(hidden)]
+    pub async fn serve_length(&self, file: wire::FragmentFile) -> Result<FileLength, DriveError> {
+        let (drive, name) = self.local_file(Some(file)).await?;
+        let len = drive.file_len(name).await?;
+        Ok(FileLength { len })
     }
 
     /// The files of a shard on a drive.

@@ -92,14 +92,22 @@ impl Packer {
             seed: writing.nonce,
         };
         let packs = read::appendable_packs(&*group.replica.view(), vshard).map_err(unreadable)?;
-        let (scheme, drives) = {
+        let (choice, offer) = {
             let mut offers = self.offers.lock();
             let is_offered = |pack: &StoredPack| offers.contains(pack) || self.is_writing(pack);
-            match choose(&space, &packs, is_offered, &run) {
-                None => return Ok(Offer::default()),
-                Some(PackChoice::Idle(pack)) => return Ok(offers.add(pack)),
-                Some(PackChoice::New(scheme, drives)) => (scheme, drives),
+            let choice = choose(&space, &packs, is_offered, &run);
+            match choice {
+                Some(PackChoice::Idle(pack)) => (choice, offers.add(pack)),
+                _ => (choice, Offer::default()),
             }
+        };
+        let (scheme, drives) = match choice {
+            None => return Ok(offer),
+            Some(PackChoice::Idle(pack)) => {
+                self.check_for_lost_runs(&group, pack).await?;
+                return Ok(offer);
+            }
+            Some(PackChoice::New(scheme, drives)) => (scheme, drives),
         };
         let layout = AppendedRun::first_layout(scheme, self.node.appended_cell_blocks());
         let drives = drives.into_iter();
@@ -146,6 +154,7 @@ impl Packer {
         let (vshard, id) = (pack.vshard, pack.id);
         let appendable = group.query(|view| read::appendable_pack(view, vshard, id));
         if let Some(found) = appendable.await? {
+            self.check_for_lost_runs(group, &found.pack).await?;
             let pack = Some(id.to_row());
             let close = appends::command(vshard, What::Close(append::Close { pack, revoke }));
             match group.propose_idempotent(close).await? {

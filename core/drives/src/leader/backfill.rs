@@ -1,4 +1,5 @@
-//! Starts packing in each shard, and queues the runs that were stored before that.
+//! Starts packing in each shard, and queues the runs that were stored before that. Also starts each
+//! group's record of who places fragments.
 //!
 //! Always true: a shard counts as backfilled only after one view of all its rows had no run that is
 //! neither loose nor packed. A reference can move between rows, so several views would not prove it.
@@ -14,12 +15,13 @@ use minikv_base::types::KvError;
 use minikv_base::types::content::Content;
 use minikv_cluster::group::Group;
 use minikv_proto::entry::{Backfill, Nothing, change_packs::Change};
-use minikv_state::packs::MAX_BACKFILLED;
+use minikv_proto::packs::{RecordPlacers, command::What};
+use minikv_state::packs::{self, MAX_BACKFILLED};
 use minikv_state::{keys, read};
 use minikv_storage::engine::{EngineError, View, unreadable};
 
 use super::Packer;
-use crate::node::change_packs;
+use crate::node::{change_packs, commit};
 
 /// The most rows that are scanned without yielding.
 const MAX_ROWS: usize = 4096;
@@ -29,7 +31,11 @@ const CONCURRENT_SHARDS: usize = 8;
 impl Packer {
     pub(crate) async fn backfill(&self) -> Result<JobProgress, KvError> {
         let groups = self.node.led_groups();
-        let results = join_all(groups.iter().map(|group| backfill_some(group))).await;
+        let results = join_all(groups.iter().map(|group| async {
+            self.record_placers(group).await?;
+            backfill_some(group).await
+        }));
+        let results = results.await;
         if results.iter().any(|result| matches!(result, Ok(true))) {
             self.wake.pack.notify_one();
             return Ok(JobProgress::Busy);
@@ -38,6 +44,15 @@ impl Packer {
             .into_iter()
             .try_for_each(|result| result.map(drop))?;
         Ok(JobProgress::Idle)
+    }
+
+    async fn record_placers(&self, group: &Group) -> Result<(), KvError> {
+        if self.node.has_pack_commands()
+            && !read::records_placers(&*group.replica.view()).map_err(unreadable)?
+        {
+            commit(group, packs::command(What::RecordPlacers(RecordPlacers {}))).await?;
+        }
+        Ok(())
     }
 }
 

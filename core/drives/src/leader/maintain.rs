@@ -221,16 +221,19 @@ impl Packer {
             return Ok(false);
         }
         // The pack may have been sealed and attached since the scan.
-        let now = {
+        let (now, appendable) = {
             let view = group.replica.view();
-            let appendable =
-                read::appendable_pack(&*view, pack.vshard, pack.id).map_err(unreadable)?;
-            let now = read::pack(&*view, pack.vshard, pack.id).map_err(unreadable)?;
-            now.filter(|_| appendable.is_none_or(|one| one.lease.is_none()))
+            let appendable = read::appendable_pack(&*view, pack.vshard, pack.id);
+            let now = read::pack(&*view, pack.vshard, pack.id);
+            (now.map_err(unreadable)?, appendable.map_err(unreadable)?)
         };
-        let Some(pack) = now.filter(|pack| pack.row.live == 0) else {
+        let is_leased = appendable.as_ref().is_some_and(|one| one.lease.is_some());
+        let Some(pack) = now.filter(|pack| pack.row.live == 0 && !is_leased) else {
             return Ok(false);
         };
+        if appendable.is_some() {
+            self.check_for_lost_runs(group, &pack).await?;
+        }
         minikv_base::planted!("stale-packs-kept" => if !pack.row.sealed { return Ok(false) });
         change_packs(group, pack.vshard, Some(pack.id), Change::Drop(Nothing {})).await?;
         self.node
@@ -353,7 +356,10 @@ impl Packer {
             let is_readable = runs
                 .iter()
                 .all(|source| self.recently_unreadable(source.run.stage).is_none());
-            if is_readable && sources.len() + runs.len() <= PackTrailer::MAX_RUNS {
+            if !sources.is_empty() && sources.len() + runs.len() > PackTrailer::MAX_RUNS {
+                break;
+            }
+            if is_readable && runs.len() <= PackTrailer::MAX_RUNS {
                 sources.append(&mut runs);
             }
         }

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `backfill` | starts packing in a shard, and queues the runs that were stored earlier |
 //! | `pack_loose` | decides when loose runs are packed |
+//! | `small_objects` | moves small objects out of crowded data directories |
 //! | `on_request` | packs given runs during a restore |
 //! | `write` | writes one pack |
 //! | `appends` | offers packs to writers that append their own runs, and closes those packs |
+//! | `lost_runs` | checks that such a pack holds no run that its group has lost |
 //! | `release` | releases superseded locations, and tracks the space in the data directory |
 //! | `maintain` | drops, repairs, repacks and rebalances |
 //! | `moves` | rebuilds or moves fragments of one pack |
@@ -19,12 +21,14 @@
 mod appends;
 mod backfill;
 mod lost;
+mod lost_runs;
 mod maintain;
 mod moves;
 mod on_request;
 mod pack_loose;
 mod reattach;
 mod release;
+mod small_objects;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +46,7 @@ use minikv_proto::drive::GroupSurvey;
 use minikv_proto::entry::Domains;
 use minikv_proto::row::MemberRole;
 use minikv_state::packs::tolerance::Tolerance;
-use minikv_state::read;
+use minikv_state::read::{self, StoredPack};
 use minikv_storage::engine::unreadable;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -59,13 +63,18 @@ const RETRY_UNREADABLE_AFTER: Duration = Duration::from_secs(30);
 
 pub(crate) struct Packer {
     node: Arc<DriveNode>,
+    /// The upper half of this process's nonces (`state::packs::placers`).
+    tag: u64,
     /// The nonces of the placements that this process is writing.
     writing: Mutex<BTreeSet<u64>>,
     offers: Mutex<appends::Offers>,
+    checked: Mutex<lost_runs::CheckedPacks>,
+    small_objects: Mutex<small_objects::SmallObjectPasses>,
     /// `DriveNode::bytes_transferred` at the last round of packing.
     transferred: AtomicU64,
     /// One permit per MiB of buffers.
     memory: Semaphore,
+    memory_mib: u32,
     /// For each drive to which fragments are being copied.
     repair_budgets: Mutex<BTreeMap<DriveId, Arc<RepairBudget>>>,
     /// Runs that could not be read: since when, and why.
@@ -99,6 +108,7 @@ pub(crate) struct PackerWakeups {
     pub backfill: Arc<Notify>,
     pub pack: Arc<Notify>,
     pub maintain: Arc<Notify>,
+    pub small_objects: Arc<Notify>,
 }
 
 /// Protects new placements from being abandoned, until it is dropped.
@@ -115,12 +125,17 @@ impl Drop for Writing<'_> {
 
 impl Packer {
     pub(crate) fn new(node: Arc<DriveNode>) -> Packer {
+        let memory_mib = write::memory_mib();
         Packer {
             node,
+            tag: random::u64() >> 32,
             writing: Mutex::default(),
             offers: Mutex::default(),
+            checked: Mutex::default(),
+            small_objects: Mutex::default(),
             transferred: AtomicU64::new(0),
-            memory: Semaphore::new(write::MEMORY_MIB as usize),
+            memory: Semaphore::new(memory_mib as usize),
+            memory_mib,
             repair_budgets: Mutex::default(),
             unreadable: Mutex::default(),
             flushes: Mutex::default(),
@@ -136,12 +151,18 @@ impl Packer {
     }
 
     fn begin_writing(&self) -> Writing<'_> {
-        let nonce = random::u64();
+        let nonce = self.tag << 32 | random::u64() >> 32;
         self.writing.lock().insert(nonce);
         Writing {
             packer: self,
             nonce,
         }
+    }
+
+    /// Whether this process has placed all files of a pack.
+    fn has_placed(&self, pack: &StoredPack) -> bool {
+        let mut files = pack.live_files();
+        files.all(|(_, name)| name.nonce >> 32 == self.tag)
     }
 
     /// Why this run was recently unreadable, if it was.

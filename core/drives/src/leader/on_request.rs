@@ -1,6 +1,6 @@
-//! Packs the runs of given rows at once, for a node whose background jobs do not run.
+//! Packs the contents of given rows at once, for a node whose background jobs do not run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -8,6 +8,8 @@ use minikv_base::ids::VShard;
 use minikv_base::types::KvError;
 use minikv_proto::entry::{Backfill, Nothing, change_packs::Change};
 use minikv_state::packs::MAX_BACKFILLED;
+use minikv_state::read::{self, InlineRow};
+use minikv_storage::engine::{EngineError, View, unreadable};
 
 use super::Packer;
 use super::pack_loose::PackUrgency;
@@ -34,9 +36,17 @@ impl Packer {
         Ok(())
     }
 
-    async fn pack_rows_of(&self, vshard: VShard, keys: Vec<Bytes>) -> Result<(), KvError> {
+    async fn pack_rows_of(&self, vshard: VShard, mut keys: Vec<Bytes>) -> Result<(), KvError> {
         let group = self.node.group_of(vshard)?;
         change_packs(&group, vshard, None, Change::StartPacking(Nothing {})).await?;
+        let mut inline = Vec::new();
+        if self.node.has_pack_commands() {
+            let found = movable_rows(&*group.replica.view(), &keys, self.node.min_packed_len());
+            inline = found.map_err(unreadable)?;
+        }
+        self.pack_inline(&group, vshard, &inline, false).await?;
+        let packed: BTreeSet<Bytes> = inline.into_iter().map(|row| row.key).collect();
+        keys.retain(|key| !packed.contains(key));
         for rows in keys.chunks(MAX_BACKFILLED) {
             let backfill = Backfill {
                 rows: rows.to_vec(),
@@ -50,4 +60,18 @@ impl Packer {
         {}
         Ok(())
     }
+}
+
+fn movable_rows(
+    view: &dyn View,
+    keys: &[Bytes],
+    min_len: u32,
+) -> Result<Vec<InlineRow>, EngineError> {
+    let mut movable = Vec::new();
+    for key in keys {
+        if let Some(row) = view.get(key)? {
+            movable.extend(read::movable_inline(view, (key.clone(), row), min_len)?);
+        }
+    }
+    Ok(movable)
 }

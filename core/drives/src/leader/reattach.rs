@@ -13,19 +13,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::try_join_all;
+use minikv_base::env::task;
 use minikv_base::ids::{DriveId, PackId, VShard};
 use minikv_base::types::KvError;
+use minikv_base::types::content::payload_of_row;
 use minikv_cluster::group::Group;
 use minikv_proto::entry::{self as wire, change_packs::Change};
+use minikv_proto::packs::InlineRun;
 use minikv_proto::row::{self, DriveState};
-use minikv_state::entry::Body;
+use minikv_state::entry::{Body, crc64};
 use minikv_state::packs::MAX_ATTACHED;
-use minikv_state::read::{self, FileVerdict, StoredPack};
-use minikv_storage::drive::{FragmentName, PackTrailer};
+use minikv_state::read::{self, FileVerdict, InlineRow, StoredPack};
+use minikv_storage::drive::{DriveError, FragmentName, PackTrailer};
 use minikv_storage::engine::{EngineError, unreadable};
+use minikv_storage::log::LogItem;
 
 use super::backfill::unfinished_shards;
 use super::maintain::MaintenanceHistory;
+use super::small_objects::{attach_inline, inline_run};
 use super::{FRESH, Packer, RECENT};
 use crate::node::{change_packs, commit, drive_failed};
 use crate::plan::topology::Topology;
@@ -204,8 +209,15 @@ impl Packer {
                         .await?,
                 );
             }
+            if packs.is_empty() {
+                continue;
+            }
+            let mut inline = LostInline::new();
+            if self.node.has_pack_commands() {
+                inline = lost_inline(group, vshard).await.map_err(unreadable)?;
+            }
             for (found, trailer) in packs.into_iter().rev() {
-                self.attach_lost_runs(group, found, &trailer, &listing)
+                self.attach_lost_runs(group, found, &trailer, &listing, &mut inline)
                     .await?;
             }
         }
@@ -249,7 +261,7 @@ impl Packer {
         let mut trailer = None;
         for (drive, name) in &files {
             match self.node.drives().read_trailer(*drive, *name).await {
-                Err(minikv_storage::drive::DriveError::Damaged(_)) => continue,
+                Err(DriveError::Damaged(_)) => continue,
                 read => trailer = Some(read.map_err(drive_failed)?),
             }
             break;
@@ -288,13 +300,15 @@ impl Packer {
         found: StoredPack,
         trailer: &PackTrailer,
         listing: &ShardListing,
+        lost_inline: &mut LostInline,
     ) -> Result<(), KvError> {
         if listing.count(&found) < found.layout.scheme.data() {
             return Ok(());
         }
         let runs = lost_runs(group, found.id, trailer, listing).map_err(unreadable)?;
         let change = |change| change_packs(group, found.vshard, Some(found.id), change);
-        if !runs.is_empty() && !found.row.sealed {
+        let inline = self.find_inline(&found, trailer, lost_inline).await?;
+        if !(found.row.sealed || (runs.is_empty() && inline.is_empty())) {
             let adopt = wire::AdoptFragments {
                 found: Some(found.row.clone()),
                 replaces: Vec::new(),
@@ -308,8 +322,61 @@ impl Packer {
             .await?;
             tracing::info!(pack = %found.id, runs = runs.len(), "reattached data that a recovery had lost track of");
         }
-        Ok(())
+        attach_inline(group, found.vshard, found.id, inline).await
     }
+
+    /// Takes those of the `lost` contents that this pack holds.
+    async fn find_inline(
+        &self,
+        pack: &StoredPack,
+        trailer: &PackTrailer,
+        lost: &mut LostInline,
+    ) -> Result<Vec<InlineRun>, KvError> {
+        let mut found = Vec::new();
+        for (run, offset) in trailer.offsets() {
+            let is_its_run = |row: &&InlineRow| {
+                read::run_of_inline(pack.vshard, run.stage.incarnation, &row.content).as_ref()
+                    == Ok(run)
+            };
+            let Some(row) = lost.get(&run.stage.index).filter(is_its_run) else {
+                continue;
+            };
+            let mut bytes = Vec::new();
+            for part in pack.layout.locate(offset..offset + run.len) {
+                match self.node.drives().read_part(pack, part).await {
+                    Err(DriveError::Damaged(_)) => break,
+                    read => bytes.extend_from_slice(&read.map_err(drive_failed)?),
+                }
+            }
+            // Lost entries may have had the same index.
+            if crc64(&bytes) == row.content.crc64 {
+                found.push(inline_run(row, run, offset));
+                lost.remove(&run.stage.index);
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Rows whose payloads this node lacks, by the index of those payloads.
+type LostInline = BTreeMap<u64, InlineRow>;
+
+/// Lost entries may have moved these contents to a pack. Reads all rows of the shard.
+async fn lost_inline(group: &Group, vshard: VShard) -> Result<LostInline, EngineError> {
+    let (view, store) = (group.replica.view(), group.replica.store.clone());
+    task::blocking(move || {
+        let mut lost = LostInline::new();
+        for row in read::movable_inlines(&*view, vshard, 1) {
+            let row = row?;
+            if let Ok(payload) = payload_of_row(&row.content)
+                && store.places.get(&LogItem::Payload(payload))?.is_none()
+            {
+                lost.insert(payload.index, row);
+            }
+        }
+        Ok(lost)
+    })
+    .await
 }
 
 /// Gives the slots of `known` that have lost their files the orphans in `found`.

@@ -20,10 +20,13 @@ use minikv_state::entry::Body;
 use minikv_state::packs::MAX_RELEASED_PACKED;
 use minikv_state::read;
 use minikv_storage::engine::unreadable;
+use minikv_storage::log::Stream;
 
 use super::pack_loose::loose_shards;
 use super::{FRESH, Packer, RECENT};
+use crate::data_dir::LogContents;
 use crate::node::commit;
+use crate::plan::scheme;
 
 const MAX_DELAY: Duration = Duration::from_secs(60);
 const RELEASE_PAGE: usize = 8 * MAX_RELEASED_PACKED;
@@ -52,6 +55,9 @@ pub(super) struct SpaceHistory {
     could_pack_at: Option<Instant>,
     progress_at: Option<Instant>,
     filling_at: Option<Instant>,
+    pub contents: LogContents,
+    /// The data fragments of new packs, as of the last round.
+    data_fragments: usize,
 }
 
 impl SpaceHistory {
@@ -152,14 +158,24 @@ impl Packer {
             loose += counted.bytes;
             largest_shard = counted.largest_shard.max(largest_shard);
         }
-        let (gate, is_shared) = (
-            &node.drives().space,
-            node.protect_data_dir(&space, loose).await,
-        );
+        let contents = node.log_contents(loose);
+        let (before, data_fragments) = {
+            let mut history = self.space.lock();
+            let before = std::mem::replace(&mut history.contents, contents);
+            (before, history.data_fragments)
+        };
+        let gate = &node.drives().space;
+        let own = node.protect_data_dir(&space, contents, data_fragments);
+        let own = own.await;
+        let is_shared = !own.drives.is_empty();
+        if own.crowded {
+            has_progress |= contents.small < before.small;
+            self.wake.small_objects.notify_one();
+        }
         let next_pack = LARGEST_RUN.max(node.limits.pack_bytes).min(largest_shard);
         gate.set_packing_space(if is_shared { next_pack } else { 0 });
         has_progress |= !gate.holds_back(&space);
-        let is_filling = loose > space.spare() / 2;
+        let is_filling = loose > space.spare() / 2 || (own.crowded && space.is_low());
         let is_freeing = {
             let progress_at = &mut self.space.lock().progress_at;
             if has_progress || progress_at.is_none() {
@@ -177,13 +193,18 @@ impl Packer {
         };
         let reports = node.reports(max_age).await;
         let topology = node.topology_of(&*node.drives().refresh_map().await?, &reports);
-        let can_pack = node.space_of(topology).can_pack(1, true);
+        let drives = node.space_of(topology);
+        let can_pack = drives.can_pack(1, true);
+        let can_move_small =
+            !node.crowded_nodes(&reports).is_empty() && drives.can_pack_small(1, true);
         let SpaceHistory {
             could_pack_at,
             filling_at,
+            data_fragments,
             ..
         } = &mut *self.space.lock();
-        if can_pack {
+        *data_fragments = scheme::target(&drives.topology).map_or(0, |scheme| scheme.data());
+        if can_pack || can_move_small {
             *could_pack_at = Some(clock::now());
         }
         let may_pack = could_pack_at.is_some_and(|at| at.elapsed() < COMPACTED_WITHIN);
@@ -196,6 +217,16 @@ impl Packer {
             }
         }
         Ok(space.is_low() || filling_at.is_some_and(|at| at.elapsed() < URGENT_FOR))
+    }
+
+    pub(super) fn note_short_of_space(&self) {
+        self.space.lock().filling_at = Some(clock::now());
+    }
+
+    /// Whether packing will soon empty most of this stream's segments.
+    pub(crate) fn is_emptying(&self, stream: Stream) -> bool {
+        let contents = self.space.lock().contents;
+        self.is_moving_small_objects() || (stream == Stream::Blob && contents.is_mostly_loose())
     }
 
     /// Whether a data directory was recently filling up.

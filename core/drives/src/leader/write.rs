@@ -1,4 +1,4 @@
-//! Writes one pack, from loose runs or from other packs.
+//! Writes one pack, from loose runs, small objects or other packs.
 //!
 //! ```text
 //!   choose drives ── open ── read, encode and write each stripe ── trailers ── seal ── attach the runs
@@ -8,13 +8,13 @@
 //! * after any failure the runs are still where they were.
 
 use std::collections::VecDeque;
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::future::{try_join, try_join_all};
-use futures::{Stream, StreamExt};
-use minikv_base::env::task;
+use futures::stream::BoxStream;
+use minikv_base::env::{host, task};
 use minikv_base::ids::{DriveId, PackId, VShard};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
@@ -27,20 +27,26 @@ use minikv_state::apply_result::Done;
 use minikv_state::packs::MAX_ATTACHED;
 use minikv_storage::drive::{FragmentName, PackEncoder, PackLayout, PackTrailer};
 
-use super::{FRESH, Packer, members_and_tolerance};
+use super::{FRESH, Packer, Writing, members_and_tolerance};
 use crate::node::{change_packs, drive_failed};
 use crate::plan::outlook;
 use crate::plan::space::PackRequest;
 
-/// The budget for the buffers of all packs that this node writes.
-pub(super) const MEMORY_MIB: u32 = 192;
 /// The most bytes in one write.
 const PIECE: usize = 1 << 20;
+
+/// The bytes of a pack's runs, end to end.
+type PackContent = BoxStream<'static, Result<Bytes, ReadItemError>>;
 
 pub(super) struct PackSource {
     pub run: ChunkRun,
     /// The pack that it is in. `None` if it is loose.
     pub from: Option<PackId>,
+}
+
+/// The budget in MiB for the buffers of all packs that this node writes.
+pub(super) fn memory_mib() -> u32 {
+    (host::memory_bytes() >> 20).div_ceil(32).clamp(192, 2048) as u32
 }
 
 /// A pack whose files an entry has named.
@@ -59,14 +65,58 @@ impl Packer {
         request: PackRequest,
     ) -> Result<(), KvError> {
         let writing = self.begin_writing();
-        let len = sources.iter().map(|source| source.run.len).sum();
+        let runs: Vec<ChunkRun> = sources.iter().map(|source| source.run.clone()).collect();
+        let extents = runs.iter().map(|run| Extent::Chunks {
+            run: run.clone(),
+            wanted: 0..run.len,
+        });
+        let drives = self.node.drives().clone();
+        let content = get::content(drives, group.clone(), extents.collect(), ReadSource::Once);
+        let written = self.write_sealed(group, &writing, &runs, content.boxed(), request);
+        let (pack, mut offset) = (written.await?, 0);
+        let runs = sources.iter().map(|source| {
+            offset += source.run.len;
+            wire::AttachRun {
+                run: Some(source.run.to_row()),
+                offset: offset - source.run.len,
+                from: source.from.map(PackId::to_row),
+            }
+        });
+        let runs: Vec<wire::AttachRun> = runs.collect();
+        for some in runs.chunks(8 * MAX_ATTACHED) {
+            let entries = some.chunks(MAX_ATTACHED).map(|runs| {
+                let runs = runs.to_vec();
+                change_packs(
+                    group,
+                    vshard,
+                    Some(pack),
+                    Change::Attach(wire::Attach { runs }),
+                )
+            });
+            try_join_all(entries).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes and seals a pack of these runs of one shard. Hold `writing` until they are attached.
+    pub(super) async fn write_sealed(
+        &self,
+        group: &Group,
+        writing: &Writing<'_>,
+        runs: &[ChunkRun],
+        content: PackContent,
+        request: PackRequest,
+    ) -> Result<PackId, KvError> {
+        let no_runs = || KvError::Unavailable("a pack needs at least one run".to_owned());
+        let vshard = runs.first().ok_or_else(no_runs)?.vshard;
+        let len = runs.iter().map(|run| run.len).sum();
         let pack = self
             .open_pack(group, vshard, len, &request, writing.nonce)
             .await?;
         let change = |change| change_packs(group, vshard, Some(pack.id), change);
         let sealed = async {
             self.node.sync_log().await?;
-            let seal = self.write_fragments(group, &pack, &sources).await?;
+            let seal = self.write_fragments(&pack, runs, content).await?;
             let map = self.node.drives().refresh_map().await?;
             let is_removed = |drive| {
                 map.drives
@@ -87,25 +137,7 @@ impl Packer {
             }
             return Err(error);
         }
-        let mut offset = 0;
-        let runs = sources.iter().map(|source| {
-            offset += source.run.len;
-            wire::AttachRun {
-                run: Some(source.run.to_row()),
-                offset: offset - source.run.len,
-                from: source.from.map(PackId::to_row),
-            }
-        });
-        let runs: Vec<wire::AttachRun> = runs.collect();
-        for some in runs.chunks(8 * MAX_ATTACHED) {
-            let entries = some.chunks(MAX_ATTACHED).map(|runs| {
-                change(Change::Attach(wire::Attach {
-                    runs: runs.to_vec(),
-                }))
-            });
-            try_join_all(entries).await?;
-        }
-        Ok(())
+        Ok(pack.id)
     }
 
     async fn open_pack(
@@ -155,21 +187,21 @@ impl Packer {
 
     async fn write_fragments(
         &self,
-        group: &Arc<Group>,
         pack: &OpenedPack,
-        sources: &[PackSource],
+        runs: &[ChunkRun],
+        content: PackContent,
     ) -> Result<wire::SealPack, KvError> {
         let (layout, drives) = (pack.layout, self.node.drives());
         let in_flight =
             layout.len.min(2 * layout.full_stripe()) as f64 * (layout.scheme.overhead() + 0.5);
-        let mib = ((in_flight as u64 >> 20) as u32).clamp(1, MEMORY_MIB);
+        let mib = ((in_flight as u64 >> 20) as u32).clamp(1, self.memory_mib);
         let _memory = self.memory.acquire_many(mib).await;
 
         let mut trailer = PackTrailer {
             pack: pack.id,
             layout,
             crc64: vec![0; pack.files.len()],
-            runs: sources.iter().map(|source| source.run.clone()).collect(),
+            runs: runs.to_vec(),
         };
         let trailer_len = trailer.encode().len();
         let file_len = layout.body_len() + trailer_len as u64;
@@ -191,16 +223,6 @@ impl Packer {
             try_join_all(writes)
         };
 
-        let extents = trailer.runs.iter().map(|run| Extent::Chunks {
-            run: run.clone(),
-            wanted: 0..run.len,
-        });
-        let content = pin!(get::content(
-            drives.clone(),
-            group.clone(),
-            extents.collect(),
-            ReadSource::Once
-        ));
         let mut reader = StripeReader {
             content,
             buffered: VecDeque::new(),
@@ -275,14 +297,14 @@ pub(super) fn placement_of(
     }
 }
 
-struct StripeReader<S> {
-    content: S,
+struct StripeReader {
+    content: PackContent,
     buffered: VecDeque<Bytes>,
     /// Bytes taken from `content` so far.
     read: u64,
 }
 
-impl<S: Stream<Item = Result<Bytes, ReadItemError>> + Unpin> StripeReader<S> {
+impl StripeReader {
     async fn read_until(&mut self, end: u64) -> Result<(), ReadItemError> {
         while self.read < end {
             let short = || KvError::Damaged("a run is shorter than its row says".to_owned());

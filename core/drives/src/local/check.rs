@@ -9,6 +9,7 @@
 //! Always true:
 //! * a file is deleted or truncated only on a linearizable verdict of its group, from undamaged rows, that was
 //!   taken after the file was seen;
+//! * a file is deleted only once the snapshots of the data directory no longer refer to it;
 //! * a fragment is reported as damaged only if the drive itself works;
 //! * between these checks the drive is not accessed, so a hard disk can sleep.
 
@@ -28,10 +29,12 @@ use minikv_storage::drive::{DriveError, FragmentName};
 use minikv_storage::engine::View;
 
 use super::scrub_pace::{SHARDS_PER_SLICE, ScrubPace};
-use super::{DrivePath, LocalDrives};
+use super::{DrivePath, LocalDrives, rollback};
 use crate::node::{DriveNode, change_packs, drive_failed};
 
 const INTERVAL: Duration = Duration::from_secs(10);
+/// The same while deletions wait for a snapshot.
+const DEFERRED_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// A scrub's progress is saved at most this often.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
@@ -104,9 +107,15 @@ pub(super) async fn run(local: Weak<LocalDrives>, path: Weak<DrivePath>) {
             }
             None => Ok(false),
         };
+        let has_deferred = !path.deferred.lock().is_empty();
         drop((local, path));
+        let interval = if has_deferred {
+            DEFERRED_INTERVAL
+        } else {
+            INTERVAL
+        };
         let scrub = progress.scrub.as_ref();
-        let rest = scrub.map_or(INTERVAL, |scrub| scrub.due_in.min(INTERVAL));
+        let rest = scrub.map_or(interval, |scrub| scrub.due_in.min(interval));
         match (job.report(stepped), id) {
             (Some(true), _) => minikv_base::env::task::yield_now().await,
             (Some(false), Some(_)) => _ = clock::timeout(rest, drive.has_suspects()).await,
@@ -162,7 +171,9 @@ impl DriveChecker<'_> {
         progress: &mut CheckProgress,
     ) -> Result<bool, JobError> {
         let drive = &self.path.drive;
-        let (suspects, everything) = drive.take_suspects();
+        let (mut suspects, everything) = drive.take_suspects();
+        let released = self.released_by_snapshots();
+        suspects.extend(&released);
         let is_due = progress
             .compared_at
             .is_none_or(|at| at.elapsed() >= self.node.limits.check_every);
@@ -192,6 +203,11 @@ impl DriveChecker<'_> {
             }
             progress.to_compare.insert(name.vshard);
         }
+        // Those that were not deleted get a new verdict later.
+        self.path
+            .deferred
+            .lock()
+            .retain(|name, _| !released.contains(name));
         for vshard in progress.to_compare.clone() {
             if failed.contains(&group_of(vshard)) {
                 continue;
@@ -242,19 +258,42 @@ impl DriveChecker<'_> {
         self.path.rollback.has_passed(group).await
     }
 
-    /// Deletes a file, or only the bytes after `keep`.
-    async fn discard(&self, name: FragmentName, keep: Option<u64>) -> Result<(), KvError> {
+    /// The deferred garbage that no snapshot refers to any more.
+    fn released_by_snapshots(&self) -> BTreeSet<FragmentName> {
+        let deferred = self.path.deferred.lock().clone();
+        let points: BTreeSet<_> = deferred.values().copied().collect();
+        let permitted = points.into_iter();
+        let permitted = permitted.take_while(|point| self.node.snapshots_permit_deletion(*point));
+        let last = permitted.last();
+        let released = deferred.into_iter().filter(|(_, at)| Some(*at) <= last);
+        released.map(|(name, _)| name).collect()
+    }
+
+    /// Whether a snapshot may refer to this file, which is garbage. It is then checked again later.
+    fn is_deferred(&self, name: FragmentName) -> bool {
+        let known = self.path.deferred.lock().get(&name).copied();
+        let point = known.unwrap_or_else(|| self.node.snapshot_point());
+        let is_deferred = !self.node.snapshots_permit_deletion(point);
+        if is_deferred {
+            self.path.deferred.lock().insert(name, point);
+        }
+        is_deferred
+    }
+
+    /// Deletes a file, or only the bytes after `keep`. Returns `false` if that has to wait.
+    async fn discard(&self, name: FragmentName, keep: Option<u64>) -> Result<bool, KvError> {
         let health = self.path.drive.health();
-        if health.read_only.is_some() && health.free > 0 {
-            // The drive is compared again once it is writable. One that is merely full needs the space now.
-            return Ok(());
+        // The drive is compared again once it is writable. One that is merely full needs the space now.
+        let is_failing = health.read_only.is_some() && health.free > 0;
+        if is_failing || (keep.is_none() && self.is_deferred(name)) {
+            return Ok(false);
         }
         self.node.sync_log().await?;
         let discarded = match keep {
             Some(len) => self.path.drive.trim(name, len).await,
             None => self.path.drive.remove(name).await,
         };
-        discarded.map_err(drive_failed)
+        discarded.map(|()| true).map_err(drive_failed)
     }
 
     async fn check(&self, name: FragmentName) -> Result<(), KvError> {
@@ -263,7 +302,7 @@ impl DriveChecker<'_> {
             .query(name.vshard, |view| read::file_verdict(view, self.id, &name))
             .await?
         {
-            FileVerdict::Garbage if may_delete => self.discard(name, None).await,
+            FileVerdict::Garbage if may_delete => self.discard(name, None).await.map(drop),
             FileVerdict::Current { damaged: false } => self.check_current(name, may_delete).await,
             FileVerdict::Orphan => self.compare(name.vshard).await.map(drop),
             FileVerdict::Current { damaged: true }
@@ -280,7 +319,11 @@ impl DriveChecker<'_> {
         let Some((committed, verdict)) = tail.await? else {
             return self.verify(name).await.map(drop);
         };
-        match drive.file_len(name).await.map_err(drive_failed)? {
+        let len = match drive.file_len(name).await {
+            Err(DriveError::Damaged(_)) => None,
+            len => len.map_err(drive_failed)?,
+        };
+        match len {
             Some(len) if len > committed && verdict == FileVerdict::Garbage && may_delete => {
                 self.discard(name, Some(committed)).await?;
             }
@@ -373,13 +416,19 @@ impl DriveChecker<'_> {
             if verdict == FileVerdict::Garbage && !may_delete {
                 files.kept_garbage = true;
             } else if verdict == FileVerdict::Garbage {
-                self.discard(name, keep).await?;
-                files.bytes -= len;
+                if self.discard(name, keep).await? {
+                    files.bytes -= len;
+                }
             } else if verdict == FileVerdict::Orphan {
                 orphans = (orphans.0 + 1, orphans.1 + len);
             }
         }
         self.path.orphans.lock().insert(vshard, orphans);
+        let orphans = verdicts
+            .iter()
+            .filter(|(_, one)| one.1 == FileVerdict::Orphan);
+        self.report_lost_entries(vshard, orphans.map(|(name, _)| *name).collect())
+            .await?;
         for (name, len) in expected {
             if listed.get(&name) != Some(&len) && !verdicts.contains_key(&name) {
                 // The file may be newer than the listing.
@@ -388,6 +437,34 @@ impl DriveChecker<'_> {
             }
         }
         Ok(files)
+    }
+
+    /// Raises the group's incarnation if one of these orphans proves that it has lost entries.
+    async fn report_lost_entries(
+        &self,
+        vshard: VShard,
+        orphans: Vec<FragmentName>,
+    ) -> Result<(), KvError> {
+        if orphans.is_empty() || self.node.options.read_only.is_some() {
+            return Ok(());
+        }
+        let lost = self.query(vshard, |view| {
+            let incarnation = read::incarnation(view)?;
+            for name in orphans
+                .iter()
+                .filter(|name| Some(name.incarnation) == incarnation)
+            {
+                if read::is_of_lost_entry(view, name)? {
+                    return Ok(incarnation);
+                }
+            }
+            Ok(None)
+        });
+        let Some(incarnation) = lost.await? else {
+            return Ok(());
+        };
+        let group = self.node.group_of(vshard)?;
+        rollback::keep_newer_files(&group, incarnation.saturating_add(1)).await
     }
 
     /// Scrubs one shard, if it is due. Returns whether it was.

@@ -47,6 +47,17 @@ pub fn behind_incarnation(disk: &dyn Disk, dir: &Path) -> io::Result<u32> {
     Ok(read(disk, dir)?.behind_incarnation)
 }
 
+/// Keeps a node from starting until `recover` has raised its groups above this incarnation.
+pub(crate) async fn require_recovery(
+    disk: &dyn Disk,
+    dir: &Path,
+    incarnation: u32,
+) -> io::Result<()> {
+    let mut known = read(disk, dir)?;
+    known.behind_incarnation = known.behind_incarnation.max(incarnation);
+    file(dir).write(disk, FORMAT, &known.encode_to_vec()).await
+}
+
 /// The paths of the drives that the node with this data directory uses, including unlisted ones.
 pub fn paths_in_use(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<std::path::PathBuf>> {
     let drives = read(disk, dir)?.drives.into_iter();

@@ -26,10 +26,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use minikv_base::env::task::JoinHandle;
 use minikv_base::ids::{DriveId, VShard};
 use minikv_proto::drive::{DriveReport, KnownDrives, NodeDrives};
-use minikv_storage::drive::Drive;
+use minikv_storage::drive::{Drive, FragmentName};
 use parking_lot::Mutex;
 
 use crate::node::DriveNode;
+use crate::snapshots::SnapshotPoint;
 
 pub(crate) struct LocalDrives {
     node: Arc<DriveNode>,
@@ -57,14 +58,15 @@ pub(crate) struct DrivePath {
     /// Files and bytes that are kept after a recovery or rollback.
     orphans: Mutex<BTreeMap<VShard, (u64, u64)>>,
     rollback: rollback::RollbackCheck,
-    checker: Mutex<Option<JoinHandle<()>>>,
+    /// Garbage that a snapshot may still refer to, and since when it is garbage at the latest.
+    deferred: Mutex<BTreeMap<FragmentName, SnapshotPoint>>,
+    /// The drive's background jobs, once it has been attached.
+    jobs: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Drop for DrivePath {
     fn drop(&mut self) {
-        if let Some(checker) = self.checker.lock().take() {
-            checker.abort();
-        }
+        self.stop_jobs();
     }
 }
 
@@ -77,6 +79,10 @@ pub(crate) fn path_text(path: &Path) -> String {
 }
 
 impl DrivePath {
+    fn stop_jobs(&self) {
+        self.jobs.lock().drain(..).for_each(|job| job.abort());
+    }
+
     pub(crate) fn text(&self) -> String {
         path_text(self.drive.path())
     }
@@ -145,7 +151,8 @@ impl LocalDrives {
                 scrubbed_ms: AtomicU64::new(0),
                 orphans: Mutex::default(),
                 rollback: rollback::RollbackCheck::default(),
-                checker: Mutex::default(),
+                deferred: Mutex::default(),
+                jobs: Mutex::default(),
             });
             self.paths.lock().push(added.clone());
             added
@@ -182,9 +189,7 @@ impl LocalDrives {
             reader.abort();
         }
         for path in std::mem::take(&mut *self.paths.lock()) {
-            if let Some(checker) = path.checker.lock().take() {
-                checker.abort();
-            }
+            path.stop_jobs();
             path.drive.close();
         }
         self.node.drives().set_local(Vec::new());

@@ -13,6 +13,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use minikv_storage::drive::{DriveContents, DriveError};
 
 use super::identify::{InspectedPath, MAY_BE_MOUNT_POINT, PathAction, identify};
 use super::{DrivePath, LocalDrives, check, known, rollback};
+use crate::snapshots;
 
 /// How long an empty path waits for group 0, before it is left to the next attempt.
 const MAP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -227,7 +229,7 @@ impl LocalDrives {
                 if idle.is_ok_and(|files| !files.is_empty()) {
                     checks.push(async move {
                         let lost = rollback::lost_appends(&path.drive, id, &group);
-                        // The drive's checker repeats this before it deletes anything, and reports errors.
+                        // This is repeated before a pack is leased, closed or truncated. That reports errors.
                         clock::timeout(APPENDS_TIMEOUT, lost).await.ok()?.ok()?
                     });
                 }
@@ -291,6 +293,7 @@ impl LocalDrives {
                 is_ahead |= file.incarnation >= self.incarnation(group.id) && file.index > last;
             }
         }
+        is_ahead |= node.is_behind_snapshots(&path.drive.snapshot_files().await?);
         let seen = files
             .iter()
             .map(|file| file.incarnation)
@@ -362,11 +365,25 @@ impl LocalDrives {
                 Ok(()) => {}
                 Err(error) => return reject(&path, error.to_string()),
             }
-            let run = || task::spawn(check::run(Arc::downgrade(self), Arc::downgrade(&path)));
-            path.checker.lock().get_or_insert_with(run);
+            self.start_jobs(&path);
         });
         join_all(attached).await;
         Ok(())
+    }
+
+    fn start_jobs(self: &Arc<Self>, path: &Arc<DrivePath>) {
+        let mut jobs = path.jobs.lock();
+        if !jobs.is_empty() {
+            return;
+        }
+        jobs.push(task::spawn(check::run(
+            Arc::downgrade(self),
+            Arc::downgrade(path),
+        )));
+        if self.node.snapshots.is_enabled.load(Ordering::Relaxed) {
+            let job = snapshots::job::run(self.node.clone(), path.drive.clone());
+            jobs.push(task::spawn(job));
+        }
     }
 
     /// Tries to bring the paths that are not in full service online.

@@ -8,6 +8,8 @@
 //! from before this start (*inherited* files) are compared with the group's position at this start.
 //! Clients can also overtake the first read of that position, but not the election of their leader.
 //!
+//! What all of that misses, the group's `placer` rows show when a file is judged (`check`).
+//!
 //! Appends change no name. They show in a pack that is idle although its file is longer than its row.
 //!
 //! Always true:
@@ -28,8 +30,8 @@ use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
 use minikv_proto::entry::RaiseIncarnation;
 use minikv_state::entry::Body;
-use minikv_state::read::{self, AppendState, AppendablePack};
-use minikv_storage::drive::{Drive, FragmentName, PAGE_BLOCK_BYTES};
+use minikv_state::read::{self, AppendablePack};
+use minikv_storage::drive::{Drive, DriveError, FragmentName, PAGE_BLOCK_BYTES};
 use minikv_storage::engine::{EngineError, View};
 use tokio::sync::Mutex;
 
@@ -170,20 +172,24 @@ async fn compare(
         needed = lost.map(|incarnation| incarnation.saturating_add(1));
     }
     if let Some(incarnation) = needed {
-        commit(
-            &group,
-            Body::RaiseIncarnation(RaiseIncarnation { incarnation }),
-        )
-        .await?;
-        tracing::error!(
-            group = %group.id,
-            path = %drive.path().display(),
-            "a drive is newer than the data directories, which are probably old copies; its \
-             files are kept. Put the current directories back, or run `minikv drive purge` to \
-             give up the newer data"
-        );
+        keep_newer_files(&group, incarnation).await?;
     }
     Ok(group.id)
+}
+
+/// Raises the incarnation of a group that has lost entries, which makes their files orphans.
+pub(crate) async fn keep_newer_files(group: &Group, incarnation: u32) -> Result<(), KvError> {
+    commit(
+        group,
+        Body::RaiseIncarnation(RaiseIncarnation { incarnation }),
+    )
+    .await?;
+    tracing::error!(
+        group = %group.id,
+        "a drive is newer than the data directories, which are probably old copies; its files are \
+         kept. Put the current directories back, or run `minikv drive purge` to give up the newer data"
+    );
+    Ok(())
 }
 
 /// The files of idle packs that are on this drive, each with its committed length.
@@ -205,7 +211,7 @@ pub(super) fn idle_files(
 fn idle_file(one: &AppendablePack, drive: DriveId) -> Option<(FragmentName, u64)> {
     let (_, name) = one.pack.live_files().find(|file| file.0 == drive)?;
     let committed = one.pack.committed_blocks() * u64::from(PAGE_BLOCK_BYTES);
-    (one.state == AppendState::Idle).then_some((name, committed))
+    one.is_exact.then_some((name, committed))
 }
 
 /// If the drive holds runs whose leases the group has lost, the incarnation that granted them.
@@ -215,8 +221,11 @@ pub(super) async fn lost_appends(
     group: &Group,
 ) -> Result<Option<u32>, KvError> {
     for (name, committed) in group.query(|view| idle_files(view, id)).await? {
-        if drive.file_len(name).await.map_err(drive_failed)? <= Some(committed) {
-            continue;
+        match drive.file_len(name).await {
+            Ok(len) if len > Some(committed) => {}
+            // The comparison reports a damaged file, and the pack's other files are as long.
+            Ok(_) | Err(DriveError::Damaged(_)) => continue,
+            Err(error) => return Err(drive_failed(error)),
         }
         // A lease since the first read would have lengthened or closed the pack.
         let now = group.query(|view| read::appendable_pack(view, name.vshard, name.pack));

@@ -6,7 +6,8 @@ use futures::future::BoxFuture;
 use minikv_base::ids::DriveId;
 use minikv_base::types::KvError;
 use minikv_cluster::pack::{AppendService, DirectWriteCounts, piece_from_wire};
-use minikv_proto::append::{ChoosePack, Offer, Piece, PieceWritten};
+use minikv_proto::append::{ChoosePack, FileLength, Offer, Piece, PieceWritten};
+use minikv_proto::drive::FragmentFile;
 use minikv_state::read;
 use minikv_storage::drive::{AppendPiece, DriveError, PAGE_BLOCK_BYTES};
 
@@ -46,6 +47,11 @@ impl DriveManager {
                 error: error.map(|error| error.to_string()).unwrap_or_default(),
             }
         })
+    }
+
+    /// Tells another node the length of a file.
+    pub fn file_len(&self, file: FragmentFile) -> BoxFuture<'_, Result<FileLength, DriveError>> {
+        Box::pin(self.node.drives().serve_length(file))
     }
 
     async fn require_lease(&self, drive: DriveId, piece: &AppendPiece) -> Result<(), DriveError> {

@@ -8,6 +8,7 @@
 //! | `inspect` | checks this node's fragments for `minikv verify` |
 //! | `mirror` | keeps the copies of a mirrored data directory on healthy drives |
 //! | `restore` | packs on request, for `minikv restore` |
+//! | `snapshots` | the settings and warnings for snapshots of the data directory |
 //! | `status` | the state of all drives and packs, and this node's metrics |
 
 mod appends;
@@ -15,6 +16,7 @@ mod commands;
 mod inspect;
 mod mirror;
 mod restore;
+mod snapshots;
 mod status;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,9 +26,11 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use minikv_base::env::clock;
 use minikv_base::jobs::{JobError, JobProgress, Schedule};
+use minikv_base::types::KvError;
 use minikv_cluster::pack::error_answer;
 use minikv_proto::drive::{self as wire, ask::What};
 use minikv_storage::drive::DriveError;
+use minikv_storage::log::Stream;
 use prost::Message;
 use tokio::sync::Notify;
 
@@ -72,6 +76,10 @@ impl FoundDrives {
                 mut inspection,
             } = self;
             let local = manager.local.clone();
+            let options = &manager.node.options;
+            let has_snapshots = options.mirror.is_none() && options.read_only.is_none();
+            let snapshots = &manager.node.snapshots;
+            snapshots.is_enabled.store(has_snapshots, Ordering::Relaxed);
             local.record_start_positions();
             let mut known = local.known.lock().await;
             local.check_appends(&mut known, &inspection).await?;
@@ -152,6 +160,18 @@ impl DriveManager {
         self.packer.is_short_of_space()
     }
 
+    /// Whether packing will soon empty most segments of this stream, so that compacting them is wasted.
+    #[doc(hidden)]
+    pub fn is_emptying(&self, stream: Stream) -> bool {
+        self.packer.is_emptying(stream)
+    }
+
+    /// Starts moving small objects to the drives, as if the data directory were crowded.
+    #[doc(hidden)]
+    pub fn move_small_objects(&self) -> Result<(), KvError> {
+        self.packer.move_small_objects_now()
+    }
+
     fn spawn(self: &Arc<Self>, name: &'static str, schedule: Schedule, step: JobStep) {
         let weak: Weak<DriveManager> = Arc::downgrade(self);
         self.node
@@ -190,12 +210,15 @@ impl DriveManager {
         }
         let (wake, seconds) = (&self.packer.wake, Duration::from_secs);
         let needed = &self.node.drives().space.needed;
-        let jobs: [(&'static str, u64, &Arc<Notify>, JobStep); 4] = [
+        let jobs: [(&'static str, u64, &Arc<Notify>, JobStep); 5] = [
             ("pack-backfill", 10, &wake.backfill, |manager| {
                 Box::pin(async move { Ok(manager.packer.backfill().await?) })
             }),
             ("pack", 5, &wake.pack, |manager| {
                 Box::pin(async move { Ok(manager.packer.pack_loose().await?) })
+            }),
+            ("pack-small-objects", 10, &wake.small_objects, |manager| {
+                Box::pin(async move { Ok(manager.packer.move_small_objects().await?) })
             }),
             ("pack-release", 1, needed, |manager| {
                 Box::pin(async move { Ok(manager.packer.release().await?) })

@@ -75,7 +75,15 @@ impl DriveManager {
         })
     }
 
-    /// Packs the runs of the rows with these keys, and releases their frames.
+    /// The length from which inline contents can be packed, if the cluster version permits it.
+    #[doc(hidden)]
+    pub fn min_packed_len(&self) -> Option<u32> {
+        self.node
+            .has_pack_commands()
+            .then(|| self.node.min_packed_len())
+    }
+
+    /// Packs the contents of the rows with these keys, and releases their frames and payloads.
     pub fn pack_rows(
         &self,
         rows: BTreeMap<VShard, Vec<Bytes>>,

@@ -14,8 +14,10 @@ use minikv_base::env::task;
 use minikv_base::ids::{DriveId, GroupId, NodeId};
 use minikv_base::types::KvError;
 use minikv_cluster::pack::DriveMap;
+use minikv_proto::control::DataDirSpace;
 use minikv_proto::drive::{self as wire, DriveReport, DriveUse, GroupSurvey, ask::What};
 use minikv_proto::row::DriveState;
+use minikv_proto::snapshot;
 use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
 
@@ -138,6 +140,10 @@ pub struct ErasureOverview {
     pub is_full: bool,
     /// Whether the loss of one data directory loses the store.
     pub is_data_dir_unprotected: bool,
+    /// `None` unless the store is a single node with a separate data directory.
+    pub snapshots: Option<snapshot::State>,
+    /// About how many bytes of each drive a data directory or its snapshots take up, by the drive's number.
+    pub data_dir_bytes: BTreeMap<u64, u64>,
     /// The fewest drive failures that take down a node, if any data directory is on drives.
     failures_per_node: Option<u32>,
 }
@@ -249,10 +255,22 @@ impl DriveManager {
             status.drives = list_drives(&map, topology, &reports, &totals.uses);
             self.correct_conditions(&mut status);
             let copies = reports.values().map(|report| report.data_dir_copies);
+            let mut data_dirs = space.data_dirs.clone();
+            data_dirs.retain(|node, _| reports.contains_key(node));
+            if let Some(own) = data_dirs.get_mut(&self.node.id) {
+                own.snapshots = self.node.snapshot_state();
+            }
+            let snapshots = data_dirs.values().find_map(|dir| dir.snapshots.clone());
+            let snapshots = snapshots.filter(|_| !status.drives.is_empty());
+            let has_snapshot = snapshots.as_ref().is_some_and(|state| state.time_ms > 0);
             let mut overview = ErasureOverview {
                 obstacle: outlook::obstacle(&space, &totals),
                 is_full: scheme::writable(topology).is_some() && !space.can_pack(SMALL_PACK, true),
-                is_data_dir_unprotected: !status.drives.is_empty() && self.has_one_data_dir(),
+                is_data_dir_unprotected: !status.drives.is_empty()
+                    && self.node.has_one_data_dir()
+                    && !has_snapshot,
+                snapshots,
+                data_dir_bytes: data_dir_bytes(&map, &data_dirs),
                 failures_per_node: copies.filter(|copies| *copies > 0).min(),
                 status,
             };
@@ -261,15 +279,6 @@ impl DriveManager {
             add_warnings(&mut overview.status, topology, &reports);
             Ok(overview)
         })
-    }
-
-    /// Whether some group has a single replica, in a data directory that is not mirrored.
-    fn has_one_data_dir(&self) -> bool {
-        let replicas = self.node.router.cluster_cache.with(|known| {
-            let placements = known.placements.values();
-            placements.map(|placement| placement.nodes.len()).min()
-        });
-        self.node.options.mirror.is_none() && replicas.unwrap_or(1) == 1
     }
 
     /// Applies what the rows of the drives do not show.
@@ -363,6 +372,23 @@ impl DriveManager {
         }
         Ok(surveys)
     }
+}
+
+fn data_dir_bytes(map: &DriveMap, dirs: &BTreeMap<NodeId, DataDirSpace>) -> BTreeMap<u64, u64> {
+    let used = map.drives.values().filter_map(|row| {
+        let dir = dirs.get(&NodeId(row.node))?;
+        let snapshots = dir.snapshots.as_ref();
+        let snapshots = snapshots.and_then(|state| state.drives.get(&row.id).copied());
+        let bytes = dir.holders.contains(&row.id).then_some(dir.used);
+        Some((
+            row.number,
+            bytes
+                .into_iter()
+                .chain(snapshots)
+                .reduce(u64::saturating_add)?,
+        ))
+    });
+    used.collect()
 }
 
 fn add_survey(status: &mut ErasureStatus, survey: &GroupSurvey) {
@@ -506,10 +532,15 @@ fn add_causes(overview: &mut ErasureOverview, topology: &Topology) {
     if overview.is_full {
         status.warnings.push(outlook::why_not_placed(topology));
     }
+    let snapshots = overview.snapshots.iter();
+    status
+        .warnings
+        .extend(snapshots.flat_map(super::snapshots::warnings));
     if overview.is_data_dir_unprotected {
-        status.warnings.push(
-            "minikv keeps one copy of the data directory, and losing it loses all objects, including those on drives; keep it on redundant disks, or run three nodes, and take backups".to_owned(),
-        );
+        let fix = super::snapshots::fix_for_unprotected(overview.snapshots.as_ref());
+        status.warnings.push(format!(
+            "minikv keeps one copy of the data directory, and losing it loses all objects, including those on drives; {fix}"
+        ));
     }
 }
 

@@ -41,6 +41,9 @@ pub(crate) enum SpaceUse {
     Relieving,
     /// Restores redundancy.
     Rebuilding,
+    /// Moves small objects to the drives. On a drive that holds their data directory, it returns more
+    /// than it takes. On the others, it is like `Packing`.
+    PackingSmall,
     /// Moves loose data to the drives.
     Packing,
     /// Rebalances, merges, converts to a scheme with about the same overhead, or appends a new run.
@@ -78,6 +81,14 @@ impl PackRequest {
             may_keep: None,
             replaces: 0,
             uses: (SpaceUse::Packing, SpaceUse::Packing),
+        }
+    }
+
+    /// `is_urgent`: a data directory is filling up.
+    pub(crate) fn for_small(len: u64, is_urgent: bool) -> PackRequest {
+        PackRequest {
+            uses: (SpaceUse::PackingSmall, SpaceUse::PackingSmall),
+            ..PackRequest::for_loose(len, is_urgent)
         }
     }
 
@@ -178,19 +189,23 @@ impl DriveSpace {
         for drive in available.drives.values_mut() {
             let sharing = *per_device.get(&(drive.node, drive.device)).unwrap_or(&1);
             let data_dir = self.data_dirs.get(&NodeId(drive.node));
+            let snapshots = data_dir.and_then(|dir| dir.snapshots.as_ref());
+            let snapshots = snapshots.filter(|state| state.drives.contains_key(&drive.id.0));
+            let for_snapshots = snapshots.map_or(0, |state| state.reserved);
+            let data_dir = data_dir.filter(|dir| dir.drives.contains(&drive.id.0));
             let [reserved, min_free, loose] = data_dir
-                .filter(|dir| dir.drives.contains(&drive.id.0))
                 .map_or([0; 3], |dir| [dir.reserved, dir.min_free, dir.loose_bytes])
                 .map(|bytes| bytes / sharing);
             drive.free /= sharing;
             let working = placement::working_space(drive);
-            let for_new_data = reserved + working + rebuild_share(drive);
+            let for_new_data = reserved + for_snapshots + working + rebuild_share(drive);
             let headroom = drive.free.saturating_add(drive.fragment_bytes) / HEADROOM_DIVISOR;
             let kept = match space_use {
                 SpaceUse::Reclaiming => 0,
                 SpaceUse::Relieving => (working / 4).saturating_sub(loose),
                 SpaceUse::Rebuilding => reserved + working / 2,
-                SpaceUse::Packing => for_new_data.saturating_sub(loose),
+                SpaceUse::PackingSmall if data_dir.is_some_and(|dir| dir.crowded) => 0,
+                SpaceUse::PackingSmall | SpaceUse::Packing => for_new_data.saturating_sub(loose),
                 SpaceUse::Tidying => for_new_data,
                 SpaceUse::Growing => for_new_data + headroom,
             };
@@ -228,6 +243,12 @@ impl DriveSpace {
     /// Whether this much loose data can be packed now.
     pub(crate) fn can_pack(&self, len: u64, is_urgent: bool) -> bool {
         let request = PackRequest::for_loose(len, is_urgent);
+        self.place(&request, self.topology.needed, 0).is_some()
+    }
+
+    /// Whether this many bytes of small objects can be packed now.
+    pub(crate) fn can_pack_small(&self, len: u64, is_urgent: bool) -> bool {
+        let request = PackRequest::for_small(len, is_urgent);
         self.place(&request, self.topology.needed, 0).is_some()
     }
 

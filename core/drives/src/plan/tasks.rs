@@ -11,6 +11,7 @@ use minikv_base::ids::{DriveId, PackId};
 use minikv_proto::entry::Domains;
 use minikv_state::packs::tolerance::Tolerance;
 use minikv_state::read::{self, AppendState, StoredPack};
+use minikv_storage::drive::PackTrailer;
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::erasure::Scheme;
 
@@ -101,6 +102,11 @@ pub(super) fn is_worth_rewriting(topology: &Topology, pack: &StoredPack) -> bool
     100 - live_percent(pack) >= garbage_threshold(topology)
 }
 
+/// Whether two packs like this one fit into one trailer. Each run takes over 16 bytes there.
+fn has_few_runs(pack: &StoredPack) -> bool {
+    pack.row.trailer_len as usize / 16 <= PackTrailer::MAX_RUNS / 2
+}
+
 pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineError> {
     let (topology, mut tasks) = (inputs.topology, PackTasks::default());
     let (mut repairs, mut repacks, mut healthy) = (
@@ -153,6 +159,7 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
                 rewrites.insert((key, tie), || pack.clone());
             } else if inputs.merges
                 && appending.is_none()
+                && has_few_runs(&pack)
                 && pack.layout.len < inputs.pack_bytes / MERGED_AT_ONCE as u64
             {
                 // Merging only packs of similar size rewrites each byte a few times at most.

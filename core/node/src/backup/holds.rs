@@ -49,6 +49,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_HELD: usize = 4;
 /// The target size of a response. The row or item that reaches it is the last one included.
 const ANSWER_BYTES: usize = 1 << 20;
+const CONCURRENT_READS: usize = 16;
 
 /// Keyed by backup ID.
 #[derive(Default)]
@@ -284,13 +285,22 @@ async fn items(
     names: Vec<Bytes>,
 ) -> Result<Vec<wire::Item>, KvError> {
     let (mut items, mut len) = (Vec::new(), 0);
-    for name in names {
-        let bytes = item(host, held, item_named(&name).map_err(unreadable)?).await?;
-        len += name.len() + bytes.as_ref().map_or(0, Bytes::len);
-        let crc64 = bytes.as_deref().map_or(0, crc64);
-        items.push(wire::Item { name, bytes, crc64 });
-        if len >= ANSWER_BYTES {
-            break;
+    while items.len() < names.len() && len < ANSWER_BYTES {
+        // Each small object in a pack costs a seek, so read about as many at once as will fit.
+        let fitting = (ANSWER_BYTES - len) * items.len() / len.max(1);
+        let names = names[items.len()..]
+            .iter()
+            .take(fitting.clamp(1, CONCURRENT_READS));
+        let reads = names.map(|name| async move {
+            let bytes = item(host, held, item_named(name).map_err(unreadable)?).await?;
+            let (name, crc64) = (name.clone(), bytes.as_deref().map_or(0, crc64));
+            Ok::<_, KvError>(wire::Item { name, bytes, crc64 })
+        });
+        for item in try_join_all(reads).await? {
+            if len < ANSWER_BYTES {
+                len += item.name.len() + item.bytes.as_ref().map_or(0, Bytes::len);
+                items.push(item);
+            }
         }
     }
     Ok(items)

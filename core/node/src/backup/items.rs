@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use minikv_base::ids::{GroupId, StageId};
+use minikv_base::ids::{GroupId, PayloadId, StageId};
 use minikv_base::types::content::{ChunkRun, Content};
 use minikv_cluster::shard::map::ShardMap;
 use minikv_cluster::store::items_of;
@@ -62,4 +62,18 @@ pub(super) fn runs_of(rows: &[Row]) -> Result<BTreeMap<StageId, (Bytes, ChunkRun
         }
     }
     Ok(runs)
+}
+
+/// The payloads of the versions and parts in these rows, each with the key of a row that references it,
+/// and its referenced bytes.
+pub(super) fn inline_of(rows: &[Row]) -> Result<BTreeMap<PayloadId, (Bytes, u64)>, EngineError> {
+    let mut found = BTreeMap::new();
+    for Row { key, row } in rows {
+        if let Some(Content::Inline { payload, len, .. }) =
+            read::final_content_of_row(key, row.clone())?
+        {
+            found.entry(payload).or_insert((key.clone(), 0)).1 += u64::from(len);
+        }
+    }
+    Ok(found)
 }

@@ -5,8 +5,8 @@
 //!                                            ^───────────────────────────────────────────┘
 //! ```
 //! Always true:
-//! * the data directory needs space only for rows, small objects and the runs in progress, so it may be
-//!   much smaller than the store;
+//! * the data directory needs space only for rows and the data in progress, so it may be much smaller
+//!   than the store. Small objects are packed too if they would crowd it;
 //! * the node serves nothing and runs no job that deletes or packs, because most rows have no data yet;
 //! * after a failure, the directory and the drives are empty again.
 //!
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::env::Env;
-use minikv_base::ids::{StageId, VShard};
+use minikv_base::ids::{PayloadId, StageId, VShard};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
 use minikv_drives::DriveCommandError;
@@ -27,7 +27,7 @@ use minikv_state::read;
 use minikv_storage::log::LogItem;
 
 use super::RestoreError;
-use super::items::runs_of;
+use super::items::{inline_of, runs_of};
 use super::restore::{Claim, absent_items, write_items};
 use crate::start::{self, StartPurpose};
 use crate::{Node, NodeOptions};
@@ -39,9 +39,20 @@ pub struct RestoreOntoDrives {
     claim: Claim,
     node: Arc<Node>,
     arriving: BTreeMap<StageId, ArrivingRun>,
-    /// The keys of the rows whose runs are complete but not packed yet.
+    /// Whether small objects are packed.
+    packs_inline: bool,
+    /// Those that come next, each with the key of its row and its length.
+    arriving_inline: BTreeMap<PayloadId, (Bytes, u64)>,
+    /// The keys of the rows whose contents are complete but not packed yet.
     complete: BTreeMap<VShard, Vec<Bytes>>,
     complete_bytes: u64,
+}
+
+/// The bytes that a backup's rows refer to.
+#[derive(Clone, Copy, Default)]
+pub(super) struct RestoreSizes {
+    pub runs: u64,
+    pub inline: u64,
 }
 
 struct ArrivingRun {
@@ -59,7 +70,7 @@ impl RestoreOntoDrives {
         env: Env,
         options: NodeOptions,
         claim: Claim,
-        run_bytes: u64,
+        sizes: RestoreSizes,
     ) -> Result<RestoreOntoDrives, RestoreError> {
         let node = match start::start(env, options, StartPurpose::Restore).await {
             Ok(node) => node,
@@ -68,14 +79,21 @@ impl RestoreOntoDrives {
                 return Err(error.into());
             }
         };
+        let drives = &node.options.drives;
+        // A mirror shares its drives with the packs, whose overhead is at most about 2.
+        let shared = drives.mirror.as_ref().map_or(0, |_| 2 * sizes.runs);
+        let shared = shared / drives.paths.len().max(1) as u64;
+        let spare = node.log.room().spare().saturating_sub(shared);
         let restore = RestoreOntoDrives {
+            packs_inline: sizes.inline > spare / 3 * 2,
+            arriving_inline: BTreeMap::new(),
             claim,
             node,
             arriving: BTreeMap::new(),
             complete: BTreeMap::new(),
             complete_bytes: 0,
         };
-        if let Err(error) = restore.node.drives.prepare_restore(run_bytes).await {
+        if let Err(error) = restore.node.drives.prepare_restore(sizes.runs).await {
             restore.abandon().await;
             return Err(error.into());
         }
@@ -86,6 +104,16 @@ impl RestoreOntoDrives {
     /// is lost, and is not packed.
     pub fn expect(&mut self, rows: &[Row]) -> Result<(), RestoreError> {
         self.arriving.clear();
+        if let Some(min_len) = self
+            .node
+            .drives
+            .min_packed_len()
+            .filter(|_| self.packs_inline)
+        {
+            self.arriving_inline = inline_of(rows)?;
+            self.arriving_inline
+                .retain(|_, (_, len)| *len >= min_len.into());
+        }
         for (stage, (key, run)) in runs_of(rows)? {
             let missing_frames = self.node.store.missing(&run)?.len();
             if missing_frames > 0 {
@@ -121,7 +149,17 @@ impl RestoreOntoDrives {
             }
             new.insert(item, bytes);
         }
+        let inline = new.keys().filter_map(|item| match item {
+            LogItem::Payload(payload) => self.arriving_inline.remove(payload),
+            LogItem::Frame { .. } => None,
+        });
+        let inline: Vec<_> = inline.collect();
         write_items(&storage, &self.claim.dir, new).await?;
+        for (key, len) in inline {
+            // An object's row begins with its shard, as two bytes.
+            self.complete.entry(VShard(key[1])).or_default().push(key);
+            self.complete_bytes += len;
+        }
         stages.into_iter().for_each(|stage| self.count_frame(stage));
         if storage.budget.is_over() {
             storage.store.checkpoint_places().await?;
@@ -143,7 +181,7 @@ impl RestoreOntoDrives {
         }
     }
 
-    /// Packs the complete runs, and reclaims the space of their frames.
+    /// Packs the complete contents, and reclaims their space in the log.
     async fn pack(&mut self) -> Result<(), RestoreError> {
         if self.complete.is_empty() {
             return Ok(());

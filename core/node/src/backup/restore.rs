@@ -32,8 +32,8 @@ use minikv_storage::engine::{EngineBatch, EngineError};
 use minikv_storage::log::{Frame, LogError, LogId, LogItem};
 
 use super::holds::item_named;
-use super::items::runs_of;
-use super::onto_drives::RestoreOntoDrives;
+use super::items::{inline_of, runs_of};
+use super::onto_drives::{RestoreOntoDrives, RestoreSizes};
 use crate::boot::identity::{self, Identity};
 use crate::boot::number;
 use crate::cluster::group_data::remove_all;
@@ -76,8 +76,8 @@ pub enum RestoreError {
 pub struct Restore {
     env: Env,
     options: NodeOptions,
-    /// Bytes of the large objects in the rows so far. Counted only if there are drives.
-    run_bytes: u64,
+    /// What the rows so far refer to. Counted only if there are drives.
+    sizes: RestoreSizes,
     claim: Claim,
     identity: Identity,
     version: ClusterVersion,
@@ -260,7 +260,7 @@ impl Restore {
         let mut restore = Restore {
             env,
             options: options.clone(),
-            run_bytes: 0,
+            sizes: RestoreSizes::default(),
             claim,
             identity,
             version,
@@ -305,10 +305,9 @@ impl Restore {
 
     pub async fn add_rows(&mut self, group: u32, rows: Vec<Row>) -> Result<(), RestoreError> {
         if !self.options.drives.paths.is_empty() {
-            self.run_bytes += runs_of(&rows)?
-                .values()
-                .map(|(_, run)| run.len)
-                .sum::<u64>();
+            let (runs, inline) = (runs_of(&rows)?, inline_of(&rows)?);
+            self.sizes.runs += runs.values().map(|(_, run)| run.len).sum::<u64>();
+            self.sizes.inline += inline.values().map(|(_, len)| len).sum::<u64>();
         }
         let cluster = self.new_cluster();
         let filled = self.groups.get_mut(group as usize);
@@ -372,7 +371,7 @@ impl Restore {
             return Err(error);
         }
         drop((self.groups, self.storage));
-        RestoreOntoDrives::begin(self.env, self.options, self.claim, self.run_bytes).await
+        RestoreOntoDrives::begin(self.env, self.options, self.claim, self.sizes).await
     }
 
     async fn make_durable(&mut self) -> Result<(), RestoreError> {

@@ -122,7 +122,7 @@ impl Node {
             DamageSubject::Unchecked => {
                 "resolve the problems that `minikv status` shows, then run `minikv repair` again".to_owned()
             }
-            DamageSubject::Content { named: ReferencedData::Run(_), .. } if may_return => {
+            DamageSubject::Content { named, .. } if may_return && (is_alone || matches!(named, ReferencedData::Run(_))) => {
                 "keep the listed objects, and reconnect the drives that `minikv drive ls` shows as offline or lost".to_owned()
             }
             DamageSubject::Content { group, named, .. } if self.is_packed(*group, named) => give_up.to_owned(),

@@ -15,6 +15,7 @@ const APPENDABLE: u8 = 0x0D;
 const LEASE: u8 = 0x0E;
 // In the group's space.
 const SUPERSEDED: u8 = 0x12;
+const PLACER: u8 = 0x14;
 // In the directory's space.
 const DRIVE_SETTINGS: u8 = 0x0F;
 const DRIVE: u8 = 0x10;
@@ -31,7 +32,9 @@ pub fn object_rows(vshard: VShard) -> KeyRange {
 pub fn is_of_packs(row_key: &[u8]) -> bool {
     matches!(
         row_key,
-        [0, _, PACKING..=LEASE, ..] | [1, 0, SUPERSEDED, ..] | [2, 0, DRIVE_SETTINGS | DRIVE, ..]
+        [0, _, PACKING..=LEASE, ..]
+            | [1, 0, SUPERSEDED | PLACER, ..]
+            | [2, 0, DRIVE_SETTINGS | DRIVE, ..]
     )
 }
 
@@ -124,6 +127,17 @@ pub fn superseded_from(index: u64) -> KeyRange {
 /// Index and ordinal of a `superseded` row.
 pub fn parse_superseded(row_key: &[u8]) -> Option<(u64, u32)> {
     parse_item(group_fields(row_key, SUPERSEDED)?)
+}
+
+/// The entry from which the `placer` rows are complete.
+pub fn placers_since() -> Bytes {
+    Key::new(GROUP_SPACE, PLACER, 0).done()
+}
+
+/// The process that chose this nonce of a placement. Its tag is the upper half.
+pub fn placer(nonce: u64) -> Bytes {
+    let tag = (nonce >> 32) as u32;
+    Key::new(GROUP_SPACE, PLACER, 4).u32(tag).done()
 }
 
 pub fn drive_settings() -> Bytes {

@@ -4,6 +4,7 @@
 //!   claim ──> loose ── open, seal, attach ──> extent ── deleted, released ──> live bytes fall ──> drop
 //!     │                               └─> superseded frames ── released ──> dropped from the data directories
 //!     └── of a run that was appended ──> extent
+//!   inline ── open, seal, attach ──> extent, and its payload is dropped
 //! ```
 //! | file | |
 //! |---|---|
@@ -11,6 +12,8 @@
 //! | `lifecycle` | opening, sealing and dropping a pack |
 //! | `extents` | attaching runs to a pack, and releasing their previous locations |
 //! | `appends` | packs that writers append their runs to |
+//! | `inline` | turning inline contents into runs of a pack |
+//! | `placers` | the record of which process placed fragments, and until when |
 //! | `moves` | replacing single fragments |
 //! | `adopt` | restoring rows from files after a recovery |
 //! | `tolerance` | how many failures a set of drives survives |
@@ -26,23 +29,41 @@
 mod adopt;
 pub mod appends;
 mod extents;
+mod inline;
 mod lifecycle;
 mod loose;
 mod moves;
+mod placers;
 pub mod tolerance;
 
+use bytes::Bytes;
 pub use extents::{MAX_ATTACHED, MAX_RELEASED_PACKED};
 pub use loose::MAX_BACKFILLED;
 use minikv_base::ids::{DriveId, PackId, VShard};
 use minikv_base::types::content::{Malformed, vshard_of};
 use minikv_proto::entry::change_packs::Change;
+use minikv_proto::packs::{Command, command::What};
 use minikv_proto::{entry as wire, row};
 use minikv_storage::drive::PackLayout;
+use prost::Message;
 
 use super::apply_context::{ApplyContext, Stop, unsupported};
 use super::apply_result::{Done, TryAgain};
 use super::content::of_row;
+use super::entry::Body;
 use super::keys;
+
+/// A `PutOpaque` with this table carries a `packs::Command`. No row has such a table.
+pub const COMMAND_TABLE: u32 = 257;
+
+pub fn command(what: What) -> Body {
+    Body::PutOpaque(wire::PutOpaque {
+        table: COMMAND_TABLE,
+        key: Bytes::new(),
+        value: Some(Command { what: Some(what) }.encode_to_vec().into()),
+        revision: 0,
+    })
+}
 
 /// A pack's row while an entry changes it.
 struct PackRow {
@@ -79,6 +100,15 @@ impl ApplyContext<'_> {
         }
     }
 
+    pub(crate) fn pack_command(&mut self, put: &wire::PutOpaque) -> Result<Done, Stop> {
+        let command = Command::decode(put.value.clone().unwrap_or_default()).ok();
+        match command.and_then(|command| command.what) {
+            Some(What::RecordPlacers(_)) => self.record_placers(),
+            Some(What::AttachInline(attach)) => self.attach_inline(&attach),
+            None => Err(Malformed("command for packs").into()),
+        }
+    }
+
     fn find_pack(&mut self, vshard: VShard, id: PackId) -> Result<Option<PackRow>, Stop> {
         let row = self.ledger.row(&keys::pack(vshard, id))?;
         Ok(row.map(|row| PackRow { vshard, id, row }))
@@ -101,6 +131,7 @@ impl ApplyContext<'_> {
     /// A placement that this entry makes.
     fn new_placement(&mut self, drive: u64, nonce: u64) -> Result<row::FragmentPlacement, Stop> {
         let entry = self.stage_id()?;
+        self.note_placer(nonce)?;
         Ok(row::FragmentPlacement {
             drive,
             incarnation: entry.incarnation,

@@ -71,6 +71,9 @@ pub struct AppendablePack {
     pub pack: StoredPack,
     pub state: AppendState,
     pub lease: Option<StageId>,
+    /// Whether every lease of this incarnation has ended with its claim, so that no file is longer
+    /// than the row says.
+    pub is_exact: bool,
 }
 
 fn with_pack(
@@ -86,6 +89,7 @@ fn with_pack(
     let lease = row.lease.as_ref().map(|name| StageId::of_row(Some(name)));
     Ok(AppendablePack {
         state: append_state(id, scheme, row, incarnation, &members?),
+        is_exact: !row.closed && row.lease.is_none() && id.0.incarnation == incarnation,
         lease: sound(&key, lease.transpose())?,
         pack,
     })

@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use minikv_base::ids::{DriveId, PackId, StageId, VShard};
 use minikv_base::types::content::{ChunkRun, Malformed};
+use minikv_proto::packs::Placer;
 use minikv_proto::row;
 use minikv_storage::drive::{AppendedRun, FragmentName, FragmentRange, PackLayout};
 use minikv_storage::engine::{EngineError, View};
@@ -299,8 +300,8 @@ pub enum FileVerdict {
     },
     /// It is being written, or belongs on another drive and may be the only copy.
     Pending,
-    /// No row refers to it, but a recovery may have discarded the entries that did, or the group
-    /// does not own the shard.
+    /// No row refers to it, but the entries that did may have been lost, or the group does not own
+    /// the shard.
     Orphan,
     /// No row refers to it, and none ever will.
     Garbage,
@@ -338,11 +339,34 @@ pub(super) fn unreferenced_verdict(
     let Some(group) = row::<row::Group>(view, &keys::the_group())?.filter(|_| is_owned) else {
         return Ok(FileVerdict::Orphan);
     };
-    let is_judged = name.incarnation == group.incarnation
-        || (name.incarnation < group.incarnation && group.purged == group.incarnation);
+    let is_judged = if name.incarnation == group.incarnation {
+        !is_of_lost_entry(view, name)?
+    } else {
+        name.incarnation < group.incarnation && group.purged == group.incarnation
+    };
     if minikv_base::planted!("orphans-deleted-after-recovery", true, is_judged) {
         Ok(FileVerdict::Garbage)
     } else {
         Ok(FileVerdict::Orphan)
     }
+}
+
+/// Whether the group records which process placed each fragment.
+pub fn records_placers(view: &dyn View) -> Result<bool, EngineError> {
+    Ok(view.get(&keys::placers_since())?.is_some())
+}
+
+/// Whether the `placer` rows prove that no entry of the group's history placed this file. The view
+/// must be linearizable.
+pub fn is_of_lost_entry(view: &dyn View, name: &FragmentName) -> Result<bool, EngineError> {
+    let position = |key| {
+        let found = row::<Placer>(view, &key);
+        found.map(|found| found.map(|entry| (entry.incarnation, entry.index)))
+    };
+    let (since, last) = (
+        position(keys::placers_since()),
+        position(keys::placer(name.nonce)),
+    );
+    let placed = (name.incarnation, name.index);
+    Ok(since?.is_some_and(|since| since <= placed) && last? < Some(placed))
 }

@@ -32,6 +32,8 @@ mod golden_ttl;
 #[cfg(test)]
 mod identities;
 #[cfg(test)]
+mod inline;
+#[cfg(test)]
 mod lifecycle;
 #[cfg(test)]
 mod listing;

@@ -163,12 +163,16 @@ impl Drive {
         .await
     }
 
-    /// The length of a file, or `None` if it cannot be opened. Works before the drive is attached.
+    /// The length of a file, or `None` if there is none. Works before the drive is attached.
     pub async fn file_len(&self, name: FragmentName) -> Result<Option<u64>, DriveError> {
         let state = self.state.clone();
         self.on_read_thread(Box::pin(async move {
             let file = state.disk.open(&name.path(&state.path), Open::Read);
-            Ok(file.and_then(|file| file.len()).ok())
+            match file.and_then(|file| file.len()) {
+                Ok(len) => Ok(Some(len)),
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(state.read_failed(name, error.to_string())),
+            }
         }))
         .await
     }

@@ -21,7 +21,7 @@ pub async fn erase(disk: &dyn Disk, path: &Path, cluster: u128) -> io::Result<()
         _ => return Ok(()),
     }
     let _lock = disk.lock(&path.join(label::LOCK))?;
-    for dir in [FRAGMENTS, TMP] {
+    for dir in [FRAGMENTS, TMP, super::SNAPSHOTS] {
         remove_tree(disk, &path.join(dir))?;
     }
     disk.sync_dir(path).await?;

@@ -1,4 +1,4 @@
-//! A drive: a disk that holds only a label and fragment files (docs/formats/drive.md).
+//! A drive: a disk that holds a label, fragment files and perhaps snapshots (docs/formats/drive.md).
 //!
 //! | file | |
 //! |---|---|
@@ -8,6 +8,7 @@
 //! | `queue` | the threads of one drive |
 //! | `device` | a drive's state and health |
 //! | `read`, `write`, `append` | I/O on fragment files |
+//! | `snapshot_files` | I/O on snapshots of the data directory |
 //! | `erase` | empties a drive again |
 //!
 //! A drive decides nothing. Elsewhere: which files it should hold (`state::packs`), which paths are
@@ -24,6 +25,7 @@ mod layout;
 mod name;
 mod queue;
 mod read;
+mod snapshot_files;
 #[cfg(test)]
 mod tests;
 mod trailer;
@@ -42,5 +44,6 @@ pub use layout::{
 };
 pub use name::FragmentName;
 pub use read::READ_BUFFERS;
+pub use snapshot_files::{SNAPSHOTS, list_snapshot_files};
 pub use trailer::PackTrailer;
 pub use write::working_space;

@@ -61,6 +61,13 @@ pub struct SegmentInfo {
     pub needed: bool,
 }
 
+impl SegmentInfo {
+    #[doc(hidden)]
+    pub fn file_name(&self) -> String {
+        Segment::name(self.stream, self.number)
+    }
+}
+
 /// Bytes that a segment's live items will occupy once moved, including record overhead. For small
 /// items the overhead exceeds the data. Ignoring it would make a segment full of small items look
 /// almost empty, and it would be compacted over and over.

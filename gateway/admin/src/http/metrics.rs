@@ -42,6 +42,7 @@ pub async fn scrape(State(state): State<Arc<HttpState>>, headers: HeaderMap) -> 
         state
             .metrics
             .direct_writes(node.drives().direct_write_counts());
+        state.metrics.snapshots(node.drives().snapshot_state());
     }
     state.metrics.in_flight((state.s3_in_flight)());
     state

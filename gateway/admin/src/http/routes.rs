@@ -206,7 +206,7 @@ pub static ROUTES: &[Route] = routes! {
             .query::<clock::ConfirmClockQuery>().answers::<clock::ClockStatus>().or(&[409]);
 
     GET DRIVES => drives::list, Policy(ReadStatus), All,
-        operation("drives", "List the drives of all nodes").answers::<drives::DriveList>();
+        operation("drives", "List the drives of all nodes").answers::<drives::DriveListResponse>();
     // Adding a drive makes a node write to a directory that the caller chooses.
     POST DRIVES => drives::add, Root, Nodes,
         operation("addDrive", "Add a directory as a drive")
@@ -228,6 +228,9 @@ pub static ROUTES: &[Route] = routes! {
     POST "/admin/v1/drives/purge" => drives::purge, Root, Nodes,
         operation("purgeDrives", "Delete the fragment files that were kept after a recovery or rollback")
             .answers::<drives::Purged>().or(&[409]);
+    POST "/admin/v1/drives/snapshots" => drives::set_snapshots, Root, Nodes,
+        operation("setSnapshots", "Configure the snapshots of a single node's data directory")
+            .query::<drives::SnapshotsQuery>().answers::<drives::SnapshotsChanged>().or(&[409]);
     GET "/admin/v1/erasure" => drives::erasure, Policy(ReadStatus), All,
         operation("erasure", "Get the erasure coding scheme, the failure tolerance and all drives")
             .answers::<drives::ErasureResponse>();

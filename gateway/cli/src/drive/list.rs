@@ -2,7 +2,7 @@
 
 use comfy_table::{Table, presets};
 use http::Method;
-use minikv_admin::http::drives::{DriveLine, DriveList};
+use minikv_admin::http::drives::{DriveLine, DriveListResponse};
 use serde_json::json;
 
 use super::PATH;
@@ -15,20 +15,25 @@ use crate::output::{Output, visible};
 use crate::status::size;
 
 pub(super) async fn run(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
-    let list: DriveList = ask(target, ClientCall::new(Method::GET).path(PATH)).await?;
+    let list: DriveListResponse = ask(target, ClientCall::new(Method::GET).path(PATH)).await?;
     output.answer(|| text(&list), || json!(list))
 }
 
-fn text(list: &DriveList) -> String {
+fn text(response: &DriveListResponse) -> String {
+    let list = &response.list;
     if list.drives.is_empty() {
         return NO_DRIVES.to_owned();
     }
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header([
-        "id", "node", "path", "state", "size", "used", "free", "errors", "rebuild",
+        "id", "node", "path", "state", "size", "used", "free", "errors", "rebuild", "data dir",
     ]);
-    table.add_rows(list.drives.iter().map(row));
+    table.add_rows(list.drives.iter().map(|drive| {
+        let mut copies = response.data_dir_copies.iter();
+        let copy = copies.find(|copy| Some(copy.drive) == drive.id);
+        row(drive, copy.map(|copy| copy.bytes))
+    }));
     let mut text = format!("{}\n", table.trim_fmt());
     for drive in &list.drives {
         if let Some(problem) = &drive.problem {
@@ -42,7 +47,7 @@ fn text(list: &DriveList) -> String {
     text
 }
 
-fn row(drive: &DriveLine) -> [String; 9] {
+fn row(drive: &DriveLine, data_dir_bytes: Option<u64>) -> [String; 10] {
     let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
     let left = Some(drive.rebuild_bytes).filter(|bytes| *bytes > 0);
     [
@@ -55,5 +60,6 @@ fn row(drive: &DriveLine) -> [String; 9] {
         or_dash(drive.free.map(size)),
         drive.errors.to_string(),
         or_dash(left.map(|bytes| format!("{} left", size(bytes)))),
+        or_dash(data_dir_bytes.map(size)),
     ]
 }

@@ -2,6 +2,7 @@
 
 mod flush;
 mod list;
+mod snapshot;
 
 use std::path::{Path, PathBuf};
 
@@ -34,7 +35,7 @@ pub struct DriveArgs {
 enum DriveCommand {
     /// List the drives of all nodes, with their state, usage, errors and rebuild progress
     #[command(
-        after_help = "Examples:\n  minikv drive ls\n  minikv drive ls --json | jq '.drives[] | select(.state != \"online\")'\n\nThe command reads the label of every drive, which wakes sleeping disks. `used` is the size of the drive's fragments, and `rebuild` is the part that has yet to be rebuilt on other drives or moved to them."
+        after_help = "Examples:\n  minikv drive ls\n  minikv drive ls --json | jq '.drives[] | select(.state != \"online\")'\n\nThe command reads the label of every drive, which wakes sleeping disks. `used` is the size of the drive's fragments, and `rebuild` is the part that has yet to be rebuilt on other drives or moved to them. `data dir` is what a copy or the snapshots of the data directory take up."
     )]
     Ls {
         #[command(flatten)]
@@ -110,6 +111,8 @@ enum DriveCommand {
         #[command(flatten)]
         target: ConnectionArgs,
     },
+    /// Configure the snapshots of a single node's data directory, or restore it from one
+    Snapshot(snapshot::SnapshotArgs),
 }
 
 pub async fn run(args: DriveArgs, output: Output) -> Result<(), Failure> {
@@ -145,6 +148,7 @@ pub async fn run(args: DriveArgs, output: Output) -> Result<(), Failure> {
         }
         DriveCommand::Flush { target } => flush::run(&target, output).await,
         DriveCommand::Purge { yes, target } => purge(&target, yes, output).await,
+        DriveCommand::Snapshot(args) => snapshot::run(args, output).await,
     }
 }
 

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use minikv_node::drives::{DirectWriteCounts, DriveMetrics};
+use minikv_node::drives::{DirectWriteCounts, DriveMetrics, SnapshotState};
 use minikv_proto::drive::{DriveReport, GroupSurvey};
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
@@ -156,6 +156,7 @@ struct OfWork {
 pub struct DriveCollector {
     metrics: Arc<Mutex<Option<DriveMetrics>>>,
     direct: Arc<Mutex<DirectWriteCounts>>,
+    snapshots: Arc<Mutex<Option<SnapshotState>>>,
 }
 
 impl DriveCollector {
@@ -165,6 +166,10 @@ impl DriveCollector {
 
     pub fn set_direct_writes(&self, counts: DirectWriteCounts) {
         *self.direct.lock() = counts;
+    }
+
+    pub fn set_snapshots(&self, state: Option<SnapshotState>) {
+        *self.snapshots.lock() = state;
     }
 }
 
@@ -176,6 +181,9 @@ impl Collector for DriveCollector {
         encode_drives(&mut encoder, &metrics.drives)?;
         encode_packs(&mut encoder, &metrics.groups)?;
         encode_work(&mut encoder, &metrics)?;
+        if let Some(state) = &*self.snapshots.lock() {
+            encode_snapshots(&mut encoder, state)?;
+        }
         encode_direct_writes(&mut encoder, *self.direct.lock())
     }
 }
@@ -231,6 +239,25 @@ fn encode_work(encoder: &mut DescriptorEncoder, metrics: &DriveMetrics) -> fmt::
     let help = "Reads that were decoded from parity because a drive was offline, corrupt or slow";
     let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
     ConstCounter::new(metrics.degraded_reads).encode(counter)
+}
+
+fn encode_snapshots(encoder: &mut DescriptorEncoder, state: &SnapshotState) -> fmt::Result {
+    for (name, help, value) in [
+        (
+            "minikv_drive_snapshot_copies",
+            "Drives with a snapshot of the data directory, on a single node that has no mirror",
+            state.drives.len() as u64,
+        ),
+        (
+            "minikv_drive_snapshot_lag_seconds",
+            "Seconds of changes that the newest snapshot of the data directory may lack",
+            state.lag_ms.div_ceil(1000),
+        ),
+    ] {
+        let gauge = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        ConstGauge::new(value as i64).encode(gauge)?;
+    }
+    Ok(())
 }
 
 fn encode_direct_writes(encoder: &mut DescriptorEncoder, counts: DirectWriteCounts) -> fmt::Result {

@@ -14,7 +14,7 @@ pub mod traffic;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use minikv_node::drives::{DirectWriteCounts, DriveMetrics};
+use minikv_node::drives::{DirectWriteCounts, DriveMetrics, SnapshotState};
 use minikv_service::ops::replication::Replicated;
 use minikv_service::outbound::Delivered;
 use minikv_service::trace::ExportCounts;
@@ -309,6 +309,11 @@ impl Metrics {
     #[doc(hidden)]
     pub fn direct_writes(&self, counts: DirectWriteCounts) {
         self.drives.set_direct_writes(counts);
+    }
+
+    #[doc(hidden)]
+    pub fn snapshots(&self, state: Option<SnapshotState>) {
+        self.drives.set_snapshots(state);
     }
 
     pub fn text(&self) -> Result<String, std::fmt::Error> {

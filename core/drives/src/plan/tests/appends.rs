@@ -12,6 +12,7 @@ fn idle(index: u64, text: &str, len: u64, drives: &[u64]) -> AppendablePack {
     AppendablePack {
         pack: pack(index, text, len, drives),
         state: AppendState::Idle,
+        is_exact: true,
         lease: None,
     }
 }

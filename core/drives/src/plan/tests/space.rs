@@ -116,6 +116,7 @@ fn loose_data_counts_as_free_space_only_for_its_own_packing() {
         reserved: GIB,
         min_free: 0,
         loose_bytes: 50 * GIB,
+        ..DataDirSpace::default()
     };
     space.data_dirs.insert(NodeId(1), data_dir);
     assert!(space.can_pack(GIB, false) && !space.can_pack(5 * GIB, true));

@@ -9,6 +9,7 @@
 //! * the victims of a pass share one survey and one checkpoint. The exception is when space is
 //!   short: then each victim is deleted before the next is emptied, so that a full disk can still
 //!   be compacted. A victim whose live items do not fit elsewhere waits until others are deleted;
+//! * segments that packing is about to empty are left to it, unless their space is needed now;
 //! * nothing is deleted while a group's rows or the location index are damaged, because they may
 //!   reference data that looks like garbage;
 //! * nothing is deleted or moved while a backup reads an earlier state of the location index. A
@@ -118,6 +119,10 @@ impl Node {
         });
         segments.retain(|segment| is_eligible(segment.id) && !stuck.contains_key(&segment.id));
         let spare = self.log.measure_room().map_err(log_failed)?.spare();
+        if goal == Goal::Balanced && plan::can_wait(&segments, spare) {
+            let emptied = Stream::ALL.map(|stream| (stream, self.drives.is_emptying(stream)));
+            segments.retain(|segment| !emptied.contains(&(segment.id.0, true)));
+        }
         let victims = plan::victims(&segments, spare, goal);
         self.empty_and_delete(&victims, &mut stuck).await
     }

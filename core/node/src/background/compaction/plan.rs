@@ -86,6 +86,11 @@ impl SegmentUsage {
     }
 }
 
+/// Whether the garbage in these segments leaves enough space for writes.
+pub(super) fn can_wait(segments: &[SegmentUsage], spare: u64) -> bool {
+    segments.iter().map(SegmentUsage::garbage).sum::<u64>() <= spare
+}
+
 /// The segments to empty, best first. `spare`: see `Room::spare`.
 pub(super) fn victims(segments: &[SegmentUsage], spare: u64, goal: Goal) -> Vec<SegmentUsage> {
     let live: u64 = segments.iter().map(SegmentUsage::packed).sum();

@@ -34,6 +34,7 @@ pub use self::findings::{DriveFinding, Severity, offline_node_subject};
 pub(super) use self::node_drain::add_draining_nodes;
 pub use self::node_drain::waits_for_drives;
 pub use self::report::{DriveLine, DriveList, ErasureReport, ErasureResponse, NodeDriveSummary};
+pub use self::report::{DriveListResponse, SnapshotReport};
 use super::wire::{Path, Query};
 use super::{HttpState, answer, refusal};
 
@@ -68,7 +69,12 @@ fn invalid(why: &str) -> Response {
 }
 
 pub async fn list(State(state): State<Arc<HttpState>>) -> Response {
-    respond(manager(&state).status().await.map(DriveList::from))
+    respond(
+        manager(&state)
+            .overview()
+            .await
+            .map(DriveListResponse::from),
+    )
 }
 
 pub async fn erasure(State(state): State<Arc<HttpState>>) -> Response {
@@ -204,6 +210,30 @@ pub struct Purged {
 pub async fn purge(State(state): State<Arc<HttpState>>) -> Response {
     let purged = manager(&state).purge().await;
     respond(purged.map(|()| Purged { purged: true }))
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotsQuery {
+    /// The most recent changes that a restore may lose, in seconds. 0 deletes all snapshots and takes no new ones.
+    pub interval_seconds: Option<u32>,
+    /// Whether snapshots include the key ring and the TLS keys.
+    pub keys: Option<bool>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SnapshotsChanged {
+    /// 0 if snapshots are turned off.
+    pub interval_seconds: u32,
+}
+
+pub async fn set_snapshots(
+    State(state): State<Arc<HttpState>>,
+    Query(query): Query<SnapshotsQuery>,
+) -> Response {
+    let changed = manager(&state).set_snapshots(query.interval_seconds, query.keys);
+    let changed = changed.await;
+    respond(changed.map(|interval_seconds| SnapshotsChanged { interval_seconds }))
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]

@@ -70,6 +70,51 @@ impl From<ErasureStatus> for DriveList {
     }
 }
 
+/// The drives, and what the data directories take up on them.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DriveList")]
+pub struct DriveListResponse {
+    #[serde(flatten)]
+    pub list: DriveList,
+    #[serde(default)]
+    pub data_dir_copies: Vec<DataDirCopy>,
+}
+
+/// A drive that holds a data directory, a mirror copy of one, or snapshots of one.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DataDirCopy {
+    pub drive: u64,
+    /// About how many bytes of the drive that takes up.
+    pub bytes: u64,
+}
+
+impl From<ErasureOverview> for DriveListResponse {
+    fn from(overview: ErasureOverview) -> DriveListResponse {
+        let copies = overview.data_dir_bytes.into_iter();
+        DriveListResponse {
+            list: overview.status.into(),
+            data_dir_copies: copies
+                .map(|(drive, bytes)| DataDirCopy { drive, bytes })
+                .collect(),
+        }
+    }
+}
+
+/// The snapshots of a single node's data directory on its drives.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SnapshotReport {
+    /// 0 if snapshots are turned off.
+    pub interval_seconds: u32,
+    /// How many drives have a snapshot.
+    pub copies: usize,
+    /// When the newest one was taken, in ms since 1970. Null if there is none.
+    pub time_ms: Option<u64>,
+    /// How many seconds of changes a restore would lose, at most.
+    pub lag_seconds: u64,
+    /// Whether the newest one includes the key ring.
+    pub keys: bool,
+}
+
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ErasureReport {
     /// What the operator chose: `auto`, K+M, or `EC:N` for the widest scheme with N parity fragments.
@@ -148,6 +193,9 @@ pub struct ErasureResponse {
     /// Whether the loss of one data directory loses the store, whatever `drive_tolerance` is.
     #[serde(default)]
     pub data_dir_unprotected: bool,
+    /// Absent unless the store is a single node with drives and a separate data directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<SnapshotReport>,
 }
 
 impl From<ErasureOverview> for ErasureResponse {
@@ -158,6 +206,13 @@ impl From<ErasureOverview> for ErasureResponse {
             report,
             obstacle: overview.obstacle,
             data_dir_unprotected: overview.is_data_dir_unprotected,
+            snapshots: overview.snapshots.map(|state| SnapshotReport {
+                interval_seconds: state.interval_seconds,
+                copies: state.drives.len(),
+                time_ms: Some(state.time_ms).filter(|time_ms| *time_ms > 0),
+                lag_seconds: state.lag_ms.div_ceil(1000),
+                keys: state.keys,
+            }),
         }
     }
 }
