@@ -326,7 +326,8 @@ async fn finish(
     incarnation: u32,
 ) -> io::Result<()> {
     let is_identity = |file: &&SmallFile| file.path.starts_with(IDENTITY);
-    let has_key_ring = disk.open(&dir.join(KEY_RING), Open::Read).is_ok();
+    // Even one that cannot be opened stays, because it may have newer keys.
+    let has_key_ring = disk.names(dir)?.iter().any(|name| name == KEY_RING);
     for file in manifest.small.iter().filter(|file| !is_identity(file)) {
         if file.path != KEY_RING || !has_key_ring {
             write_small(disk, dir, file).await?;
