@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use minikv_base::ids::{StageId, VShard};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 use super::budget::{BudgetShare, OverlayBudget};
@@ -48,8 +48,8 @@ use crate::log::{Cause, CompleteUpTo, Liveness, LogItem, LogLocation, Stream};
 const ROW_COST: usize = 72;
 /// Memory per void location.
 const VOID_COST: usize = 24;
-/// A large stage is removed in steps of this many frames, so that inserts do not wait long. The
-/// value is small in tests, so that their removals take several steps.
+/// A large stage is removed in steps of this many frames. The value is small in tests, so that their
+/// removals take several steps.
 const FRAMES_PER_STEP: usize = if cfg!(test) { 5 } else { 256 };
 /// The minimum size that a record counts as, because recovery's work also grows with the number of
 /// records.
@@ -70,8 +70,6 @@ pub(super) struct Inner {
     pub(super) table: RwLock<LocationIndexState>,
     budget: BudgetShare,
     merger: Arc<Merger>,
-    /// Serializes changes, because a change reads the old row before it writes the new one.
-    changing: Mutex<()>,
     /// Serializes checkpoints. Holds the number of changes that are durable.
     covered: tokio::sync::Mutex<u64>,
     /// Notified when `LocationIndexState::new_blob_bytes` passes a multiple of `BLOB_BYTES_STEP`.
@@ -92,6 +90,8 @@ pub(super) struct LocationIndexState {
     new_blob_bytes: u64,
     /// The number of changes so far.
     changes: u64,
+    /// The number of checkpoints that have moved rows to the SSTables.
+    checkpoints: u64,
 }
 
 impl LocationIndexState {
@@ -142,7 +142,6 @@ impl LocationIndex {
             table: RwLock::new(table),
             budget: BudgetShare::new(budget),
             merger,
-            changing: Mutex::new(()),
             covered: tokio::sync::Mutex::new(0),
             blob_grown: Notify::new(),
         })))
@@ -169,8 +168,7 @@ impl LocationIndex {
         item: &LogItem,
         place: LogLocation,
     ) -> Result<Option<LogLocation>, EngineError> {
-        let _guard = self.0.changing.lock();
-        self.0.set(LocationKey::of(item), Some(place))
+        self.0.set_if(LocationKey::of(item), Some(place), |_| true)
     }
 
     /// Like `insert`, for an item that recovery found in the log. An item dropped before the
@@ -188,18 +186,14 @@ impl LocationIndex {
 
     /// Removes an item, and returns its previous location.
     pub fn remove(&self, item: &LogItem) -> Result<Option<LogLocation>, EngineError> {
-        let _guard = self.0.changing.lock();
-        self.0.set(LocationKey::of(item), None)
+        self.0.set_if(LocationKey::of(item), None, |_| true)
     }
 
     /// Removes an item if its location is `place`. Otherwise returns false and changes nothing.
     pub fn remove_if(&self, item: &LogItem, place: LogLocation) -> Result<bool, EngineError> {
-        let _guard = self.0.changing.lock();
-        let key = LocationKey::of(item);
-        if self.0.find(&key)? != Some(place) {
-            return Ok(false);
-        }
-        self.0.set(key, None).map(|_| true)
+        let is_there = |old| old == Some(place);
+        let old = self.0.set_if(LocationKey::of(item), None, is_there);
+        old.map(is_there)
     }
 
     /// Inserts (`Some`) and removes (`None`) several items sequentially. On error, the earlier
@@ -208,9 +202,8 @@ impl LocationIndex {
         &self,
         changes: impl IntoIterator<Item = (LogItem, Option<LogLocation>)>,
     ) -> Result<(), EngineError> {
-        let _guard = self.0.changing.lock();
         for (item, place) in changes {
-            self.0.set(LocationKey::of(&item), place)?;
+            self.0.set_if(LocationKey::of(&item), place, |_| true)?;
         }
         Ok(())
     }
@@ -234,18 +227,14 @@ impl LocationIndex {
         before: Option<LogLocation>,
         place: LogLocation,
     ) -> Result<bool, EngineError> {
-        let _guard = self.0.changing.lock();
-        let key = LocationKey::of(item);
-        if self.0.find(&key)? != before {
-            return Ok(false);
-        }
-        self.0.set(key, Some(place)).map(|_| true)
+        let is_there = |old| old == before;
+        let old = self.0.set_if(LocationKey::of(item), Some(place), is_there);
+        old.map(is_there)
     }
 
     /// Marks a location that was written but will not enter the index, so that recovery does not
     /// record it.
     pub fn void(&self, place: LogLocation) {
-        let _guard = self.0.changing.lock();
         let mut table = self.0.table.write();
         self.0.add_place(&mut table, place);
         table.remove_place(place);
@@ -278,9 +267,8 @@ impl LocationIndex {
             let rows =
                 self.0
                     .stage_rows(vshard, stage, ordinals.clone(), after, FRAMES_PER_STEP)?;
-            let _guard = self.0.changing.lock();
             for (key, _) in &rows {
-                removed += u64::from(self.0.set(*key, None)?.is_some());
+                removed += u64::from(self.0.set_if(*key, None, |_| true)?.is_some());
             }
             after = rows.last().map(|(key, _)| *key);
             if rows.len() < FRAMES_PER_STEP {
@@ -479,17 +467,34 @@ impl Inner {
         }
     }
 
-    /// Sets or removes a location. The caller must hold `changing`.
-    fn set(
+    /// Sets or removes a location if the old one satisfies `condition`, and returns the old one. It holds no
+    /// lock while it reads the SSTables.
+    fn set_if(
         &self,
         key: LocationKey,
         place: Option<LogLocation>,
+        condition: impl Fn(Option<LogLocation>) -> bool,
     ) -> Result<Option<LogLocation>, EngineError> {
-        let old = self.find(&key)?;
-        if old == place {
+        let (old, mut table) = loop {
+            let table = self.table.read();
+            let (known, changes, checkpoints) =
+                (table.find(&key), table.changes, table.checkpoints);
+            drop(table);
+            let old = known.map_or_else(|| find_in(&self.store.set(), &key), Ok)?;
+            let table = self.table.write();
+            if table.changes == changes {
+                break (old, table);
+            }
+            match table.find(&key) {
+                Some(newer) => break (newer, table),
+                // Only a checkpoint takes a change out of the memtables.
+                None if table.checkpoints == checkpoints => break (old, table),
+                None => {}
+            }
+        };
+        if old == place || !condition(old) {
             return Ok(old);
         }
-        let mut table = self.table.write();
         if let Some(old) = old {
             table.remove_place(old);
         }
@@ -511,7 +516,6 @@ impl Inner {
         // Freeze only now, so that this checkpoint covers all callers that waited for the previous
         // one.
         let (layers, ledger, changes, blob_bytes) = {
-            let _guard = self.changing.lock();
             let mut table = self.table.write();
             if !table.newest.is_empty() {
                 let rows = std::mem::take(&mut table.newest);
@@ -551,6 +555,7 @@ impl Inner {
         let mut table = self.table.write();
         let left = table.frozen.len() - layers.len();
         let gone = table.frozen.split_off(left);
+        table.checkpoints += 1;
         table.durable = ledger;
         table.new_blob_bytes -= blob_bytes;
         self.budget.set(table.bytes());

@@ -441,3 +441,28 @@ fn record_written_over_a_lost_void_record_is_recovered() {
         assert_eq!(again.get(&payload(2)).unwrap(), Some(there));
     });
 }
+
+/// The other change runs inside the disk's read, and would deadlock if a lock were held.
+#[test]
+fn change_that_reads_the_disk_blocks_no_other_and_sees_its_result() {
+    sim::run(1, async {
+        let disk = new_disk();
+        let index = open(&disk, false).await;
+        let at = |offset| LogLocation {
+            stream: Stream::Meta,
+            position: Position::new(1, offset),
+            len: 100,
+        };
+        index.insert(&payload(1), at(4096)).unwrap();
+        index.checkpoint(CompleteUpTo::default()).await.unwrap();
+        let mut other = Some(index.clone());
+        disk.count_reads(true);
+        disk.on_op(move |_, _| {
+            if let Some(index) = other.take() {
+                assert!(index.replace_if(&payload(1), at(4096), at(8192)).unwrap());
+            }
+        });
+        assert_eq!(index.remove(&payload(1)).unwrap(), Some(at(8192)));
+        assert_eq!(index.live(Stream::Meta, 1), LiveBytes::default());
+    });
+}
