@@ -14,8 +14,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use minikv_base::env::Env;
 use minikv_base::env::disk::Disk;
+use minikv_base::env::{Env, host};
 use minikv_base::ids::GroupId;
 use minikv_cluster::group::Group;
 use minikv_cluster::group::checkpoint::Backpressure;
@@ -50,8 +50,14 @@ use super::cluster::hosted_file::HostedGroups;
 use super::owner_mark::DirectoryOwner;
 use super::{EngineKind, NodeOptions, StartError};
 
-/// Limits merges, to leave disk bandwidth for requests.
+/// Limits merges, to leave disk bandwidth for requests. All merges share this much for each thread.
 const MERGE_BYTES_PER_SECOND: u64 = 64 << 20;
+
+/// More cores commit more rows, so there is a thread for every four.
+fn new_merger() -> Arc<Merger> {
+    let threads = (host::cores() / 4).clamp(1, 8);
+    Merger::with_threads(MERGE_BYTES_PER_SECOND * threads as u64, threads)
+}
 
 pub(super) fn checkpoint_limits(options: &NodeOptions) -> CheckpointLimits {
     CheckpointLimits {
@@ -146,7 +152,7 @@ impl Storage {
             let overlay = overlay_bytes(options, space.capacity);
             let cache = Arc::new(BlockCache::new(limits.block_cache_bytes));
             let budget = OverlayBudget::new(overlay as usize);
-            let merger = Merger::new(MERGE_BYTES_PER_SECOND);
+            let merger = new_merger();
             let log_dir = dir.join("log");
             let places = StoreOptions {
                 disk: env.disk.clone(),

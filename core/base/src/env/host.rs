@@ -97,6 +97,14 @@ pub fn memory_bytes() -> u64 {
     if sim::active() { USUAL_MEMORY } else { *MEMORY }
 }
 
+/// The cores that this process may use. A simulated machine has two.
+pub fn cores() -> usize {
+    if sim::active() {
+        return 2;
+    }
+    std::thread::available_parallelism().map_or(2, usize::from)
+}
+
 fn lowest_memory(meminfo: &str, limits: &[String]) -> u64 {
     let installed = meminfo.lines().find_map(|line| {
         let kib = line.strip_prefix("MemTotal:")?.strip_suffix("kB")?;

@@ -135,20 +135,17 @@ impl RunStore {
         let space = self.disk.space(&self.dir);
         let free = space.map_err(io_error("measure the free space"))?.free;
         let copies = 1 + u64::from(self.twins);
-        let set = self.set();
-        let sizes: Vec<RunSize> = set
-            .runs()
-            .iter()
-            .map(|run| RunSize::of(run.meta()))
-            .collect();
-        let choose = |idle| choose_within(&sizes, idle, free / 2 / copies);
-        let Some(range) = claim.take(set.runs(), choose) else {
+        let choose = |runs: &[Arc<Run>], idle| {
+            let sizes: Vec<RunSize> = runs.iter().map(|run| RunSize::of(run.meta())).collect();
+            choose_within(&sizes, idle, free / 2 / copies)
+        };
+        let Some((set, range)) = claim.take(|| self.set(), choose) else {
             return Ok(false);
         };
-        let inputs = set.runs()[range.clone()].to_vec();
+        let (has_older, inputs) = (range.end < set.runs().len(), set.runs()[range].to_vec());
         // Holding the set would keep files open that other merges replace in the meantime.
         drop(set);
-        let mut rows = claim.interruptible(merged(&inputs, range.end < sizes.len())?);
+        let mut rows = claim.interruptible(merged(&inputs, has_older)?);
         match self.replace_runs(&inputs, &mut rows, limit).await {
             Err(_) if rows.was_interrupted() => Ok(true),
             replaced => replaced.map(|()| true),
@@ -177,7 +174,8 @@ impl RunStore {
         let replace = |manifest: &mut super::manifest::EngineManifest| {
             // Checkpoints and merges may have changed the newer SSTables, but the inputs are still
             // adjacent.
-            let at = manifest.runs.iter().position(|run| run.id == gone[0]);
+            let is_inputs = |runs: &[RunMeta]| runs.iter().map(|run| &run.id).eq(&gone);
+            let at = manifest.runs.windows(gone.len()).position(is_inputs);
             let at = at.expect(
                 "only a merge or an install removes SSTables, and this merge has claimed its inputs",
             );

@@ -1,7 +1,7 @@
-//! Runs the merges of all stores of a node on one thread.
+//! Runs the merges of all stores of a node on a few threads.
 //!
-//! Merges yield to each other after every write and share one rate limit. A merge that takes hours
-//! therefore slows a short one, in the same store or another, by only a small factor.
+//! The merges on a thread yield to each other after every write, and all share one rate limit. A merge that
+//! takes hours therefore slows a short one, in the same store or another, by only a small factor.
 //!
 //! Elsewhere: what is merged, and how (`merge`).
 
@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::select;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use minikv_base::env::clock::{self, Instant};
-use minikv_base::env::task;
+use minikv_base::env::task::{self, JoinHandle};
 use minikv_base::jobs::{Job, JobError, Jobs};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use super::EngineError;
 use super::run_store::RunStore;
@@ -76,6 +76,7 @@ impl RateLimit {
 /// Merges the stores of a node.
 pub struct Merger {
     bytes_per_second: u64,
+    threads: usize,
     queue: Mutex<Vec<Weak<RunStore>>>,
     wake: Notify,
     closed: AtomicBool,
@@ -84,8 +85,15 @@ pub struct Merger {
 impl Merger {
     /// `bytes_per_second` limits all merges combined; 0 means no limit.
     pub fn new(bytes_per_second: u64) -> Arc<Merger> {
+        Merger::with_threads(bytes_per_second, 1)
+    }
+
+    /// Like `new`. `run` starts all threads but the first.
+    #[doc(hidden)]
+    pub fn with_threads(bytes_per_second: u64, threads: usize) -> Arc<Merger> {
         Arc::new(Merger {
             bytes_per_second,
+            threads,
             queue: Mutex::default(),
             wake: Notify::new(),
             closed: AtomicBool::new(false),
@@ -119,16 +127,25 @@ impl Merger {
 
     /// Like `run`, and reports each store whose last merge failed to `jobs`.
     pub async fn run_as_job(self: Arc<Self>, jobs: Jobs) {
-        let failures = Failures {
+        let failures = Arc::new(Failures {
             jobs,
             by_store: Mutex::default(),
-        };
+        });
         let limit = RateLimit::new(self.bytes_per_second);
+        // A merge gets a thread of its own if one is spare, and otherwise shares this one.
+        let spare = Arc::new(Semaphore::new(self.threads.saturating_sub(1)));
+        let start = |store| {
+            let merge = self.clone().merge(store, limit.share(), failures.clone());
+            let Ok(thread) = spare.clone().try_acquire_owned() else {
+                return merge.boxed();
+            };
+            let merging = task::spawn_thread("merger", merge.map(|()| drop(thread)));
+            MergeThread(merging).join().boxed()
+        };
         let mut running = FuturesUnordered::new();
         while !self.closed.load(Ordering::Relaxed) {
             let asked = std::mem::take(&mut *self.queue.lock());
-            let stores = asked.iter().filter_map(Weak::upgrade);
-            running.extend(stores.map(|store| self.merge(store, limit.share(), &failures)));
+            running.extend(asked.iter().filter_map(Weak::upgrade).map(start));
             if running.is_empty() {
                 self.wake.notified().await;
             } else {
@@ -140,12 +157,34 @@ impl Merger {
 
     /// Runs the next merge of a store. After an error, the next checkpoint queues the store again.
     /// Until then, reads touch more SSTables.
-    async fn merge(&self, store: Arc<RunStore>, limit: RateLimit, failures: &Failures) {
+    async fn merge(
+        self: Arc<Self>,
+        store: Arc<RunStore>,
+        limit: RateLimit,
+        failures: Arc<Failures>,
+    ) {
         let merged = store.merge_next(limit).await;
         failures.report(&store, merged.as_ref().err());
         if matches!(merged, Ok(true)) {
             self.ask(&store);
         }
+    }
+}
+
+/// Dropping it ends the merge, as it would on the merger's own thread.
+struct MergeThread(JoinHandle<()>);
+
+impl MergeThread {
+    async fn join(mut self) {
+        if let Err(error) = (&mut self.0).await {
+            tracing::error!(%error, "a merge did not finish");
+        }
+    }
+}
+
+impl Drop for MergeThread {
+    fn drop(&mut self) {
+        self.0.abort();
     }
 }
 
@@ -253,6 +292,29 @@ mod tests {
                 assert_eq!(row.is_some(), key >= 30, "key {key}");
             }
             assert_eq!(digest::recompute(&large).unwrap(), large.digest());
+        });
+    }
+
+    #[test]
+    fn merges_on_several_threads_share_the_limit_and_end_with_the_merger() {
+        sim::run(1, async {
+            let (disk, merger) = (SimDisk::new(1), Merger::with_threads(RATE, 2));
+            let other_disk = SimDisk::new(2);
+            let stores = [
+                large_store(&disk, &merger).await,
+                large_store(&other_disk, &merger).await,
+            ];
+            let runs = || stores.each_ref().map(|store| store.durable().runs);
+            let merging = task::spawn_thread("merge", merger.clone().run());
+            clock::sleep(Duration::from_secs(24)).await;
+            merging.abort();
+            clock::sleep(Duration::from_secs(60)).await;
+            assert_eq!(runs(), [4, 4]);
+
+            stores.iter().for_each(|store| merger.ask(store.store()));
+            task::spawn_thread("merge", merger.clone().run());
+            clock::sleep(Duration::from_secs(40)).await;
+            assert_eq!(runs(), [1, 1]);
         });
     }
 

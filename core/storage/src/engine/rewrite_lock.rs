@@ -15,6 +15,7 @@ use super::EngineError;
 use super::block::RunId;
 use super::merge_iterator::MergeIterator;
 use super::run::Run;
+use super::run_set::RunSet;
 use super::run_writer::RowSource;
 
 #[derive(Default)]
@@ -51,19 +52,21 @@ pub(super) struct MergeClaim<'a> {
 }
 
 impl MergeClaim<'_> {
-    /// Claims the SSTables that `choose` picks. `choose` receives the number of available SSTables:
-    /// those newer than the inputs of all other merges.
+    /// Claims the SSTables that `choose` picks. `choose` receives all SSTables, and the number of
+    /// available ones: those newer than the inputs of all other merges.
     pub(super) fn take(
         &mut self,
-        runs: &[Arc<Run>],
-        choose: impl FnOnce(usize) -> Option<Range<usize>>,
-    ) -> Option<Range<usize>> {
+        current: impl FnOnce() -> Arc<RunSet>,
+        choose: impl FnOnce(&[Arc<Run>], usize) -> Option<Range<usize>>,
+    ) -> Option<(Arc<RunSet>, Range<usize>)> {
         let mut claimed = self.of.claimed.lock();
+        // An earlier set might list the inputs of a merge that has ended on another thread since.
+        let set = current();
         let is_idle = |run: &&Arc<Run>| !claimed.contains(&run.meta().id);
-        let range = choose(runs.iter().take_while(is_idle).count())?;
-        self.newest = Some(runs[range.start].meta().id);
+        let range = choose(set.runs(), set.runs().iter().take_while(is_idle).count())?;
+        self.newest = Some(set.runs()[range.start].meta().id);
         claimed.extend(self.newest);
-        Some(range)
+        Some((set, range))
     }
 
     pub(super) fn interruptible(&self, rows: MergeIterator) -> InterruptibleRows<'_> {
