@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::connection::{Connection, Outgoing, receive};
+use crate::connection::{Connection, Outgoing, Role, receive};
 use crate::join::NotAdmitted;
 use crate::trust::key_of;
 use crate::wire::{self, Frame, Hello, LaneKind, frame::What};
@@ -137,7 +137,8 @@ impl InboundConnection {
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
         let answer = match request.uri().path() {
-            grpc::LANE => self.open_lane(request.into_body()).await,
+            grpc::LANE => self.open_lane(request.into_body(), Role::Main).await,
+            grpc::EXTRA_LANE => self.open_lane(request.into_body(), Role::Extra).await,
             grpc::PROBE => self.probe(request.into_body()).await,
             grpc::JOIN => self.join(request.into_body()).await,
             other => Err(Status::unimplemented(format!("unknown method {other}"))),
@@ -145,7 +146,7 @@ impl InboundConnection {
         Ok(answer.unwrap_or_else(Status::into_http))
     }
 
-    async fn open_lane(&self, body: Incoming) -> Result<Response<Body>, Status> {
+    async fn open_lane(&self, body: Incoming, role: Role) -> Result<Response<Body>, Status> {
         let shared = &self.shared;
         let node = shared.identify(&self.chain);
         let node = node.map_err(|stranger| Status::permission_denied(stranger.to_string()))?;
@@ -181,7 +182,7 @@ impl InboundConnection {
         connection.set_run(hello.run);
         let peer = shared.peer_or_new(node);
         let outgoing = Outgoing::response(connection.clone(), peer.queue(lane).clone());
-        shared.attach(&peer, lane, &connection);
+        shared.attach(&peer, lane, &connection, role);
         let receiving = receive(shared.clone(), peer, lane, connection, frames);
         shared.spawn(receiving);
         Ok(grpc::reply(Body::new(outgoing)))

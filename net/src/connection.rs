@@ -50,6 +50,13 @@ const GATHER: usize = 32 << 10;
 /// At this length and above, copying costs more than a separate write.
 const LONG: usize = 16 << 10;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Main,
+    /// See `extra`.
+    Extra,
+}
+
 pub(crate) struct Connection {
     pub dialed_by: u64,
     /// SHA-256 of the peer's public key.

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::body::Body;
 
-use crate::connection::{Connection, Outgoing, receive};
+use crate::connection::{Connection, Outgoing, Role, receive};
 use crate::peer::Peer;
 use crate::trust::{UntrustedPeer, key_of};
 use crate::wire::{Frame, Hello, LaneKind, frame::What};
@@ -73,7 +73,7 @@ pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
         }
         let attempts = missing
             .into_iter()
-            .map(|lane| connect(&shared, &peer, lane));
+            .map(|lane| connect(&shared, &peer, lane, Role::Main));
         let failed = join_all(attempts).await.into_iter().find_map(Result::err);
         if let Some(error) = failed {
             let address = peer.address();
@@ -102,12 +102,13 @@ pub(crate) async fn dial(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-async fn connect(
+pub(crate) async fn connect(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     lane: TrafficClass,
+    role: Role,
 ) -> Result<(), DialError> {
-    let connected = clock::timeout(TIMEOUT, connect_lane(shared, peer, lane)).await;
+    let connected = clock::timeout(TIMEOUT, connect_lane(shared, peer, lane, role)).await;
     connected.unwrap_or(Err(DialError::Timeout))
 }
 
@@ -115,6 +116,7 @@ async fn connect_lane(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     lane: TrafficClass,
+    role: Role,
 ) -> Result<(), DialError> {
     let tls = shared.tls.read().connector.clone();
     let Connected {
@@ -138,9 +140,13 @@ async fn connect_lane(
         socket,
     ));
     let outgoing = Outgoing::request(connection.clone(), peer.queue(lane).clone());
+    let method = match role {
+        Role::Main => grpc::LANE,
+        Role::Extra => grpc::EXTRA_LANE,
+    };
     let frames = grpc::call::<Frame>(
         &mut http,
-        grpc::LANE,
+        method,
         Body::new(outgoing),
         MAX_MESSAGE + grpc::FRAME_OVERHEAD,
     );
@@ -156,7 +162,7 @@ async fn connect_lane(
         _ => return Err(DialError::Broken("missing hello frame".to_owned())),
     }
     closing.keep();
-    shared.attach(peer, lane, &connection);
+    shared.attach(peer, lane, &connection, role);
     shared.spawn({
         let (shared, peer) = (shared.clone(), peer.clone());
         async move {

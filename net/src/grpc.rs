@@ -22,6 +22,7 @@ use crate::deframer::Deframer;
 pub(crate) use crate::deframer::HEADER;
 
 pub(crate) const LANE: &str = "/minikv.net.Node/Lane";
+pub(crate) const EXTRA_LANE: &str = "/minikv.net.Node/ExtraLane";
 pub(crate) const JOIN: &str = "/minikv.net.Node/Join";
 pub(crate) const PROBE: &str = "/minikv.net.Node/Probe";
 

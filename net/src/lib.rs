@@ -6,7 +6,7 @@
 //! Always true:
 //! * three connections per peer carry the traffic of all groups in both directions. Either side
 //!   dials when it needs a connection. A node whose new address is not yet known therefore still
-//!   gets responses, on the connections that it opened;
+//!   gets responses, on the connections that it opened. Bulk data may get more (`extra`);
 //! * messages are exchanged only with nodes of this cluster (`trust`);
 //! * queues are bounded in bytes, per peer and traffic class, on both sides. Message length is
 //!   bounded too;
@@ -26,6 +26,7 @@ mod connection;
 mod deframer;
 mod dial;
 mod duplicate;
+mod extra;
 mod grpc;
 mod identity;
 mod inbox;
@@ -48,10 +49,11 @@ mod wire {
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
-use connection::Connection;
+use connection::{Connection, Role};
 use futures::future::BoxFuture;
 pub use identity::{Authority, CERTIFICATE_DAYS, NodeKey};
 use inbox::Inbox;
@@ -137,6 +139,7 @@ pub(crate) struct Shared {
     tls: RwLock<Tls>,
     peers: RwLock<BTreeMap<u64, Arc<Peer>>>,
     inbox: Inbox,
+    max_extra_connections: AtomicUsize,
     stopped: CancellationToken,
 }
 
@@ -172,6 +175,7 @@ impl ClusterNetwork {
             tls: RwLock::new(tls),
             peers: RwLock::default(),
             inbox: Inbox::default(),
+            max_extra_connections: extra::max_extra_connections().into(),
             stopped: CancellationToken::new(),
         });
         Ok(Arc::new(ClusterNetwork {
@@ -289,6 +293,9 @@ impl Net for ClusterNetwork {
         let Some(peer) = peer else {
             return Box::pin(futures::future::ready(()));
         };
+        if lane == TrafficClass::Bulk {
+            self.shared.add_connection(&peer);
+        }
         let between = self.shared.node_between(&peer, lane);
         Box::pin(between.unwrap_or(peer).queue(lane).room())
     }
@@ -399,8 +406,15 @@ impl Shared {
         peer: &Arc<Peer>,
         lane: TrafficClass,
         connection: &Arc<Connection>,
+        role: Role,
     ) {
-        let is_second = peer.queue(lane).attach(connection.clone());
+        let is_second = match role {
+            Role::Main => peer.queue(lane).attach(connection.clone()),
+            Role::Extra => {
+                peer.queue(lane).attach_extra(connection.clone());
+                false
+            }
+        };
         // Check again, because `stop` and `know` close only the connections that exist when they
         // run.
         if self.stopped.is_cancelled() || !self.trust.is_still(peer.node, &connection.key) {

@@ -7,8 +7,8 @@
 //! * the queue is bounded. While it is below the limit, it accepts one more message of any length;
 //! * a queue without a connection accepts messages only during the first connection attempt. If
 //!   that fails, the queue is emptied, so that no sender waits for an unreachable peer;
-//! * messages are sent in FIFO order, on one connection at a time. Messages handed to a connection
-//!   are lost with it.
+//! * messages are sent in FIFO order, on one connection at a time unless there are extra ones
+//!   (`extra`). Messages handed to a connection are lost with it.
 //!
 //! **Two connections.** Both nodes can dial at the same time. The newest connection is used, and
 //! the node with the higher ID closes the one that it dialed. A node dials only if it has no
@@ -65,6 +65,9 @@ struct State {
     connections: Vec<Arc<Connection>>,
     /// The first connection attempt is in progress.
     is_opening: bool,
+    extra: Vec<Arc<Connection>>,
+    /// An extra connection is being opened, or was opened recently.
+    is_adding: bool,
 }
 
 impl State {
@@ -105,6 +108,7 @@ impl Queue {
         state.bytes += letter.message.len();
         state.waiting.push_back(letter);
         self.has_sent.store(true, Ordering::Relaxed);
+        state.extra.iter().for_each(|extra| extra.wake());
         let current = state.connections.last().cloned();
         drop(state);
         if let Some(current) = current {
@@ -117,7 +121,8 @@ impl Queue {
     pub(crate) fn pop(&self, by: &Arc<Connection>) -> Option<QueuedMessage> {
         let mut state = self.state.lock();
         let current = state.connections.last()?;
-        if !Arc::ptr_eq(current, by) {
+        let is_caller = |connection| Arc::ptr_eq(connection, by);
+        if !is_caller(current) && !state.extra.iter().any(is_caller) {
             return None;
         }
         let letter = state.waiting.pop_front()?;
@@ -182,7 +187,10 @@ impl Queue {
         let is_alive = |other: &Arc<Connection>| {
             other.run() == connection.run() && other.dialed_by != connection.dialed_by
         };
-        let (alive, dead): (Vec<_>, Vec<_>) = state.connections.drain(..).partition(is_alive);
+        let (alive, mut dead): (Vec<_>, Vec<_>) = state.connections.drain(..).partition(is_alive);
+        if alive.is_empty() {
+            dead.append(&mut state.extra);
+        }
         state.connections = alive;
         state.connections.push(connection.clone());
         state.is_opening = false;
@@ -195,6 +203,36 @@ impl Queue {
         is_second
     }
 
+    /// Whether the caller should open an extra connection, and then call `end_adding`.
+    pub(crate) fn try_begin_adding(&self, max_extra: usize) -> bool {
+        let mut state = self.state.lock();
+        !state.has_room(self.limit)
+            && !state.connections.is_empty()
+            && state.extra.len() < max_extra
+            && !std::mem::replace(&mut state.is_adding, true)
+    }
+
+    pub(crate) fn end_adding(&self) {
+        self.state.lock().is_adding = false;
+    }
+
+    /// Ends the connection instead, unless it leads to the same process as the main one.
+    pub(crate) fn attach_extra(&self, connection: Arc<Connection>) {
+        let mut state = self.state.lock();
+        let main = state.connections.last();
+        if main.is_some_and(|main| main.run() == connection.run()) {
+            connection.wake();
+            state.extra.push(connection);
+        } else {
+            connection.end();
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn extra_connections(&self) -> usize {
+        self.state.lock().extra.len()
+    }
+
     /// Stops using this connection. Returns whether it was the last one, in which case the caller
     /// chooses between `open` and `give_up`.
     pub(crate) fn detach(&self, connection: &Arc<Connection>) -> bool {
@@ -205,6 +243,10 @@ impl Queue {
             .retain(|other| !Arc::ptr_eq(other, connection));
         let current = state.connections.last().cloned();
         let is_last = current.is_none() && before > 0;
+        state.extra.retain(|other| !Arc::ptr_eq(other, connection));
+        if is_last {
+            state.extra.drain(..).for_each(|extra| extra.kill());
+        }
         drop(state);
         if let Some(current) = current {
             current.wake();
@@ -234,7 +276,9 @@ impl Queue {
     }
 
     pub(crate) fn kill_connections(&self, of: impl Fn(&Connection) -> bool) {
-        let connections = self.state.lock().connections.clone();
+        let state = self.state.lock();
+        let connections = [&state.connections[..], &state.extra[..]].concat();
+        drop(state);
         for connection in connections.iter().filter(|connection| of(connection)) {
             connection.kill();
         }

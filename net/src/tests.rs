@@ -242,6 +242,44 @@ async fn stalled_peer_has_a_bounded_queue_and_still_gets_votes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn full_queue_gets_extra_connections_that_end_with_the_main_one() {
+    let (one, two) = Cluster::new().pair().await;
+    let limit = &one.network.shared.max_extra_connections;
+    limit.store(2, Ordering::Relaxed);
+    let queue = |at: &Node, peer| {
+        let peer = at.network.shared.peer_or_new(peer);
+        peer.queue(TrafficClass::Bulk).clone()
+    };
+    let extra = || [queue(&one, 2), queue(&two, 1)].map(|queue| queue.extra_connections());
+    passes(&one, (2, &two), TrafficClass::Bulk, "first").await;
+    assert_eq!(extra(), [0, 0]);
+
+    // Nothing is read, so the queue fills up again after each connection.
+    let mut sent = Vec::new();
+    until("extra connections", || {
+        let frame = Bytes::from(vec![sent.len() as u8; 1 << 20]);
+        match one.network.send(2, TrafficClass::Bulk, frame) {
+            Ok(()) => sent.push(sent.len() as u8),
+            Err(_) => drop(one.network.room(2, TrafficClass::Bulk)),
+        }
+        extra() == [2, 2]
+    })
+    .await;
+    let mut arrived = Vec::new();
+    for _ in &sent {
+        let (_, frame) = received(&two).await;
+        assert!(frame == vec![frame[0]; 1 << 20]);
+        arrived.push(frame[0]);
+    }
+    arrived.sort_unstable();
+    assert_eq!(arrived, sent);
+
+    queue(&one, 2).connection().unwrap().kill();
+    until("their end", || extra() == [0, 0]).await;
+    passes(&one, (2, &two), TrafficClass::Bulk, "again").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn simultaneous_dials_keep_one_connection_and_lose_nothing() {
     let cluster = Cluster::new();
     let (one, two) = cluster.pair().await;
