@@ -69,8 +69,17 @@ impl BufferPool {
 
     /// Frees the buffers that are not in use.
     pub fn shrink(&self) {
-        let spare = std::mem::take(&mut *self.spare.lock());
+        self.shrink_to(0);
+    }
+
+    /// Frees all but `kept` of the buffers that are not in use.
+    #[doc(hidden)]
+    pub fn shrink_to(&self, kept: usize) {
+        let mut spare = self.spare.lock();
+        let kept = kept.min(spare.len());
+        let freed = spare.split_off(kept);
         drop(spare);
+        drop(freed);
     }
 }
 

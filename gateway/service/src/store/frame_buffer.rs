@@ -1,10 +1,29 @@
 //! Gathers the pieces of a body into frames.
 //!
 //! New memory costs a page fault for every 4 KiB, so frames use reused buffers. The first one does
-//! not, because the body may end after a small part of it.
+//! not if the body may end after a small part of it.
 
 use bytes::{Buf, Bytes, BytesMut};
-use minikv_base::buffers::{self, Buffer};
+use minikv_base::buffers::{self, Buffer, BufferPool};
+
+const FULL_FRAME: usize = 1 << 20;
+/// Enough for the frames that wait for their MD5s or for the rest of their stripes.
+static FULL_FRAMES: BufferPool = BufferPool::new(FULL_FRAME, 64);
+/// Enough for one upload.
+const IDLE_FRAMES: usize = 12;
+
+/// Call it when no large body is being received.
+pub(super) fn free_spare_frames() {
+    FULL_FRAMES.shrink_to(IDLE_FRAMES);
+}
+
+fn new_frame(len: usize) -> Buffer {
+    if len == FULL_FRAME {
+        FULL_FRAMES.take(len)
+    } else {
+        buffers::for_message(len)
+    }
+}
 
 pub(super) enum FrameBuffer {
     First(BytesMut),
@@ -36,7 +55,7 @@ impl FrameBuffer {
                 gathered.len()
             }
             FrameBuffer::Later(begun) => {
-                let new = || (buffers::for_message(frame_len), 0);
+                let new = || (new_frame(frame_len), 0);
                 let (buffer, len) = begun.get_or_insert_with(new);
                 let end = frame_len.min(*len + piece.len());
                 piece.copy_to_slice(&mut buffer[*len..end]);

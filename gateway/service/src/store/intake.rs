@@ -41,6 +41,8 @@ use super::staging::Staging;
 
 /// The number of bytes to read while the stage is being opened.
 const BEGINNING: usize = 256 << 10;
+/// A longer body may wait for memory before its stage is opened, and should hold little meanwhile.
+const LONG_BODY: u64 = 4 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum IntakeError {
@@ -164,7 +166,14 @@ impl GatewayStore {
                     Some(_) => sealed_len(len),
                 };
                 // This future and the next one are boxed, to keep the future of a small PUT small.
-                Box::pin(staged(payload, encoder, &self.hashers, open(Some(len)))).await
+                Box::pin(staged(
+                    payload,
+                    len,
+                    encoder,
+                    &self.hashers,
+                    open(Some(len)),
+                ))
+                .await
             }
             PutPlan::Undeclared => {
                 Box::pin(undeclared(payload, encoder, &self.hashers, limit, open)).await
@@ -235,17 +244,20 @@ impl GatewayStore {
 
 async fn staged(
     mut payload: Payload,
+    len: u64,
     encoder: Encoder,
     hashers: &Arc<Hashers>,
     opening: impl Future<Output = Result<StageWriter, KvError>>,
 ) -> Result<StoredBody, IntakeError> {
+    let wanted = if len > LONG_BODY { 1 } else { BEGINNING };
     // Open the stage while the first bytes arrive. If opening fails, return without waiting for
     // them.
-    let (stage, first) = match select(pin!(opening), pin!(payload.begin(BEGINNING))).await {
+    let (stage, first) = match select(pin!(opening), pin!(payload.begin(wanted))).await {
         Either::Left((stage, reading)) => (stage?, reading.await),
         Either::Right((first, opening)) => (opening.await?, first),
     };
     Staging::new(stage, encoder, hashers)
+        .expecting(len)
         .run(payload, first)
         .await
 }

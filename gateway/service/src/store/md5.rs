@@ -1,17 +1,11 @@
-//! Batches bodies so that their MD5s are computed in the SIMD lanes of one core.
+//! The threads that hash bodies, and the batching of small bodies into the SIMD lanes of one core.
 //!
-//! ```text
-//!   a frame arrives ── it is queued, and written to disk ── its upload needs the MD5 ── it is hashed, with up to 15 other queued frames
-//! ```
-//! Always true:
-//! * no upload waits for a batch to fill. An MD5 is computed as soon as it is needed, alone if
-//!   nothing else is queued;
-//! * while few uploads are running, a frame is hashed immediately, in parallel with its write;
-//! * an upload that ends leaves nothing in the queue, and does not discard another upload's result.
+//! Always true: no body waits for a batch to fill.
+//!
+//! Elsewhere: large bodies (`md5_stream`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,13 +17,9 @@ use minikv_model::object::checksum::{Lane, hash_together};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
-const LANES: usize = 16;
-/// With fewer large uploads than this, hashing in parallel with the write is faster than batching
-/// frames into SIMD lanes.
-const MANY_UPLOADS: usize = 4;
-/// Frames are still batched for this long after there were `MANY_UPLOADS`. In a cluster, an upload
-/// spends most of its time opening and claiming its stage, and is not counted then.
-const BUSY_FOR: Duration = Duration::from_secs(1);
+use super::md5_stream::FrameQueues;
+
+pub(super) const LANES: usize = 16;
 /// A shorter body is faster to hash than to queue.
 const SHORTEST_LISTED: usize = 4 << 10;
 /// Small bodies that arrive this close together are likely to be followed by more.
@@ -107,9 +97,7 @@ fn hash(list: &Mutex<List>, number: u64) {
 pub(super) struct Hashers {
     /// One hashing permit per core. More threads would only cost memory.
     turns: Arc<Semaphore>,
-    frames: Arc<Mutex<List>>,
-    uploads: AtomicUsize,
-    last_busy: Mutex<Option<Instant>>,
+    pub(super) frames: Arc<Mutex<FrameQueues>>,
     small: Arc<Mutex<List>>,
     last_small: Mutex<Option<Instant>>,
 }
@@ -119,8 +107,6 @@ impl Hashers {
         Hashers {
             turns: Arc::new(Semaphore::new(cores)),
             frames: Arc::default(),
-            uploads: AtomicUsize::new(0),
-            last_busy: Mutex::default(),
             small: Arc::default(),
             last_small: Mutex::default(),
         }
@@ -153,70 +139,10 @@ impl Hashers {
         listed.hashed().await
     }
 
-    fn is_busy(&self) -> bool {
-        let mut last_busy = self.last_busy.lock();
-        if self.uploads.load(Ordering::Relaxed) >= MANY_UPLOADS {
-            *last_busy = Some(clock::now());
-        }
-        last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR)
-    }
-
     fn follows_closely(&self) -> bool {
         let now = clock::now();
         let before = self.last_small.lock().replace(now);
         before.is_some_and(|before| now < before + CLOSE)
-    }
-}
-
-/// The MD5 of one large body.
-pub(super) struct Md5Stream {
-    hashers: Arc<Hashers>,
-    /// The state after the frames that precede the queued one.
-    state: Md5State,
-    listed: Option<Listed>,
-}
-
-impl Md5Stream {
-    pub fn new(hashers: &Arc<Hashers>) -> Md5Stream {
-        hashers.uploads.fetch_add(1, Ordering::Relaxed);
-        Md5Stream {
-            hashers: hashers.clone(),
-            state: Md5State::new(),
-            listed: None,
-        }
-    }
-
-    /// Queues a frame for hashing, after waiting until the previous frame is hashed.
-    pub async fn add(&mut self, frame: Bytes) -> Result<(), KvError> {
-        let state = self.so_far().await?;
-        let listed = Listed::on(&self.hashers.frames, state, frame);
-        if !self.hashers.is_busy() {
-            self.begin(&listed);
-        }
-        self.listed = Some(listed);
-        Ok(())
-    }
-
-    /// The state after all frames added so far.
-    pub async fn so_far(&mut self) -> Result<Md5State, KvError> {
-        if let Some(listed) = self.listed.take() {
-            self.begin(&listed);
-            self.state = listed.hashed().await?;
-        }
-        Ok(self.state)
-    }
-
-    fn begin(&self, listed: &Listed) {
-        let (list, number) = (listed.list.clone(), listed.number);
-        if list.lock().jobs.contains_key(&number) {
-            self.hashers.spawn(move || hash(&list, number));
-        }
-    }
-}
-
-impl Drop for Md5Stream {
-    fn drop(&mut self) {
-        self.hashers.uploads.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -230,29 +156,6 @@ mod tests {
 
     fn body(number: usize) -> Bytes {
         vec![number as u8; 5000 + 100 * number].into()
-    }
-
-    #[tokio::test]
-    async fn upload_completes_even_if_all_others_stall_or_abort() {
-        let hashers = Arc::new(Hashers::new(2));
-        let mut uploads: Vec<_> = (0..40).map(|_| Md5Stream::new(&hashers)).collect();
-        for (number, upload) in uploads.iter_mut().enumerate() {
-            upload.add(body(number)).await.unwrap();
-        }
-        uploads[39].add(body(1)).await.unwrap();
-        let both = uploads[39].so_far().await.unwrap().finalize();
-        assert_eq!(both, Md5::digest([body(39), body(1)].concat())[..]);
-        assert_eq!(
-            hashers.frames.lock().jobs.len(),
-            9,
-            "15 others were hashed with each of its two frames"
-        );
-        uploads.truncate(30);
-        assert_eq!(hashers.frames.lock().jobs.len(), 0);
-        for (number, upload) in uploads.iter_mut().enumerate() {
-            let md5 = upload.so_far().await.unwrap().finalize();
-            assert_eq!(md5, Md5::digest(body(number))[..]);
-        }
     }
 
     #[tokio::test]

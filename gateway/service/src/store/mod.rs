@@ -14,6 +14,7 @@ mod intake;
 pub mod lifecycle;
 mod lookup;
 mod md5;
+mod md5_stream;
 pub mod payload;
 mod scan;
 mod staging;
@@ -28,6 +29,7 @@ pub use fetch::{Stage, StoredBytes};
 pub use intake::{Coding, Hashing, IntakeError, StoredBody};
 #[cfg(test)]
 pub(crate) use lookup::Lookups;
+use minikv_base::env::host;
 pub use minikv_base::ids::{BucketId, TenantId, UploadId, VersionId};
 use minikv_cluster::kv::Kv;
 pub use minikv_cluster::kv::{
@@ -55,11 +57,10 @@ pub struct GatewayStore {
 
 impl GatewayStore {
     pub fn local(kv: Kv) -> GatewayStore {
-        let cores = std::thread::available_parallelism().map_or(2, usize::from);
         GatewayStore {
             tail: Arc::new(feed::Tail::new(kv.clone())),
             kv,
-            hashers: Arc::new(md5::Hashers::new(cores)),
+            hashers: Arc::new(md5::Hashers::new(host::cores())),
             #[cfg(test)]
             lookups: Arc::default(),
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::join;
 use minikv_base::env::task;
 use minikv_base::steps::{self, WaitStep};
 use minikv_cluster::kv::{KvError, NewContent, StageWriter};
@@ -13,7 +14,8 @@ use minikv_model::object::put_plan::{BodyTooLarge, MAX_BODY};
 use super::encoder::{Encoded, Encoder};
 use super::frame_buffer::FrameBuffer;
 use super::intake::{IntakeError, StoredBody};
-use super::md5::{Hashers, Md5Stream};
+use super::md5::Hashers;
+use super::md5_stream::Md5Stream;
 use super::payload::{Beginning, Payload, PayloadError};
 
 /// A large body that is being stored.
@@ -43,6 +45,14 @@ impl Staging {
             gathered: FrameBuffer::default(),
             taken: 0,
         }
+    }
+
+    /// Declares the length of the body, which only helps to choose buffers.
+    pub fn expecting(mut self, len: u64) -> Staging {
+        if len >= self.stage.frame_len() as u64 {
+            self.gathered = FrameBuffer::Later(None);
+        }
+        self
     }
 
     pub async fn run(
@@ -92,9 +102,9 @@ impl Staging {
         if !rest.is_empty() {
             self.stage.write(rest).await?;
         }
-        // Flush before waiting for the MD5. In the meantime, the last frame might be hashed in a
-        // batch with others.
-        self.stage.flush().await?;
+        // During the flush, the last frame might be hashed in a batch with others.
+        let (flushed, hashed) = join(self.stage.flush(), self.md5.hash_all_but_last()).await;
+        flushed.and(hashed)?;
         hasher.set_md5(steps::waits(WaitStep::Encode, None, self.md5.so_far()).await?);
         Ok((hasher.finish(&payload.take_trailer())?, compression))
     }
