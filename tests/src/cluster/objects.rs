@@ -137,7 +137,7 @@ pub(super) async fn fill(mut stage: StageWriter, mut bytes: Bytes) -> Result<New
 }
 
 /// Writes an object as a multipart upload of two parts.
-pub(super) async fn put_in_parts(
+pub async fn put_in_parts(
     kv: &Kv,
     bucket: &Bucket,
     key: Bytes,

@@ -9,6 +9,7 @@ use minikv_core::env::sim::PowerCut;
 use minikv_core::kv::{KvError, VersionSelector};
 use minikv_sim::{MountHealth, run};
 use minikv_tests::cluster::drives::path;
+use minikv_tests::cluster::objects::put_in_parts;
 use minikv_tests::invariants::packs::{PackDemands, fragment_files};
 
 use super::machine::{COMPLETE, Machine, content, empty_disks, options};
@@ -97,6 +98,24 @@ fn scrub_finds_and_rebuilds_a_corrupt_fragment() {
         disk.flip_bit(&fragment_files(&disk)[0].0, 100, 1).unwrap();
         assert_ne!(machine.violations(COMPLETE), [""; 0]);
         machine.settle().await;
+    });
+}
+
+/// Seed 570368 with `--nodes 3 --drives 2`.
+#[test]
+fn download_ends_with_its_small_last_part_although_the_object_is_overwritten() {
+    run(5, async {
+        let machine = Machine::packed(options(3), 0..0).await;
+        let (kv, bytes) = (machine.node.kv(), content(1, 972));
+        put_in_parts(&kv, &machine.bucket, "1".into(), bytes.clone(), "etag")
+            .await
+            .unwrap();
+        let version = kv.head(&machine.bucket, b"1", &VersionSelector::Current);
+        let mut pieces = kv.content(&version.await.unwrap().unwrap(), 0..972);
+        let first = pieces.next().await.unwrap().unwrap();
+        machine.put(1, content(2, 100)).await.unwrap();
+        let last = pieces.next().await.unwrap().unwrap();
+        assert!([first, last].concat() == bytes);
     });
 }
 

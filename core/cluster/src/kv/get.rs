@@ -43,10 +43,19 @@ impl Kv {
             };
             // All streams are created now, because they pin their chunks.
             let is_chunks = |extent: &Extent| matches!(extent, Extent::Chunks { .. });
-            let pieces: Vec<_> = extents
+            let mut pieces: Vec<_> = extents
                 .chunk_by(|one, next| is_chunks(one) && is_chunks(next))
                 .map(|extents| kv.pieces(&group, &version, extents))
                 .collect();
+            // Inline content cannot be pinned, so it is read first. In S3, only the last part is that small.
+            if let [_, .., Extent::Inline { .. }] = extents[..]
+                && let Some(last) = pieces.pop()
+            {
+                match last.try_collect::<Vec<_>>().await {
+                    Ok(read) => pieces.push(stream::iter(read).map(Ok).boxed()),
+                    Err(fault) => return Err(kv.read_error(&version, fault).await),
+                }
+            }
             let pieces = stream::iter(pieces).flatten();
             let store = kv.inner.store.clone();
             let pieces = pieces.inspect(move |_| store.repair_budget.note_request());
