@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 const IDLE_BYTES: u32 = 8 << 20;
 const BUSY_BYTES: u32 = 1 << 20;
@@ -81,19 +81,46 @@ impl RepairBudget {
 
     /// Runs `copy` once it is its turn.
     pub async fn run<T>(&self, bytes: u32, copy: impl Future<Output = T>) -> T {
+        self.turn(bytes).await.run(1, copy).await
+    }
+
+    /// Waits for a turn to run copies of up to `bytes` each, one after another.
+    #[doc(hidden)]
+    pub async fn turn(&self, bytes: u32) -> RepairTurn<'_> {
         let load = self.load.level();
         let weight = (IDLE_BYTES / BUSY_BYTES * load / FULL_LOAD).max(1);
-        let share = self
-            .shares
-            .acquire_many(bytes.saturating_mul(weight).min(IDLE_BYTES))
-            .await;
+        let share = bytes.saturating_mul(weight).min(IDLE_BYTES);
+        // The semaphore is never closed.
+        let share = self.shares.acquire_many(share).await.ok();
+        RepairTurn { share, load }
+    }
+}
+
+pub struct RepairTurn<'a> {
+    share: Option<SemaphorePermit<'a>>,
+    load: u32,
+}
+
+impl RepairTurn<'_> {
+    pub fn has_clients(&self) -> bool {
+        self.load >= FULL_LOAD / 2
+    }
+
+    /// Whether a slow copy has ended the turn.
+    pub fn has_expired(&self) -> bool {
+        self.share.is_none()
+    }
+
+    /// Under full load, the pause is `pause_factor` times as long as the copy.
+    pub async fn run<T>(&mut self, pause_factor: u32, copy: impl Future<Output = T>) -> T {
         let (mut copy, began) = (pin!(copy), clock::now());
         let Ok(result) = clock::timeout(MAX_HOLD, &mut copy).await else {
-            drop(share);
+            self.share = None;
             return copy.await;
         };
         let took = began.elapsed();
-        let pause = (took * load / FULL_LOAD).min(MAX_HOLD.saturating_sub(took));
+        let pause =
+            (took * pause_factor * self.load / FULL_LOAD).min(MAX_HOLD.saturating_sub(took));
         if !pause.is_zero() {
             clock::sleep(pause).await;
         }

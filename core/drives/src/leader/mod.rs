@@ -12,6 +12,7 @@
 //! | `release` | releases superseded locations, and tracks the space in the data directory |
 //! | `maintain` | drops, repairs, repacks and rebalances |
 //! | `moves` | rebuilds or moves fragments of one pack |
+//! | `copy_fragment` | copies one of them |
 //! | `reattach` | restores rows from fragment files after a recovery |
 //! | `lost` | in group 0: declares offline drives lost |
 //!
@@ -20,6 +21,7 @@
 
 mod appends;
 mod backfill;
+mod copy_fragment;
 mod lost;
 mod lost_runs;
 mod maintain;

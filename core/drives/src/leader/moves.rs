@@ -5,14 +5,14 @@
 //! ```
 //! Always true: the old file stays current until the new one is durable and has the checksum that the
 //! row has recorded since the pack was sealed.
+//!
+//! Elsewhere: the copy itself (`copy_fragment`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use crc_fast::{CrcAlgorithm, Digest};
-use futures::future::{join, try_join_all};
-use futures::{StreamExt, stream};
+use futures::future::try_join_all;
 use minikv_base::ids::DriveId;
 use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
@@ -20,26 +20,15 @@ use minikv_cluster::store::repair_budget::RepairBudget;
 use minikv_proto::entry::{self as wire, change_packs::Change};
 use minikv_state::apply_result::Done;
 use minikv_state::read::StoredPack;
-use minikv_storage::drive::{DriveError, FragmentName, PackTrailer};
+use minikv_storage::drive::{DriveError, PackTrailer};
 
+use super::copy_fragment::copy_fragment;
 use super::write::placement_of;
 use super::{Packer, members_and_tolerance};
 use crate::node::{change_packs, drive_failed};
 use crate::plan::health;
 use crate::plan::tasks::{SlotMoves, domains_of};
 use crate::plan::topology::Topology;
-
-/// Reads that are in flight while a piece is written.
-const READ_AHEAD: usize = 2;
-/// The approximate size of one read.
-const READ_BYTES: u32 = 1 << 20;
-
-async fn paced<T>(budget: Option<&RepairBudget>, bytes: u32, step: impl Future<Output = T>) -> T {
-    match budget {
-        Some(budget) => budget.run(bytes, step).await,
-        None => step.await,
-    }
-}
 
 impl Packer {
     /// Reads the trailer from any fragment that has an intact one.
@@ -111,9 +100,7 @@ impl Packer {
             let copies = placed.iter().map(|(slot, placement)| async {
                 let to = pack.file_at(*slot, placement);
                 let budget = has_margin.then(|| self.repair_budget(group, to.0));
-                let crc64 = self
-                    .copy_fragment(pack, to, &trailer, budget.as_deref())
-                    .await?;
+                let crc64 = copy_fragment(drives, pack, to, &trailer, budget.as_deref()).await?;
                 Ok::<_, KvError>(wire::SlotPlacement {
                     slot: *slot as u32,
                     placement: Some(*placement),
@@ -154,60 +141,4 @@ impl Packer {
         let new = || Arc::new(group.replica.store.repair_budget.for_other_disk());
         budgets.entry(drive).or_insert_with(new).clone()
     }
-
-    /// Writes a slot's new file, and returns the checksum of its blocks.
-    async fn copy_fragment(
-        &self,
-        pack: &StoredPack,
-        to: (DriveId, FragmentName),
-        trailer: &Bytes,
-        budget: Option<&RepairBudget>,
-    ) -> Result<u64, KvError> {
-        let (drives, slot) = (self.node.drives(), usize::from(to.1.slot));
-        let reads = pack
-            .layout
-            .block_ranges()
-            .map(|blocks| drives.read_blocks(pack, slot, blocks));
-        let mut reads = stream::iter(reads).buffered(READ_AHEAD);
-        let (mut digest, mut offset) = (Digest::new(CrcAlgorithm::Crc64Nvme), 0);
-        let first_len = u32::try_from(pack.file_len())
-            .unwrap_or(u32::MAX)
-            .min(READ_BYTES);
-        let mut next = paced(budget, first_len, reads.next()).await;
-        while let Some(blocks) = next {
-            #[allow(unused_mut, reason = "a planted bug changes it")]
-            let mut blocks = blocks.map_err(drive_failed)?;
-            minikv_base::planted!("rebuilt-fragment-not-compared" => blocks[0] ^= 1);
-            digest.update(&blocks);
-            let len = blocks.len() as u32;
-            // Before the file is complete, because a recovery may adopt any complete file.
-            if offset + u64::from(len) == pack.layout.body_len() {
-                require_original(pack, slot, digest.finalize())?;
-            }
-            let write = drives.write(to, pack.file_len(), offset, blocks.into());
-            offset += u64::from(len);
-            let written;
-            (written, next) = paced(budget, len, join(write, reads.next())).await;
-            written.map_err(drive_failed)?;
-        }
-        if !trailer.is_empty() {
-            let written = drives.write(to, pack.file_len(), offset, trailer.clone());
-            written.await.map_err(drive_failed)?;
-        }
-        Ok(digest.finalize())
-    }
-}
-
-fn require_original(pack: &StoredPack, slot: usize, crc64: u64) -> Result<(), KvError> {
-    if minikv_base::planted!(
-        "rebuilt-fragment-not-compared",
-        false,
-        crc64 != pack.row.slots[slot].crc64
-    ) {
-        return Err(KvError::Damaged(format!(
-            "rebuilt fragment {slot} of {} differs from the original",
-            pack.id
-        )));
-    }
-    Ok(())
 }
