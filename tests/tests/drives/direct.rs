@@ -196,6 +196,18 @@ fn upload_survives_m_drives_that_fail_hang_or_fill_up() {
 }
 
 #[test]
+fn upload_survives_if_all_drives_reject_pieces_that_they_have_accepted() {
+    run(25, async {
+        let machine = Machine::ready(options(6)).await;
+        let stage = machine.begin(1).await;
+        machine.set_health(&[0, 1, 2, 3, 4, 5], MountHealth::ReadOnly);
+        machine.finish(1, stage).await.unwrap();
+        assert_eq!(machine.fallbacks(), 1);
+        machine.expect(&[1]).await;
+    });
+}
+
+#[test]
 fn upload_fails_without_harm_if_more_than_m_drives_fail() {
     run(10, async {
         let machine = Machine::ready(options(6)).await;
@@ -397,10 +409,52 @@ fn stalled_uploads_cannot_take_unbounded_memory_or_block_others() {
         let mut stalled = Vec::new();
         while machine.fallbacks() == 0 {
             stalled.push(machine.open(stalled.len() as u64, Some(8 << 20)).await);
-            // A simulated machine has 16 GiB, of which a 192nd holds 21 stripes.
-            assert!(stalled.len() <= 22);
+            // A simulated machine has 16 GiB, of which a 256th holds 16 stripes.
+            assert!(stalled.len() <= 17);
         }
-        assert_eq!(stalled.len(), 22);
+        assert_eq!(stalled.len(), 17);
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn uploads_wait_for_busy_drives_instead_of_going_to_the_log() {
+    run(24, async {
+        let mut options = options(6);
+        options.limits.packs = PackLimits::default();
+        let machine = Machine::ready(options).await;
+        let slow = MountHealth::Slow(Duration::from_millis(500));
+        machine.set_health(&[0, 1, 2, 3, 4, 5], slow);
+        // A simulated machine admits 16 at once.
+        let (body, began) = (content(0, 4 << 20), clock::now());
+        let uploads = (0..40).map(|n| machine.put_direct(n, body.clone()));
+        assert!(join_all(uploads).await.iter().all(Result::is_ok));
+        assert!(
+            began.elapsed() > Duration::from_secs(4),
+            "{:?}",
+            began.elapsed()
+        );
+        assert_eq!(machine.fallbacks(), 0);
+    });
+}
+
+#[test]
+#[ignore = "slow"]
+fn long_uploads_take_turns_with_a_new_one() {
+    run(26, async {
+        let mut options = options(6);
+        options.limits.packs = PackLimits::default();
+        let machine = Machine::ready(options).await;
+        let stripe = content(0, 4 << 20);
+        let upload = async |n| {
+            let mut stage = machine.open(n, Some(8 << 20)).await;
+            for _ in 0..2 {
+                clock::sleep(Duration::from_millis(1500)).await;
+                stage.write(stripe.clone()).await.unwrap();
+            }
+        };
+        join_all((0..17).map(upload)).await;
+        assert_eq!(machine.fallbacks(), 0);
     });
 }
 

@@ -69,15 +69,20 @@ async fn measure(drives: usize, clients: u64, len: u64) -> [f64; 2] {
 
 #[test]
 #[ignore = "slow"]
-fn one_upload_or_download_uses_all_hard_disks_at_once() {
+fn uploads_and_downloads_keep_hard_disks_busy() {
     for drives in [6, 12] {
         for (clients, mib) in [(1, 256), (4, 64), (4, 8)] {
             let [up, down] = run(1, measure(drives, clients, mib << 20));
             println!(
                 "{drives} drives, {clients} clients, {mib} MiB: upload {up:.2}, download {down:.2}"
             );
-            // Several clients cost a seek for each cell.
-            assert!(clients > 1 || up.min(down) >= 0.6, "{up} {down}");
+            // Each object costs every drive a seek and an fsync, which dominate if it is small.
+            let least = match (drives, mib) {
+                (_, 8) => 0.25,
+                (12, 64) => 0.55,
+                _ => 0.6,
+            };
+            assert!(up.min(down) >= least, "{up} {down}");
         }
     }
 }

@@ -32,7 +32,7 @@ use crate::store::{ReadItemError, ReadSource};
 /// Number of frames read ahead of the one being sent.
 const READ_AHEAD: usize = 2;
 /// The same for a run in a pack, while the shared budget lasts.
-const MAX_READ_AHEAD: usize = 16;
+const MAX_READ_AHEAD: usize = 32;
 
 /// A contiguous part of an object's data, and the range to read from it.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 //!                   └── the next stripe fills meanwhile
 //! ```
 //! Always true:
-//! * every byte is either acknowledged by all drives, or still in memory. After a failure, the run can
+//! * every byte has either been accepted by all drives, or is still in memory. After a failure, the run can
 //!   therefore be continued elsewhere;
 //! * one drive that hangs delays a run by seconds, not until that drive's own deadline.
 //!
@@ -32,13 +32,14 @@ use minikv_storage::drive::{
 };
 
 use super::Drives;
-use super::direct::MemoryShare;
+use super::stripe_memory::{LATER_STRIPE, MemoryShare};
 
 /// Once k drives have written a stripe, the others get this long, or twice as long as those took.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(5);
 const STRIPE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Clients that have stalled may hold all buffers.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
+/// On a saturated node, a run keeps its memory for this many stripes. Otherwise all waiting uploads would
+/// begin before any ends, and each holds a frame.
+const STRIPES_PER_TURN: u64 = 8;
 const READS_AHEAD: usize = 2;
 
 /// The end of a leased pack's files.
@@ -58,7 +59,7 @@ type StripeTask = JoinHandle<Result<PackEncoder, (DriveError, VecDeque<Bytes>)>>
 pub(crate) struct RunAppender {
     to: Arc<Destination>,
     declared: Option<u64>,
-    /// The bytes in stripes that all drives have acknowledged.
+    /// The bytes in stripes that all drives have accepted.
     written: u64,
     /// `None` while `in_flight` owns it, and after a failure.
     encoder: Option<PackEncoder>,
@@ -66,6 +67,7 @@ pub(crate) struct RunAppender {
     /// The bytes after those.
     buffered: VecDeque<Bytes>,
     buffered_len: u64,
+    /// For `buffered`.
     memory: Option<MemoryShare>,
 }
 
@@ -132,10 +134,10 @@ impl RunAppender {
             let left = |len: u64| len.saturating_sub(sent);
             let needed = self.declared.map_or(stripe, left).min(stripe);
             if needed > self.buffered_len {
-                let memory = self.to.drives.direct.receiving.take(needed);
-                let memory = clock::timeout(MEMORY_TIMEOUT, memory).await;
+                let memory = &self.to.drives.direct.memory;
+                let memory = memory.for_receiving(needed, LATER_STRIPE).await;
                 let exhausted = "slow uploads hold all buffers for direct writes";
-                let memory = memory.map_err(|_| DriveError::Unavailable(exhausted.to_owned()))?;
+                let memory = memory.ok_or_else(|| DriveError::Unavailable(exhausted.to_owned()))?;
                 self.memory = Some(memory);
             }
         }
@@ -147,7 +149,11 @@ impl RunAppender {
         let (to, number) = (self.to.clone(), self.written / len);
         let memory = to.take_memory(len).await?;
         let source = split_off_front(&mut self.buffered, len as usize);
-        (self.buffered_len, self.memory) = (self.buffered_len - len, None);
+        self.buffered_len -= len;
+        if !to.drives.direct.memory.is_saturated() || (number + 1).is_multiple_of(STRIPES_PER_TURN)
+        {
+            self.memory = None;
+        }
         self.in_flight = Some(task::spawn(async move {
             let written = to.write_stripe(encoder, source.clone(), number, false);
             let written = written.await.map_err(|error| (error, source));
@@ -218,7 +224,7 @@ impl Destination {
     async fn take_memory(&self, len: u64) -> Result<MemoryShare, DriveError> {
         let bytes = len as f64 * (1.0 + self.pack.layout.scheme.overhead());
         let (direct, began) = (&self.drives.direct, clock::now());
-        let memory = direct.writing.take(bytes as u64).await;
+        let memory = direct.memory.for_writing(bytes as u64).await;
         let mut drives = self.files.iter().map(|(drive, _)| *drive);
         match drives.find(|drive| direct.has_failed_after(*drive, began)) {
             Some(drive) => {

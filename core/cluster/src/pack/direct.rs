@@ -1,11 +1,10 @@
 //! What a node needs before it writes a run straight to the drives: memory, and a pack from the
 //! group's leader.
 //!
-//! Always true:
-//! * every step has a deadline, after which the run goes to the log instead;
-//! * the stripes of all runs that are going to the drives stay within a share of the machine's memory.
+//! Always true: a run that cannot get either goes to the log instead.
 //!
-//! Elsewhere: writing the run (`append`), the leader's choice (`minikv-drives`).
+//! Elsewhere: the memory (`stripe_memory`), writing the run (`append`), the leader's choice
+//! (`minikv-drives`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +13,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_base::env::clock::{self, Instant};
-use minikv_base::env::host;
 use minikv_base::ids::{DriveId, GroupId, PackId, VShard};
 use minikv_base::types::KvError;
 use minikv_proto::append::{ChoosePack, Offer, TakeLease, command, take_lease};
@@ -24,13 +22,11 @@ use minikv_state::entry::Body;
 use minikv_state::packs::appends;
 use minikv_state::read::StoredPack;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Drives;
+use super::stripe_memory::{FIRST_STRIPE, MemoryShare, StripeMemory};
 use crate::group::Group;
 
-/// Slow clients may hold all buffers. A new run does not wait for them longer than this.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader that did not respond is not asked again for this long.
 const SKIP_LEADER_FOR: Duration = Duration::from_secs(2);
@@ -45,36 +41,6 @@ pub trait AppendService: Send + Sync {
     fn sync_log(&self) -> BoxFuture<'_, Result<(), KvError>>;
 }
 
-/// Memory that is handed out in the order of the requests.
-pub(super) struct MemoryBudget {
-    free_kib: Arc<Semaphore>,
-    total_kib: u64,
-}
-
-/// Returns to its budget when it is dropped.
-pub(crate) struct MemoryShare {
-    _permit: Option<OwnedSemaphorePermit>,
-}
-
-impl MemoryBudget {
-    fn new(bytes: u64) -> MemoryBudget {
-        let total_kib = bytes >> 10;
-        MemoryBudget {
-            free_kib: Arc::new(Semaphore::new(total_kib as usize)),
-            total_kib,
-        }
-    }
-
-    pub(super) async fn take(&self, bytes: u64) -> MemoryShare {
-        let kib = bytes.div_ceil(1024).min(self.total_kib) as u32;
-        // The semaphore is never closed.
-        let permit = self.free_kib.clone().acquire_many_owned(kib).await;
-        MemoryShare {
-            _permit: permit.ok(),
-        }
-    }
-}
-
 /// Counts since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DirectWriteCounts {
@@ -84,33 +50,16 @@ pub struct DirectWriteCounts {
     pub fallbacks: u64,
 }
 
+#[derive(Default)]
 pub(super) struct DirectWrites {
     /// With the length of the longest run that always goes to the log.
     service: OnceLock<(Weak<dyn AppendService>, u64)>,
-    /// For stripes that clients are still sending.
-    pub(super) receiving: MemoryBudget,
-    /// For stripes that are being encoded and written. No client can hold on to it.
-    pub(super) writing: MemoryBudget,
+    pub(super) memory: StripeMemory,
     /// The length of a stripe in the pack that was offered last.
     stripe_len: AtomicU64,
     failed_drives: Mutex<BTreeMap<DriveId, Instant>>,
     silent_leaders: Mutex<BTreeMap<GroupId, Instant>>,
     pub(super) counts: Mutex<DirectWriteCounts>,
-}
-
-impl Default for DirectWrites {
-    fn default() -> DirectWrites {
-        let each = (host::memory_bytes() / 192).clamp(16 << 20, 1 << 30);
-        DirectWrites {
-            service: OnceLock::new(),
-            receiving: MemoryBudget::new(each),
-            writing: MemoryBudget::new(each),
-            stripe_len: AtomicU64::new(0),
-            failed_drives: Mutex::default(),
-            silent_leaders: Mutex::default(),
-            counts: Mutex::default(),
-        }
-    }
 }
 
 impl DirectWrites {
@@ -170,17 +119,15 @@ impl Drives {
     pub(crate) async fn admit_run(&self, len: u64) -> Option<MemoryShare> {
         let stripe = self.direct.stripe_len.load(Ordering::Relaxed);
         let stripe = stripe.max(self.direct_threshold()?);
-        let memory = self.direct.receiving.take(stripe.min(len));
-        clock::timeout(ADMISSION_TIMEOUT, memory).await.ok()
+        self.direct
+            .memory
+            .for_receiving(stripe.min(len), FIRST_STRIPE)
+            .await
     }
 
     /// The memory for a piece of a body that may turn out to be small, if it is free now.
     pub(crate) fn admit_piece(&self, len: usize) -> Option<MemoryShare> {
-        let kib = u32::try_from(len.div_ceil(1024)).ok()?;
-        let free = self.direct.receiving.free_kib.clone();
-        Some(MemoryShare {
-            _permit: Some(free.try_acquire_many_owned(kib).ok()?),
-        })
+        self.direct.memory.try_for_receiving(len as u64)
     }
 
     /// An idle pack with space for `len` more bytes, or `None` if the run must go to the log.

@@ -7,6 +7,7 @@
 //! | `blocks` | reads blocks of a fragment, and decodes them from other fragments if that fails |
 //! | `run` | reads a run from its pack, and follows it when it moves |
 //! | `direct` | the memory and the pack for a run that bypasses the log |
+//! | `stripe_memory` | how that memory is shared |
 //! | `append` | encodes such a run, and appends it to the pack |
 //! | `space` | holds back writes while packing frees space in the data directories |
 //!
@@ -20,6 +21,7 @@ mod map;
 mod rpc;
 mod run;
 mod space;
+mod stripe_memory;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -33,13 +35,14 @@ use tokio::sync::Semaphore;
 pub(crate) use self::append::{RunAppender, read_back};
 use self::blocks::Hedging;
 use self::direct::DirectWrites;
+pub(crate) use self::direct::lease_command;
 pub use self::direct::{AppendService, DirectWriteCounts};
-pub(crate) use self::direct::{MemoryShare, lease_command};
 pub use self::map::DriveMap;
 use self::map::MapCache;
 pub use self::rpc::{error_answer, piece_from_wire};
 pub(crate) use self::run::RunReader;
 pub use self::space::SpaceGate;
+pub(crate) use self::stripe_memory::MemoryShare;
 use crate::group::cluster_cache::ClusterCache;
 use crate::group::registry::Registry;
 use crate::replica::peers::Peers;

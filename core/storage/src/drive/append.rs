@@ -8,22 +8,28 @@
 //!   piece therefore overwrites nothing;
 //! * pieces are accepted only in order and by the process that took the first one, so a crash cannot
 //!   leave a hole in a run that is acknowledged later;
+//! * only the acknowledgment of the last piece guarantees durability. An earlier piece may still be in
+//!   memory. It is read from there, even after its write has failed;
 //! * after a failure, no piece of that run is acknowledged;
 //! * `Damaged` concerns only this file, and `Unavailable` the whole drive.
 //!
-//! Elsewhere: the layout of the blocks (`appended`), who may append (`state::packs::appends`).
+//! Elsewhere: the layout of the blocks (`appended`), which pieces may wait (`append_queue`), who may
+//! append (`state::packs::appends`).
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::disk::{File, Open};
+use minikv_base::env::task;
 use minikv_base::ids::StageId;
 use parking_lot::Mutex;
 
+use super::append_queue::{AppendQueue, NextPiece, QueueBudget};
 use super::device::DriveState;
 use super::layout::PAGE_BLOCK_BYTES;
 use super::write::{SYNC_EVERY, working_space};
@@ -33,6 +39,9 @@ use super::{Drive, DriveError, FragmentName};
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 /// A finished run is remembered for this long, to acknowledge a repeated piece.
 const REMEMBER_FOR: Duration = Duration::from_secs(120);
+/// If at most this much of a run is missing, its queue waits briefly for the rest, to save a seek.
+const SMALL_REMAINDER: u64 = 2 << 20;
+const COALESCE_DELAY: Duration = Duration::from_millis(50);
 
 /// Whole blocks of one run in one file.
 #[derive(Clone, Debug)]
@@ -50,7 +59,7 @@ pub struct AppendPiece {
 }
 
 impl AppendPiece {
-    fn end(&self) -> u64 {
+    pub(super) fn end(&self) -> u64 {
         self.offset.saturating_add(self.bytes.len() as u64)
     }
 
@@ -61,11 +70,24 @@ impl AppendPiece {
     }
 }
 
-type SharedRun = Arc<tokio::sync::Mutex<Option<LatestRun>>>;
+struct AppendedFile {
+    name: FragmentName,
+    /// Held during all I/O on the file.
+    latest: tokio::sync::Mutex<Option<LatestRun>>,
+    queue: Mutex<AppendQueue>,
+}
 
-/// The latest run of each file that was recently appended to.
 #[derive(Default)]
-pub(super) struct Appends(Mutex<BTreeMap<FragmentName, (Instant, SharedRun)>>);
+pub(super) struct Appends {
+    /// The files that were recently appended to, and when.
+    files: Mutex<BTreeMap<FragmentName, (Instant, Arc<AppendedFile>)>>,
+    /// The pieces that failed runs could not write, and when they were last read. Their writers read
+    /// them back, and may take longer than the drive stays attached.
+    unwritable: Mutex<BTreeMap<FragmentName, (Instant, AppendQueue)>>,
+    budget: QueueBudget,
+    /// Held while a queue is written, so that the disk does not alternate between files.
+    write_lock: tokio::sync::Mutex<()>,
+}
 
 struct LatestRun {
     stage: StageId,
@@ -80,29 +102,53 @@ enum Progress {
 }
 
 impl Appends {
-    fn of_file(&self, name: FragmentName) -> SharedRun {
-        let mut runs = self.0.lock();
-        let (used, run) = runs
-            .entry(name)
-            .or_insert_with(|| (clock::now(), Arc::default()));
+    fn of_file(&self, name: FragmentName) -> Arc<AppendedFile> {
+        let mut files = self.files.lock();
+        let (used, file) = files.entry(name).or_insert_with(|| {
+            let (latest, queue) = Default::default();
+            (
+                clock::now(),
+                Arc::new(AppendedFile {
+                    name,
+                    latest,
+                    queue,
+                }),
+            )
+        });
         *used = clock::now();
-        run.clone()
+        file.clone()
+    }
+
+    /// These bytes of a file, if they were accepted but are not written.
+    pub(super) fn read(&self, name: &FragmentName, range: &Range<u64>) -> Option<Bytes> {
+        let file = self.files.lock().get(name).map(|(_, file)| file.clone());
+        file.and_then(|file| file.queue.lock().read(range))
+            .or_else(|| {
+                let mut unwritable = self.unwritable.lock();
+                let (used, pieces) = unwritable.get_mut(name)?;
+                *used = clock::now();
+                pieces.read(range)
+            })
     }
 
     /// Gives up all unfinished runs.
     pub(super) fn close(&self) {
-        let closed = std::mem::take(&mut *self.0.lock());
+        let closed = std::mem::take(&mut *self.files.lock());
         drop(closed);
     }
 
     pub(super) fn forget(&self, name: &FragmentName) {
-        let closed = self.0.lock().remove(name);
+        self.unwritable.lock().remove(name);
+        let closed = self.files.lock().remove(name);
         drop(closed);
     }
 
     pub(super) fn forget_idle(&self) {
-        let is_idle = |_: &FragmentName, (used, run): &mut (Instant, SharedRun)| {
-            let Ok(run) = run.try_lock() else {
+        self.unwritable
+            .lock()
+            .retain(|_, (used, _)| used.elapsed() < FORGET_AFTER);
+        let is_idle = |_: &FragmentName, (used, file): &mut (Instant, Arc<AppendedFile>)| {
+            let Ok(run) = file.latest.try_lock() else {
                 return false;
             };
             let limit = match run.as_ref().map(|run| &run.progress) {
@@ -111,7 +157,7 @@ impl Appends {
             };
             used.elapsed() >= limit
         };
-        let closed: Vec<_> = self.0.lock().extract_if(.., is_idle).collect();
+        let closed: Vec<_> = self.files.lock().extract_if(.., is_idle).collect();
         drop(closed);
     }
 }
@@ -122,7 +168,7 @@ fn rejected(why: &str) -> DriveError {
 
 #[doc(hidden)]
 impl Drive {
-    /// Writes the next piece of a run. After the last piece, the run is durable.
+    /// Takes the next piece of a run. After the last piece, the run is durable.
     pub async fn append(&self, piece: AppendPiece) -> Result<(), DriveError> {
         self.require_writable()?;
         if !piece.is_valid() {
@@ -131,9 +177,42 @@ impl Drive {
         if piece.offset == 0 {
             self.state.uploads.note_created(piece.name);
         }
+        let (state, to) = (self.state.clone(), self.state.appends.of_file(piece.name));
+        let is_nearly_complete =
+            (1..=SMALL_REMAINDER).contains(&piece.expected_end.saturating_sub(piece.end()));
+        if !to.queue.lock().try_accept(&piece, &state.appends.budget) {
+            let to = to.clone();
+            let append = async move { state.append(&to, piece).await };
+            self.on_write_thread(Box::pin(append)).await?;
+        }
+        let mut queue = to.queue.lock();
+        if !queue.is_empty() && !std::mem::replace(&mut queue.is_scheduled, true) {
+            drop(queue);
+            let write = self.write_queue(to.clone());
+            task::spawn(async move {
+                if is_nearly_complete {
+                    clock::sleep(COALESCE_DELAY).await;
+                }
+                if to.queue.lock().is_scheduled {
+                    // The next piece of the run reports a failure.
+                    _ = write.await;
+                }
+            });
+        }
+        Ok(())
+    }
+
+    fn write_queue(
+        &self,
+        to: Arc<AppendedFile>,
+    ) -> impl Future<Output = Result<(), DriveError>> + use<> {
         let state = self.state.clone();
-        self.on_write_thread(Box::pin(async move { state.append(piece).await }))
-            .await
+        self.on_write_thread(Box::pin(async move {
+            match &mut *to.latest.lock().await {
+                Some(run) => state.write_queue(&to, run).await,
+                None => Ok(()),
+            }
+        }))
     }
 
     /// Truncates a file that will never be appended to again. If a crash undoes that, the next
@@ -142,9 +221,11 @@ impl Drive {
         self.require_online()?;
         let state = self.state.clone();
         self.on_write_thread(Box::pin(async move {
-            let run = state.appends.of_file(name);
-            let mut run = run.lock().await;
+            let appended = state.appends.of_file(name);
+            let mut run = appended.latest.lock().await;
             *run = None;
+            *appended.queue.lock() = AppendQueue::default();
+            state.appends.unwritable.lock().remove(&name);
             let trimmed = || {
                 let file = state.disk.open(&name.path(&state.path), Open::ReadWrite)?;
                 let excess = file.len()?.saturating_sub(len);
@@ -179,9 +260,8 @@ impl Drive {
 }
 
 impl DriveState {
-    async fn append(&self, piece: AppendPiece) -> Result<(), DriveError> {
-        let latest = self.appends.of_file(piece.name);
-        let mut latest = latest.lock().await;
+    async fn append(&self, to: &AppendedFile, piece: AppendPiece) -> Result<(), DriveError> {
+        let mut latest = to.latest.lock().await;
         let run = match &mut *latest {
             Some(run) if run.stage == piece.stage => run,
             Some(run) if !matches!(run.progress, Progress::Durable) => {
@@ -189,26 +269,62 @@ impl DriveState {
             }
             other => other.insert(self.begin_run(&piece).await?),
         };
+        to.queue.lock().next = None;
+        let advanced = self.advance_run(to, run, &piece).await;
+        if let Progress::Writing { allocated, .. } = run.progress {
+            let mut queue = to.queue.lock();
+            queue.next = Some(NextPiece {
+                stage: run.stage,
+                offset: queue.end().unwrap_or(run.written),
+                allocated,
+            });
+        }
+        advanced
+    }
+
+    async fn advance_run(
+        &self,
+        to: &AppendedFile,
+        run: &mut LatestRun,
+        piece: &AppendPiece,
+    ) -> Result<(), DriveError> {
+        let (accepted, end) = (to.queue.lock().end().unwrap_or(run.written), piece.end());
         let (file, allocated) = match &mut run.progress {
             Progress::Failed(error) => return Err(error.clone()),
-            Progress::Durable if piece.end() <= run.written => return Ok(()),
-            Progress::Writing { .. } if piece.end() <= run.written && !piece.is_last => {
-                return Ok(());
-            }
-            Progress::Writing { file, allocated } if piece.offset == run.written => {
-                (file, allocated)
+            Progress::Durable if end <= accepted => return Ok(()),
+            Progress::Writing { .. } if end <= accepted && !piece.is_last => return Ok(()),
+            Progress::Writing { file, allocated } if piece.offset == accepted => {
+                (file.clone(), allocated)
             }
             _ => return Err(rejected("the piece is out of order")),
         };
-        if let Err(error) = self.write_piece(&**file, allocated, &piece).await {
-            run.progress = Progress::Failed(error.clone());
-            return Err(error);
+        if end > *allocated {
+            let wanted = end.max(piece.expected_end);
+            if let Err(error) = self.grow(&*file, *allocated, wanted).await {
+                // Only a run in progress has a queue.
+                self.write_queue(to, run).await?;
+                run.progress = Progress::Failed(error.clone());
+                return Err(error);
+            }
+            *allocated = wanted;
         }
-        run.written = piece.end();
-        if piece.is_last {
-            run.progress = Progress::Durable;
+        let unused = *allocated - end;
+        let permit = self.appends.budget.try_take(piece);
+        let can_defer = permit.is_some() && !piece.is_last;
+        to.queue.lock().push(piece, permit);
+        if can_defer {
+            return Ok(());
         }
-        Ok(())
+        self.write_queue(to, run).await?;
+        if !piece.is_last {
+            return Ok(());
+        }
+        let finished = self.finish_run(&*file, end, unused).await;
+        run.progress = match &finished {
+            Ok(()) => Progress::Durable,
+            Err(error) => Progress::Failed(error.clone()),
+        };
+        finished
     }
 
     async fn begin_run(&self, piece: &AppendPiece) -> Result<LatestRun, DriveError> {
@@ -248,30 +364,47 @@ impl DriveState {
         })
     }
 
-    async fn write_piece(
-        &self,
-        file: &dyn File,
-        allocated: &mut u64,
-        piece: &AppendPiece,
-    ) -> Result<(), DriveError> {
-        let (failed, end) = (|error: io::Error| self.write_failed(&error), piece.end());
-        if end > *allocated {
-            let wanted = end.max(piece.expected_end);
-            self.grow(file, *allocated, wanted).await?;
-            *allocated = wanted;
-        }
-        let parts = std::slice::from_ref(&piece.bytes);
-        file.write_at(parts, piece.offset).await.map_err(failed)?;
-        self.health.lock().written_bytes += piece.bytes.len() as u64;
-        if !piece.is_last {
-            if end / SYNC_EVERY > piece.offset / SYNC_EVERY {
-                file.sync_data().await.map_err(failed)?;
-            }
+    /// A failure ends the run.
+    async fn write_queue(&self, to: &AppendedFile, run: &mut LatestRun) -> Result<(), DriveError> {
+        let Progress::Writing { file, .. } = &run.progress else {
+            to.queue.lock().is_scheduled = false;
             return Ok(());
+        };
+        let written = async {
+            let write_lock = self.appends.write_lock.lock().await;
+            let (start, parts) = (run.written, to.queue.lock().unwritten());
+            let len: u64 = parts.iter().map(|part| part.len() as u64).sum();
+            if len > 0 {
+                file.write_at(&parts, start).await?;
+            }
+            to.queue.lock().remove_written(parts.len());
+            drop((write_lock, parts));
+            self.health.lock().written_bytes += len;
+            if (start + len) / SYNC_EVERY > start / SYNC_EVERY {
+                file.sync_data().await?;
+            }
+            Ok(len)
+        };
+        match written.await {
+            Ok(len) => run.written += len,
+            Err(error) => {
+                let error = self.write_failed(&error);
+                let mut queue = to.queue.lock();
+                let pieces = (clock::now(), std::mem::take(&mut *queue));
+                self.appends.unwritable.lock().insert(to.name, pieces);
+                run.progress = Progress::Failed(error.clone());
+                return Err(error);
+            }
         }
-        if *allocated > end {
+        Ok(())
+    }
+
+    /// `unused` bytes after `end` are allocated.
+    async fn finish_run(&self, file: &dyn File, end: u64, unused: u64) -> Result<(), DriveError> {
+        let failed = |error: io::Error| self.write_failed(&error);
+        if unused > 0 {
             file.set_len(end).map_err(failed)?;
-            self.note_freed(*allocated - end);
+            self.note_freed(unused);
         }
         file.sync_data().await.map_err(failed)?;
         // The disk may have been unmounted or wiped in the meantime.

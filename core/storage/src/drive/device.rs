@@ -307,12 +307,15 @@ impl Drive {
         self.state.take_offline(NOT_RESPONDING.to_owned())
     }
 
-    pub(super) async fn on_write_thread<T: Send + 'static>(
+    pub(super) fn on_write_thread<T: Send + 'static>(
         &self,
         work: BoxFuture<'static, Result<T, DriveError>>,
-    ) -> Result<T, DriveError> {
-        let finished = self.writes.run(WRITE_TIMEOUT, work).await;
-        finished.unwrap_or_else(|| Err(self.state.write_failed(&ErrorKind::TimedOut.into())))
+    ) -> impl Future<Output = Result<T, DriveError>> + use<T> {
+        let (writes, state) = (self.writes.clone(), self.state.clone());
+        async move {
+            let finished = writes.run(WRITE_TIMEOUT, work).await;
+            finished.unwrap_or_else(|| Err(state.write_failed(&ErrorKind::TimedOut.into())))
+        }
     }
 }
 

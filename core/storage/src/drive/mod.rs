@@ -8,6 +8,7 @@
 //! | `queue` | the threads of one drive |
 //! | `device` | a drive's state and health |
 //! | `read`, `write`, `append` | I/O on fragment files |
+//! | `append_queue` | pieces that wait to be appended |
 //! | `snapshot_files` | I/O on snapshots of the data directory |
 //! | `erase` | empties a drive again |
 //!
@@ -15,6 +16,7 @@
 //! drives (`minikv-drives`).
 
 mod append;
+mod append_queue;
 mod appended;
 mod device;
 mod encoder;

@@ -3,7 +3,7 @@
 //! Always true:
 //! * a hanging disk blocks only these threads. Callers give up at their deadline;
 //! * work whose caller has given up is not started;
-//! * the threads end when the queue is dropped.
+//! * the threads end when all clones of the queue are dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ const MAX_QUEUED: usize = 128;
 
 type Work = BoxFuture<'static, ()>;
 
+#[derive(Clone)]
 pub(super) struct IoQueue {
     sender: mpsc::Sender<Work>,
     /// When each thread began its current work.

@@ -119,6 +119,11 @@ impl Drive {
             READ_BUFFERS.take(len as usize),
             BlockRead::new(&name, block_bytes, range.start),
         );
+        if let Some(queued) = self.state.appends.read(&name, &range) {
+            buffer.copy_from_slice(&queued);
+            let checked = read.check(&buffer, Ok(queued.len()));
+            return checked.map(|()| buffer).map_err(DriveError::Damaged);
+        }
         let open = self.state.files.get(&name);
         if let Some(cached) = open
             .as_ref()

@@ -1,6 +1,9 @@
 //! Runs that are appended to a pack: their format, and when a drive accepts and acknowledges them.
 
+use std::time::Duration;
+
 use crc_fast::CrcAlgorithm;
+use minikv_base::env::clock;
 use minikv_sim::{Fault, OpKind, PowerCut};
 use rand::RngExt;
 
@@ -282,5 +285,107 @@ fn run_leaves_the_working_space_free() {
         };
         assert_unavailable(drive.append(large).await, "it is full");
         assert_eq!(drive.health().read_only, None);
+    });
+}
+
+/// The pieces of one run of unknown length, a block each.
+fn long_run(blocks: usize) -> (Bytes, Vec<AppendPiece>) {
+    let mut pack = GrowingPack::new("1+1", 1);
+    pack.append(100, &random_bytes(1, (blocks * (BLOCK - 4) - 500) as u64));
+    let file = Bytes::from(pack.files[0].clone());
+    let pieces = (0..blocks).map(|block| AppendPiece {
+        stage: stage(100),
+        start: 0,
+        expected_end: 0,
+        is_last: block + 1 == blocks,
+        ..piece(&file, block)
+    });
+    (file.clone(), pieces.collect())
+}
+
+/// Like `long_run`, with its space allocated by the first piece.
+fn declared_run(blocks: usize) -> (Bytes, Vec<AppendPiece>) {
+    let (file, mut pieces) = long_run(blocks);
+    pieces[0].expected_end = file.len() as u64;
+    (file, pieces)
+}
+
+async fn assert_readable(drive: &Drive, file: &[u8], blocks: usize) {
+    for (at, block) in (0..).step_by(BLOCK).zip(file.chunks(BLOCK)).take(blocks) {
+        let read = drive.read_blocks(name(0), BLOCK as u32, at..at + BLOCK as u64);
+        assert!(read.await.unwrap()[..] == *block);
+    }
+}
+
+#[test]
+fn pieces_wait_for_a_busy_disk_and_can_be_read_meanwhile() {
+    minikv_sim::run(1, async {
+        let ((_, disk, drive), (file, mut pieces)) = (new_drive().await, declared_run(6));
+        let last = pieces.pop().unwrap();
+        drive.append(pieces.remove(0)).await.unwrap();
+        disk.set_write_rate(4096);
+        let (began, first_op) = (clock::now(), disk.op_count());
+        for piece in pieces {
+            drive.append(piece).await.unwrap();
+        }
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        assert_readable(&drive, &file, 5).await;
+        drive.append(last).await.unwrap();
+        let ops = disk
+            .history()
+            .into_iter()
+            .filter(|op| op.number >= first_op);
+        assert!((1..=2).contains(&ops.filter(|op| op.kind == OpKind::Write).count()));
+        assert_starts_with(&disk, &file);
+    });
+}
+
+#[test]
+fn run_can_be_read_back_but_not_finished_after_a_queued_piece_has_failed() {
+    minikv_sim::run(1, async {
+        let ((_, disk, drive), (file, pieces)) = (new_drive().await, declared_run(3));
+        drive.append(pieces[0].clone()).await.unwrap();
+        clock::sleep(Duration::from_secs(1)).await;
+        disk.fail_next(OpKind::Write, Fault::Eio);
+        drive.append(pieces[1].clone()).await.unwrap();
+        assert_unavailable(drive.append(pieces[2].clone()).await, "cannot be written");
+        drive.attach(label()).await.unwrap();
+        assert!(drive.append(pieces[2].clone()).await.is_err());
+        assert_readable(&drive, &file, 2).await;
+    });
+}
+
+#[test]
+fn accepted_pieces_can_be_read_after_the_drive_has_filled_up() {
+    minikv_sim::run(1, async {
+        let ((_, disk, drive), (file, mut pieces)) = (new_drive().await, long_run(4));
+        pieces[0].expected_end = 2 * BLOCK as u64;
+        pieces[2].expected_end = 1 << 50;
+        disk.set_write_rate(4096);
+        drive.append(pieces[0].clone()).await.unwrap();
+        drive.append(pieces[1].clone()).await.unwrap();
+        assert_unavailable(drive.append(pieces[2].clone()).await, "it is full");
+        assert_readable(&drive, &file, 2).await;
+    });
+}
+
+#[test]
+fn queue_of_a_hanging_disk_is_bounded() {
+    minikv_sim::run(1, async {
+        let ((_, disk, drive), cell) = (new_drive().await, Bytes::from(vec![1; 1 << 20]));
+        disk.fail_next(OpKind::Write, Fault::Hang);
+        let piece = |number: u64| AppendPiece {
+            name: name(0),
+            stage: stage(100),
+            start: 0,
+            offset: number << 20,
+            expected_end: 20 << 20,
+            is_last: false,
+            bytes: cell.clone(),
+        };
+        for number in 0..16 {
+            drive.append(piece(number)).await.unwrap();
+        }
+        assert_unavailable(drive.append(piece(16)).await, "cannot be written");
     });
 }

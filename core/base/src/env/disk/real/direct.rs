@@ -17,7 +17,7 @@
 )]
 
 use std::fs;
-use std::io;
+use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -90,13 +90,10 @@ impl DirectWriter {
         if end.next_multiple_of(BLOCK as u64) > self.len {
             return Ok(Appended::Unsupported);
         }
-        if let [part] = parts
-            && at.is_multiple_of(BLOCK as u64)
-            && part.len().is_multiple_of(BLOCK)
-            && part.as_ptr().addr().is_multiple_of(BLOCK)
-        {
+        let is_aligned = |part: &Bytes| (part.len() | part.as_ptr().addr()).is_multiple_of(BLOCK);
+        if at.is_multiple_of(BLOCK as u64) && parts.iter().all(is_aligned) {
             self.tail = None;
-            return write(&self.file, part, at);
+            return write_parts(&self.file, parts, at);
         }
         with_buffer(|buffer| self.append_through(buffer, cached, parts, at..end))
     }
@@ -197,6 +194,26 @@ fn read_through(
     let read = done.saturating_sub(lead).min(buf.len());
     buf[..read].copy_from_slice(&blocks[lead..lead + read]);
     Ok(Some(read))
+}
+
+/// Writes aligned parts with one call, so that a hard disk does not miss a revolution between them.
+fn write_parts(file: &fs::File, parts: &[Bytes], mut at: u64) -> io::Result<Appended> {
+    let slices: Vec<IoSlice> = parts.iter().map(|part| IoSlice::new(part)).collect();
+    let mut done = match rustix::io::pwritev(file, &slices, at) {
+        Ok(written) => written - written % BLOCK,
+        Err(Errno::INTR) => 0,
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => return Ok(Appended::Unsupported),
+        Err(error) => return Err(error.into()),
+    };
+    for part in parts {
+        let skip = done.min(part.len());
+        if let Appended::Unsupported = write(file, &part[skip..], at + skip as u64)? {
+            return Ok(Appended::Unsupported);
+        }
+        done -= skip;
+        at += part.len() as u64;
+    }
+    Ok(Appended::Done)
 }
 
 /// Writes whole blocks.
