@@ -7,7 +7,7 @@
 //!                             crash (every crash of a few steps), crash_cycles (many crashes in a row),
 //!                             on_disk and damaged (flipped bits), hard_disks (their timing)
 //!   a simulated cluster       cluster (nodes, network, clients, faults), invariants (what must hold)
-//!   tests of the tests        planted (bugs that can be switched on), planted_check (whether one was caught)
+//!   tests of the tests        planted (bugs that can be switched on), planted_edits, planted_check (whether one was caught)
 //!   real processes            server (starts and kills them), s3 (talks to them), load (keeps the history),
 //!                             rerun (tests that need their own namespaces)
 //!   rng                       random choices by a seed
@@ -34,6 +34,7 @@ pub mod oracle;
 pub mod phases;
 pub mod planted;
 pub mod planted_check;
+pub mod planted_edits;
 pub mod rerun;
 pub mod rng;
 pub mod s3;
@@ -46,7 +47,14 @@ pub mod world;
 /// Enables a planted bug for the rest of the process.
 #[cfg(feature = "planted")]
 pub fn plant(bug: &str) -> Result<(), String> {
-    if minikv_core::planted::plant(planted::find(bug)?.name) {
+    let bug = planted::find(bug)?;
+    if bug.edit.is_some() {
+        return Err(format!(
+            "only `planted-bugs {}` can plant this bug",
+            bug.name
+        ));
+    }
+    if minikv_core::planted::plant(bug.name) {
         Ok(())
     } else {
         Err("another bug is already planted".to_owned())

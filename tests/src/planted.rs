@@ -4,11 +4,13 @@
 //!   simulate --planted       prints this table
 //!   planted-bugs [BUG...]    checks that each test passes without its bug and fails with it
 //! ```
-//! Always true: the table has exactly the bugs that `core` names, and the tests that it names exist (`tests/planted.rs`).
+//! Always true: the table has exactly the bugs that `core` names or that have an edit, and the tests that it names exist (`tests/planted.rs`).
 //!
-//! Elsewhere: the switch (`core/base/src/planted.rs`), what counts as caught (`planted_check`).
+//! Elsewhere: the switch (`core/base/src/planted.rs`), applying edits (`planted_edits`), what counts as caught (`planted_check`).
 
 use std::fmt;
+
+use crate::planted_edits::Edit;
 
 #[derive(Debug)]
 pub struct PlantedBug {
@@ -16,6 +18,8 @@ pub struct PlantedBug {
     /// What the core does wrong while the bug is on.
     pub effect: &'static str,
     pub caught_by: CaughtBy,
+    /// `None` if the switch is in the source.
+    pub edit: Option<Edit>,
 }
 
 /// Prefer a test: it takes a fraction of the time, and does not depend on a lucky seed.
@@ -48,6 +52,23 @@ const fn bug(name: &'static str, effect: &'static str, caught_by: CaughtBy) -> P
         name,
         effect,
         caught_by,
+        edit: None,
+    }
+}
+
+impl PlantedBug {
+    const fn edit(
+        mut self,
+        file: &'static str,
+        original: &'static str,
+        replacement: &'static str,
+    ) -> Self {
+        self.edit = Some(Edit {
+            file,
+            original,
+            replacement,
+        });
+        self
     }
 }
 
@@ -182,6 +203,46 @@ pub static ALL: &[PlantedBug] = &[
     bug("drives-on-one-device-counted-twice", "drives on one device count as independent failures", Unit("drives", "plan::tests::health::drives_on_one_device_count_as_one_failure")),
     bug("no-space-reserved", "new data uses the space that rebuilds and repacks need", Unit("drives", "plan::tests::space::loose_data_counts_as_free_space_only_for_its_own_packing")),
     bug("offline-drive-is-lost", "fragments are rebuilt as soon as their drive is offline", Unit("drives", "plan::tests::health::offline_drive_lowers_the_margin_but_is_not_rebuilt")),
+    // Direct writes, by the rules of docs/decisions/direct-writes.md
+    bug("w1-pack-for-each-run", "an idle pack is never used again", Integration("drives::direct::packs_are_reused_after_a_restart_until_they_are_full"))
+        .edit("core/drives/src/plan/appends.rs", "usable.max_by_key(|pack| pack.committed_blocks())", "None"),
+    bug("w1-leases-not-limited", "a shard has any number of leases", Unit("drives", "plan::tests::appends::leases_of_a_shard_are_limited"))
+        .edit("core/drives/src/plan/appends.rs", "packs.iter().filter(is_taken).count() >= MAX_LEASES", "false"),
+    bug("w2-memory-not-limited", "a run takes no share of the memory", Integration("drives::direct::stalled_uploads_cannot_take_unbounded_memory_or_block_others"))
+        .edit("core/cluster/src/pack/direct.rs", "stripe.min(len)", "0"),
+    bug("w2-busy-node-uses-the-log", "a run goes to the log although that only adds work", Integration("drives::direct::uploads_wait_for_busy_drives_instead_of_going_to_the_log"))
+        .edit("core/cluster/src/pack/stripe_memory.rs", "!self.is_saturated()", "true"),
+    bug("w3-run-begins-anywhere", "a run may begin before the end of its file", Unit("storage", "drive::tests::appends::repeated_and_late_pieces_are_never_written"))
+        .edit("core/storage/src/drive/append.rs", "len != piece.start", "false"),
+    bug("w3-failed-lease-keeps-pack-open", "a pack accepts runs after a lease without a claim", Unit("state", "tests::appends::lease_that_ends_without_its_claim_closes_the_pack"))
+        .edit("core/state/src/packs/appends.rs", "(None, true)", "(None, false)"),
+    bug("w4-any-drives-will-do", "a claim does not need every drive", Unit("state", "tests::appends::claim_needs_the_lease_every_drive_and_the_right_end"))
+        .edit("core/state/src/packs/appends.rs", "ack.ok_or(stale.clone())?.1", "ack.map_or(&0, |ack| ack.1)"),
+    bug("w4-run-not-fsynced", "a drive acknowledges a run before its fsync", Unit("storage", "drive::tests::appends::acknowledged_run_survives_a_power_cut_at_any_step_of_the_next"))
+        .edit("core/storage/src/drive/append.rs", "file.sync_data().await.map_err(failed)?", "()"),
+    bug("w5-failed-drive-fails-upload", "a run is not read back into the log", Integration("drives::direct::upload_survives_m_drives_that_fail_hang_or_fill_up"))
+        .edit("core/cluster/src/chunk/route.rs", "self.copy_to_log(appender.stop().await).await", "Err(KvError::Unavailable(error.to_string()))"),
+    bug("w5-read-misses-queued-pieces", "pieces that a drive has accepted but not written cannot be read", Integration("drives::direct::upload_survives_if_all_drives_reject_pieces_that_they_have_accepted"))
+        .edit("core/storage/src/drive/read.rs", "self.state.appends.read(&name, &range)", "None::<Bytes>"),
+    bug("w6-open-pack-is-moved", "a fragment is copied while its pack accepts runs", Unit("state", "tests::appends::pack_is_moved_only_after_it_is_closed_and_dropped_only_without_a_lease"))
+        .edit("core/state/src/packs/appends.rs", "row.is_some_and(|row| !row.closed)", "false"),
+    bug("w7-checksum-not-extended", "a claim keeps the old checksums of the files", Integration("drives::direct::scrub_finds_and_rebuilds_a_corrupt_fragment_of_an_appendable_pack"))
+        .edit("core/state/src/packs/appends.rs", "row::Slot { crc64, ..before }", "before"),
+    bug("w7-pack-not-sealed", "a pack is not checked while it accepts runs", Integration("drives::direct::scrub_finds_and_rebuilds_a_corrupt_fragment_of_an_appendable_pack"))
+        .edit("core/state/src/packs/appends.rs", "(Some(layout.to_row()), true)", "(Some(layout.to_row()), false)"),
+    bug("w8-no-footer", "a run ends with zeros", Integration("drives::direct::deletes_free_the_space_of_an_appendable_pack"))
+        .edit("core/cluster/src/pack/append.rs", "appended.suffix(run)", "vec![0; appended.suffix(run).len()].into()"),
+    bug("w9-drive-ignores-longer-file", "a node starts although an idle pack is longer than its row", Integration("drives::direct_recovery::old_data_directory_is_detected_although_no_file_is_new"))
+        .edit("core/drives/src/local/rollback.rs", "len > Some(committed)", "false"),
+    bug("w9-leader-ignores-longer-file", "a leader leases a pack that is longer than its row", Integration("drives::direct_recovery::upload_that_precedes_the_check_of_a_drive_truncates_no_lost_run"))
+        .edit("core/drives/src/leader/lost_runs.rs", "len > Some(committed)", "false"),
+    bug("w9-lease-not-fsynced", "a run is appended before its lease is durable", Integration("drives::direct_recovery::power_cut_with_a_relaxed_fsync_is_not_taken_for_an_old_data_directory"))
+        .edit("core/cluster/src/pack/append.rs", "drives.direct.service()?.sync_log().await?", "()"),
+    bug("w10-gateway-needs-no-lease", "a gateway may append to any file", Integration("drives::direct_cluster::gateway_cannot_append_without_the_lease"))
+        .edit("core/drives/src/manager/appends.rs", "is_from_gateway && piece.offset == piece.start", "false"),
+    // Downloads
+    bug("small-last-part-read-late", "a download reads an inline part only when it reaches it", Integration("drives::packs::download_ends_with_its_small_last_part_although_the_object_is_overwritten"))
+        .edit("core/cluster/src/kv/get.rs", "pieces.pop()", "None::<BoxStream<'static, Result<Bytes, ReadItemError>>>"),
     // Mirrored data directory
     bug("mirror-damage-not-retried", "a checksum error is not retried on another leg", Unit("storage", "mirror::tests::damage::log_is_read_from_another_leg_and_repaired")),
     bug("mirror-leg-counts-before-its-copy", "a new leg is in sync before its files are copied", Unit("storage", "mirror::tests::changes::new_leg_is_equal_although_files_change_during_the_copy")),

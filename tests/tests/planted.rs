@@ -8,6 +8,7 @@ use std::fs;
 use std::path::Path;
 
 use minikv_tests::planted::{self, CaughtBy};
+use minikv_tests::planted_edits::with_edits;
 
 /// The text of all Rust files at or below this path.
 fn sources(path: &Path) -> String {
@@ -52,7 +53,8 @@ fn every_test_that_the_table_names_exists() {
 
 #[test]
 fn table_matches_the_planted_bugs_in_the_core() {
-    let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core");
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let core = workspace.join("core");
     let service = sources(&core.join(planted::crate_dir("service")));
     let mut in_core: BTreeSet<String> = planted_in(&service).collect();
     for entry in fs::read_dir(core).unwrap() {
@@ -60,6 +62,12 @@ fn table_matches_the_planted_bugs_in_the_core() {
         // `base` defines the macro and has only examples.
         if !path.ends_with("base") {
             in_core.extend(planted_in(&sources(&path)));
+        }
+    }
+    for bug in planted::ALL {
+        if let Some(edit) = &bug.edit {
+            let text = sources(&workspace.join(edit.file));
+            in_core.extend(planted_in(&with_edits(edit.file.as_ref(), text).unwrap()));
         }
     }
     let in_table: BTreeSet<String> = planted::ALL.iter().map(|bug| bug.name.to_owned()).collect();

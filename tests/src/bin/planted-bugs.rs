@@ -1,8 +1,9 @@
 //! Checks that every planted bug is caught by the test or simulation that the table names. Exit code 1 if one is not.
 //!
-//! Always true: each binary is built once, with the feature `planted`, before anything runs. A failed build ends the program.
+//! Always true: each binary is built once, with the feature `planted` and from a copy of the sources, before anything
+//! runs. A failed build ends the program.
 //!
-//! Elsewhere: the table (`planted`), what counts as caught (`planted_check`).
+//! Elsewhere: the table (`planted`), the copy (`planted_edits`), what counts as caught (`planted_check`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use clap::Parser;
 use minikv_core::planted::VARIABLE;
 use minikv_tests::planted::{self, CaughtBy, PlantedBug};
 use minikv_tests::planted_check::{Run, verdict};
+use minikv_tests::planted_edits::update_copy;
 
 /// The directory of minikv-tests.
 const PACKAGE: &str = env!("CARGO_MANIFEST_DIR");
@@ -85,6 +87,15 @@ fn count(jobs: u16, bugs: &[&PlantedBug], check: impl Fn(&PlantedBug) -> bool + 
     count.into_inner()
 }
 
+fn target_dir() -> PathBuf {
+    let set = std::env::var_os("CARGO_TARGET_DIR").unwrap_or("target".into());
+    Path::new(PACKAGE).join("..").join(set)
+}
+
+fn edited_sources() -> PathBuf {
+    target_dir().join("planted-sources")
+}
+
 /// Runs cargo with the feature `planted`. Returns the test or non-test executables, keyed by target
 /// name.
 fn cargo(arguments: &[&str], tests: bool) -> Result<BTreeMap<String, PathBuf>, String> {
@@ -92,7 +103,8 @@ fn cargo(arguments: &[&str], tests: bool) -> Result<BTreeMap<String, PathBuf>, S
         .args(arguments)
         .args(["--locked", "--features", "planted"])
         .arg("--message-format=json-render-diagnostics")
-        .current_dir(PACKAGE)
+        .env("CARGO_TARGET_DIR", target_dir())
+        .current_dir(edited_sources().join("tests"))
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| format!("cannot run cargo: {error}"))?;
@@ -117,6 +129,8 @@ struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     fn build(arguments: &'a Arguments, needed: &[&CaughtBy]) -> Result<Runner<'a>, String> {
+        let copied = update_copy(&Path::new(PACKAGE).join(".."), &edited_sources());
+        copied.map_err(|error| format!("cannot copy the sources: {error}"))?;
         let (mut packages, mut integration, mut simulation) = (BTreeSet::new(), false, false);
         for caught_by in needed {
             match caught_by {
