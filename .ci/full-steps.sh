@@ -68,13 +68,21 @@ step_full_disks() {
   tests/full_file_systems.sh "$minikv"
 }
 
-step build-447e5fb full 30 release
-step_build_447e5fb() {
+build_commit() {
   local sources
   sources=$(mktemp -d)
-  git archive 447e5fb | tar -x -C "$sources"
-  cargo build --release --locked --quiet --manifest-path "$sources/Cargo.toml" --target-dir "$CARGO_TARGET_DIR/447e5fb" --bin minikv
+  git archive "$1" | tar -x -C "$sources"
+  cargo build --release --locked --quiet --manifest-path "$sources/Cargo.toml" --target-dir "$CARGO_TARGET_DIR/$1" --bin minikv
   rm -r "$sources"
+}
+step build-447e5fb full 30 release
+step_build_447e5fb() { build_commit 447e5fb; }
+step build-fe3897d full 30 release
+step_build_fe3897d() { build_commit fe3897d; }
+
+step upgrade-with-drives full 30 build-fe3897d
+step_upgrade_with_drives() {
+  with_clients python compat-tests/drives.py "$minikv" --only direct_writes --packing "$CARGO_TARGET_DIR/fe3897d/release/minikv"
 }
 
 # Every pair of drives, and an upgrade from version 0.2 to drives.

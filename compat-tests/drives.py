@@ -3,9 +3,11 @@
   drives.py BINARY                      one node with six drives, and three nodes with three drives each
   drives.py BINARY --every-pair         wipes all 15 pairs of the six drives instead of three pairs
   drives.py BINARY --earlier BINARY     also upgrades a cluster of an earlier version under load, and gives it drives
+  drives.py BINARY --packing BINARY     also upgrades a cluster that has drives but no direct writes, under large uploads
 """
 
 import argparse
+import base64
 import filecmp
 import itertools
 import json
@@ -17,6 +19,7 @@ import sys
 import tempfile
 import threading
 import time
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -63,6 +66,12 @@ class Node(Server):
         done = self.run(topic, "status", "--json")
         assert done.stdout, done.stderr
         return json.loads(done.stdout)
+
+    def metric(self, name):
+        headers = {"Authorization": "Basic " + base64.b64encode(f"{ACCESS}:{SECRET}".encode()).decode()}
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(urllib.request.Request(f"http://{self.http}/metrics", headers=headers), timeout=30) as response:
+            return sum(float(line.split()[-1]) for line in response.read().decode().splitlines() if line.startswith(name))
 
     def aws(self, *arguments):
         line = [Path(sys.executable).with_name("aws"), "--endpoint-url", f"http://{self.s3}", "s3", *arguments]
@@ -173,7 +182,7 @@ def cluster_survives_a_lost_node_again_after_replacing_it(stack, home, options):
     new.read_back()
 
 
-def work(nodes, name, done):
+def work(nodes, name, done, largest=100_000):
     """Writes and reads 20 keys until `done` is set, trying the next node after a failure. Returns the numbers of requests and retries."""
     config = Config(retries={"total_max_attempts": 1}, proxies={}, read_timeout=30)
     session = boto3.Session(ACCESS, SECRET, region_name="us-east-1")
@@ -192,12 +201,17 @@ def work(nodes, name, done):
                 counts[1] += 1
                 time.sleep(0.2 * 2**attempt)
 
+    def check(key):
+        assert call(lambda s3, key: s3.get_object(Bucket="load", Key=key)["Body"].read(), key) == values[key], key
+
     while not done.wait(0.05):
         key = f"{name}-{chance.randrange(20)}"
         if key in values:
-            assert call(lambda s3, key: s3.get_object(Bucket="load", Key=key)["Body"].read(), key) == values[key], key
-        values[key] = chance.randbytes(chance.choices([100, 5000, 100_000], [5, 4, 1])[0])
+            check(key)
+        values[key] = chance.randbytes(chance.choices([100, 5000, largest], [5, 4, 1])[0])
         call(lambda s3, key: s3.put_object(Bucket="load", Key=key, Body=values[key]), key)
+    for key in values:
+        check(key)
     return counts
 
 
@@ -236,15 +250,48 @@ def earlier_cluster_is_upgraded_and_shrinks_while_clients_work(stack, home, opti
     nodes[1].read_back()
 
 
+def cluster_with_drives_is_upgraded_to_direct_writes_while_clients_work(stack, home, options):
+    nodes, done = start_cluster(stack, home, options.packing, with_drives=True), threading.Event()
+    nodes[0].wait_for_full_redundancy(9)
+    nodes[0].upload("packed", SIZES)
+    nodes[0].command("drive", "flush")
+    nodes[0].aws("mb", "s3://load")
+
+    def direct_bytes():
+        return [node.metric("minikv_erasure_direct_bytes_total") for node in nodes]
+
+    with ThreadPoolExecutor(3) as pool:
+        clients = [pool.submit(work, nodes, name, done, 6 * MIB) for name in "abc"]
+        try:
+            for node in nodes:
+                time.sleep(10)
+                node.stop()
+                node.start_in_cluster(options.binary, *node.drives())
+                node.wait_for_three_replicas()
+                node.wait_for_full_redundancy(9)
+            assert not any(direct_bytes())
+            nodes[0].command("cluster", "upgrade")
+            until("every node writes to the drives", lambda: all(direct_bytes()))
+        finally:
+            done.set()
+        requests, retries = map(sum, zip(*(client.result() for client in clients), strict=True))
+    print(f"  {requests} requests, {retries} retries, none failed")
+    nodes[0].upload("direct", SIZES)
+    nodes[0].kill()
+    nodes[1].read_back()
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--every-pair", action="store_true")
     parser.add_argument("--earlier", type=os.path.abspath)
+    parser.add_argument("--packing", type=os.path.abspath)
     parser.add_argument("--only", metavar="WORD", default="", help="run only the tests whose name contains WORD")
     options = parser.parse_args()
     tests = [one_node_survives_any_two_wiped_drives, cluster_survives_a_lost_node_again_after_replacing_it]
     tests += [earlier_cluster_is_upgraded_and_shrinks_while_clients_work] if options.earlier else []
+    tests += [cluster_with_drives_is_upgraded_to_direct_writes_while_clients_work] if options.packing else []
     tests = [test for test in tests if options.only in test.__name__]
     for test in tests:
         with tempfile.TemporaryDirectory(prefix="minikv-drives.") as name, ExitStack() as stack:
