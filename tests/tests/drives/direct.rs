@@ -423,10 +423,10 @@ fn uploads_wait_for_busy_drives_instead_of_going_to_the_log() {
         let mut options = options(6);
         options.limits.packs = PackLimits::default();
         let machine = Machine::ready(options).await;
-        let slow = MountHealth::Slow(Duration::from_millis(500));
+        let slow = MountHealth::Slow(Duration::from_millis(250));
         machine.set_health(&[0, 1, 2, 3, 4, 5], slow);
         // A simulated machine admits 16 at once.
-        let (body, began) = (content(0, 4 << 20), clock::now());
+        let (body, began) = (content(0, (4 << 20) + 4), clock::now());
         let uploads = (0..40).map(|n| machine.put_direct(n, body.clone()));
         assert!(join_all(uploads).await.iter().all(Result::is_ok));
         assert!(
