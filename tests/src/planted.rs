@@ -234,8 +234,8 @@ pub static ALL: &[PlantedBug] = &[
         .edit("core/cluster/src/pack/append.rs", "appended.suffix(run)", "vec![0; appended.suffix(run).len()].into()"),
     bug("w9-drive-ignores-longer-file", "a node starts although an idle pack is longer than its row", Integration("drives::direct_recovery::old_data_directory_is_detected_although_no_file_is_new"))
         .edit("core/drives/src/local/rollback.rs", "len > Some(committed)", "false"),
-    bug("w9-leader-ignores-longer-file", "a leader leases a pack that is longer than its row", Integration("drives::direct_recovery::upload_that_precedes_the_check_of_a_drive_truncates_no_lost_run"))
-        .edit("core/drives/src/leader/lost_runs.rs", "len > Some(committed)", "false"),
+    bug("w9-leader-checks-no-file", "a leader leases, closes or drops a pack whose files may be longer than its row", Integration("drives::direct_recovery::pack_that_looks_empty_is_not_dropped_before_its_files_are_checked"))
+        .edit("core/drives/src/leader/lost_runs.rs", "self.has_placed(pack)", "true"),
     bug("w9-lease-not-fsynced", "a run is appended before its lease is durable", Integration("drives::direct_recovery::power_cut_with_a_relaxed_fsync_is_not_taken_for_an_old_data_directory"))
         .edit("core/cluster/src/pack/append.rs", "drives.direct.service()?.sync_log().await?", "()"),
     bug("w10-gateway-needs-no-lease", "a gateway may append to any file", Integration("drives::direct_cluster::gateway_cannot_append_without_the_lease"))

@@ -159,3 +159,29 @@ fn upload_that_precedes_the_check_of_a_drive_truncates_no_lost_run() {
         assert!(machine.status().await.orphan_bytes > 0);
     });
 }
+
+#[test]
+fn pack_that_looks_empty_is_not_dropped_before_its_files_are_checked() {
+    run(22, async {
+        let mut options = options(3);
+        options.limits.sweep_every = Duration::from_secs(1);
+        let machine = Machine::ready(options.clone()).await;
+        let manager = machine.node.drives();
+        manager.set_snapshots(Some(0), None).await.unwrap();
+        let keys = machine.keys_of_one_shard(2);
+        machine.append_all(&keys[..1]).await;
+        let old = SimMounts::new(machine.disks.root().after_kill());
+        machine.append_all(&keys[1..]).await;
+        let drives = machine.kill().mounts();
+        let newer = fragment_files(&drives[0].1);
+
+        let machine = Machine::start(old, options).await.unwrap();
+        machine.delete(keys[0]).await;
+        clock::sleep(Duration::from_secs(60)).await;
+        for (path, drive) in &drives {
+            machine.disks.mount(path, drive.clone()).unwrap();
+        }
+        clock::sleep(Duration::from_secs(90)).await;
+        assert_eq!(fragment_files(&drives[0].1), newer);
+    });
+}

@@ -105,7 +105,9 @@ fn scrub_finds_and_rebuilds_a_corrupt_fragment() {
 #[test]
 fn download_ends_with_its_small_last_part_although_the_object_is_overwritten() {
     run(5, async {
-        let machine = Machine::packed(options(3), 0..0).await;
+        let mut options = options(3);
+        options.limits.sweep_every = Duration::from_secs(1);
+        let machine = Machine::ready(options).await;
         let (kv, bytes) = (machine.node.kv(), content(1, 972));
         put_in_parts(&kv, &machine.bucket, "1".into(), bytes.clone(), "etag")
             .await
@@ -114,6 +116,7 @@ fn download_ends_with_its_small_last_part_although_the_object_is_overwritten() {
         let mut pieces = kv.content(&version.await.unwrap().unwrap(), 0..972);
         let first = pieces.next().await.unwrap().unwrap();
         machine.put(1, content(2, 100)).await.unwrap();
+        clock::sleep(Duration::from_secs(5)).await;
         let last = pieces.next().await.unwrap().unwrap();
         assert!([first, last].concat() == bytes);
     });
