@@ -50,6 +50,20 @@ pub mod append {
     include!("generated/minikv.append.rs");
 }
 
+/// The key index and pages of listings, which are not part of the public API.
+#[doc(hidden)]
+#[allow(clippy::all, reason = "generated")]
+pub mod listing {
+    include!("generated/minikv.listing.rs");
+}
+
+/// Rate limits of tenants, which are not part of the public API.
+#[doc(hidden)]
+#[allow(clippy::all, reason = "generated")]
+pub mod rates {
+    include!("generated/minikv.rates.rs");
+}
+
 /// Backup requests and pages.
 #[allow(clippy::all, reason = "generated")]
 pub mod backup {

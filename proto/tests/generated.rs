@@ -10,12 +10,14 @@ use std::path::Path;
 
 use prost::Message;
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 12] = [
     "minikv/append.proto",
     "minikv/backup.proto",
     "minikv/control.proto",
     "minikv/drive.proto",
+    "minikv/listing.proto",
     "minikv/packs.proto",
+    "minikv/rates.proto",
     "minikv/row.proto",
     "minikv/snapshot.proto",
     "minikv/entry.proto",

@@ -8,8 +8,8 @@
 //!   every replica.
 //! * A `TryAgain` changes nothing at all. A rejection changes only its session and the stage that
 //!   it claimed.
-//! * An entry takes at most `MAX_OPERATIONS` engine operations. Longer work continues in further
-//!   entries.
+//! * An entry takes at most `MAX_OPERATIONS` engine operations, besides its writes to the key index
+//!   (but see `transact::MAX_INLINE_PUTS`). Longer work continues in further entries.
 //!
 //! Elsewhere: the context that rules run in (`apply_context`), the rows they read and write (`write_set`).
 
@@ -21,6 +21,7 @@ use minikv_storage::engine::{EngineError, View};
 use super::apply_context::{ApplyContext, Stop, unsupported};
 use super::apply_result::{ApplyResult, Done};
 use super::entry::{Body, Entry};
+use super::key_index;
 use super::packs::{self, appends};
 use super::session::CommandAdmission;
 
@@ -78,7 +79,10 @@ pub fn apply(view: &dyn View, group: &GroupContext, entry: &Entry) -> Result<App
         .ok_or(ApplyError::UnknownEntry { index: group.index })?;
     let mut applying = ApplyContext::new(view, group, entry);
     match run(&mut applying, entry, body) {
-        Ok(answer) => Ok(applying.finish(answer)),
+        Ok(answer) => {
+            applying.update_key_index()?;
+            Ok(applying.finish(answer))
+        }
         Err(Stop::TryAgain(again)) => {
             applying.undo();
             Ok(applying.finish(ApplyResult::TryAgain(again)))
@@ -187,6 +191,7 @@ fn apply_rules(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
         Body::PutTenant(put) => applying.put_tenant(put),
         Body::PutOpaque(put) if put.table == appends::TABLE => applying.change_appendable(put),
         Body::PutOpaque(put) if put.table == packs::COMMAND_TABLE => applying.pack_command(put),
+        Body::PutOpaque(put) if put.table == key_index::BUILD_TABLE => applying.build_key_index(),
         Body::PutOpaque(put) => applying.put_opaque(put),
         Body::PutCredential(put) => applying.put_credential(put),
         Body::PutNode(put) => applying.put_node(put),

@@ -111,6 +111,8 @@ pub(super) struct ApplyContext<'a> {
     /// The number of timers that this entry has set so far.
     timers: u32,
     buckets: Vec<LoadedBucket>,
+    /// The shard that was read last. No entry both changes a shard's row and writes keys.
+    vshard: Option<(VShard, row::Vshard)>,
 }
 
 struct LoadedBucket {
@@ -141,6 +143,7 @@ impl<'a> ApplyContext<'a> {
             frees: 0,
             timers: 0,
             buckets: Vec::new(),
+            vshard: None,
         }
     }
 
@@ -209,11 +212,8 @@ impl<'a> ApplyContext<'a> {
 
     /// The next version's position among all writes of a shard.
     pub fn next_seq(&mut self, vshard: VShard) -> Result<u64, Stop> {
-        let key = keys::vshard(vshard);
-        let row: row::Vshard = self
-            .ledger
-            .row(&key)?
-            .ok_or_else(|| damaged(&key, "no such vshard here"))?;
+        let row = self.vshard_row(vshard)?;
+        let row = row.ok_or_else(|| damaged(&keys::vshard(vshard), "no such vshard here"))?;
         let since = self.group.index.saturating_sub(row.since_index);
         let seq = row.seq_base + (since << SEQ_SHIFT) + self.writes;
         self.writes += 1;
@@ -241,11 +241,18 @@ impl<'a> ApplyContext<'a> {
 
     // ---- targets ----
 
+    fn vshard_row(&mut self, vshard: VShard) -> Result<Option<row::Vshard>, EngineError> {
+        if self.vshard.is_none_or(|(last, _)| last != vshard) {
+            let row = self.ledger.row(&keys::vshard(vshard))?;
+            self.vshard = row.map(|row| (vshard, row));
+        }
+        Ok(self.vshard.map(|(_, row)| row))
+    }
+
     /// The shard of a target, if this group owns it at the epoch that the command was planned with.
     pub fn locate(&mut self, target: &wire::Target) -> Result<VShard, Stop> {
         let vshard = VShard::of(BucketId(target.bucket), &target.key);
-        let row: Option<row::Vshard> = self.ledger.row(&keys::vshard(vshard))?;
-        let row = row.ok_or(TryAgain::Moved(0))?;
+        let row = self.vshard_row(vshard)?.ok_or(TryAgain::Moved(0))?;
         let frozen = row.state != row::VshardState::VshardOwned as i32;
         if frozen || row.epoch != target.vshard_epoch {
             return Err(TryAgain::Moved(row.epoch).into());

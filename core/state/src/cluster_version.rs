@@ -19,6 +19,7 @@
 //!   version 12  corrections of a group's time
 //!   version 13  appendable packs
 //!   version 14  small objects in packs; records of who placed fragments
+//!   version 15  the key index; pages that replicas compute; long entries of puts; rate limits of tenants
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -31,7 +32,7 @@ use minikv_storage::engine::{EngineError, View};
 use super::entry::Body;
 use super::packs::{self, appends};
 use super::write_set::decode;
-use super::{group_time, identity, keys, read, ttl};
+use super::{group_time, identity, key_index, keys, read, ttl};
 
 /// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -41,7 +42,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(14);
+    pub const NEWEST: ClusterVersion = ClusterVersion(15);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -87,6 +88,10 @@ pub const TIME_CORRECTIONS: ClusterVersion = ClusterVersion(12);
 pub const DIRECT_WRITES: ClusterVersion = ClusterVersion(13);
 /// The commands of `packs::command` need this version.
 pub const PACK_COMMANDS: ClusterVersion = ClusterVersion(14);
+/// The key index needs this version. So do requests for a page of a listing.
+pub const KEY_INDEX: ClusterVersion = ClusterVersion(15);
+/// Rate limits of tenants need this version. An older build would ignore them.
+pub const TENANT_RATES: ClusterVersion = ClusterVersion(15);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -102,6 +107,7 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::PutOpaque(put) if put.table == u32::from(group_time::TABLE) => TIME_CORRECTIONS,
         Body::PutOpaque(put) if put.table == appends::TABLE => DIRECT_WRITES,
         Body::PutOpaque(put) if put.table == packs::COMMAND_TABLE => PACK_COMMANDS,
+        Body::PutOpaque(put) if put.table == key_index::BUILD_TABLE => KEY_INDEX,
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
         Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
         Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,

@@ -19,12 +19,16 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use bytes::Bytes;
+use minikv_base::types::ListRequest;
+use minikv_proto::listing::Line;
 use minikv_storage::engine::EngineError;
 
 use crate::intent::TxnRef;
+use crate::read::{Decisions, Lookup, Visible, visible};
+use crate::write_set::{damaged, decode};
 
-/// The maximum number of rows that one page reads. At the limit, the page ends and says where to
-/// continue.
+/// The maximum number of rows that one page reads, counting each seek as a row. At the limit, the page
+/// ends and says where to continue.
 pub(super) const MAX_ROWS_PER_PAGE: u32 = 20_000;
 /// Keys that a source may skip before it reports its progress.
 pub(super) const MAX_KEYS_PASSED: u32 = 32;
@@ -50,6 +54,33 @@ impl From<EngineError> for Stopped {
     }
 }
 
+/// The number of lines on a page for which `max` were requested.
+pub(super) fn page_size(max: u32) -> usize {
+    max.clamp(1, 1000) as usize
+}
+
+pub(super) fn prefix_line(prefix: Bytes) -> Line {
+    Line {
+        key: prefix,
+        ..Line::default()
+    }
+}
+
+/// The visible state of a `current` row.
+pub(super) fn visible_row(
+    row_key: &[u8],
+    row: Bytes,
+    decisions: &Decisions,
+) -> Result<Visible, Stopped> {
+    match visible(row_key, decode(row_key, row)?, decisions)? {
+        Lookup::Known(seen) => Ok(seen),
+        Lookup::Undecided(mut txns) => match txns.pop() {
+            Some(txn) => Err(Stopped::Undecided(txn)),
+            None => Err(damaged(row_key, "intent").into()),
+        },
+    }
+}
+
 /// The items of one shard, in key order.
 pub(super) trait ListSource {
     type Item;
@@ -65,6 +96,13 @@ pub(super) struct RollUp<'a> {
 }
 
 impl RollUp<'_> {
+    pub fn new(request: &ListRequest) -> RollUp<'_> {
+        RollUp {
+            prefix: &request.prefix,
+            delimiter: &request.delimiter,
+        }
+    }
+
     /// The prefix that stands for `key`, with the delimiter, if `key` is rolled up.
     pub fn of<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
         let rest = key.strip_prefix(self.prefix)?;
@@ -122,11 +160,12 @@ pub(super) fn merge<S: ListSource>(
             pull(sources, at, &mut items, &mut heads, &mut rows_read)?;
             continue;
         };
+        let is_spent = rows_read > MAX_ROWS_PER_PAGE && !page.lines.is_empty();
+        if page.lines.len() == max || is_spent {
+            page.truncated = true;
+            return Ok(page);
+        }
         if let Some(prefix) = roll_up.of(&key) {
-            if page.lines.len() == max {
-                page.truncated = true;
-                return Ok(page);
-            }
             let prefix = key.slice_ref(prefix);
             page.lines.push(ListLine::Prefix(prefix.clone()));
             pull_past(sources, at, &prefix, &mut items, &mut heads, &mut rows_read)?;
@@ -140,10 +179,6 @@ pub(super) fn merge<S: ListSource>(
                 }
             }
             continue;
-        }
-        if page.lines.len() == max {
-            page.truncated = true;
-            return Ok(page);
         }
         page.lines.push(ListLine::Item(item));
         pull(sources, at, &mut items, &mut heads, &mut rows_read)?;
@@ -180,5 +215,6 @@ fn pull_past<S: ListSource>(
     rows_read: &mut u32,
 ) -> Result<(), Stopped> {
     sources[at].skip_past(prefix);
+    *rows_read += 1;
     pull(sources, at, items, heads, rows_read)
 }

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use minikv_base::ids::VShard;
 use minikv_base::types::{ListItem, ListPage, ListPoint};
 
-use super::list_versions::point_after;
+use super::list_page::point_after;
 
 /// How many times the groups are queried to check whether an item follows a full page. Each query
 /// reads a bounded number of rows, so if very many delete markers follow, the page is reported as

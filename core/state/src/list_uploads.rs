@@ -7,7 +7,7 @@ use minikv_proto::row;
 use minikv_storage::engine::{EngineError, RowIter, View};
 
 use super::keys::{self, KeyRange};
-use super::list::{ListLine, ListSource, ListStep, RollUp, Stopped, merge};
+use super::list::{ListLine, ListSource, ListStep, RollUp, Stopped, merge, page_size};
 use super::write_set::{damaged, decode};
 
 pub fn page(
@@ -24,7 +24,7 @@ pub fn page(
         .iter()
         .filter_map(|&vshard| Uploads::begin(view, vshard, bucket, request, &roll_up))
         .collect();
-    let lines = match merge(&mut sources, &roll_up, request.max.clamp(1, 1000) as usize) {
+    let lines = match merge(&mut sources, &roll_up, page_size(request.max)) {
         Ok(lines) => lines,
         Err(Stopped::Engine(error)) => return Err(error),
         Err(Stopped::Undecided(_)) => return Err(damaged(b"", "an upload cannot have an intent")),

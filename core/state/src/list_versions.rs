@@ -1,17 +1,23 @@
-//! Lists objects, or all versions and delete markers, in the shards of one group.
+//! Lists objects, or all versions and delete markers, by merging the shards of one group.
 
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, VShard};
-use minikv_base::types::{ListItem, ListPage, ListPoint, ListRequest, Version};
+use minikv_base::types::{ListPage, ListRequest};
+use minikv_proto::listing::{Line, Page};
 use minikv_proto::row;
 use minikv_storage::engine::skip_scan::SkipScan;
 use minikv_storage::engine::{EngineError, View};
 
 use super::keys::{self, KeyRange};
-use super::list::{ListLine, ListSource, ListStep, MAX_KEYS_PASSED, RollUp, Stopped, merge};
-use super::read::{Decisions, Lookup, Visible, version_of_row, visible};
+use super::list::{
+    ListLine, ListSource, ListStep, MAX_KEYS_PASSED, RollUp, Stopped, merge, page_size,
+    prefix_line, visible_row,
+};
+use super::list_page::GroupListing;
+use super::read::{Decisions, Lookup, Visible};
 use super::write_set::{damaged, decode};
 
+/// A page of these shards, which may be only some of the group's.
 pub fn page(
     view: &dyn View,
     vshards: &[VShard],
@@ -19,61 +25,38 @@ pub fn page(
     request: &ListRequest,
     decisions: &Decisions,
 ) -> Result<Lookup<ListPage>, EngineError> {
-    let roll_up = RollUp {
-        prefix: &request.prefix,
-        delimiter: &request.delimiter,
+    let listing = GroupListing {
+        vshards: vshards.to_vec(),
+        bucket,
+        request: request.clone(),
+        decisions: decisions.clone(),
     };
+    listing.parse(listing.read_shards(view)?)
+}
+
+pub(super) fn merge_shards(
+    view: &dyn View,
+    vshards: &[VShard],
+    bucket: BucketId,
+    request: &ListRequest,
+    decisions: &Decisions,
+) -> Result<Page, Stopped> {
+    let roll_up = RollUp::new(request);
     let mut sources: Vec<Versions> = vshards
         .iter()
         .filter_map(|&vshard| Versions::begin(view, vshard, bucket, request, &roll_up, decisions))
         .collect();
-    let lines = match merge(&mut sources, &roll_up, request.max.clamp(1, 1000) as usize) {
-        Ok(lines) => lines,
-        Err(Stopped::Engine(error)) => return Err(error),
-        Err(Stopped::Undecided(txn)) => return Ok(Lookup::Undecided(vec![txn])),
-    };
-    let items: Vec<ListItem> = lines
-        .lines
-        .into_iter()
-        .map(|line| match line {
-            ListLine::Item(version) => ListItem::Version(version),
-            ListLine::Prefix(prefix) => ListItem::Prefix(prefix),
-        })
-        .collect();
-    let resume = lines.truncated.then(|| match (lines.passed, items.last()) {
-        (Some(after), _) => ListPoint {
-            after,
-            after_version: None,
-            after_hidden: true,
-        },
-        (None, Some(last)) => point_after(last, request.versions),
-        (None, None) => ListPoint {
-            after: request.after.clone(),
-            after_version: request.after_version,
-            after_hidden: request.after_hidden,
-        },
+    let merged = merge(&mut sources, &roll_up, page_size(request.max))?;
+    let lines = merged.lines.into_iter().map(|line| match line {
+        ListLine::Item(line) => line,
+        ListLine::Prefix(prefix) => prefix_line(prefix),
     });
-    Ok(Lookup::Known(ListPage {
-        items,
-        truncated: resume.is_some(),
-        resume,
-    }))
-}
-
-/// Where the next page begins after one that ended with `item`.
-pub(super) fn point_after(item: &ListItem, versions: bool) -> ListPoint {
-    match item {
-        ListItem::Version(version) => ListPoint {
-            after: version.key.clone(),
-            after_version: versions.then_some(version.id),
-            after_hidden: false,
-        },
-        ListItem::Prefix(prefix) => ListPoint {
-            after: prefix.clone(),
-            after_version: None,
-            after_hidden: false,
-        },
-    }
+    Ok(Page {
+        lines: lines.collect(),
+        truncated: merged.truncated,
+        passed: merged.passed,
+        ..Page::default()
+    })
 }
 
 /// The versions of one shard, by key, newest first.
@@ -174,19 +157,12 @@ impl<'a> Versions<'a> {
         let Some((_, key)) = keys::parse_current(&row_key) else {
             return Err(damaged(&row_key, "key of a version").into());
         };
-        let seen = match visible(&row_key, decode(&row_key, row)?, self.decisions)? {
-            Lookup::Known(seen) => seen,
-            Lookup::Undecided(mut txns) => match txns.pop() {
-                Some(txn) => return Err(Stopped::Undecided(txn)),
-                None => return Err(damaged(&row_key, "intent").into()),
-            },
-        };
         let Visible {
             mut newest,
             ttl_ms,
             replaced_seq,
             ..
-        } = seen;
+        } = visible_row(&row_key, row, self.decisions)?;
         self.listed = 0;
         if let Some((_, seq)) = self.resume_within.take_if(|(within, _)| *within == key) {
             let before = newest.len();
@@ -202,14 +178,15 @@ impl<'a> Versions<'a> {
         Ok(true)
     }
 
-    fn item(&mut self, version: row::Version) -> Result<ListStep<Box<Version>>, Stopped> {
-        let is_latest = self.listed == 0;
+    fn item(&mut self, version: row::Version) -> ListStep<Line> {
+        let line = Line {
+            key: self.key.clone(),
+            version: Some(version),
+            is_latest: self.listed == 0,
+            ttl_ms: self.ttl_ms,
+        };
         self.listed += 1;
-        let key = self.key.clone();
-        let (vshard, bucket) = (self.vshard, self.bucket);
-        let version = version_of_row(vshard, bucket, key.clone(), version, is_latest, self.ttl_ms)
-            .map_err(|malformed| damaged(&key, malformed.0))?;
-        Ok(ListStep::Item(key, Box::new(version)))
+        ListStep::Item(self.key.clone(), line)
     }
 
     fn next_older(&mut self, rows_read: &mut u32) -> Result<Option<row::Version>, Stopped> {
@@ -241,23 +218,22 @@ fn past_key(vshard: VShard, bucket: BucketId, key: &[u8]) -> (Bytes, Bytes) {
 }
 
 impl ListSource for Versions<'_> {
-    // Boxed, because an item moves through two merges.
-    type Item = Box<Version>;
+    type Item = Line;
 
-    fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Box<Version>>, Stopped> {
+    fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Line>, Stopped> {
         let mut passed = 0;
         loop {
             if self.all_versions {
                 if let Some(version) = self.newest.next() {
-                    return self.item(version);
+                    return Ok(self.item(version));
                 }
                 if let Some(version) = self.next_older(rows_read)? {
-                    return self.item(version);
+                    return Ok(self.item(version));
                 }
             } else if let Some(newest) = self.newest.next().filter(|newest| !newest.delete_marker) {
                 // Only the newest version is listed, so drop the older versions of this key.
                 self.newest = Vec::new().into_iter();
-                return self.item(newest);
+                return Ok(self.item(newest));
             }
             if passed >= MAX_KEYS_PASSED {
                 return Ok(ListStep::Passed(self.key.clone()));

@@ -11,16 +11,19 @@ use minikv_proto::{entry as wire, row};
 
 use super::apply_context::{ApplyContext, Stop, unsupported, written};
 use super::apply_result::Done;
-use super::conditions;
 use super::put::checked;
+use super::{conditions, keys};
 
 /// Maximum number of checks and writes per group. Each may take a dozen engine operations.
 pub const MAX_ITEMS: usize = 64;
+/// The limit for an entry that has only inline puts. They are cheap enough to exceed `MAX_OPERATIONS`.
+pub const MAX_INLINE_PUTS: usize = 192;
 
 impl ApplyContext<'_> {
     pub fn transact(&mut self, transact: &wire::Transact) -> Result<Done, Stop> {
         let part = transact.part.as_ref().ok_or(Malformed("no part"))?;
-        check_part(part)?;
+        let is_long = part.writes.len() > MAX_ITEMS && self.allows_long_entry(part)?;
+        check_part_within(part, if is_long { MAX_INLINE_PUTS } else { MAX_ITEMS })?;
         if part.close_bucket != 0 {
             return Err(unsupported("deleting a bucket in one group"));
         }
@@ -33,7 +36,7 @@ impl ApplyContext<'_> {
         for write in &part.writes {
             let place = self.place(write.target.as_ref())?;
             let current = self.current(&place)?;
-            let version = match write.kind.as_ref().ok_or(Malformed("no write"))? {
+            answers.push(match write.kind.as_ref().ok_or(Malformed("no write"))? {
                 wire::write::Kind::Put(put) => {
                     let new = checked(put.version.as_ref())?;
                     let mut version = self.next_version(&place, &current)?;
@@ -41,14 +44,35 @@ impl ApplyContext<'_> {
                         self.take_content(&place, put.content.as_ref(), new.size, b"")?;
                     mark_shared(&mut version, pieces);
                     self.describe(&place, &mut version, new, new.lock)?;
-                    self.install(&place, current, version.clone(), new.ttl_ms)?;
-                    Some(version)
+                    let answer = written(&place, &version);
+                    self.install(&place, current, version, new.ttl_ms)?;
+                    Some(answer)
                 }
-                wire::write::Kind::Delete(_) => self.delete_key(&place, current)?,
-            };
-            answers.push(version.map(|version| written(&place, &version)));
+                wire::write::Kind::Delete(_) => {
+                    let marker = self.delete_key(&place, current)?;
+                    marker.map(|marker| written(&place, &marker))
+                }
+            });
         }
         Ok(Done::Transacted(answers))
+    }
+
+    /// Older builds reject a long entry, and must get the same result. None of them can have applied
+    /// the entry that began the key index.
+    fn allows_long_entry(&mut self, part: &wire::TxnPart) -> Result<bool, Stop> {
+        let is_inline_put = |write: &wire::Write| match &write.kind {
+            Some(wire::write::Kind::Put(put)) => {
+                let kind = put
+                    .content
+                    .as_ref()
+                    .and_then(|content| content.kind.as_ref());
+                !matches!(kind, Some(wire::new_content::Kind::Staged(_)))
+            }
+            _ => false,
+        };
+        Ok(part.checks.is_empty()
+            && part.writes.iter().all(is_inline_put)
+            && self.ledger.get(&keys::key_index())?.is_some())
     }
 
     pub fn check(&mut self, number: usize, check: &wire::Check) -> Result<(), Stop> {
@@ -92,7 +116,11 @@ pub(super) fn inline_pieces(part: &wire::TxnPart) -> u32 {
 /// Checks that a part is within the size limit and writes no key twice, because a key can hold only
 /// one intent.
 pub(super) fn check_part(part: &wire::TxnPart) -> Result<(), Stop> {
-    if part.checks.len() + part.writes.len() > MAX_ITEMS {
+    check_part_within(part, MAX_ITEMS)
+}
+
+fn check_part_within(part: &wire::TxnPart, max_items: usize) -> Result<(), Stop> {
+    if part.checks.len() + part.writes.len() > max_items {
         return Err(unsupported("more than 64 checks and writes in one group"));
     }
     let mut seen: BTreeSet<(u64, &Bytes)> = BTreeSet::new();

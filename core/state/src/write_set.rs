@@ -6,6 +6,7 @@
 //! * The old value of every changed row is known, so the digest can be kept up to date.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use minikv_storage::engine::digest;
@@ -108,11 +109,30 @@ impl<'a> WriteSet<'a> {
         touched.now = None;
     }
 
+    /// Changes a row that this entry has not touched, and whose value the caller knows. Saves a read.
+    pub fn replace(&mut self, key: Bytes, before: Option<Bytes>, now: Option<Bytes>) {
+        debug_assert!(
+            self.view.get(&key).ok().is_none_or(|row| row == before),
+            "the row has another value"
+        );
+        self.rows.insert(key, Touched { before, now });
+    }
+
+    /// The rows that differ from the original, each with its original and its new value.
+    pub fn changed(&self) -> impl Iterator<Item = (&Bytes, Option<&Bytes>, Option<&Bytes>)> {
+        let rows = self.rows.iter().filter(|(_, row)| row.before != row.now);
+        rows.map(|(key, row)| (key, row.before.as_ref(), row.now.as_ref()))
+    }
+
     fn change(&mut self, key: Bytes, now: Option<Bytes>) -> Result<(), EngineError> {
-        self.get(&key)?;
         self.operations += 1;
-        if let Some(touched) = self.rows.get_mut(&key) {
-            touched.now = now;
+        match self.rows.entry(key) {
+            Entry::Occupied(touched) => touched.into_mut().now = now,
+            Entry::Vacant(untouched) => {
+                self.operations += 1;
+                let before = self.view.get(untouched.key())?;
+                untouched.insert(Touched { before, now });
+            }
         }
         Ok(())
     }

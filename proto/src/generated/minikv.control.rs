@@ -38,7 +38,7 @@ pub struct DataDirSpace {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {
-    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22")]
+    #[prost(oneof = "request::What", tags = "1, 2, 3, 10, 20, 21, 22, 30")]
     pub what: ::core::option::Option<request::What>,
 }
 /// Nested message and enum types in `Request`.
@@ -62,11 +62,14 @@ pub mod request {
         Append(super::super::append::Piece),
         #[prost(message, tag = "22")]
         ReadLength(super::super::drive::FragmentFile),
+        /// Listings.
+        #[prost(message, tag = "30")]
+        List(super::super::listing::PageRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
-    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22")]
+    #[prost(oneof = "response::What", tags = "1, 2, 3, 10, 20, 21, 22, 30")]
     pub what: ::core::option::Option<response::What>,
 }
 /// Nested message and enum types in `Response`.
@@ -90,6 +93,9 @@ pub mod response {
         Appended(super::super::append::PieceWritten),
         #[prost(message, tag = "22")]
         Length(super::super::append::FileLength),
+        /// Listings.
+        #[prost(message, tag = "30")]
+        Page(super::super::listing::Page),
     }
 }
 /// Sent by a node that has just started, and may have forgotten votes and entries.

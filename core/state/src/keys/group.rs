@@ -25,6 +25,8 @@ const FEED: u8 = 0x0F;
 const CHANGE: u8 = 0x10;
 const TIMER: u8 = 0x11;
 const TIME: u8 = 0x13;
+const KEY_INDEX: u8 = 0x15;
+const INDEXED_KEY: u8 = 0x16;
 
 /// The group itself.
 pub fn the_group() -> Bytes {
@@ -257,4 +259,31 @@ pub fn changes_from(index: u64, ordinal: u32) -> KeyRange {
 /// Index and ordinal of a `change` row.
 pub fn parse_change(row_key: &[u8]) -> Option<(u64, u32)> {
     parse_item(group_fields(row_key, CHANGE)?)
+}
+
+/// How much of the key index exists.
+pub(crate) fn key_index() -> Bytes {
+    Key::new(SPACE, KEY_INDEX, 0).done()
+}
+
+/// A key in the index. It is not escaped, because nothing follows it.
+pub(crate) fn indexed_key(bucket: BucketId, key: &[u8]) -> Bytes {
+    indexed(bucket, key).done()
+}
+
+/// The indexed keys of a bucket that start with `prefix`.
+pub(crate) fn indexed_keys(bucket: BucketId, prefix: &[u8]) -> KeyRange {
+    indexed(bucket, prefix).range()
+}
+
+fn indexed(bucket: BucketId, key: &[u8]) -> Key {
+    Key::new(SPACE, INDEXED_KEY, 8 + key.len())
+        .u64(bucket.0)
+        .raw(key)
+}
+
+/// The object key of an `indexed key` row.
+pub(crate) fn parse_indexed_key(row_key: &Bytes) -> Option<Bytes> {
+    let key = group_fields(row_key, INDEXED_KEY)?.get(8..)?;
+    Some(row_key.slice_ref(key))
 }

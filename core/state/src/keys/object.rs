@@ -29,6 +29,15 @@ pub fn currents(vshard: VShard, bucket: BucketId, prefix: &[u8]) -> KeyRange {
         .range()
 }
 
+/// The newest versions of all keys of a shard.
+pub(crate) fn all_currents(vshard: VShard) -> KeyRange {
+    Key::of(vshard, CURRENT, 0).range()
+}
+
+pub(crate) fn is_current(row_key: &[u8]) -> bool {
+    fields(row_key, CURRENT).is_some()
+}
+
 /// Bucket and key of a `current` row.
 pub fn parse_current(row_key: &[u8]) -> Option<(BucketId, Bytes)> {
     let (bucket, key, rest) = parse_object(row_key, CURRENT)?;

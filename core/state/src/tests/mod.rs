@@ -34,6 +34,8 @@ mod identities;
 #[cfg(test)]
 mod inline;
 #[cfg(test)]
+mod key_index;
+#[cfg(test)]
 mod lifecycle;
 #[cfg(test)]
 mod listing;

@@ -20,7 +20,7 @@ use crate::apply::{Applied, Dropped, GroupContext, MAX_OPERATIONS, apply};
 use crate::apply_result::{ApplyResult, Completed, Done, versioning_to_row};
 use crate::entry::{self, Body, Entry};
 use crate::read::{self, Decisions, Lookup, Reference};
-use crate::{keys, list_versions, usage};
+use crate::{key_index, keys, list_versions, usage};
 
 /// Rows in memory.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -243,6 +243,7 @@ impl World {
         assert_eq!(tenant, of_tenant, "usage of the tenant");
 
         super::ttl_helpers::check(&self.rows);
+        key_index::check(&self.rows);
 
         let mut misses: BTreeMap<u64, u64> = BTreeMap::new();
         for item in read::missing_copies(&self.rows) {
