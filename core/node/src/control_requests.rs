@@ -20,8 +20,8 @@ use super::peer_requests::failed;
 use super::transport::Inner;
 
 fn is_open_to_gateways(request: &request::What) -> bool {
-    use request::What::{Append, ChoosePack, ReadTime};
-    matches!(request, ReadTime(_) | ChoosePack(_) | Append(_))
+    use request::What::{Append, ChoosePack, List, ReadTime};
+    matches!(request, ReadTime(_) | ChoosePack(_) | Append(_) | List(_))
 }
 
 impl Inner {
@@ -82,6 +82,14 @@ impl Inner {
             request::What::ReadLength(file) => {
                 let length = self.drives()?.file_len(file).await;
                 length.map(response::What::Length).map_err(failed)
+            }
+
+            request::What::List(request) => {
+                let group = request.group;
+                let absent = || failed(format!("g{group} has no running replica on this node"));
+                let member = self.member_of_wire(group).ok_or_else(absent)?;
+                let page = member.list_for_peer(request).await;
+                page.map(response::What::Page).map_err(failed)
             }
         }
     }

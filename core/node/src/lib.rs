@@ -49,6 +49,8 @@ mod jobs_tests;
 #[cfg(test)]
 mod lifecycle_tests;
 #[cfg(test)]
+mod listing_tests;
+#[cfg(test)]
 mod lost_majority_tests;
 #[cfg(test)]
 mod mirror_tests;

@@ -137,3 +137,40 @@ fn corrupt_value_in_a_shared_entry_is_never_returned() {
         }
     });
 }
+
+#[test]
+fn concurrent_puts_share_entries_and_keep_their_own_results() {
+    run(4, async {
+        let nodes = Nodes::start(4, 3, |_| {}, |_| {}).await;
+        let kv = nodes.node(1).kv();
+        let bucket = make_bucket(&kv, "b").await;
+        let put = |key: usize| {
+            let (new, content) = (
+                new(value(key).len(), "etag"),
+                NewContent::Inline(value(key)),
+            );
+            kv.put(
+                &bucket,
+                (key % 90).to_string().into(),
+                new,
+                content,
+                Conditions::default(),
+            )
+        };
+        let applied = || -> u64 { nodes.node(1).replicas().iter().map(|one| one.applied).sum() };
+        let before = applied();
+        // The first put of each group is canceled, and ten keys are written twice.
+        let mut canceled = join_all((200..220).map(put));
+        assert!(futures::poll!(&mut canceled).is_pending());
+        let mut puts = join_all((0..100).map(put));
+        assert!(futures::poll!(&mut puts).is_pending());
+        drop(canceled);
+        let written: Vec<_> = puts.await.into_iter().map(Result::unwrap).collect();
+        assert!(applied() - before < 25, "{}", applied() - before);
+        for key in (0..20).chain(40..90) {
+            let writers = (key..100).step_by(90);
+            let last = writers.max_by_key(|at| written[*at].revision().0).unwrap();
+            assert_eq!(get(&kv, &bucket, &key.to_string()).await, value(last));
+        }
+    });
+}

@@ -22,14 +22,16 @@
 //! Elsewhere: the bounded window (`window`), the list of copies (`tally`).
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::channel::oneshot;
+use futures::future::{BoxFuture, Either, Shared, select};
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::task::{self, JoinHandle};
 use minikv_base::ids::{ChunkId, NodeId, StageId, VShard};
@@ -47,6 +49,7 @@ use super::tally::join;
 use super::window::{Window, WindowSlot};
 use crate::group::Group;
 use crate::group::laggards::WaitPolicy;
+use crate::replica::peers::PeerError;
 use crate::store;
 use crate::store::WriteFrameError;
 use crate::store::frames::{ChunkLayout, FrameIndex};
@@ -55,7 +58,7 @@ use crate::store::frames::{ChunkLayout, FrameIndex};
 const LANE_FRAMES: usize = 3;
 /// Timeout for one response from a replica.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for one copy, including all retries.
+/// Timeout for one copy, including all retries, but not its wait behind the copies of other bodies.
 const COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -80,6 +83,9 @@ pub(super) struct Replicator {
     began: Instant,
     /// Nanoseconds that this body has waited for window slots.
     waited: AtomicU64,
+    /// Resolves when the body has ended, which drops `_end`.
+    ended: Shared<oneshot::Receiver<()>>,
+    _end: oneshot::Sender<()>,
 }
 
 impl Replicator {
@@ -105,7 +111,10 @@ impl Replicator {
             let missing = group.query_stale(read::missing_copies_by_node).await?;
             group.pressure.laggards.note_missing(group.id, &missing);
         }
+        let (end, ended) = oneshot::channel();
         Ok(Replicator {
+            ended: ended.shared(),
+            _end: end,
             began: clock::now(),
             waited: AtomicU64::new(0),
             window: Window::new(membership.receivers().keys().copied(), LANE_FRAMES),
@@ -182,13 +191,18 @@ impl Replicator {
         checksum: FrameChecksum,
         permit: Option<Permit>,
     ) -> JoinHandle<(NodeId, Result<u64, WriteFrameError>)> {
-        let (group, node) = (self.group.clone(), place.node());
+        let (group, node, ended) = (self.group.clone(), place.node(), self.ended.clone());
         task::spawn(async move {
             let stored = match permit {
                 Some(permit) => receive::store_frame(&group, frame, permit).await,
                 None => {
                     let checksum = *checksum.get_or_init(|| crc64(&frame.bytes));
-                    store_on(&group, node, &frame, checksum).await
+                    // Otherwise the copies of finished bodies would pile up for a slow replica.
+                    let given_up = pin!(ended.then(|_| clock::sleep(COPY_TIMEOUT)));
+                    match select(pin!(store_on(&group, node, &frame, checksum)), given_up).await {
+                        Either::Left((stored, _)) => stored,
+                        Either::Right(_) => Err(not_in_time(node)),
+                    }
                 }
             };
             place.answered(stored.as_ref().ok().copied());
@@ -258,6 +272,10 @@ fn given_up() -> KvError {
     KvError::Unavailable("the upload was abandoned because no data arrived for too long".to_owned())
 }
 
+fn not_in_time(node: NodeId) -> WriteFrameError {
+    KvError::Unavailable(format!("node {} did not store a frame in time", node.0)).into()
+}
+
 /// Stores a frame on another replica and returns that replica's life. Retries until `COPY_TIMEOUT`.
 async fn store_on(
     group: &Group,
@@ -265,23 +283,25 @@ async fn store_on(
     frame: &Frame,
     crc64: u64,
 ) -> Result<u64, WriteFrameError> {
-    let unreachable = |why: String| WriteFrameError::Failed(KvError::Unavailable(why));
     let Some(peers) = &group.peers else {
-        return Err(unreachable("this node has no peers".to_owned()));
+        return Err(KvError::Unavailable("this node has no peers".to_owned()).into());
     };
     let what = ask::What::StoreFrame(peer::StoreFrame {
         name: Some(name_of(&frame.chunk, frame.frame)),
         crc64,
         bytes: frame.bytes.clone(),
     });
-    let deadline = clock::now() + COPY_TIMEOUT;
+    let mut spent = Duration::ZERO;
     // Allow a slow replica more time, because a retry would make its disk write the frame twice.
     let timeout = match group.patience(node) {
         WaitPolicy::Usual => ANSWER_TIMEOUT,
         WaitPolicy::Little | WaitPolicy::UntilStored => COPY_TIMEOUT,
     };
     loop {
+        let began = clock::now();
         let asked = peers.ask(node, group.id, what.clone(), timeout).await;
+        spent += began.elapsed().min(timeout);
+        let is_busy = asked.as_ref().is_err_and(PeerError::is_busy);
         if asked.is_ok() {
             group.pressure.laggards.note_answer(node);
         }
@@ -302,13 +322,14 @@ async fn store_on(
                 let why = format!("the disk of node {} is nearly full", node.0);
                 return Err(KvError::NoRoom(why).into());
             }
-            Outcome::Unknown if clock::now() >= deadline => {
-                return Err(unreachable(format!(
-                    "node {} did not store a frame in time",
-                    node.0
-                )));
+            Outcome::Unknown if spent < COPY_TIMEOUT => {
+                clock::sleep(RETRY_DELAY).await;
+                spent += RETRY_DELAY;
             }
-            Outcome::Unknown => clock::sleep(RETRY_DELAY).await,
+            Outcome::Unknown if is_busy => {
+                return Err(KvError::SlowDown(format!("node {} is busy", node.0)).into());
+            }
+            Outcome::Unknown => return Err(not_in_time(node)),
         }
     }
 }

@@ -13,6 +13,7 @@
 pub mod identity;
 mod quota_allocate;
 mod quota_usage;
+mod rates;
 pub mod secrets;
 mod tables;
 

@@ -2,8 +2,8 @@
 //!
 //! Always true: a row is replaced or deleted only by a caller that has read its current revision.
 //!
-//! Elsewhere: cluster secrets (`secrets`), and users and access keys (`identity`), which have their
-//! own rules.
+//! Elsewhere: cluster secrets (`secrets`), users and access keys (`identity`) and rate limits (`rates`),
+//! which have their own rules.
 
 use std::sync::Arc;
 

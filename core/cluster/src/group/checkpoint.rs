@@ -26,6 +26,7 @@ use tokio::sync::Notify;
 
 use super::Group;
 use super::laggards::Laggards;
+use super::list::ListingTurns;
 use super::registry::Registry;
 use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
@@ -57,6 +58,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Backpressure {
     budget: Arc<OverlayBudget>,
     pub laggards: Laggards,
+    pub(crate) listings: ListingTurns,
     pauses: AtomicUsize,
     resumed: Notify,
 }
@@ -76,6 +78,7 @@ impl Backpressure {
         Backpressure {
             budget,
             laggards: Laggards::default(),
+            listings: ListingTurns::default(),
             pauses: AtomicUsize::new(0),
             resumed: Notify::new(),
         }

@@ -33,12 +33,12 @@ use minikv_storage::log::{Permit, WriteKind};
 
 use super::Group;
 use super::command::{self, Proposal};
-use super::propose::{LEADER_TIMEOUT, Sent};
+use super::propose::{LEADER_TIMEOUT, LOG_BUSY, Sent};
 use super::session::Sequence;
 use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
 use crate::raft::types::Command;
-use crate::replica::peers::Peers;
+use crate::replica::peers::{PeerError, Peers};
 
 /// How long a leader may take to commit and apply a command, allowing for the slowest disk of a
 /// majority.
@@ -158,12 +158,14 @@ impl Group {
                     }
                 }
                 Ok(reply::What::Proposed(_)) => others.turn_to(leader.0),
+                Err(error) if error.is_busy() => {}
                 _ => others.turn_from(leader),
             }
         }
         let outcome = match asked {
             Ok(reply::What::Proposed(proposed)) => proposed.outcome,
             Ok(_) => None,
+            Err(error) if error.is_busy() => return Attempt::NotProposed(error.why),
             Err(error) => {
                 minikv_base::planted!("unknown-is-not-done" => return Attempt::NotProposed(error.to_string()));
                 return Attempt::Unknown(error.to_string());
@@ -278,7 +280,10 @@ async fn propose(group: GroupId, raft: &RaftHandle, command: Command) -> Attempt
 }
 
 fn not_done(only_once: bool, why: String) -> KvError {
+    // A leader's rejection is only text on the wire.
+    let is_busy = why.contains(LOG_BUSY) || why.contains(PeerError::BUSY);
     match only_once {
+        true if is_busy => KvError::SlowDown(why),
         true => KvError::Unavailable(why),
         false => KvError::Unknown(why),
     }

@@ -14,6 +14,7 @@
 //! | `command`, `session`, `propose`, `forward` | a command is committed once, whichever node is leader |
 //! | `read`, `confirm`, `term_requests` | linearizable reads on any replica |
 //! | `remote`, `remote_rows`, `read_views` | reads through another node, and the replica that serves them |
+//! | `list` | pages of listings, computed on a replica |
 //! | `other_nodes` | which node to use when this one cannot serve a request |
 //! | `checkpoint`, `install`, `leader_checkpoint`, `damaged_log` | checkpoints and purges, snapshots from a leader, starting with a damaged log |
 //! | `entry_time` | the time of an entry, also while time is untrusted |
@@ -44,6 +45,7 @@ pub mod keepalive;
 pub(crate) mod laggards;
 pub(crate) mod leader_checkpoint;
 pub mod leader_memory;
+mod list;
 pub mod log_end;
 pub mod other_nodes;
 pub mod propose;

@@ -22,7 +22,9 @@ use futures::stream::FuturesUnordered;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_proto::peer::{self, ask, reply};
+use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
 use super::Group;
 use super::cluster_cache::ClusterCache;
@@ -41,6 +43,9 @@ const LEADER_KNOWN_WITHIN: Duration = Duration::from_millis(1_500);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// How long to wait for other nodes to report the leader.
 const FIND_TIMEOUT: Duration = Duration::from_millis(500);
+/// Reads of one group that may ask a second node at the same time. Without a limit, slow responses
+/// would multiply the load that makes them slow.
+const MAX_HEDGED_READS: usize = 4;
 
 /// Routing state for a group's requests to other nodes. See the module documentation.
 pub struct OtherNodes {
@@ -59,6 +64,7 @@ pub struct OtherNodes {
     /// The newest entry that a response from another node may reflect.
     seen: AtomicU64,
     pub(super) confirm_hints: ConfirmHints,
+    pub(super) hedges: Semaphore,
 }
 
 impl OtherNodes {
@@ -78,7 +84,12 @@ impl OtherNodes {
             behind: Mutex::default(),
             seen: AtomicU64::new(0),
             confirm_hints: ConfirmHints::new(term_requests),
+            hedges: Semaphore::new(MAX_HEDGED_READS),
         }
+    }
+
+    pub(super) fn cluster_version(&self) -> ClusterVersion {
+        self.cluster_cache.version()
     }
 
     /// Nodes that may have replicas of the group, starting with those on which it should be placed.

@@ -46,6 +46,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LOG_ROOM_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long to allow for another node to become leader after this node's disk fills up.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const LOG_BUSY: &str = "the leader's disk is still busy with earlier writes";
 const DISK_STALLED: &str = "the disk is stalled: fsync is not completing";
 
 /// A sequence number in this process's session, reserved before the command is built because the
@@ -187,9 +188,7 @@ impl Group {
         };
         match clock::timeout(LOG_ROOM_TIMEOUT, admitted).await {
             Ok(permit) => permit.map_err(|error| KvError::Unavailable(error.to_string())),
-            Err(_) => Err(KvError::Unavailable(
-                "the leader's disk is still busy with earlier writes; try again".to_owned(),
-            )),
+            Err(_) => Err(KvError::SlowDown(LOG_BUSY.to_owned())),
         }
     }
 

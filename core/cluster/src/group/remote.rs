@@ -48,15 +48,16 @@ use minikv_storage::engine::{
 use super::Group;
 use super::other_nodes::OtherNodes;
 use super::remote_rows::{MissingRows, RemoteRows};
-use crate::replica::peers::Peers;
+use crate::replica::peers::{PeerError, Peers};
 
 /// How long to wait for the local replica before also trying other nodes.
 const HERE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a read may take to find a responsive replica.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for one response. The replica may have to wait for a leader.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// If a node has not responded within this time, the next one is tried in parallel.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// If a node has not responded within this time, the next one is tried in parallel, as far as the
+/// budget for that allows (`OtherNodes::hedges`).
 const NEXT_AFTER: Duration = Duration::from_millis(400);
 /// Delay between two requests.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -66,11 +67,12 @@ const MAX_REQUESTS: usize = 200;
 /// 41 MiB; the parts of the largest upload take 12 MiB.
 const MAX_BYTES: usize = 64 << 20;
 
-type LocalRead<'a> = BoxFuture<'a, Result<Box<dyn View>, KvError>>;
+pub(super) type LocalRead<'a> = BoxFuture<'a, Result<Box<dyn View>, KvError>>;
 
-enum ReadSource<'a> {
+pub(super) enum ReadSource<'a> {
     Local(Box<dyn View>),
-    Remote(Box<RemoteRead<'a>>),
+    /// With a slow read of the local replica, which may still finish first.
+    Remote(Option<LocalRead<'a>>),
 }
 
 /// A read that fetches its rows from other nodes.
@@ -107,10 +109,7 @@ impl RemoteRead<'_> {
 
     async fn fetch(&mut self, missing: Result<MissingRows, KvError>) -> Result<(), KvError> {
         let (group, missing) = (self.group, missing?);
-        let peers = group
-            .peers
-            .as_deref()
-            .ok_or_else(|| group.unavailable("this node has no peers"))?;
+        let peers = group.require_peers()?;
         self.requests += 1;
         if self.requests > MAX_REQUESTS || self.fetched.rows.bytes() > MAX_BYTES {
             return Err(group.unavailable("the read needs too many rows from another node"));
@@ -134,7 +133,13 @@ impl Group {
         // This function is compiled for each caller, so the waiting is done in ones that are not.
         let mut remote = match self.read_source(others).await? {
             ReadSource::Local(view) => return look(&*view).map_err(unreadable),
-            ReadSource::Remote(remote) => remote,
+            ReadSource::Remote(local) => Box::new(RemoteRead {
+                group: self,
+                others,
+                fetched: Fetched::default(),
+                requests: 0,
+                local,
+            }),
         };
         loop {
             let missing = match remote.fetched.rows.look(&look) {
@@ -149,20 +154,12 @@ impl Group {
     }
 
     /// Chooses the local replica if it responds quickly, and otherwise another node.
-    fn read_source<'a>(
+    pub(super) fn read_source<'a>(
         &'a self,
         others: &'a OtherNodes,
     ) -> BoxFuture<'a, Result<ReadSource<'a>, KvError>> {
         Box::pin(async move {
-            let remote = |local| {
-                Ok(ReadSource::Remote(Box::new(RemoteRead {
-                    group: self,
-                    others,
-                    fetched: Fetched::default(),
-                    requests: 0,
-                    local,
-                })))
-            };
+            let remote = |local| Ok(ReadSource::Remote(local));
             if self.is_remote() || self.is_behind() {
                 return remote(None);
             }
@@ -215,61 +212,94 @@ impl Group {
                 }
                 // A message was lost, or the view has expired.
             }
-            let all = fetched.rows.and(missing);
-            let deadline = clock::now() + READ_TIMEOUT;
-            // Nodes without a replica are tried too. Their errors must not hide why the replicas
-            // failed.
-            let (mut member_error, mut other_error) = (None, None);
-            let mut asked = FuturesUnordered::new();
-            // The nodes that have not responded yet.
-            let mut silent = BTreeSet::new();
-            while clock::now() < deadline {
-                if let Some(node) = others.next_besides(self.id, &silent) {
-                    let what = ask::What::Rows(all.to_wire(0));
-                    let answer = peers.ask(node, self.id, what, ANSWER_TIMEOUT);
-                    silent.insert(node);
-                    asked.push(async move { (node, answer.await) });
-                }
-                let Ok(Some((node, answer))) = clock::timeout(NEXT_AFTER, asked.next()).await
-                else {
-                    // Route other reads away from the unresponsive nodes too, so that they do not
-                    // wait for them.
-                    silent.iter().for_each(|node| others.turn_from(*node));
-                    if asked.is_empty() {
-                        clock::sleep(RETRY_DELAY).await;
-                    }
-                    continue;
-                };
-                silent.remove(&node);
-                let failure = match answer {
-                    Ok(reply::What::Rows(answer)) if answer.refused.is_empty() => {
-                        others.note_seen(answer.applied);
-                        let mut new = Fetched {
-                            held_view: (answer.moment != 0).then_some((node, answer.moment)),
-                            rows: RemoteRows::default(),
-                        };
-                        if new.rows.take(&all, answer) {
-                            others.turn_to(node.0);
-                            *fetched = new;
-                            return Ok(());
-                        }
-                        "the response does not contain the requested rows".to_owned()
-                    }
-                    Ok(reply::What::Rows(answer)) => answer.refused,
-                    Ok(_) => "unexpected response".to_owned(),
-                    Err(error) => error.to_string(),
-                };
-                if others.is_placed_on(self.id, node) {
-                    member_error = Some(failure);
-                } else {
-                    other_error = Some(failure);
-                }
-                others.turn_from(node);
-                clock::sleep(RETRY_DELAY).await;
-            }
-            let why = member_error.or(other_error);
-            Err(self.unavailable(why.as_deref().unwrap_or("no other node has responded")))
+            let all = &fetched.rows.and(missing);
+            let new = self.ask_any_replica(others, |node| {
+                let what = ask::What::Rows(all.to_wire(0));
+                let answer = peers.ask(node, self.id, what, ANSWER_TIMEOUT);
+                async move { Ok(Fetched::from_answer(others, node, all, answer.await?)) }
+            });
+            *fetched = new.await?;
+            Ok(())
         })
+    }
+
+    pub(super) fn require_peers(&self) -> Result<&dyn Peers, KvError> {
+        let peers = self.peers.as_deref();
+        peers.ok_or_else(|| self.unavailable("this node has no peers"))
+    }
+
+    /// Tries other nodes until one serves a read. The inner error of `ask` says why a response is of
+    /// no use.
+    pub(super) async fn ask_any_replica<T, F>(
+        &self,
+        others: &OtherNodes,
+        ask: impl Fn(NodeId) -> F,
+    ) -> Result<T, KvError>
+    where
+        F: Future<Output = Result<Result<T, String>, PeerError>>,
+    {
+        let deadline = clock::now() + READ_TIMEOUT;
+        // Nodes without a replica are tried too. Their errors must not hide why the replicas failed.
+        let (mut member_error, mut other_error, mut is_busy) = (None, None, false);
+        let mut asked = FuturesUnordered::new();
+        // The nodes that have not responded yet.
+        let mut silent = BTreeSet::new();
+        let mut hedge = None;
+        while clock::now() < deadline {
+            if let Some(node) = others.next_besides(self.id, &silent) {
+                let answer = ask(node);
+                silent.insert(node);
+                asked.push(async move { (node, answer.await) });
+            }
+            let next = {
+                let may_ask_another = pin!(async {
+                    clock::sleep(NEXT_AFTER).await;
+                    if hedge.is_none() {
+                        hedge = clock::timeout_at(deadline, others.hedges.acquire())
+                            .await
+                            .ok();
+                    }
+                });
+                match select(asked.next(), may_ask_another).await {
+                    Either::Left((next, _)) => next,
+                    Either::Right(_) => None,
+                }
+            };
+            let Some((node, answer)) = next else {
+                // Route other reads away from the unresponsive nodes too, so that they do not wait
+                // for them.
+                silent.iter().for_each(|node| others.turn_from(*node));
+                if asked.is_empty() {
+                    clock::sleep(RETRY_DELAY).await;
+                }
+                continue;
+            };
+            silent.remove(&node);
+            is_busy |= answer.as_ref().is_err_and(PeerError::is_busy);
+            let failure = match answer {
+                Ok(Ok(found)) => {
+                    others.turn_to(node.0);
+                    return Ok(found);
+                }
+                Ok(Err(why)) => why,
+                Err(error) => error.to_string(),
+            };
+            if others.is_placed_on(self.id, node) {
+                member_error = Some(failure);
+            } else {
+                other_error = Some(failure);
+            }
+            others.turn_from(node);
+            clock::sleep(RETRY_DELAY).await;
+        }
+        if is_busy {
+            return Err(KvError::SlowDown(format!(
+                "the nodes of {} are busy",
+                self.id
+            )));
+        }
+        let why = member_error.or(other_error);
+        Err(self.unavailable(why.as_deref().unwrap_or("no other node has responded")))
     }
 }
 
@@ -279,6 +309,32 @@ struct Fetched {
     rows: RemoteRows,
     /// The node that holds the view of these rows, and the view's id there.
     held_view: Option<(NodeId, u64)>,
+}
+
+impl Fetched {
+    /// The rows of a new view.
+    fn from_answer(
+        others: &OtherNodes,
+        node: NodeId,
+        asked: &MissingRows,
+        answer: reply::What,
+    ) -> Result<Fetched, String> {
+        let reply::What::Rows(answer) = answer else {
+            return Err("unexpected response".to_owned());
+        };
+        if !answer.refused.is_empty() {
+            return Err(answer.refused);
+        }
+        others.note_seen(answer.applied);
+        let mut fetched = Fetched {
+            held_view: (answer.moment != 0).then_some((node, answer.moment)),
+            rows: RemoteRows::default(),
+        };
+        if !fetched.rows.take(asked, answer) {
+            return Err("the response does not contain the requested rows".to_owned());
+        }
+        Ok(fetched)
+    }
 }
 
 /// The engine of a remote group. Reading from it returns an error, never "no such row".

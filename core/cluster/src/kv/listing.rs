@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, try_join, try_join_all};
+use futures::TryFutureExt;
+use futures::future::{BoxFuture, try_join_all};
 use minikv_base::ids::VShard;
 use minikv_base::types::{
     Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
 };
+use minikv_state::cluster_version::KEY_INDEX;
 use minikv_state::list_merge::{Merge, MergeStep, covers_all};
+use minikv_state::list_page::GroupListing;
+use minikv_state::list_uploads;
 use minikv_state::read::{self, Decisions, Lookup};
-use minikv_state::{list_uploads, list_versions};
-use minikv_storage::engine::View;
+use minikv_storage::engine::unreadable;
 
 use super::Kv;
 use super::read_fence::needs_fence;
@@ -25,21 +28,23 @@ const MAX_READS: usize = 8;
 /// Extra items requested from each group beyond its even share, in standard deviations of that
 /// share. With this margin, 90% of pages need only one round.
 const EXTRA_DEVIATIONS: f64 = 2.5;
-/// Items per request to a remote group when prefixes are rolled up. Each seek past a large prefix
-/// takes a request to another node, and the number of requests per read is limited.
+/// Items per request to a remote group that sends only rows, when prefixes are rolled up. Each seek
+/// past a large prefix then takes a request, and the number of requests per read is limited.
 const MAX_ROLLED_UP_REMOTE: usize = 32;
-
-type ShardsByGroup = Vec<Vec<VShard>>;
 
 impl Kv {
     /// One page of a bucket's keys or versions, in key order (versions of a key newest first).
     pub async fn list(&self, bucket: &Bucket, request: ListRequest) -> Result<ListPage, KvError> {
+        self.inner.store.repair_budget.note_request();
+        let pressure = self.router().directory()?.pressure.clone();
+        let _turn = pressure.listings.begin_listing().await?;
         for _ in 0..MAX_READS {
-            let (groups, mapped) = self.mapped_vshards()?;
-            // The groups confirm the map while they are read, so that both take one round trip.
-            let page = self.list_once(&groups, &mapped, bucket, &request);
-            let (owned, page) = try_join(self.owned_vshards(&groups), page).await?;
-            if owned == mapped && covers_all(&owned) {
+            let (groups, map) = (self.router().data_groups()?, self.router().map());
+            let mapped = groups.iter().map(|group| map.of_group(group.id).collect());
+            let mapped: Vec<Vec<VShard>> = mapped.collect();
+            if covers_all(&mapped)
+                && let Some(page) = self.list_once(&groups, &mapped, bucket, &request).await?
+            {
                 return Ok(page);
             }
             self.router().reload_map().await?;
@@ -49,24 +54,14 @@ impl Kv {
         ))
     }
 
-    /// The data groups, and their shards according to this node's map.
-    fn mapped_vshards(&self) -> Result<(Vec<Arc<Group>>, ShardsByGroup), KvError> {
-        self.inner.store.repair_budget.note_request();
-        let (groups, map) = (self.router().data_groups()?, self.router().map());
-        let mapped = groups
-            .iter()
-            .map(|group| map.of_group(group.id).collect())
-            .collect();
-        Ok((groups, mapped))
-    }
-
+    /// `None` if a group does not own the shards that are `mapped` to it.
     fn list_once<'a>(
         &'a self,
         groups: &'a [Arc<Group>],
-        owned: &'a [Vec<VShard>],
+        mapped: &'a [Vec<VShard>],
         bucket: &'a Bucket,
         request: &'a ListRequest,
-    ) -> BoxFuture<'a, Result<ListPage, KvError>> {
+    ) -> BoxFuture<'a, Result<Option<ListPage>, KvError>> {
         Box::pin(async move {
             let max = request.max.clamp(1, 1000) as usize;
             let from = ListPoint {
@@ -75,80 +70,68 @@ impl Kv {
                 after_hidden: request.after_hidden,
             };
             let mut merge = Merge::new(groups.len(), from, max, request.versions);
-            let mut share = share_of(max, groups.len());
+            let is_slow_to_seek =
+                !request.delimiter.is_empty() && self.cluster_version() < KEY_INDEX;
+            let mut received = 0;
             loop {
-                match merge.step() {
-                    MergeStep::Page(page) => return Ok(page),
-                    MergeStep::Ask(asks) => {
-                        let mut pages = Vec::with_capacity(asks.len());
-                        for (at, from) in asks {
-                            let is_remote = groups[at].is_remote();
-                            let most = match is_remote && !request.delimiter.is_empty() {
-                                true => MAX_ROLLED_UP_REMOTE,
-                                false => max + 1,
-                            };
-                            let ask = ListRequest {
-                                after: from.after,
-                                after_version: from.after_version,
-                                after_hidden: from.after_hidden,
-                                max: share.min(most) as u32,
-                                ..request.clone()
-                            };
-                            let (group, owned) = (&groups[at], &owned[at]);
-                            pages.push(async move {
-                                let page = self.list_group(group, owned, bucket, &ask).await;
-                                page.map(|page| (at, page))
-                            });
-                        }
-                        for (at, page) in try_join_all(pages).await? {
-                            merge.feed(at, page);
-                        }
-                        share = share_of(max - merge.item_count(), groups.len());
-                    }
+                let asks = match merge.step() {
+                    MergeStep::Page(page) => return Ok(Some(page)),
+                    MergeStep::Ask(asks) => asks,
+                };
+                let share = share_of(max - merge.item_count(), groups.len());
+                // A prefix appears in many groups, so each must supply more than its share.
+                let share = share * (received / merge.item_count().max(1)).clamp(1, groups.len());
+                let mut pages = Vec::with_capacity(asks.len());
+                for (at, from) in asks {
+                    let most = if is_slow_to_seek && groups[at].is_remote() {
+                        MAX_ROLLED_UP_REMOTE
+                    } else {
+                        max + 1
+                    };
+                    let listing = GroupListing {
+                        vshards: mapped[at].clone(),
+                        bucket: bucket.id,
+                        request: ListRequest {
+                            after: from.after,
+                            after_version: from.after_version,
+                            after_hidden: from.after_hidden,
+                            max: share.min(most) as u32,
+                            ..request.clone()
+                        },
+                        decisions: Decisions::new(),
+                    };
+                    let page = self.list_group(&groups[at], bucket, listing);
+                    pages.push(page.map_ok(move |page| (at, page)));
+                }
+                for (at, page) in try_join_all(pages).await? {
+                    let Some(page) = page else { return Ok(None) };
+                    received += page.items.len();
+                    merge.feed(at, page);
                 }
             }
         })
     }
 
-    async fn owned_vshards(&self, groups: &[Arc<Group>]) -> Result<ShardsByGroup, KvError> {
-        let mut reads = Vec::with_capacity(groups.len());
-        for group in groups {
-            reads.push(async move {
-                let vshards = minikv_base::planted!(
-                    "list-without-round",
-                    group.query_stale(read::vshards).await?,
-                    group.query(read::vshards).await?
-                );
-                Ok(vshards.iter().map(|owned| owned.vshard).collect())
-            });
-        }
-        try_join_all(reads).await
-    }
-
+    /// `None` if the group owns other shards.
     async fn list_group(
         &self,
         group: &Group,
-        vshards: &[VShard],
         bucket: &Bucket,
-        request: &ListRequest,
-    ) -> Result<ListPage, KvError> {
+        mut listing: GroupListing,
+    ) -> Result<Option<ListPage>, KvError> {
         if needs_fence(bucket, group) {
             self.fence_older_writes(bucket, group).await?;
         }
-        let mut decisions = Decisions::new();
         loop {
-            let look = |view: &dyn View| {
-                list_versions::page(view, vshards, bucket.id, request, &decisions)
-            };
-            let page = minikv_base::planted!(
-                "list-without-round",
-                group.query_stale(look).await?,
-                group.query(look).await?
-            );
-            match page {
-                Lookup::Known(page) => return Ok(page),
+            let page = group.list(&listing).await?;
+            if page.other_shards {
+                return Ok(None);
+            }
+            match listing.parse(page).map_err(unreadable)? {
+                Lookup::Known(page) => return Ok(Some(page)),
                 Lookup::Undecided(txns) => {
-                    resolver::learn_decisions(self.router(), group, &txns, &mut decisions).await?
+                    let decisions = &mut listing.decisions;
+                    resolver::learn_decisions(self.router(), group, &txns, decisions).await?
                 }
             }
         }

@@ -24,12 +24,15 @@ mod plan;
 mod quota;
 mod read_fence;
 mod renew;
+mod small_values;
 mod stage;
 mod transact;
 mod uploads;
 mod write_batch;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use bucket_cache::{BucketCache, CachedBucket};
 use bytes::Bytes;
@@ -38,13 +41,15 @@ use futures::future::BoxFuture;
 use minikv_base::ids::{BucketId, TenantId};
 use minikv_base::jobs::Jobs;
 pub use minikv_base::types::*;
+pub use minikv_proto::rates::TenantRates;
 pub use minikv_state::cluster_version::{
     BLOCKED_ENCRYPTION, ClusterVersion, GROUPS_AND_PROVIDERS, ORIGINS, POLICY_DIALECTS,
-    REPLACES_TAGS, TENANT_DESTINATIONS, WEBSITES,
+    REPLACES_TAGS, TENANT_DESTINATIONS, TENANT_RATES, WEBSITES,
 };
 pub use minikv_state::identity::{EXTERNAL_USER_ROWS, SESSION_ROWS};
 use minikv_state::read;
 pub use minikv_storage::engine::EngineError;
+pub use small_values::SmallPut;
 pub use stage::StageWriter;
 pub use transact::MAX_INLINE_TOGETHER;
 pub use write_batch::WriteBatch;
@@ -294,6 +299,32 @@ impl Kv {
         value: Bytes,
     ) -> Result<bool, KvError> {
         self.router().set_secret(name, revision, value).await
+    }
+
+    /// The tenants that have rate limits.
+    #[doc(hidden)]
+    pub fn tenant_rates(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, TenantRates>, KvError>> {
+        Box::pin(self.router().tenant_rates())
+    }
+
+    /// Replaces the tenant's rate limits.
+    #[doc(hidden)]
+    pub fn set_tenant_rates(
+        &self,
+        tenant: TenantId,
+        rates: TenantRates,
+    ) -> BoxFuture<'_, Result<(), KvError>> {
+        Box::pin(self.router().set_tenant_rates(tenant, rates))
+    }
+
+    /// The longest recent round trip to another node.
+    #[doc(hidden)]
+    pub fn longest_round_trip(&self) -> Duration {
+        let directory = self.router().directory().ok();
+        let peers = directory.iter().filter_map(|group| group.peers.as_ref());
+        let trips =
+            peers.flat_map(|peers| peers.nodes().into_iter().map(|to| peers.round_trip(to)));
+        trips.flatten().max().unwrap_or_default()
     }
 
     // ---- the gateway's own rows ----

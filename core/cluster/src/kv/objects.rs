@@ -16,9 +16,9 @@ use minikv_state::packs::appends::are_acknowledgments;
 use minikv_state::read::{self, Decisions, Lookup};
 use minikv_storage::log::WriteKind;
 
-use super::Kv;
 use super::plan::{CommandOutcome, CommandPlan};
 use super::read_fence::needs_fence;
+use super::{Kv, SmallPut};
 use crate::chunk::put::abandon;
 use crate::chunk::{replicate, route};
 use crate::txn::resolver;
@@ -26,6 +26,28 @@ use crate::txn::resolver;
 impl Kv {
     /// Writes a new version. `new.size` must be the content's length.
     pub fn put<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: Bytes,
+        new: NewVersion,
+        content: NewContent,
+        conditions: Conditions,
+    ) -> BoxFuture<'a, Result<Written, KvError>> {
+        // On a single node, an entry costs little, and concurrent ones share their fsync anyway.
+        if self.inner.is_clustered
+            && let NewContent::Inline(value) = &content
+            && value.len() <= self.small_value_limit()
+            && conditions == Conditions::default()
+            && new.ttl.is_none()
+        {
+            let value = value.clone();
+            return Box::pin(self.put_queued(bucket, SmallPut { key, new, value }));
+        }
+        self.put_alone(bucket, key, new, content, conditions)
+    }
+
+    /// Like `put`, with an entry of its own.
+    pub(super) fn put_alone<'a>(
         &'a self,
         bucket: &'a Bucket,
         key: Bytes,

@@ -5,6 +5,7 @@
 //! | `sweep` | abandons idle stages and uploads, releases unreferenced chunks, finishes orphaned transactions |
 //! | `lifecycle` | expires objects by the lifecycle rules of their buckets |
 //! | `group_time` | records that time is trusted again, and enables corrections of stored times |
+//! | `key_index` | builds the key index of a group that predates it |
 //! | `timers` | removes keys whose TTL has expired |
 //! | `membership`, `membership_driver` | moves the group's replicas to their assigned nodes |
 //! | `heartbeat` | one heartbeat per node for all idle groups |
@@ -20,6 +21,7 @@
 pub mod balance;
 pub mod group_time;
 pub mod heartbeat;
+pub mod key_index;
 pub mod leadership_transfer;
 pub mod lifecycle;
 pub(crate) mod membership;

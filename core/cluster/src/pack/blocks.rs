@@ -4,7 +4,9 @@
 //! Always true:
 //! * only verified blocks are returned or decoded;
 //! * a read fails only if fewer than k fragments can supply some block;
-//! * a dead drive delays few reads: after a failure it is tried last for a while.
+//! * a dead drive delays few reads: after a failure it is tried last for a while;
+//! * a drive that keeps answering is busy, not slow. Its reads are not decoded, which would multiply
+//!   the load by k.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,11 +23,11 @@ use minikv_state::read::StoredPack;
 use minikv_storage::drive::{DriveError, READ_BUFFERS, SlotBlocks};
 use minikv_storage::erasure::Codec;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Drives;
 
-/// After this time, other fragments are read too.
+/// Once a drive has answered no read for this long, other fragments are read too.
 const SLOW_AFTER: Duration = Duration::from_millis(700);
 /// How long a drive is tried last after it has failed or was slow.
 const AVOID_FOR: Duration = Duration::from_secs(10);
@@ -35,6 +37,7 @@ const MAX_HEDGED: usize = 4;
 
 pub(super) struct Hedging {
     avoided: Mutex<BTreeMap<DriveId, Instant>>,
+    answered: Mutex<BTreeMap<DriveId, Instant>>,
     permits: Semaphore,
 }
 
@@ -42,6 +45,7 @@ impl Default for Hedging {
     fn default() -> Hedging {
         Hedging {
             avoided: Mutex::default(),
+            answered: Mutex::default(),
             permits: Semaphore::new(MAX_HEDGED),
         }
     }
@@ -51,6 +55,36 @@ impl Hedging {
     pub(super) fn avoid(&self, pack: &StoredPack, slot: usize) {
         if let Some((drive, _)) = pack.file(slot) {
             self.avoided.lock().insert(drive, clock::now());
+        }
+    }
+
+    fn note_answer(&self, drive: DriveId) {
+        self.answered.lock().insert(drive, clock::now());
+        self.avoided.lock().remove(&drive);
+    }
+
+    /// How long ago the slot's drive last answered a read, up to `SLOW_AFTER`.
+    fn silence(&self, pack: &StoredPack, slot: usize) -> Duration {
+        let at = |(drive, _)| self.answered.lock().get(&drive).copied();
+        let at = pack.file(slot).and_then(at);
+        at.map_or(SLOW_AFTER, |at| at.elapsed().min(SLOW_AFTER))
+    }
+
+    fn is_slow(&self, pack: &StoredPack, slot: usize) -> bool {
+        self.silence(pack, slot) == SLOW_AFTER
+    }
+
+    /// Waits until a read that starts now may be decoded instead.
+    async fn permit(&self, pack: &StoredPack, slot: usize) -> Option<SemaphorePermit<'_>> {
+        clock::sleep(SLOW_AFTER).await;
+        loop {
+            if self.is_slow(pack, slot) {
+                let permit = self.permits.acquire().await.ok();
+                if self.is_slow(pack, slot) {
+                    return permit;
+                }
+            }
+            clock::sleep(SLOW_AFTER - self.silence(pack, slot)).await;
         }
     }
 
@@ -124,15 +158,16 @@ impl Drives {
             };
         }
         let hedged = pin!(async {
-            clock::sleep(SLOW_AFTER).await;
-            let _permit = self.hedging.permits.acquire().await;
+            let _permit = self.hedging.permit(pack, slot).await;
             decode().await
         });
         match select(&mut direct, hedged).await {
             Either::Left((Ok(blocks), _)) => Ok(blocks),
             Either::Left((Err(own), _)) => decode().await.map_err(|others| combine(own, others)),
             Either::Right((Ok(blocks), _)) => {
-                self.hedging.avoid(pack, slot);
+                if self.hedging.is_slow(pack, slot) {
+                    self.hedging.avoid(pack, slot);
+                }
                 Ok(blocks)
             }
             Either::Right((Err(others), direct)) => {
@@ -150,8 +185,10 @@ impl Drives {
         let missing = || DriveError::Damaged(format!("fragment {slot} was lost"));
         let file = pack.file(slot).ok_or_else(missing)?;
         let read = self.read_file(file, &pack.layout, blocks).await;
-        if let Err(DriveError::Unavailable(_)) = read {
-            self.hedging.avoid(pack, slot);
+        match read {
+            Ok(_) => self.hedging.note_answer(file.0),
+            Err(DriveError::Unavailable(_)) => self.hedging.avoid(pack, slot),
+            Err(DriveError::Damaged(_)) => {}
         }
         read
     }
@@ -222,17 +259,36 @@ impl Drives {
                     let too_few = || DriveError::Damaged("too few fragments".to_owned());
                     return Err(failure.unwrap_or_else(too_few));
                 }
-                Err(_) => {}
+                Err(_) => {
+                    let tried = &slots[..slots.len() - untried.len()];
+                    if self
+                        .slow_among(pack, tried, &present, &failed)
+                        .next()
+                        .is_none()
+                    {
+                        continue;
+                    }
+                }
             }
             reading.extend(untried.next().map(read));
         }
         let tried = &slots[..slots.len() - untried.len()];
-        for slow in tried
-            .iter()
-            .filter(|slot| !present.contains(slot) && !failed.contains(slot))
-        {
-            self.hedging.avoid(pack, *slow);
+        for slow in self.slow_among(pack, tried, &present, &failed) {
+            self.hedging.avoid(pack, slow);
         }
         Ok((present, inputs))
+    }
+
+    /// The slots whose reads are outstanding, and whose drives are not answering others either.
+    fn slow_among(
+        &self,
+        pack: &StoredPack,
+        tried: &[usize],
+        present: &[usize],
+        failed: &[usize],
+    ) -> impl Iterator<Item = usize> {
+        let outstanding = |slot: &usize| !present.contains(slot) && !failed.contains(slot);
+        let outstanding = tried.iter().copied().filter(outstanding);
+        outstanding.filter(|slot| self.hedging.is_slow(pack, *slot))
     }
 }

@@ -29,6 +29,15 @@ impl PeerError {
     #[doc(hidden)]
     pub const UNSUPPORTED: &str = "not known here";
 
+    /// The response of a node that has not started on a request, because it has too many.
+    #[doc(hidden)]
+    pub const BUSY: &str = "busy with earlier requests";
+
+    #[doc(hidden)]
+    pub fn is_busy(&self) -> bool {
+        self.why == Self::BUSY
+    }
+
     /// Whether the node is reachable, but runs a build that lacks the request.
     #[doc(hidden)]
     pub fn is_unsupported(&self) -> bool {
@@ -50,7 +59,8 @@ pub trait Peers: Send + Sync + 'static {
     /// The recently measured round trip to a node.
     fn round_trip(&self, node: NodeId) -> Option<Duration>;
 
-    /// Sends a request to the replica of `group` on node `to`.
+    /// Sends a request to the replica of `group` on node `to`. For object data, the timeout starts
+    /// again whenever the node answers an earlier request of the same kind.
     fn ask(
         &self,
         to: NodeId,
@@ -59,8 +69,8 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<reply::What, PeerError>>;
 
-    /// Sends a control request to node `to`. Unless it carries object data, it waits behind neither
-    /// entries nor object data.
+    /// Sends a control request to node `to`. Unless it carries object data or a listing, it waits
+    /// behind neither entries nor object data.
     fn control(
         &self,
         to: NodeId,

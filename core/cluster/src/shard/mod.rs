@@ -12,5 +12,7 @@ pub mod node_health;
 #[cfg(test)]
 mod placement_tests;
 pub mod planner;
+pub(crate) mod put_queue;
 pub mod router;
+pub(crate) mod shared_entry;
 pub(crate) mod waiting_writes;

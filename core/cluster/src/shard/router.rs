@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use super::map::{ShardMap, ShardOwner};
+use super::put_queue::PutQueues;
 use super::waiting_writes::WaitingWrites;
 use crate::group::Group;
 use crate::group::cluster_cache::ClusterCache;
@@ -29,6 +30,7 @@ pub struct Router {
     pub jobs: Jobs,
     /// Writes that wait for a quota share.
     pub waiting: WaitingWrites,
+    pub(crate) put_queues: PutQueues,
 }
 
 /// Counts work that continues after its response was sent. A clean shutdown waits for it.
@@ -96,6 +98,7 @@ impl Router {
             background: BackgroundWork::default(),
             jobs: Jobs::default(),
             waiting: WaitingWrites::default(),
+            put_queues: PutQueues::default(),
         }
     }
 

@@ -22,7 +22,7 @@ pub(super) use file_check::FileChecks;
 use minikv_base::env::task;
 use minikv_base::jobs::{JobProgress, Schedule};
 use minikv_base::types::KvError;
-use minikv_cluster::leader::sweep;
+use minikv_cluster::leader::{key_index, sweep};
 use minikv_storage::log::Log;
 pub use scrubber::ScrubCounts;
 pub(super) use scrubber::{ScrubFinding, Scrubber};
@@ -68,6 +68,10 @@ pub(super) fn start(node: &Arc<Node>) {
     let schedule = freeing_space(node, limits.sweep_every);
     spawn(node, "sweep", schedule, |node| async move {
         sweep::round(&node.router, &node.sweep_limits()).await
+    });
+    let schedule = Schedule::every(key_index::INTERVAL);
+    spawn(node, "key-index", schedule, |node| async move {
+        key_index::round(&node.router).await
     });
     if let Some(walker) = &node.walker {
         let schedule = freeing_space(node, walker.interval());

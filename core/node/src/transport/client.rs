@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use minikv_base::env::clock;
-use minikv_base::env::net::NotSent;
+use minikv_base::env::task::{self, JoinHandle};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::replica::peers::{PeerError, Peers};
 use minikv_proto::control;
@@ -16,9 +16,16 @@ use minikv_state::cluster_version::ClusterVersion;
 use tokio::sync::oneshot;
 
 use super::Inner;
+use super::window::Transfer;
 use super::wire::{Request, Response};
 use crate::peer_requests::NOT_CONFIRMED;
 use crate::round_trips;
+
+const TIMED_OUT: &str = "no response in time";
+/// How long a transfer waits before it is resent to a busy peer. It keeps its place in the window.
+const BUSY_DELAY: Duration = Duration::from_millis(100);
+/// The peer works on a transfer for this many timeouts, because the timeout can start again.
+const TRANSFER_PATIENCE: u32 = 4;
 
 /// The client through which groups send requests to their peers.
 pub(super) struct TransportPeers(pub(super) Arc<Inner>);
@@ -125,13 +132,68 @@ fn error(node: NodeId, why: impl ToString) -> PeerError {
     }
 }
 
+/// Aborts a task when its result is no longer wanted.
+struct AbortOnDrop<T>(JoinHandle<T>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 impl Inner {
     async fn call(
-        &self,
+        self: &Arc<Self>,
         to: NodeId,
         group: GroupId,
         request: Request,
         timeout: Duration,
+    ) -> Result<Response, PeerError> {
+        let Some(transfer) = request.transfer() else {
+            let response = clock::timeout(timeout, self.exchange(to, group, request, timeout));
+            return response.await.unwrap_or_else(|_| Err(error(to, TIMED_OUT)));
+        };
+        // In its own task, because nothing polls the reads of a download whose client has stalled.
+        let inner = self.clone();
+        let mut sending = AbortOnDrop(task::spawn(async move {
+            inner
+                .transfer((to, transfer), group, request, timeout)
+                .await
+        }));
+        let response = (&mut sending.0).await;
+        response.unwrap_or_else(|failure| Err(error(to, failure)))
+    }
+
+    /// Sends a request through its window, and again for as long as the peer is busy.
+    async fn transfer(
+        &self,
+        (to, transfer): (NodeId, Transfer),
+        group: GroupId,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Response, PeerError> {
+        let mut why = TIMED_OUT;
+        let exchanges = async {
+            loop {
+                let within = timeout * TRANSFER_PATIENCE;
+                match self.exchange(to, group, request.clone(), within).await {
+                    Err(error) if error.is_busy() => why = PeerError::BUSY,
+                    response => return response,
+                }
+                clock::sleep(BUSY_DELAY).await;
+            }
+        };
+        let response = self.windows.run((to, transfer), timeout, exchanges).await;
+        response.unwrap_or_else(|_| Err(error(to, why)))
+    }
+
+    /// Sends a request once. The peer gives up after `within`; the caller sets its own timeout.
+    async fn exchange(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        request: Request,
+        within: Duration,
     ) -> Result<Response, PeerError> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let (sender, response) = oneshot::channel();
@@ -148,19 +210,14 @@ impl Inner {
             what,
             within_ms: 0,
         }));
-        let deadline = clock::now() + timeout;
-        let response = clock::timeout(timeout, async {
-            self.send(to, lane, &mut message, envelope.as_deref(), deadline)
-                .await?;
-            drop((message, envelope));
-            Ok::<_, NotSent>(response.await)
-        });
+        let deadline = clock::now() + within;
+        let sent = self.send(to, lane, &mut message, envelope.as_deref(), deadline);
+        sent.await.map_err(|not_sent| error(to, not_sent))?;
+        drop((message, envelope));
         match response.await {
-            Ok(Ok(Ok(Response::Peer(reply::What::Failed(failed))))) => Err(error(to, failed.why)),
-            Ok(Ok(Ok(response))) => Ok(response),
-            Ok(Ok(Err(_))) => Err(error(to, "this node is shutting down")),
-            Ok(Err(not_sent)) => Err(error(to, not_sent)),
-            Err(_) => Err(error(to, "no response in time")),
+            Ok(Response::Peer(reply::What::Failed(failed))) => Err(error(to, failed.why)),
+            Ok(response) => Ok(response),
+            Err(_) => Err(error(to, "this node is shutting down")),
         }
     }
 }

@@ -7,6 +7,8 @@
 //! Always true:
 //! * every request ends with a response or, after its timeout, an error. Silence is never taken as
 //!   a response. The timeout includes waiting on a full lane;
+//! * object data in flight is bounded in bytes by its sender (`window`) and by its receiver
+//!   (`handler_budget`);
 //! * read-only work stops when its request times out. Work that changes this node is still
 //!   completed;
 //! * a response reaches only the boot that sent the request, and only once: request numbers are per
@@ -25,8 +27,10 @@
 //! (`boot::exchange`).
 
 mod client;
+mod handler_budget;
 #[cfg(test)]
 mod tests;
+mod window;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,14 +46,16 @@ use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
-use minikv_cluster::replica::peers::Peers;
+use minikv_cluster::replica::peers::{PeerError, Peers};
 use minikv_proto::control;
 use minikv_proto::peer::{self, ask, message::Content, reply};
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use self::client::TransportPeers;
+use self::handler_budget::{Busy, HandlerBudget};
+use self::window::Windows;
 use self::wire::{Request, Response};
 use super::boot::duplicate;
 use super::boot::exchange::BootExchange;
@@ -84,6 +90,8 @@ pub(super) struct Inner {
     next_number: AtomicU64,
     /// Pending requests by number, each with its receiver.
     waiting: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<Response>)>>,
+    windows: Windows,
+    handlers: HandlerBudget,
     round_trips: RoundTrips,
     heard: Mutex<ProposalDedup>,
     /// The replicas that serve requests on this node; `None` until the groups are open.
@@ -113,6 +121,8 @@ impl Transport {
             replication_guard: ReplicationGuard::default(),
             next_number: AtomicU64::new(1),
             waiting: Mutex::default(),
+            windows: Windows::default(),
+            handlers: HandlerBudget::default(),
             round_trips: RoundTrips::default(),
             heard: Mutex::default(),
             groups: RwLock::new(None),
@@ -323,14 +333,14 @@ impl Inner {
                 what,
                 within_ms,
             })) => {
-                let inner = self.clone();
                 let question = PeerRequest {
                     from,
                     number: message.number,
                     boot: message.boot,
                     deadline: clock::now() + time_left(within_ms),
                 };
-                task::spawn(inner.answer_in_time(question, group, Request::from_wire(what, bytes)));
+                let len = bytes.len();
+                self.start_handler(question, group, Request::from_wire(what, bytes), len);
             }
             Some(Content::Reply(_))
                 if self.boots.refuses(from)
@@ -382,6 +392,36 @@ impl Inner {
         })
     }
 
+    fn start_handler(
+        self: &Arc<Self>,
+        question: PeerRequest,
+        group: u32,
+        request: Option<Request>,
+        len: usize,
+    ) {
+        let admitted = request
+            .as_ref()
+            .map(|request| self.handlers.admit(request, len));
+        let permit = match admitted.transpose() {
+            Ok(permit) => permit.flatten(),
+            Err(Busy) => return self.reject_as_busy(&question),
+        };
+        task::spawn(
+            self.clone()
+                .answer_in_time(question, group, request, permit),
+        );
+    }
+
+    fn reject_as_busy(&self, question: &PeerRequest) {
+        let mut message = self.message(question.number, question.boot);
+        let what = Some(peer_requests::failed(PeerError::BUSY));
+        message.content = Some(Content::Reply(peer::Reply { what }));
+        let (to, bytes) = (question.from.0, message.encode_to_vec().into());
+        if let Err(error) = self.net.send(to, TrafficClass::Log, bytes) {
+            tracing::debug!(to, %error, "could not send a response");
+        }
+    }
+
     /// Handles a peer's request and sends the response. If the response is late or cannot be sent,
     /// the request times out at the peer.
     async fn answer_in_time(
@@ -389,6 +429,7 @@ impl Inner {
         question: PeerRequest,
         group: u32,
         request: Option<Request>,
+        _memory: Option<OwnedSemaphorePermit>,
     ) {
         let PeerRequest {
             from,

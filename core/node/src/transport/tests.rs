@@ -164,6 +164,10 @@ fn votes_and_heartbeats_never_wait_behind_entries_or_frames() {
         entries: vec![entry],
         ..Default::default()
     };
+    let gets = |count| peer::Rows {
+        gets: vec![Bytes::new(); count],
+        ..Default::default()
+    };
     for (what, lane) in [
         (What::Vote(Default::default()), TrafficClass::Urgent),
         (What::PreVote(Default::default()), TrafficClass::Urgent),
@@ -173,6 +177,8 @@ fn votes_and_heartbeats_never_wait_behind_entries_or_frames() {
         (What::Propose(Default::default()), TrafficClass::Log),
         (What::StoreFrame(Default::default()), TrafficClass::Bulk),
         (What::FetchPayload(Default::default()), TrafficClass::Bulk),
+        (What::Rows(gets(1)), TrafficClass::Log),
+        (What::Rows(gets(100)), TrafficClass::Bulk),
     ] {
         assert_eq!(Request::Peer(what.clone()).lane(), lane, "{what:?}");
     }
@@ -203,5 +209,107 @@ fn older_build_sees_a_control_request_as_unsupported() {
             .inner
             .receive(NodeId(2), response.encode_to_vec().into());
         assert!(pending.await.unwrap().unwrap_err().is_unsupported());
+    });
+}
+
+fn respond(transport: &Transport, number: u64, what: reply::What) {
+    let response = peer::Message {
+        from: 2,
+        content: Some(Content::Reply(peer::Reply { what: Some(what) })),
+        ..transport.inner.message(number, 1)
+    };
+    let response = response.encode_to_vec().into();
+    transport.inner.receive(NodeId(2), response);
+}
+
+#[test]
+fn queued_transfer_is_sent_after_an_earlier_one_and_never_after_its_cancellation() {
+    run(1, async {
+        let net = Arc::new(Narrow::default());
+        let transport = transport(net.clone());
+        let fetch = |frame| {
+            let name = Some(peer::FrameName {
+                frame,
+                ..Default::default()
+            });
+            let what = ask::What::FetchFrame(peer::FetchFrame { name });
+            let timeout = Duration::from_secs(2);
+            task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout))
+        };
+        let mut fetches = Vec::new();
+        for frame in 0..18 {
+            fetches.push(fetch(frame));
+            clock::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(net.sent.lock().len(), 16);
+        fetches[16].abort();
+        let first = net.sent.lock().drain(..).next().unwrap().1.number;
+        respond(&transport, first, reply::What::Fetched(Default::default()));
+        clock::sleep(Duration::from_millis(1)).await;
+        let Some(Content::Ask(peer::Ask {
+            what: Some(ask::What::FetchFrame(next)),
+            ..
+        })) = net.sent.lock().remove(0).1.content
+        else {
+            panic!("no request was sent");
+        };
+        assert_eq!((next.name.unwrap().frame, net.sent.lock().len()), (17, 0));
+    });
+}
+
+#[test]
+fn transfer_is_resent_to_a_busy_peer() {
+    run(1, async {
+        let net = Arc::new(Narrow::default());
+        let transport = transport(net.clone());
+        let what = ask::What::StoreFrame(Default::default());
+        let timeout = Duration::from_secs(2);
+        let stored = task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout));
+        let busy = || peer_requests::failed(PeerError::BUSY);
+        for what in [busy(), busy(), reply::What::FrameStored(Default::default())] {
+            clock::sleep(Duration::from_millis(150)).await;
+            let number = net.sent.lock().pop().unwrap().1.number;
+            respond(&transport, number, what);
+        }
+        assert!(matches!(stored.await, Ok(Ok(reply::What::FrameStored(_)))));
+    });
+}
+
+/// The responses cannot be sent, so every handler stays.
+#[test]
+fn node_rejects_transfers_beyond_its_budget_and_still_serves_raft() {
+    run(1, async {
+        let net = Arc::new(Narrow::default());
+        let transport = transport(net.clone());
+        let request = |number, what| {
+            let request = peer::Message {
+                from: 2,
+                content: Some(Content::Ask(peer::Ask {
+                    what: Some(what),
+                    ..Default::default()
+                })),
+                ..transport.inner.message(number, 0)
+            };
+            let request = request.encode_to_vec().into();
+            transport.inner.receive(NodeId(2), request);
+        };
+        let rejected = || {
+            let is_busy = |(_, sent): &(_, peer::Message)| {
+                let what = Some(peer_requests::failed(PeerError::BUSY));
+                sent.content == Some(Content::Reply(peer::Reply { what }))
+            };
+            net.sent.lock().drain(..).filter(is_busy).count()
+        };
+        net.is_full.store(true, Ordering::Relaxed);
+        (0..512).for_each(|number| request(number, ask::What::FetchFrame(Default::default())));
+        clock::sleep(Duration::from_millis(1)).await;
+        net.is_full.store(false, Ordering::Relaxed);
+        request(512, ask::What::FetchFrame(Default::default()));
+        assert_eq!(rejected(), 1);
+        request(513, ask::What::Append(Default::default()));
+        request(514, ask::What::Rows(Default::default()));
+        clock::sleep(Duration::from_millis(1)).await;
+        assert_eq!(net.sent.lock().len(), 2);
+        assert_eq!(rejected(), 0);
     });
 }

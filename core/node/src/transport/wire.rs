@@ -3,11 +3,22 @@
 use bytes::Bytes;
 use minikv_base::buffers;
 use minikv_base::env::net::{NotSent, TrafficClass};
+use minikv_proto::drive::FragmentFile;
 use minikv_proto::drive::ask::What as DriveAsk;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_proto::{backup, control};
 use prost::Message;
 
+use super::window::{Resource, Transfer};
+
+/// The longest frame. A request for one does not say how long it is.
+const FRAME_BYTES: usize = 1 << 20;
+/// A transfer counts as at least this long, so that a window also limits the number of requests.
+const MIN_TRANSFER_BYTES: usize = 32 << 10;
+/// A request for more keys or ranges than this has a long response, which must not delay entries.
+const MAX_SHORT_LOOKUPS: usize = 16;
+
+#[derive(Clone)]
 pub(super) enum Request {
     Peer(ask::What),
     Control(control::request::What),
@@ -38,16 +49,49 @@ impl Request {
 
     /// A response uses the same lane as its request.
     pub(super) fn lane(&self) -> TrafficClass {
+        use control::request::What;
         match self {
             Request::Peer(what) => lane_of(what),
-            Request::Control(control::request::What::Append(_)) => TrafficClass::Bulk,
+            Request::Control(What::Append(_) | What::List(_)) => TrafficClass::Bulk,
             Request::Control(_) => TrafficClass::Urgent,
         }
     }
 
     /// Whether the handler can be canceled at any point.
     pub(super) fn is_read_only(&self) -> bool {
-        matches!(self, Request::Peer(what) if only_looks_up(what))
+        match self {
+            Request::Peer(what) => only_looks_up(what),
+            Request::Control(what) => matches!(what, control::request::What::List(_)),
+        }
+    }
+
+    /// The object data that the request moves, if any.
+    pub(super) fn transfer(&self) -> Option<Transfer> {
+        let drive = |file: &Option<FragmentFile>| file.as_ref().map_or(0, |file| file.drive);
+        let (resource, bytes) = match self {
+            Request::Peer(ask::What::StoreFrame(frame)) => {
+                (Resource::FrameWrites, frame.bytes.len())
+            }
+            Request::Peer(ask::What::FetchFrame(_)) => (Resource::FrameReads, FRAME_BYTES),
+            Request::Peer(ask::What::FetchPayload(fetch)) => {
+                (Resource::PayloadReads, fetch.piece?.len as usize)
+            }
+            Request::Peer(ask::What::Drive(asked)) => match asked.what.as_ref()? {
+                DriveAsk::Read(read) => {
+                    (Resource::DriveReads(drive(&read.file)), read.len as usize)
+                }
+                DriveAsk::Write(piece) => {
+                    (Resource::DriveWrites(drive(&piece.file)), piece.bytes.len())
+                }
+                _ => return None,
+            },
+            Request::Control(control::request::What::Append(piece)) => {
+                (Resource::DriveWrites(drive(&piece.file)), piece.bytes.len())
+            }
+            _ => return None,
+        };
+        let bytes = bytes.max(MIN_TRANSFER_BYTES);
+        Some(Transfer { resource, bytes })
     }
 }
 
@@ -103,6 +147,12 @@ fn lane_of(what: &ask::What) -> TrafficClass {
         What::Append(append) if append.entries.is_empty() => TrafficClass::Urgent,
         What::StoreFrame(_) | What::FetchFrame(_) | What::FetchPayload(_) => TrafficClass::Bulk,
         What::Piece(_) | What::Payloads(_) => TrafficClass::Bulk,
+        // Only long reads continue in a held view.
+        What::Rows(rows)
+            if rows.moment != 0 || rows.gets.len() + rows.scans.len() > MAX_SHORT_LOOKUPS =>
+        {
+            TrafficClass::Bulk
+        }
         What::Drive(asked) => match asked.what {
             Some(
                 DriveAsk::Read(_)

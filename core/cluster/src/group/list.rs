@@ -1,0 +1,128 @@
+//! Reads a group's page of a listing on one of its replicas, so that only the page crosses the
+//! network.
+//!
+//! Always true:
+//! * a page comes from one linearizable view;
+//! * a node computes at most one page per core at a time, and lets its other tasks run before each.
+//!   However many listings wait, a heartbeat or a write waits for only a few pages.
+//!
+//! Elsewhere: the choice of replica (`remote`), merging the pages of all groups (`kv::listing`).
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use minikv_base::env::{clock, host, task};
+use minikv_base::steps::{self, WaitStep};
+use minikv_base::types::KvError;
+use minikv_proto::control::{request, response};
+use minikv_proto::listing::{Page, PageRequest};
+use minikv_state::cluster_version::KEY_INDEX;
+use minikv_state::list_page::{GroupListing, shorten};
+use minikv_storage::engine::{View, unreadable};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::Group;
+use super::other_nodes::OtherNodes;
+use super::remote::{ANSWER_TIMEOUT, ReadSource};
+
+/// The approximate size limit of a page that is sent to another node.
+const MAX_PAGE_BYTES: usize = 256 << 10;
+/// How long a listing waits for its turn before it is rejected.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Limits the listings of one node.
+pub(crate) struct ListingTurns {
+    /// Listings of this node's clients. This also bounds the pages that it requests from others.
+    listings: Semaphore,
+    pages: Semaphore,
+}
+
+impl Default for ListingTurns {
+    fn default() -> ListingTurns {
+        let cores = host::cores();
+        ListingTurns {
+            listings: Semaphore::new((4 * cores).max(32)),
+            pages: Semaphore::new(cores),
+        }
+    }
+}
+
+impl ListingTurns {
+    pub(crate) async fn begin_listing(&self) -> Result<SemaphorePermit<'_>, KvError> {
+        let turn = clock::timeout(QUEUE_TIMEOUT, self.listings.acquire()).await;
+        let busy = || KvError::SlowDown("too many listings are in progress".to_owned());
+        turn.ok().and_then(Result::ok).ok_or_else(busy)
+    }
+}
+
+impl Group {
+    /// A linearizable page, wherever the group's replicas are.
+    pub(crate) async fn list(&self, listing: &GroupListing) -> Result<Page, KvError> {
+        minikv_base::planted!("list-without-round" => return self.query_stale(|view| listing.read(view)).await);
+        let Some(others) = self.others() else {
+            return self.list_here(self.read().await?, listing).await;
+        };
+        if others.cluster_version() < KEY_INDEX {
+            // Other nodes may run a build that sends only rows.
+            return Box::pin(self.query(|view| listing.read(view))).await;
+        }
+        let local = match self.read_source(others).await? {
+            ReadSource::Local(view) => return self.list_here(view, listing).await,
+            ReadSource::Remote(local) => local,
+        };
+        let remote = pin!(self.list_elsewhere(others, listing));
+        let Some(local) = local else {
+            return remote.await;
+        };
+        match select(local, remote).await {
+            Either::Left((Ok(view), _)) => self.list_here(view, listing).await,
+            Either::Left((Err(_), remote)) => remote.await,
+            Either::Right((Ok(page), _)) => Ok(page),
+            Either::Right((Err(_), local)) => self.list_here(local.await?, listing).await,
+        }
+    }
+
+    async fn list_here(
+        &self,
+        view: Box<dyn View>,
+        listing: &GroupListing,
+    ) -> Result<Page, KvError> {
+        // The semaphore is never closed.
+        let _turn = self.pressure.listings.pages.acquire().await;
+        task::yield_now().await;
+        listing.read(&*view).map_err(unreadable)
+    }
+
+    async fn list_elsewhere(
+        &self,
+        others: &OtherNodes,
+        listing: &GroupListing,
+    ) -> Result<Page, KvError> {
+        let (peers, request) = (self.require_peers()?, listing.to_wire(self.id));
+        let page = self.ask_any_replica(others, |node| {
+            let request = request::What::List(request.clone());
+            let response = peers.control(node, request, ANSWER_TIMEOUT);
+            async move {
+                match response.await? {
+                    response::What::Page(page) => Ok(Ok(page)),
+                    _ => Ok(Err("unexpected response".to_owned())),
+                }
+            }
+        });
+        let page = steps::waits(WaitStep::RemoteRows, Some(self.id), page).await?;
+        others.note_seen(page.applied);
+        Ok(page)
+    }
+
+    /// Serves a node that cannot use a replica of its own.
+    #[doc(hidden)]
+    pub async fn list_for_peer(&self, request: PageRequest) -> Result<Page, KvError> {
+        self.replica.store.repair_budget.note_request();
+        let listing = GroupListing::from_wire(request).map_err(|error| self.unavailable(error))?;
+        let mut page = self.list_here(self.read().await?, &listing).await?;
+        shorten(&mut page, MAX_PAGE_BYTES);
+        page.applied = self.replica.applied();
+        Ok(page)
+    }
+}

@@ -1,0 +1,56 @@
+//! Bounds the memory of the requests that this node is handling for its peers' clients.
+//!
+//! Always true:
+//! * a request over the budget is rejected before its handler starts, so it can safely be resent;
+//! * Raft's own requests are never rejected;
+//! * object data cannot use up the budget of commands and lookups.
+//!
+//! Elsewhere: the senders' windows, which normally keep a node well below this budget (`window`).
+
+use std::sync::Arc;
+
+use minikv_base::env::host;
+use minikv_base::env::net::TrafficClass;
+use minikv_proto::peer::ask;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::wire::Request;
+
+/// What a handler costs besides its messages.
+const MIN_BYTES: usize = 16 << 10;
+
+pub(super) struct HandlerBudget {
+    bulk: Arc<Semaphore>,
+    other: Arc<Semaphore>,
+}
+
+pub(super) struct Busy;
+
+impl Default for HandlerBudget {
+    fn default() -> HandlerBudget {
+        let bytes = (host::memory_bytes() / 32).clamp(64 << 20, 512 << 20) as usize;
+        HandlerBudget {
+            bulk: Arc::new(Semaphore::new(bytes)),
+            other: Arc::new(Semaphore::new(bytes / 2)),
+        }
+    }
+}
+
+impl HandlerBudget {
+    /// Hold the permit until the response is queued. `len` is the length of the message.
+    pub(super) fn admit(
+        &self,
+        request: &Request,
+        len: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, Busy> {
+        let budget = match request {
+            _ if request.lane() == TrafficClass::Bulk => &self.bulk,
+            Request::Peer(ask::What::Propose(_) | ask::What::Rows(_)) => &self.other,
+            _ => return Ok(None),
+        };
+        let transferred = request.transfer().map_or(0, |transfer| transfer.bytes);
+        let bytes = u32::try_from(len.max(transferred).max(MIN_BYTES)).map_err(|_| Busy)?;
+        let permit = budget.clone().try_acquire_many_owned(bytes);
+        permit.map(Some).map_err(|_| Busy)
+    }
+}
