@@ -39,6 +39,7 @@ mod names;
 mod notify;
 mod process;
 mod quota;
+mod rate_limits;
 mod recover;
 mod replication;
 mod rewind;

@@ -71,6 +71,7 @@ mod profile;
 mod put;
 mod quota;
 mod range;
+mod rate_limits;
 mod rebalance;
 mod recover;
 mod recover_cluster;

@@ -1,8 +1,9 @@
-//! `minikv quota`: limits how much tenants and buckets may store.
+//! `minikv quota`: limits how much tenants and buckets may store, and how fast tenants may use the store.
 
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_admin::http::quotas::Quota;
+use minikv_admin::http::rate_limits::TenantRateLimits;
 use minikv_model::auth::canonical::encode;
 use minikv_model::config::size::parse_size;
 use serde_json::json;
@@ -12,6 +13,7 @@ use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
 use super::output::Output;
+use super::rate_limits::{self, RateArgs};
 use super::usage::{all, limit, line, used};
 
 #[derive(Args, Debug)]
@@ -27,19 +29,25 @@ enum QuotaCommand {
 Examples:
   minikv quota set acme --bytes 10TiB --objects 1000000
   minikv quota set --bucket photos --bytes 1MiB
+  minikv quota set acme --requests-per-second 500 --bandwidth 100MB/s
 
 The quota is a hard limit and applies once the command returns: writes that would exceed it fail with QuotaExceeded (403). Existing data \
 is kept even if it is over the quota. A bucket's usage also counts toward its tenant, so a write must fit both quotas. All versions and \
-uploads in progress count, and delete markers count as objects. Without --objects, the limit is one object per KiB, and at least 1000.")]
+uploads in progress count, and delete markers count as objects. Without --objects, the limit is one object per KiB, and at least 1000.
+
+Requests beyond a rate limit receive SlowDown, and transfers are slowed to the bandwidth. Setting one of the two keeps the other, and the \
+storage quota.")]
     Set {
         #[command(flatten)]
         whose: QuotaOwnerArgs,
         /// Maximum total size, such as 500GB or 10TiB
-        #[arg(long, value_name = "SIZE", value_parser = parse_size, required_unless_present = "objects")]
+        #[arg(long, value_name = "SIZE", value_parser = parse_size, required_unless_present_any = ["objects", "requests_per_second", "bandwidth"])]
         bytes: Option<u64>,
         /// Maximum number of objects
         #[arg(long, value_name = "NUMBER")]
         objects: Option<u64>,
+        #[command(flatten)]
+        rates: RateArgs,
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
@@ -59,7 +67,7 @@ uploads in progress count, and delete markers count as objects. Without --object
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
-    /// Remove the quota of a tenant or a bucket
+    /// Remove the quota of a tenant or a bucket, including its rate limits
     #[command(
         after_help = "Examples:\n  minikv quota unset acme\n  minikv quota unset --bucket photos"
     )]
@@ -91,6 +99,17 @@ impl QuotaOwnerArgs {
         ClientCall::new(method).path(&path)
     }
 
+    async fn rate_limits(
+        &self,
+        target: &ConnectionArgs,
+    ) -> Result<Option<TenantRateLimits>, Failure> {
+        let Some(tenant) = &self.tenant else {
+            return Ok(None);
+        };
+        let all = rate_limits::all(target).await?;
+        Ok(all.into_iter().find(|limits| limits.tenant == *tenant))
+    }
+
     fn kind(&self) -> &'static str {
         match self.bucket {
             Some(_) => "bucket",
@@ -104,30 +123,45 @@ pub async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
         QuotaCommand::Ls { target } => list(&target, output).await,
         QuotaCommand::Get { whose, target } => {
             let quota: Quota = ask(&target, whose.call(Method::GET)).await?;
-            if !quota.is_limited() {
+            let limits = whose.rate_limits(&target).await?;
+            if !quota.is_limited() && limits.is_none() {
                 let none = format!("{} {} has no quota", whose.kind(), quota.name);
                 return Err(Failure::new(Exit::NotFound, none));
             }
-            print(&whose, &quota, output)
+            print(&whose, &quota, limits, output)
         }
         QuotaCommand::Unset { whose, target } => {
+            let mut limits = whose.rate_limits(&target).await?;
+            if let Some(limits) = &mut limits {
+                *limits = RateArgs::UNLIMITED.set(&target, &limits.tenant).await?;
+            }
             let quota: Quota = ask(&target, whose.call(Method::DELETE)).await?;
-            print(&whose, &quota, output)
+            print(&whose, &quota, limits, output)
         }
         QuotaCommand::Set {
             whose,
             bytes,
             objects,
+            rates,
             target,
         } => {
-            let mut call = whose.call(Method::PUT);
+            let limits = match whose.tenant.as_ref().filter(|_| !rates.is_empty()) {
+                Some(tenant) => Some(rates.set(&target, tenant).await?),
+                None => None,
+            };
+            let keeps_storage = bytes.is_none() && objects.is_none();
+            let mut call = whose.call(if keeps_storage {
+                Method::GET
+            } else {
+                Method::PUT
+            });
             for (name, value) in [("bytes", bytes), ("objects", objects)] {
                 if let Some(value) = value {
                     call = call.query(name, &value.to_string());
                 }
             }
             let quota: Quota = ask(&target, call).await?;
-            print(&whose, &quota, output)?;
+            print(&whose, &quota, limits, output)?;
             let is_over = |limit: Option<u64>, used| limit.is_some_and(|limit| used > limit);
             if is_over(quota.limit_bytes, quota.bytes)
                 || is_over(quota.limit_objects, quota.objects)
@@ -142,12 +176,27 @@ pub async fn run(args: QuotaArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-fn print(whose: &QuotaOwnerArgs, quota: &Quota, output: Output) -> Result<(), Failure> {
+fn print(
+    whose: &QuotaOwnerArgs,
+    quota: &Quota,
+    limits: Option<TenantRateLimits>,
+    output: Output,
+) -> Result<(), Failure> {
     let text = || {
         let (kind, name) = (whose.kind(), &quota.name);
-        format!("{kind} {name}: {} of {}", used(quota), limit(quota))
+        let storage = format!("{kind} {name}: {} of {}", used(quota), limit(quota));
+        match &limits {
+            Some(limits) => format!("{storage}\n{}", rate_limits::line(limits)),
+            None => storage,
+        }
     };
-    output.answer(text, || json!(quota))
+    output.answer(text, || {
+        let mut json = json!(quota);
+        if let Some(limits) = &limits {
+            json["rate_limits"] = json!(limits);
+        }
+        json
+    })
 }
 
 async fn list(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
@@ -160,6 +209,12 @@ async fn list(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
                 || json!({ "type": kind, "quota": quota }),
             )?;
         }
+    }
+    for limits in rate_limits::all(target).await? {
+        output.answer(
+            || rate_limits::line(&limits),
+            || json!({ "type": "rate-limits", "rate_limits": limits }),
+        )?;
     }
     Ok(())
 }

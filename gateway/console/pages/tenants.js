@@ -7,18 +7,21 @@ import { Checkbox, TextField } from "../lib/fields.js";
 import { bytes, counted } from "../lib/format.js";
 import { Icon } from "../lib/icons.js";
 import { QuotaForm } from "../lib/quota.js";
+import { RateLimitsForm, describeRateLimits } from "../lib/rate-limits.js";
 import { Bar, Head, LoadStatus, tell, useLoad } from "../lib/ui.js";
 
-/** @typedef {{ name: string, account: string, users: number, usage?: import("./usage.js").Tenant }} Tenant */
+/** @typedef {{ name: string, account: string, users: number, usage?: import("./usage.js").Tenant, limits?: import("../lib/rate-limits.js").RateLimits }} Tenant */
 
 /**
  * @param {import("../lib/api.js").Session} session
  * @returns {Promise<Tenant[]>}
  */
 async function load(session) {
-  const [{ tenants }, usage] = await Promise.all([ask("GET", "/admin/v1/tenants"), session.can.includes("minikv:ReadUsage") ? ask("GET", "/admin/v1/usage") : { tenants: [] }]);
+  const askIfAllowed = (/** @type {string} */ where) => (session.can.includes("minikv:ReadUsage") ? ask("GET", where) : { tenants: [] });
+  const [{ tenants }, usage, limits] = await Promise.all([ask("GET", "/admin/v1/tenants"), askIfAllowed("/admin/v1/usage"), askIfAllowed("/admin/v1/rate-limits")]);
+  const limitsByName = new Map(limits.tenants.map((/** @type {{ tenant: string }} */ one) => [one.tenant, one]));
   const usageByName = new Map(usage.tenants.map((/** @type {Tenant} */ one) => [one.name, one]));
-  return tenants.map((/** @type {Tenant} */ tenant) => ({ ...tenant, usage: usageByName.get(tenant.name) }));
+  return tenants.map((/** @type {Tenant} */ tenant) => ({ ...tenant, usage: usageByName.get(tenant.name), limits: limitsByName.get(tenant.name) }));
 }
 
 /** @param {{ close: () => void, reload: () => Promise<void> }} props */
@@ -39,12 +42,12 @@ function Create({ close, reload }) {
 /** @param {import("../app.js").PageProps} props */
 export function Page({ session }) {
   const loaded = useLoad(() => load(session), []);
-  const [dialog, setDialog] = useState(/** @type {{ creates?: boolean, quota?: Tenant["usage"], deletes?: string }} */ ({}));
+  const [dialog, setDialog] = useState(/** @type {{ creates?: boolean, quota?: Tenant["usage"], limits?: Tenant["limits"], deletes?: string }} */ ({}));
   const close = () => setDialog({});
   const remove = () => ask("DELETE", path`/admin/v1/tenants/${dialog.deletes ?? ""}`).then(loaded.reload);
-  const row = (/** @type {Tenant} */ { name, account, users, usage }) =>
+  const row = (/** @type {Tenant} */ { name, account, users, usage, limits }) =>
     html`<tr key=${name}>
-      <th scope="row">${name}<small>${counted(users, "user")}${usage && `, ${counted(usage.buckets.length, "bucket")}`}</small></th>
+      <th scope="row">${name}<small>${counted(users, "user")}${usage && `, ${counted(usage.buckets.length, "bucket")}`}${limits && `, ${describeRateLimits(limits)}`}</small></th>
       <td class="wide soft">${account}</td>
       <td class="number">
         ${usage && bytes(usage.bytes)}
@@ -53,6 +56,7 @@ export function Page({ session }) {
       <td class="number">
         ${name !== "default" && html`<button class="quiet" aria-label=${`Delete ${name}`} onClick=${() => setDialog({ deletes: name })}><${Icon} name="trash" /></button>`}
         ${usage && session.can.includes("minikv:ManageQuotas") && html`<button class="button" aria-label=${`Edit quota for ${name}`} onClick=${() => setDialog({ quota: usage })}>Quota</button>`}
+        ${usage && session.can.includes("minikv:ManageQuotas") && html`<button class="button" aria-label=${`Edit rate limits for ${name}`} onClick=${() => setDialog({ limits: limits ?? { tenant: name } })}>Rate limits</button>`}
       </td>
     </tr>`;
   return html`<${Head} title="Tenants" about="A tenant is an account with its own users, buckets and quota.">
@@ -66,5 +70,6 @@ export function Page({ session }) {
     </table>`}
     ${dialog.creates && html`<${Create} close=${close} reload=${loaded.reload} />`}
     ${dialog.quota && html`<${QuotaForm} kind="tenants" quota=${dialog.quota} close=${close} reload=${loaded.reload} />`}
+    ${dialog.limits && html`<${RateLimitsForm} limits=${dialog.limits} close=${close} reload=${loaded.reload} />`}
     ${dialog.deletes && html`<${Confirm} title=${`Delete tenant "${dialog.deletes}"?`} action="Delete" close=${close} work=${remove}><p>Only an empty tenant can be deleted.</p><//>`}`;
 }

@@ -5,14 +5,13 @@
 //! * `ClientBody` fails with `TimedOut` if the client stays below the minimum rate for a whole
 //!   window of waiting. Time during which the handler is not reading does not count;
 //! * a request lends its admission slot while it waits for data from its client;
-//! * `GuardedBody` drops its guard (an admission slot, the marker of a running request) once the body is
-//!   sent or abandoned.
+//! * `GuardedBody` drops its guard (the marker of a running request) once the body is sent or abandoned.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +21,7 @@ use minikv_base::env::clock::{self, Instant, Sleep};
 use minikv_base::steps::{self, WaitStep};
 
 use super::admission::AdmissionSlot;
+use super::pacer::Pacer;
 use super::timeouts::Activity;
 
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -46,6 +46,7 @@ pub struct ClientBody<B: Body = Incoming> {
     timer: Option<Pin<Box<Sleep>>>,
     place: Option<AdmissionSlot>,
     lent: bool,
+    pacer: Pacer,
     received: Arc<AtomicU64>,
     activity: Arc<Activity>,
     ended: bool,
@@ -63,6 +64,7 @@ impl<B: Body> ClientBody<B> {
             timer: None,
             place: None,
             lent: false,
+            pacer: Pacer::default(),
             received: Arc::default(),
             activity,
             ended: false,
@@ -123,6 +125,39 @@ where
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = &mut *self;
+        loop {
+            if let Some(piece) = ready!(this.pacer.poll_piece(cx)) {
+                return Poll::Ready(Some(Ok(piece)));
+            }
+            let frame = match ready!(this.poll_client(cx)) {
+                Some(Ok(frame)) => frame,
+                other => return Poll::Ready(other),
+            };
+            let limit = this.place.as_ref().and_then(AdmissionSlot::upload_limit);
+            if let Some(frame) = this.pacer.hold(frame, limit) {
+                return Poll::Ready(Some(Ok(frame)));
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.pacer.is_empty() && self.inner.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.pacer.size_hint(self.inner.size_hint())
+    }
+}
+
+impl<B> ClientBody<B>
+where
+    B: Body<Data = Bytes, Error: Into<BodyError>> + Unpin,
+{
+    fn poll_client(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let poll = Pin::new(&mut self.inner).poll_frame(cx);
         if poll.is_ready()
             && std::mem::take(&mut self.lent)
@@ -167,14 +202,6 @@ where
                 }
             }
         }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.inner.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.inner.size_hint()
     }
 }
 

@@ -22,7 +22,8 @@ use minikv_service::ops::UnboundedResponse;
 use minikv_service::trace::Requests;
 
 use super::admission::RequestLimiter;
-use super::body::{ClientBody, GuardedBody};
+use super::admitted_body::AdmittedBody;
+use super::body::ClientBody;
 use super::connection::Handler;
 use super::forwarded;
 use super::http_port::HttpPort;
@@ -91,9 +92,13 @@ impl KvPort {
             };
         };
         request.body_mut().set_place(place.clone());
+        request.extensions_mut().insert(place.clone());
         let asked = RequestSummary::of(&request, secured);
         let uri = request.uri().clone();
         let mut response = route(request.map(Body::new)).await;
+        if place.was_rejected() {
+            self.metrics.slow_down();
+        }
         let audited = match response.extensions_mut().remove::<KvCallRecord>() {
             None => {
                 measure.learn_elsewhere(&response);
@@ -114,7 +119,7 @@ impl KvPort {
             place.lend();
             measure.ends_here();
         }
-        response.map(|body| Body::new(GuardedBody::new(Measured::new(body, measure), place)))
+        response.map(|body| Body::new(AdmittedBody::new(Measured::new(body, measure), Some(place))))
     }
 }
 

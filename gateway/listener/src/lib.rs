@@ -8,7 +8,7 @@
     reason = "sockets, signals and timeouts are real; simulations begin at ops"
 )]
 
-pub mod admission;
+mod admitted_body;
 pub mod body;
 mod boxed_handler;
 pub mod connection;
@@ -21,8 +21,11 @@ mod kv_port;
 pub mod listener;
 pub mod logging;
 pub mod measure;
+mod pacer;
 pub mod s3_port;
 pub mod shutdown;
 pub mod socket;
 pub mod timeouts;
 pub mod tls;
+
+pub use minikv_service::tenancy::admission;

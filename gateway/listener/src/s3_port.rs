@@ -46,7 +46,8 @@ use minikv_service::tenancy::rates::RateLimits;
 use minikv_service::trace::Requests;
 
 use super::admission::{AdmissionSlot, RequestLimiter};
-use super::body::{ClientBody, GuardedBody};
+use super::admitted_body::AdmittedBody;
+use super::body::ClientBody;
 use super::connection::Handler;
 use super::forwarded;
 use super::http_port::HttpPort;
@@ -298,7 +299,7 @@ fn is_metrics(path: &str) -> bool {
 }
 
 impl Handler for S3Port {
-    type Body = GuardedBody<Either<Measured<ReplyBody>, Full<Bytes>>, Option<AdmissionSlot>>;
+    type Body = AdmittedBody<Either<Measured<ReplyBody>, Full<Bytes>>>;
 
     fn over(self, secured: TlsParameters) -> S3Port {
         S3Port {
@@ -323,7 +324,7 @@ impl Handler for S3Port {
             } else {
                 self.probe(&request)
             };
-            return answer.map(|body| GuardedBody::new(Either::Right(body), None));
+            return answer.map(|body| AdmittedBody::new(Either::Right(body), None));
         }
         let client = forwarded::annotate(&mut request, peer.ip(), &self.proxies, self.secured);
         let (metrics, requests) = (self.metrics.clone(), self.requests.clone());
@@ -347,6 +348,7 @@ impl S3Port {
         let mut audited = None;
         let response = if let Some(place) = &place {
             request.body_mut().set_place(place.clone());
+            request.extensions_mut().insert(place.clone());
             if is_admin && let Some(port) = self.admin_port(request.headers(), peer, client) {
                 request.extensions_mut().insert(port);
             }
@@ -355,6 +357,9 @@ impl S3Port {
                 None => self.service.handle(request).await,
                 Some(website) => website.handle(&request.into_parts().0).await,
             };
+            if place.was_rejected() {
+                self.metrics.slow_down();
+            }
             measure.learn(&response);
             if response.extensions().get::<Recorded>().is_none() {
                 audited = self.auditor.ended(asked, &mut response);
@@ -376,6 +381,6 @@ impl S3Port {
             place.iter().for_each(AdmissionSlot::lend);
             measure.ends_here();
         }
-        response.map(|body| GuardedBody::new(Either::Left(Measured::new(body, measure)), place))
+        response.map(|body| AdmittedBody::new(Either::Left(Measured::new(body, measure)), place))
     }
 }

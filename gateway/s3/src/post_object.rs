@@ -31,6 +31,7 @@ use minikv_model::object::requester::WriteMethod;
 use minikv_model::object::tags::Tagged;
 use minikv_service::ops::OpContext;
 use minikv_service::store::payload::Payload;
+use minikv_service::tenancy::rates::RequestCost;
 
 use super::audited::AuditedCaller;
 use super::call::S3Call;
@@ -116,7 +117,7 @@ pub async fn admit(
         cors::check_form(ctx, cors_rules, &parts.headers, &bucket).await?;
         Principal::nobody().clone()
     };
-    ctx.rates().take(&who)?;
+    ctx.rates().admit(&parts, &who, RequestCost::OneKey).await?;
     for (name, value) in &said.fields {
         minio::check_header(name, value.as_bytes())?;
     }

@@ -255,7 +255,10 @@ impl S3Service {
             } else {
                 error
             };
-            if error.status.is_server_error() && error.status != StatusCode::NOT_IMPLEMENTED {
+            // Logging every SlowDown would add to the overload.
+            let is_expected =
+                error.status == StatusCode::NOT_IMPLEMENTED || error.code == "SlowDown";
+            if error.status.is_server_error() && !is_expected {
                 tracing::error!(%id, operation = call.operation(), code = error.code, error.message, "request failed");
             }
             asked.refuse(hosts, error)

@@ -19,10 +19,12 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use minikv_model::auth::action::Action;
 use minikv_model::auth::caller::Transport;
 use minikv_model::auth::canonical;
+use minikv_model::auth::principal::Principal;
 use minikv_model::object::name::check_bucket_name;
 use minikv_model::object::website::{PageUrl, Website, WebsiteRedirect};
 use minikv_service::ops::{self, OpContext, OpError};
 use minikv_service::tenancy::bucket::BucketRef;
+use minikv_service::tenancy::rates::RequestCost;
 
 use super::ApiName;
 use super::audited::{AuditedCaller, text};
@@ -110,6 +112,10 @@ impl WebsiteService {
         if !matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS) {
             return Err(WireError::method_not_allowed().header(ALLOW, "GET, HEAD, OPTIONS"));
         }
+        let rates = self.ctx.rates();
+        rates
+            .admit(request, Principal::nobody(), RequestCost::OneKey)
+            .await?;
         let no_website = || {
             WireError::new(
                 "NoSuchWebsiteConfiguration",

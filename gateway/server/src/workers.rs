@@ -7,7 +7,7 @@ use futures::future::{join, join5};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::ServerRole;
-use minikv_service::ops::{access_logs, replication};
+use minikv_service::ops::{access_logs, follow_rate_limits, replication};
 use minikv_service::store::GatewayStore;
 use minikv_service::tenancy::identity::last_used::LastUsed;
 use tokio::task::JoinHandle;
@@ -60,6 +60,7 @@ impl Workers {
         let replication = tokio::spawn(replication::run(operations.clone()));
         follow_configuration(store, services, certificate, inputs).await?;
         follow_key_ring(store, services);
+        follow_rate_limits(operations, &store.node.kv());
         let usage = UsageSampler::new(operations.clone(), services.metrics.clone(), store.files());
         tokio::spawn(usage.clone().run());
         let last_used = LastUsed::start(

@@ -41,6 +41,7 @@ pub mod openapi;
 mod point_in_time;
 pub mod providers;
 pub mod quotas;
+pub mod rate_limits;
 pub mod rebalance;
 pub mod recover;
 pub mod replication;

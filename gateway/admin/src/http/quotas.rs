@@ -27,7 +27,7 @@ use super::wire::{Path, Query};
 use super::{HttpState, answer, refusal};
 
 /// `access` has already authorized the request.
-fn root() -> Caller {
+pub(super) fn root() -> Caller {
     Caller::alone(Principal::root(""))
 }
 
@@ -256,7 +256,7 @@ fn answered(kind: Kind, found: Result<Option<ops::Quota>, OpError>) -> Response 
     }
 }
 
-fn unknown(kind: Kind) -> Response {
+pub(super) fn unknown(kind: Kind) -> Response {
     let (code, why) = match kind {
         Kind::Tenants => ("NoSuchTenant", "the specified tenant does not exist"),
         Kind::Buckets => ("NoSuchBucket", "The specified bucket does not exist"),

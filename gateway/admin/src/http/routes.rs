@@ -30,7 +30,8 @@ use super::openapi::{Operation, operation};
 use super::{
     HttpState, audit, backups, buckets, clock, cluster, declared, drives, explain, gateways,
     groups, health, identity, kv, maintenance, metrics, openapi, point_in_time, providers, quotas,
-    rebalance, recover, replication, requests, sites, status, targets, traffic, whoami,
+    rate_limits, rebalance, recover, replication, requests, sites, status, targets, traffic,
+    whoami,
 };
 
 /// The processes that serve a route.
@@ -324,6 +325,14 @@ pub static ROUTES: &[Route] = routes! {
     DELETE "/admin/v1/quotas/{kind}/{name}" => quotas::unset, Policy(ManageQuotas), All,
         operation("unsetQuota", "Remove a quota")
             .place::<quotas::Kind>("kind").answers::<quotas::Quota>().or(&[404, 409]);
+
+    GET "/admin/v1/rate-limits" => rate_limits::list, Policy(ReadUsage), All,
+        operation("rateLimits", "List the request and bandwidth limits of tenants")
+            .answers::<rate_limits::AllRateLimits>();
+    PUT "/admin/v1/rate-limits/{tenant}" => rate_limits::set, Policy(ManageQuotas), Nodes,
+        operation("setRateLimits", "Change the request and bandwidth limits of a tenant")
+            .query::<rate_limits::RateLimitChange>()
+            .answers::<rate_limits::TenantRateLimits>().or(&[404, 409]);
 
     GET TENANTS => identity::tenants, Policy(ManageUsers), All,
         operation("tenants", "List the tenants visible to the caller")

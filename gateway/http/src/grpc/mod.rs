@@ -49,7 +49,7 @@ use tower::ServiceExt;
 
 use crate::kv::call_record::{KvCallRecord, KvKeyRecord};
 use crate::kv::transact::MAX_VALUES;
-use crate::kv::{KvErrorResponse, ask, most_for};
+use crate::kv::{KvErrorResponse, admit, most_for};
 use crate::state::HttpState;
 
 /// The path prefix of the key-value RPCs.
@@ -229,7 +229,7 @@ where
     let (parts, body) = request.into_parts();
     let told = Arc::new(Mutex::new(KvCallRecord::new(api, None)));
     let mut is_known = false;
-    let worked = match ask(&state, &parts, None).await {
+    let worked = match admit(&state, &parts, None, api).await {
         Err(refusal) => Err(refusal),
         Ok(asker) => {
             let caller = asker.caller;

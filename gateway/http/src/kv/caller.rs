@@ -26,6 +26,7 @@ use minikv_model::auth::caller::{Caller, RequestFacts, SignatureInfo, Transport}
 use minikv_model::auth::principal::Principal;
 use minikv_model::auth::{access_key, basic, canonical, claim};
 use minikv_model::object::checksum::Claims;
+use minikv_service::tenancy::rates::RequestCost;
 
 use super::KvErrorResponse;
 use super::anonymous_port::KvPortPrincipal;
@@ -67,13 +68,24 @@ pub async fn ask(
     parts: &Parts,
     upload: Option<&Upload>,
 ) -> Result<KvCaller, KvErrorResponse> {
+    admit(state, parts, upload, "").await
+}
+
+/// Like `ask`, for a call whose S3 operation name is `api`.
+pub(crate) async fn admit(
+    state: &HttpState,
+    parts: &Parts,
+    upload: Option<&Upload>,
+    api: &str,
+) -> Result<KvCaller, KvErrorResponse> {
     refuse_other_origins(&parts.headers)?;
     let query = canonical::query_pairs(parts.uri.query().unwrap_or_default());
     let query = query.map_err(|error| KvErrorResponse::invalid(error.to_string()))?;
     let now = gate::now();
     let proven = prove(state, parts, &query, upload, now).await?;
     let rates = state.operations.rates();
-    rates.take(&proven.principal).map_err(|error| {
+    let admitted = rates.admit(parts, &proven.principal, cost(api)).await;
+    admitted.map_err(|error| {
         let seconds = error.0.as_secs() + 1;
         KvErrorResponse::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -103,6 +115,13 @@ pub async fn ask(
         caller: Caller::new(proven.principal, facts),
         claims,
     })
+}
+
+fn cost(api: &str) -> RequestCost {
+    match api {
+        "GetObjects" | "PutObjects" | "ListObjectsV2" => RequestCost::ManyKeys,
+        _ => RequestCost::OneKey,
+    }
 }
 
 fn without_secrets(headers: &HeaderMap) -> HeaderMap {

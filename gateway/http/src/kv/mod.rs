@@ -35,6 +35,7 @@ use axum::http::header::{ETAG, EXPECT};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use call_record::{KvCallRecord, KvKeyRecord};
+pub(crate) use caller::admit;
 use caller::refuse_other_origins;
 pub use caller::{KvCaller, ask};
 use minikv_model::object::etag::quoted;
@@ -81,7 +82,7 @@ where
     // `_get` and similar names are not buckets.
     let name = request::name(&parts).ok();
     let mut told = KvCallRecord::new(api, name.filter(|name| !name.bucket.starts_with('_')));
-    let worked = match caller::ask(&state, &parts, Some(&upload)).await {
+    let worked = match admit(&state, &parts, Some(&upload), api).await {
         Err(refusal) => Err(refusal),
         Ok(asker) => {
             told.caller = Some(asker.caller.clone());

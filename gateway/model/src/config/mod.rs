@@ -241,9 +241,9 @@ documented! {
     pub struct Limits {
         /// Maximum concurrent connections per port. Additional connections receive SlowDown and are closed.
         pub connections: u32,
-        /// Maximum concurrent S3 requests. Additional requests wait for 0.1 s and then receive SlowDown.
+        /// Maximum concurrent S3 requests. Tenants share them, and a request waits up to 10 s for its tenant's turn before it receives SlowDown.
         ///
-        /// Requests that are waiting for a slow client do not count.
+        /// Uploads that are waiting for a slow client do not count. Up to as many downloads run in addition.
         pub requests_in_flight: u32,
         /// Maximum S3 requests per second for each access key, on each server; 0 means unlimited. Additional requests receive SlowDown.
         pub key_requests_per_second: u32,

@@ -29,6 +29,7 @@ use minikv_model::auth::claim::{self, ClaimError, Version};
 use minikv_model::auth::signature_v2::{self, V2RequestTarget};
 use minikv_service::ops::OpContext;
 use minikv_service::store::payload::Payload;
+use minikv_service::tenancy::rates::RequestCost;
 
 use super::bucket_encryption;
 use super::call::S3Call;
@@ -71,7 +72,9 @@ pub async fn admit(
         }
         false => anonymous::admit(&parts.headers)?,
     };
-    ctx.rates().take(&proof.principal)?;
+    ctx.rates()
+        .admit(&parts, &proof.principal, cost(&parts, hosts))
+        .await?;
 
     let address = parts.extensions.get::<ClientAddress>();
     let address = address.map(|client| client.0);
@@ -198,6 +201,17 @@ pub async fn admit(
     }
     request.extensions_mut().insert(call.clone());
     Ok(Admitted { call, request })
+}
+
+/// Listings and DeleteObjects are the expensive requests to a bucket.
+fn cost(parts: &Parts, hosts: &Hosts) -> RequestCost {
+    let has_many_keys = matches!(parts.method, Method::GET | Method::POST)
+        && place(hosts, parts.headers.get(HOST), parts.uri.path()) == ResourceLevel::Bucket;
+    if has_many_keys {
+        RequestCost::ManyKeys
+    } else {
+        RequestCost::OneKey
+    }
 }
 
 /// Verifies the signature, of either version.

@@ -15,7 +15,7 @@ pub use bucket::{
 use minikv_model::auth::policy::Dialect;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-pub use values::{DeclaredQuota, TenantName};
+pub use values::{DeclaredQuota, DeclaredRateLimits, TenantName};
 
 use crate::tenancy::identity::rows::Claims;
 
@@ -44,6 +44,8 @@ pub struct DeclaredTenant {
     /// Gives the tenant its own bucket namespace. Cannot change.
     pub own_names: Option<bool>,
     pub quota: Option<DeclaredQuota>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limits: Option<DeclaredRateLimits>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]

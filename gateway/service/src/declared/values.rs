@@ -1,5 +1,6 @@
 //! Values that several kinds of declared items share.
 
+use minikv_cluster::kv::TenantRates;
 use minikv_model::config::size::parse_size;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
@@ -7,6 +8,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::store::Limit;
+use crate::tenancy::rates::{BandwidthTooLow, RateChange};
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
@@ -43,6 +45,34 @@ impl DeclaredQuota {
     pub(crate) fn limit(self) -> Limit {
         let DeclaredQuota { bytes, objects } = self;
         Limit { bytes, objects }.with_objects()
+    }
+}
+
+/// Replaces both limits. An absent one is removed.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub struct DeclaredRateLimits {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests_per_second: Option<u32>,
+    #[serde(deserialize_with = "size", skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
+}
+
+impl DeclaredRateLimits {
+    pub(crate) fn from_rates(rates: TenantRates) -> Option<DeclaredRateLimits> {
+        let limits = RateChange::setting(rates);
+        (rates != TenantRates::default()).then_some(DeclaredRateLimits {
+            requests_per_second: limits.requests_per_second,
+            bytes_per_second: limits.bytes_per_second,
+        })
+    }
+
+    pub(crate) fn rates(self) -> Result<TenantRates, BandwidthTooLow> {
+        let change = RateChange {
+            requests_per_second: self.requests_per_second,
+            bytes_per_second: self.bytes_per_second,
+        };
+        change.apply(TenantRates::default())
     }
 }
 

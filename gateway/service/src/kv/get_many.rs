@@ -2,11 +2,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use minikv_model::auth::caller::{CallParams, Caller};
 
 use super::{Get, KeyName, KvCallError, KvErrorKind, KvItem, KvValue};
-use crate::ops::{Batch, MAX_VALUE_BYTES, OpContext, PreparedGet};
+use crate::ops::{Batch, MAX_VALUE_BYTES, OpContext, PlainValues, PreparedGet};
+use crate::store::Revision;
 
 /// Maximum keys per call.
 pub const MAX_KEYS: usize = 1_000;
@@ -47,9 +49,16 @@ pub async fn several(
         name: names.first().cloned(),
         refused: KvCallError::of(unavailable.error(), &"these keys"),
     })?;
+    let keys = names
+        .iter()
+        .map(|name| (name.bucket.as_str(), name.key.as_str()));
+    let known = match batch.get_plain(keys.collect(), most).await {
+        PlainValues::All(values) => return Ok(names.into_iter().zip(values).map(item).collect()),
+        PlainValues::Unhandled(known) => known,
+    };
     let requests = names.iter().map(|name| Get::whole(name.clone()).call());
     let requests: Vec<_> = requests.collect();
-    let gets = batch.prepare_gets(&requests).await;
+    let gets = batch.prepare_gets(&requests, known).await;
     let taken = &AtomicU64::new(0);
     let mut reads = Vec::with_capacity(names.len());
     for (name, get) in names.into_iter().zip(gets) {
@@ -68,6 +77,16 @@ pub async fn several(
         items.push(read?);
     }
     Ok(items)
+}
+
+fn item((name, found): (KeyName, Option<(Revision, Bytes)>)) -> Option<KvItem> {
+    let (revision, value) = found?;
+    Some(KvItem {
+        revision,
+        size: value.len() as u64,
+        value: Some(value),
+        name,
+    })
 }
 
 /// Reads one key. `taken` is the total size of the values read so far.

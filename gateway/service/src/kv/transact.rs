@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::object::name::KV_BUCKET;
 use minikv_model::object::record::ContentHeaders;
@@ -17,7 +19,8 @@ use super::default_bucket::create_kv;
 use super::read::failed_condition;
 use super::{Delete, KeyName, KvCallError, KvErrorKind, Put, WritePrecondition, delete, put};
 use crate::ops::{
-    self, Batch, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, Transact, TransactItem,
+    self, Batch, KeyCheck, KeyMust, KeyWrite, MAX_ITEMS, OpContext, OpError, PlainPut, Transact,
+    TransactItem,
 };
 use crate::store::Revision;
 
@@ -49,6 +52,22 @@ pub enum KvMutation {
 }
 
 impl Write {
+    fn plain_put(&self) -> Option<PlainPut<'_>> {
+        let key = &self.name.key;
+        match &self.change {
+            KvMutation::Put {
+                value,
+                headers,
+                ttl: None,
+            } => Some(PlainPut {
+                key,
+                value,
+                headers,
+            }),
+            _ => None,
+        }
+    }
+
     /// The write as a standalone put. `None` for a delete.
     fn put(&self) -> Option<Put> {
         let KvMutation::Put {
@@ -162,10 +181,12 @@ pub async fn batch(
         let what = format!("a batch can have at most {MAX_BATCH} writes");
         return Err(KvCallError::new(KvErrorKind::TooLarge, what).fix("send several batches"));
     }
-    let mut of_key: BTreeMap<&KeyName, Vec<usize>> = BTreeMap::new();
-    for (number, write) in writes.iter().enumerate() {
-        of_key.entry(&write.name).or_default().push(number);
-    }
+    // The writes of one key keep their order.
+    let mut order: Vec<usize> = (0..writes.len()).collect();
+    order.sort_by_key(|number| &writes[*number].name);
+    let by_key: Vec<_> = order
+        .chunk_by(|one, next| writes[*one].name == writes[*next].name)
+        .collect();
     let caller = &caller.saying(CallParams::default());
     let buckets = writes.iter().map(|write| write.name.bucket.as_str());
     let batch = &match Batch::new(ctx, caller, buckets.collect()).await {
@@ -175,20 +196,51 @@ pub async fn batch(
             return Ok(writes.iter().map(failed).collect());
         }
     };
-    let keys = of_key.into_values().map(|numbers| async move {
-        let mut outcomes = Vec::with_capacity(numbers.len());
-        for number in numbers {
-            outcomes.push((number, one(ctx, caller, batch, &writes[number]).await));
+    let mut results: Vec<Option<KvWriteResult>> = vec![None; writes.len()];
+    let mut plain: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for numbers in &by_key {
+        if let [number] = **numbers
+            && let Some(put) = writes[number].plain_put()
+        {
+            let bucket = &writes[number].name.bucket;
+            plain.entry(bucket).or_default().push((number, put));
         }
-        outcomes
-    });
-    let done: Vec<Vec<(usize, KvWriteResult)>> = stream::iter(keys)
-        .buffer_unordered(MAX_BATCH)
-        .collect()
-        .await;
-    let mut outcomes: Vec<(usize, KvWriteResult)> = done.into_iter().flatten().collect();
-    outcomes.sort_by_key(|(number, _)| *number);
-    Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
+    }
+    let mut puts = Vec::with_capacity(plain.len());
+    for (bucket, of_bucket) in &plain {
+        puts.push(batch.put_plain(bucket, of_bucket));
+    }
+    for (number, result) in join_all(puts).await.into_iter().flatten() {
+        let failed = |error| KvCallError::of(error, &writes[number].name);
+        results[number] = Some(result.map(Some).map_err(failed));
+    }
+    let mut others = FuturesUnordered::new();
+    for numbers in by_key {
+        if results[numbers[0]].is_none() {
+            others.push(in_order(ctx, caller, batch, writes, numbers));
+        }
+    }
+    while let Some(done) = others.next().await {
+        for (number, result) in done {
+            results[number] = Some(result);
+        }
+    }
+    Ok(results.into_iter().flatten().collect())
+}
+
+/// Applies the writes of one key.
+async fn in_order(
+    ctx: &OpContext,
+    caller: &Caller,
+    batch: &Batch<'_>,
+    writes: &[Write],
+    numbers: &[usize],
+) -> Vec<(usize, KvWriteResult)> {
+    let mut results = Vec::with_capacity(numbers.len());
+    for number in numbers {
+        results.push((*number, one(ctx, caller, batch, &writes[*number]).await));
+    }
+    results
 }
 
 async fn one(ctx: &OpContext, caller: &Caller, batch: &Batch<'_>, write: &Write) -> KvWriteResult {

@@ -14,13 +14,14 @@ use crate::ops::delete_object::delete_one;
 use crate::ops::error::while_replaced;
 use crate::ops::get_object::read;
 use crate::ops::head_object::permit_in;
+use crate::ops::plain_values::{self, Lookups, PlainPut, PlainValues};
 use crate::ops::put_object::put_in;
 use crate::ops::version::VersionAccess;
 use crate::ops::{
     DeleteReply, DeleteTarget, GetObject, GetReply, OpContext, OpError, PutObject, PutReply,
     get_object,
 };
-use crate::store::{KvError, Version, WriteBatch};
+use crate::store::{KvError, Revision, Version, WriteBatch};
 use crate::tenancy::bucket::BucketRef;
 
 const CONCURRENT_LOOKUPS: usize = 16;
@@ -92,6 +93,30 @@ impl<'a> Batch<'a> {
         put_in(self.ctx, self.caller, batch, request).await
     }
 
+    /// Commits those of these puts that need nothing special, and returns their positions and results.
+    /// The keys must differ.
+    pub async fn put_plain(
+        &self,
+        bucket: &str,
+        puts: &[(usize, PlainPut<'_>)],
+    ) -> Vec<(usize, Result<Revision, OpError>)> {
+        match self.buckets.get(bucket) {
+            Some(bucket) => plain_values::put(bucket, puts).await,
+            None => Vec::new(),
+        }
+    }
+
+    /// Reads these buckets and keys, if none of them needs anything special.
+    pub async fn get_plain(&self, names: Vec<(&str, &str)>, max_bytes: u64) -> PlainValues {
+        let keys = names
+            .into_iter()
+            .map(|(bucket, key)| Some((self.buckets.get(bucket)?, key)));
+        match keys.collect::<Option<Vec<_>>>() {
+            Some(keys) => plain_values::get(&keys, max_bytes).await,
+            None => PlainValues::Unhandled(None),
+        }
+    }
+
     /// Deletes the current version of a key.
     pub async fn delete(&self, bucket: &BucketRef, key: String) -> Result<DeleteReply, OpError> {
         let target = DeleteTarget {
@@ -107,8 +132,13 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Authorizes the reads, and looks up their versions with one read of each group.
-    pub async fn prepare_gets(&'a self, requests: &'a [GetObject]) -> Vec<PreparedGet<'a>> {
+    /// Authorizes the reads, and looks up their versions with one read of each group, unless
+    /// `get_plain` has looked up those of all requests.
+    pub async fn prepare_gets(
+        &'a self,
+        requests: &'a [GetObject],
+        known: Option<Lookups>,
+    ) -> Vec<PreparedGet<'a>> {
         let permit = |request: &'a GetObject| {
             let bucket = self.bucket(&request.bucket);
             permit_in(
@@ -125,9 +155,15 @@ impl<'a> Batch<'a> {
         let store = accesses
             .iter()
             .find_map(|access| Some(access.as_ref()?.bucket.store()));
-        let versions = match store {
-            Some(store) => store.current_versions(&keys).await,
-            None => Vec::new(),
+        let versions = match (known, store) {
+            (Some(known), _) => {
+                let of_accesses = known.into_iter().zip(&accesses);
+                of_accesses
+                    .filter_map(|(found, access)| access.as_ref().and(Some(found)))
+                    .collect()
+            }
+            (None, Some(store)) => store.current_versions(&keys).await,
+            (None, None) => Vec::new(),
         };
         let mut versions = versions.into_iter();
         let prepared = requests

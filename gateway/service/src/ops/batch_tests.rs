@@ -3,11 +3,14 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use minikv_model::auth::caller::Caller;
+use minikv_model::object::compression::Codec;
 
 use super::lookup_count_tests::{World, put};
 use super::*;
-use crate::store::{Lock, Versioning};
+use crate::kv::{self, KeyName};
+use crate::store::{Lock, VersionSelector, Versioning};
 use crate::tenancy::bucket::BucketRef;
 
 fn entries(world: &World) -> u64 {
@@ -186,6 +189,92 @@ async fn read_with_a_cached_bucket_follows_every_change() {
     assert!(
         matches!(missing, Err(OpError::NoSuchKey { .. })),
         "{missing:?}"
+    );
+    world.node.shutdown(Duration::from_secs(5)).await;
+}
+
+/// Writes one value alone, and several in a batch.
+async fn write_values(world: &World, bucket: &str, len: usize) -> Vec<KeyName> {
+    let name = |key: usize| KeyName::parse(&format!("{bucket}/{len}-{key}")).unwrap();
+    let value = Bytes::from(vec![b'v'; len]);
+    let headers = kv::content_headers(Some("text/plain".to_owned())).unwrap();
+    let alone = kv::Put {
+        headers: headers.clone(),
+        ..kv::Put::of_value(name(0), value.clone())
+    };
+    kv::put(&world.ctx, &world.who, alone).await.unwrap();
+    let writes = (1..40).map(|key| kv::Write {
+        name: name(key),
+        change: kv::KvMutation::Put {
+            value: value.clone(),
+            headers: headers.clone(),
+            ttl: None,
+        },
+    });
+    let results = kv::batch(&world.ctx, &world.who, &writes.collect::<Vec<_>>()).await;
+    assert!(results.unwrap().iter().all(Result::is_ok));
+    (0..40).map(name).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batch_stores_and_reads_what_single_calls_do() {
+    let world = World::start().await;
+    let (ctx, who, other) = (&world.ctx, &world.who, BucketRef::named("other"));
+    for (len, codec) in [
+        (0, None),
+        (100, None),
+        (2_000, None),
+        (1_000, Some(Codec::Zstd)),
+    ] {
+        put_bucket_compression(ctx, who, &other, codec)
+            .await
+            .unwrap();
+        let mut names = write_values(&world, "other", len).await;
+        let store = world.node.kv();
+        let bucket = store.bucket("other").await.unwrap().unwrap();
+        let mut stored = Vec::new();
+        for name in &names {
+            let version = store.head(&bucket, name.key.as_bytes(), &VersionSelector::Current);
+            stored.push(version.await.unwrap().unwrap());
+        }
+        assert!(stored.iter().all(|one| one.new == stored[0].new), "{len}");
+
+        names.insert(0, KeyName::parse("other/absent").unwrap());
+        let items = kv::several(ctx, who, names.clone(), u64::MAX)
+            .await
+            .unwrap();
+        assert!(items[0].is_none());
+        for (item, version) in items.iter().flatten().zip(&stored) {
+            assert_eq!(item.revision, version.revision());
+            assert_eq!(item.value.as_deref(), Some(&vec![b'v'; len][..]));
+        }
+        let items = kv::several(ctx, who, names, 3 * len as u64).await.unwrap();
+        let values = items.iter().flatten().filter(|item| item.value.is_some());
+        assert_eq!(values.count(), if len == 0 { 40 } else { 3 });
+    }
+    world.node.shutdown(Duration::from_secs(5)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batch_of_a_thousand_keys_takes_one_entry_per_group() {
+    let world = World::start().await;
+    let writes = (0..1_000).map(|key| kv::Write {
+        name: KeyName::parse(&format!("other/{key}")).unwrap(),
+        change: kv::KvMutation::Put {
+            value: vec![b'v'; 100].into(),
+            headers: Default::default(),
+            ttl: None,
+        },
+    });
+    let writes: Vec<_> = writes.collect();
+    // The first call also opens sessions.
+    kv::batch(&world.ctx, &world.who, &writes).await.unwrap();
+    let before = entries(&world);
+    let results = kv::batch(&world.ctx, &world.who, &writes).await.unwrap();
+    assert_eq!(results.iter().flatten().count(), 1_000);
+    assert_eq!(
+        entries(&world) - before,
+        u64::from(world.node.data_groups())
     );
     world.node.shutdown(Duration::from_secs(5)).await;
 }

@@ -421,7 +421,7 @@ async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
         ..get(KEY, None)
     }];
     let batch = Batch::new(ctx, who, ["other"].into()).await.unwrap();
-    let prepared = batch.prepare_gets(&requests).await.remove(0);
+    let prepared = batch.prepare_gets(&requests, None).await.remove(0);
     put_object(ctx, who, put("other", KEY, 20)).await.unwrap();
     world.node.sweep_now().await.unwrap();
     let parts = version::parts_of(&access.bucket, &found).await;

@@ -49,12 +49,14 @@ mod notification;
 mod object_acl;
 mod object_lock;
 mod object_retention;
+mod plain_values;
 pub mod point_in_time;
 mod public_access;
 mod put_object;
 mod put_object_tagging;
 mod quotas;
 mod range;
+mod rate_limits;
 mod reading;
 mod renew_object;
 pub mod replication;
@@ -127,11 +129,13 @@ pub use object_retention::{
     get_object_legal_hold, get_object_retention, put_object_legal_hold, put_object_retention,
 };
 use parking_lot::RwLock;
+pub(crate) use plain_values::{PlainPut, PlainValues};
 pub use public_access::{explain_public_access, public_access, public_buckets};
 pub use put_object::{PutObject, PutReply, put_object};
 pub use put_object_tagging::put_object_tagging;
 pub use quotas::{Quota, QuotaSubject, put_quota, usage, usage_of_tenants};
 pub use range::{MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, RangeStart, range_objects};
+pub use rate_limits::{change_rate_limits, follow_rate_limits, rate_limits};
 pub use renew_object::{RenewObject, renew_object};
 pub use replication::{
     LEADS_TO, STORE, delete_bucket_replication, get_bucket_replication, put_bucket_replication,

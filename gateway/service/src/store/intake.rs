@@ -28,7 +28,7 @@ use futures::future::{Either, select};
 use md5_many::Md5State;
 use minikv_base::env::task;
 use minikv_cluster::kv::{KvError, NewContent, StageWriter};
-use minikv_model::object::checksum::{Algorithm, ChecksumError, Digests, Hasher};
+use minikv_model::object::checksum::{Algorithm, ChecksumError, Claims, Digests, Hasher};
 use minikv_model::object::compression::{Codec, Compression, Packer, is_worth_it};
 use minikv_model::object::encryption::pieces::{Sealer, plain_len, sealed_len};
 use minikv_model::object::put_plan::{BodyTooLarge, PutPlan};
@@ -381,4 +381,17 @@ fn finish_inline(
         digests,
         compression: None,
     })
+}
+
+/// The digests that `take` computes for a small body without checksums of its own.
+pub(crate) fn digests_of(value: &[u8]) -> Result<Digests, ChecksumError> {
+    let Hashing { fallback, also } = Hashing::default();
+    let (mut hasher, mut md5) = (
+        Hasher::new(Claims::default(), fallback, also),
+        Md5State::new(),
+    );
+    md5.update(value);
+    hasher.update_but_md5(value);
+    hasher.set_md5(md5);
+    hasher.finish(&[])
 }

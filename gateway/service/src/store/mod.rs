@@ -26,6 +26,7 @@ pub use content::ContentBytes;
 pub use decrypt::Unsealed;
 pub use feed::{Followed, Follower};
 pub use fetch::{Stage, StoredBytes};
+pub(crate) use intake::digests_of;
 pub use intake::{Coding, Hashing, IntakeError, StoredBody};
 #[cfg(test)]
 pub(crate) use lookup::Lookups;
@@ -37,9 +38,9 @@ pub use minikv_cluster::kv::{
     Completed, Conditions, CreateBucket, CreateBucketError, Credentials, DefaultRetention, Deleted,
     FeedToken, KeyChange, KeyCondition, KvError, Limit, ListItem, ListPoint, ListRequest, Lock,
     LockChange, LockMode, MAX_INLINE_TOGETHER, NewContent, NewPart, NewVersion, Part, Period,
-    QuotaAmount, Recheck, Refusal, Retention, Revision, TenantUsage, TransactChange, TransactWrite,
-    Upload, UploadsItem, UploadsRequest, Usage, Version, VersionSelector, Versioning, WriteBatch,
-    Written,
+    QuotaAmount, Recheck, Refusal, Retention, Revision, SmallPut, TenantUsage, TransactChange,
+    TransactWrite, Upload, UploadsItem, UploadsRequest, Usage, Version, VersionSelector,
+    Versioning, WriteBatch, Written,
 };
 pub use scan::{Scanned, ScannedUploads, UploadPartList};
 pub use unpack::Unpacked;

@@ -1,23 +1,38 @@
-//! Request rate limits per access key and per tenant.
+//! Request rate limits per access key and per tenant, and bandwidth limits per tenant.
 //!
 //! Always true:
 //! * a caller that was idle for a second may send a burst of one second's requests, and never more;
+//! * a request rate that is set for a tenant replaces the one that is configured for all tenants;
 //! * unsigned requests belong to no key or tenant, and are not counted.
 //!
 //! Each server counts separately. Behind a load balancer, a limit of 100 on three servers is
 //! effectively 300.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use http::Method;
+use http::request::Parts;
 use minikv_base::env::clock;
 use minikv_base::ids::TenantId;
+use minikv_cluster::kv::TenantRates;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
+
+use super::admission::{AdmissionSlot, TurnRequest};
 
 const SECOND: u64 = 1_000_000_000;
+/// How long a busy tenant's short requests should take beside other tenants, plus their round trips.
+const TARGET_LATENCY: Duration = Duration::from_millis(50);
+/// The most round trips between nodes that a small write needs.
+const ROUND_TRIPS: u32 = 4;
+/// A new transfer is rejected if its first bytes would have to wait longer for bandwidth.
+const MAX_BACKLOG: Duration = Duration::from_secs(5);
+/// A lower limit is probably a number without its unit.
+const MIN_BYTES_PER_SECOND: u64 = 16 << 10;
 
 /// Requests per second. 0 means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -29,6 +44,104 @@ pub struct RateLimits {
 pub struct Rates {
     keys: Rate<Arc<str>>,
     tenants: Rate<TenantId>,
+    limited: RwLock<BTreeMap<TenantId, Arc<LimitedTenant>>>,
+    round_trip_ns: AtomicU64,
+}
+
+/// A tenant with limits of its own.
+struct LimitedTenant {
+    rates: TenantRates,
+    requests: Option<Rate<()>>,
+    bandwidth: Option<TenantBandwidth>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct TenantBandwidth {
+    pub upload: Arc<Bandwidth>,
+    pub download: Arc<Bandwidth>,
+}
+
+/// The expected cost of a request. Each value is its weight in its tenant's share.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RequestCost {
+    OneKey = 1,
+    ManyKeys = 8,
+}
+
+/// A change to a tenant's limits. `None` keeps a limit, and 0 removes it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RateChange {
+    pub requests_per_second: Option<u32>,
+    pub bytes_per_second: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "a bandwidth of {0} bytes per second is below the minimum of 16 KiB; add a unit, such as MB"
+)]
+pub struct BandwidthTooLow(u64);
+
+impl RateChange {
+    /// The change that gives these limits to a tenant without any.
+    pub fn setting(rates: TenantRates) -> RateChange {
+        RateChange {
+            requests_per_second: Some(rates.requests_per_second).filter(|rate| *rate > 0),
+            bytes_per_second: Some(rates.bytes_per_second).filter(|rate| *rate > 0),
+        }
+    }
+
+    pub fn apply(self, old: TenantRates) -> Result<TenantRates, BandwidthTooLow> {
+        if let Some(rate @ 1..MIN_BYTES_PER_SECOND) = self.bytes_per_second {
+            return Err(BandwidthTooLow(rate));
+        }
+        Ok(TenantRates {
+            requests_per_second: self.requests_per_second.unwrap_or(old.requests_per_second),
+            bytes_per_second: self.bytes_per_second.unwrap_or(old.bytes_per_second),
+        })
+    }
+}
+
+impl LimitedTenant {
+    fn new(rates: TenantRates) -> LimitedTenant {
+        let limits = RateChange::setting(rates);
+        let bandwidth = |bytes_per_second| {
+            let until = Mutex::new(0);
+            Arc::new(Bandwidth {
+                bytes_per_second,
+                until,
+            })
+        };
+        LimitedTenant {
+            rates,
+            requests: limits.requests_per_second.map(Rate::new),
+            bandwidth: limits.bytes_per_second.map(|rate| TenantBandwidth {
+                upload: bandwidth(rate),
+                download: bandwidth(rate),
+            }),
+        }
+    }
+}
+
+/// One direction of a tenant's bandwidth, which all of its transfers share.
+#[derive(Debug)]
+pub struct Bandwidth {
+    bytes_per_second: u64,
+    /// When the bytes so far would have been sent at exactly that rate.
+    until: Mutex<u64>,
+}
+
+impl Bandwidth {
+    /// Transfers take turns with pieces of this length, so that none is silent for long.
+    pub fn piece_len(&self) -> usize {
+        (self.bytes_per_second / 64).clamp(4 << 10, 1 << 20) as usize
+    }
+
+    /// Counts a piece, and returns how long it must wait.
+    pub fn take(&self, len: usize) -> Duration {
+        let (now, mut until) = (clock::now().nanos(), self.until.lock());
+        *until = now.max(*until) + len as u64 * SECOND / self.bytes_per_second;
+        Duration::from_nanos((*until - now).saturating_sub(SECOND))
+    }
 }
 
 /// The caller has exceeded its rate limit. It may retry after this time.
@@ -41,19 +154,82 @@ impl Rates {
         Rates {
             keys: Rate::new(limits.of_key),
             tenants: Rate::new(limits.of_tenant),
+            limited: RwLock::default(),
+            round_trip_ns: AtomicU64::new(0),
         }
     }
 
     /// Counts a request from this caller, or rejects it.
     pub fn take(&self, caller: &Principal) -> Result<(), RateLimited> {
-        if (self.keys.interval == 0 && self.tenants.interval == 0)
-            || caller.role == PrincipalRole::Nobody
-        {
-            return Ok(());
+        self.count(caller).map(drop)
+    }
+
+    /// Like `take`, and returns the tenant's bandwidth limits.
+    fn count(&self, caller: &Principal) -> Result<Option<TenantBandwidth>, RateLimited> {
+        let own = self.limited.read().get(&caller.tenant).cloned();
+        let is_unlimited = own.is_none() && self.keys.interval == 0 && self.tenants.interval == 0;
+        if is_unlimited || caller.role == PrincipalRole::Nobody {
+            return Ok(None);
         }
         let now = clock::now().nanos();
         self.keys.take(&caller.access_key, now)?;
-        self.tenants.take(&caller.tenant, now)
+        match own.as_ref().and_then(|own| own.requests.as_ref()) {
+            Some(requests) => requests.take(&(), now)?,
+            None => self.tenants.take(&caller.tenant, now)?,
+        }
+        Ok(own.and_then(|own| own.bandwidth.clone()))
+    }
+
+    /// Like `take`. A request that came with an admission slot also waits for its tenant's turn, and
+    /// becomes subject to the tenant's bandwidth limit.
+    #[doc(hidden)]
+    pub async fn admit(
+        &self,
+        request: &Parts,
+        caller: &Principal,
+        cost: RequestCost,
+    ) -> Result<(), RateLimited> {
+        let bandwidth = self.count(caller)?;
+        let Some(slot) = request.extensions.get::<AdmissionSlot>() else {
+            return Ok(());
+        };
+        let backlog = match (&bandwidth, &request.method) {
+            (Some(limits), &Method::GET) => limits.download.take(0),
+            (Some(limits), &Method::PUT) => limits.upload.take(0),
+            (Some(limits), &Method::POST) => limits.upload.take(0).max(limits.download.take(0)),
+            _ => Duration::ZERO,
+        };
+        if backlog > MAX_BACKLOG {
+            return Err(RateLimited(backlog - MAX_BACKLOG));
+        }
+        let round_trip = Duration::from_nanos(self.round_trip_ns.load(Ordering::Relaxed));
+        let turn = TurnRequest {
+            tenant: caller.tenant,
+            weight: cost as usize,
+            latency: TARGET_LATENCY + ROUND_TRIPS * round_trip,
+        };
+        if !slot.take_turn(turn).await {
+            return Err(RateLimited(Duration::ZERO));
+        }
+        if let Some(bandwidth) = bandwidth {
+            slot.limit_bandwidth(bandwidth);
+        }
+        Ok(())
+    }
+
+    /// A tenant whose limits are unchanged keeps its counters.
+    pub(crate) fn set_tenant_rates(&self, all: BTreeMap<TenantId, TenantRates>) {
+        let mut limited = self.limited.write();
+        limited.retain(|tenant, old| all.get(tenant) == Some(&old.rates));
+        for (tenant, rates) in all {
+            let new = || Arc::new(LimitedTenant::new(rates));
+            limited.entry(tenant).or_insert_with(new);
+        }
+    }
+
+    pub(crate) fn set_round_trip(&self, time: Duration) {
+        self.round_trip_ns
+            .store(time.as_nanos() as u64, Ordering::Relaxed);
     }
 }
 
@@ -116,6 +292,33 @@ mod tests {
         );
         let refused = rate.take(&"a".to_owned(), start + 60 * SECOND);
         assert_eq!(refused, Err(RateLimited(Duration::from_millis(10))));
+    }
+
+    #[test]
+    fn own_limits_replace_the_configured_rate_for_one_tenant() {
+        minikv_base::env::sim::run(1, async {
+            let rates = Rates::new(RateLimits {
+                of_key: 0,
+                of_tenant: 5,
+            });
+            let own = TenantRates {
+                requests_per_second: 20,
+                bytes_per_second: 1 << 20,
+            };
+            let taken = |tenant| {
+                let caller = Principal::user("k", TenantId(tenant), "x");
+                (0..100).filter(|_| rates.take(&caller).is_ok()).count()
+            };
+            rates.set_tenant_rates([(TenantId(7), own)].into());
+            assert_eq!((taken(7), taken(8)), (20, 5));
+            rates.set_tenant_rates([(TenantId(7), own)].into());
+            assert_eq!(taken(7), 0, "a refresh grants no new burst");
+
+            let bandwidth = LimitedTenant::new(own).bandwidth.expect("it is set");
+            let waits = [(); 3].map(|()| bandwidth.upload.take(1 << 20).as_secs());
+            assert_eq!(waits, [0, 1, 2]);
+            assert_eq!(bandwidth.download.take(1 << 20), Duration::ZERO);
+        });
     }
 
     #[test]

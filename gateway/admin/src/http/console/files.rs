@@ -48,6 +48,7 @@ const FILES: &[(&str, &[u8])] = files![
     "lib/permissions.js",
     "lib/public.js",
     "lib/quota.js",
+    "lib/rate-limits.js",
     "lib/remotes.js",
     "lib/replication-status.js",
     "lib/route.js",

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minikv_cluster::kv::{EngineError, IdentityView, Tenant};
+use minikv_cluster::kv::{EngineError, IdentityView, Tenant, TenantRates};
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::dates;
 use minikv_model::object::encryption::DefaultMethod;
@@ -13,8 +13,8 @@ use super::plan::{Checked, damaged};
 use super::snapshot::Snapshot;
 use crate::declared::{
     DeclaredBucket, DeclaredCorsRule, DeclaredGroup, DeclaredKey, DeclaredLifecycleRule,
-    DeclaredPolicy, DeclaredQuota, DeclaredRetention, DeclaredState, DeclaredTenant, DeclaredUser,
-    DeclaredVersioning, TenantName,
+    DeclaredPolicy, DeclaredQuota, DeclaredRateLimits, DeclaredRetention, DeclaredState,
+    DeclaredTenant, DeclaredUser, DeclaredVersioning, TenantName,
 };
 use crate::ops::OpContext;
 use crate::ops::bucket_settings::settings_of;
@@ -26,7 +26,10 @@ use crate::tenancy::tenant::{TenantSettings, own_name};
 pub async fn export_state(ctx: &OpContext, caller: &Caller) -> Result<DeclaredState, ChangeError> {
     let kv = super::open(ctx, caller).await?;
     let Snapshot {
-        tenants, buckets, ..
+        tenants,
+        rates,
+        buckets,
+        ..
     } = Snapshot::read(kv, true).await?;
     let names: BTreeMap<_, _> = tenants
         .values()
@@ -35,7 +38,13 @@ pub async fn export_state(ctx: &OpContext, caller: &Caller) -> Result<DeclaredSt
     let mut state = kv.identities(|view| identities(view, &names)).await?;
     state.tenants = tenants
         .values()
-        .map(|(tenant, limit)| describe_tenant(tenant, *limit))
+        .map(|(tenant, limit)| {
+            describe_tenant(
+                tenant,
+                *limit,
+                rates.get(&tenant.id).copied().unwrap_or_default(),
+            )
+        })
         .collect();
     for (bucket, limit) in buckets.values() {
         if let Some(tenant) = names.get(&bucket.tenant).cloned() {
@@ -104,13 +113,14 @@ fn sorted(names: &[String]) -> Vec<String> {
     names
 }
 
-pub(super) fn describe_tenant(tenant: &Tenant, limit: Limit) -> DeclaredTenant {
+pub(super) fn describe_tenant(tenant: &Tenant, limit: Limit, rates: TenantRates) -> DeclaredTenant {
     DeclaredTenant {
         name: tenant.name.clone(),
         own_names: TenantSettings::decode(&tenant.settings)
             .own_names
             .then_some(true),
         quota: DeclaredQuota::of(limit),
+        rate_limits: DeclaredRateLimits::from_rates(rates),
     }
 }
 

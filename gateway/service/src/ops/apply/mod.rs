@@ -9,7 +9,7 @@
 //! * nothing changes unless the whole document is valid;
 //! * no tenant, policy, group, user, key or bucket is deleted;
 //! * a user, key or bucket is created in one entry with its settings, so a crash cannot leave it
-//!   without its restrictions. Only a quota and a default retention follow separately.
+//!   without its restrictions. Only a quota, rate limits and a default retention follow separately.
 
 mod buckets;
 mod diff;
@@ -104,7 +104,7 @@ pub async fn apply_state(
         shortest = shortest.min(steps.len());
         let has_new_tenants = steps
             .iter()
-            .any(|step| matches!(step.write, Write::NewTenant(_)));
+            .any(|step| matches!(step.write, Write::NewTenant(..)));
         for step in steps {
             if has_new_tenants && step.change.kind != ItemKind::Tenant {
                 continue 'planning;
@@ -158,11 +158,18 @@ async fn run(kv: &Kv, step: &Step) -> Result<bool, KvError> {
             };
             return kv.change_identity(&plan).await;
         }
-        Write::Tenant(id) => Some(AccountId::Tenant(*id)),
-        Write::NewTenant(settings) => kv
-            .create_tenant(&step.change.name, settings.encode())
-            .await?
-            .map(AccountId::Tenant),
+        Write::Tenant(id, rates) => {
+            kv.set_tenant_rates(*id, *rates).await?;
+            Some(AccountId::Tenant(*id))
+        }
+        Write::NewTenant(settings, rates) => {
+            let created = kv.create_tenant(&step.change.name, settings.encode());
+            let Some(id) = created.await? else {
+                return Ok(false);
+            };
+            kv.set_tenant_rates(id, *rates).await?;
+            Some(AccountId::Tenant(id))
+        }
         Write::Bucket(new) if step.change.created => create_bucket(kv, new).await?,
         Write::Bucket(new) => update_bucket(kv, new).await?,
     };

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use minikv_cluster::kv::{ClusterVersion, Tenant};
+use minikv_cluster::kv::{ClusterVersion, TENANT_RATES, Tenant, TenantRates};
 use minikv_model::config::users::is_word;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::diff::{AppliedChange, ItemKind};
 use super::export::describe_tenant;
 use super::snapshot::{Snapshot, is_reserved};
-use crate::declared::{DeclaredQuota, DeclaredState, DeclaredTenant};
+use crate::declared::{DeclaredQuota, DeclaredRateLimits, DeclaredState, DeclaredTenant};
 use crate::ops::OpContext;
 use crate::store::{Bucket, KvError, Limit, TenantId};
 use crate::tenancy::identity::change::{ChangeError, bad_name};
@@ -31,9 +31,9 @@ pub(super) struct Step {
 }
 
 pub(super) enum Write {
-    NewTenant(TenantSettings),
-    /// Only the quota changes.
-    Tenant(TenantId),
+    NewTenant(TenantSettings, TenantRates),
+    /// Only the quota and the rate limits change.
+    Tenant(TenantId, TenantRates),
     Bucket(Bucket),
     Row {
         tenant: TenantId,
@@ -244,14 +244,27 @@ impl<'a> Planner<'a> {
             ..old.clone()
         };
         let limit = wanted.quota.map_or(old_limit, DeclaredQuota::limit);
+        let old_rates = self
+            .snapshot
+            .rates
+            .get(&old.id)
+            .copied()
+            .unwrap_or_default();
+        let rates = wanted
+            .rate_limits
+            .map_or(Ok(old_rates), DeclaredRateLimits::rates);
+        let rates = rates.map_err(invalid)?;
+        if rates != old_rates {
+            self.require(TENANT_RATES);
+        }
         change.compare(
-            &describe_tenant(&old, old_limit),
-            &describe_tenant(&new, limit),
+            &describe_tenant(&old, old_limit, old_rates),
+            &describe_tenant(&new, limit, rates),
         );
         let write = if change.created {
-            Write::NewTenant(settings)
+            Write::NewTenant(settings, rates)
         } else {
-            Write::Tenant(old.id)
+            Write::Tenant(old.id, rates)
         };
         self.add(Step {
             change,

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use minikv_cluster::kv::{ClusterVersion, Kv, Tenant};
+use minikv_cluster::kv::{ClusterVersion, Kv, Tenant, TenantRates};
 use minikv_model::config::users::DEMO_TENANT;
 
-use crate::store::{Bucket, KvError, Limit};
+use crate::store::{Bucket, KvError, Limit, TenantId};
 use crate::tenancy::identity::rows;
 use crate::tenancy::tenant::is_system;
 
 pub(super) struct Snapshot {
     /// By name, without the server's own tenants.
     pub tenants: BTreeMap<String, (Tenant, Limit)>,
+    pub rates: BTreeMap<TenantId, TenantRates>,
     /// By directory name.
     pub buckets: BTreeMap<String, (Bucket, Limit)>,
     /// Identity rows, by key.
@@ -54,6 +55,7 @@ impl Snapshot {
         });
         Ok(Snapshot {
             tenants: tenants.collect(),
+            rates: kv.tenant_rates().await?,
             buckets: buckets.collect(),
             rows,
             version: kv.cluster_version(),

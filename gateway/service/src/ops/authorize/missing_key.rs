@@ -31,6 +31,11 @@ impl ResolvedBucket<'_> {
         }
     }
 
+    /// Whether `absent` returns its error.
+    pub fn may_learn_absence(&self, key: &str) -> bool {
+        self.follows_minio() || matches!(self.decide_listing(key), Decision::Allowed(_))
+    }
+
     /// Whether the request is a read that nothing allows or denies, of a key that the caller may list.
     pub(super) fn may_only_list(&self, actions: Actions, key: &str) -> bool {
         let is_ungranted_read = |action: Action| {

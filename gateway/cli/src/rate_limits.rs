@@ -1,0 +1,87 @@
+//! The request and bandwidth limits of tenants, for `minikv quota`.
+
+use clap::Args;
+use http::Method;
+use minikv_admin::http::rate_limits::{AllRateLimits, TenantRateLimits};
+use minikv_model::auth::canonical::encode;
+use minikv_model::config::size::parse_size;
+
+use super::client::ClientCall;
+use super::cluster::ask;
+use super::connection::ConnectionArgs;
+use super::exit::{Exit, Failure};
+use super::status::size;
+
+const PATH: &str = "/admin/v1/rate-limits";
+
+#[derive(Args, Debug)]
+pub struct RateArgs {
+    /// Maximum requests per second of a tenant, on each server; 0 removes the limit
+    #[arg(long, value_name = "NUMBER", conflicts_with = "bucket")]
+    requests_per_second: Option<u32>,
+    /// Maximum upload and download rate of a tenant, on each server, such as 100MB/s; 0 removes the limit
+    #[arg(long, value_name = "SIZE", value_parser = parse_rate, conflicts_with = "bucket")]
+    bandwidth: Option<u64>,
+}
+
+fn parse_rate(text: &str) -> Result<u64, String> {
+    parse_size(text.strip_suffix("/s").unwrap_or(text)).map_err(|error| error.to_string())
+}
+
+impl RateArgs {
+    pub const UNLIMITED: RateArgs = RateArgs {
+        requests_per_second: Some(0),
+        bandwidth: Some(0),
+    };
+
+    pub fn is_empty(&self) -> bool {
+        self.requests_per_second.is_none() && self.bandwidth.is_none()
+    }
+
+    pub async fn set(
+        &self,
+        target: &ConnectionArgs,
+        tenant: &str,
+    ) -> Result<TenantRateLimits, Failure> {
+        let path = format!("{PATH}/{}", encode(tenant, false));
+        let mut call = ClientCall::new(Method::PUT).path(&path);
+        let requests = self.requests_per_second.map(u64::from);
+        for (name, value) in [
+            ("requests_per_second", requests),
+            ("bytes_per_second", self.bandwidth),
+        ] {
+            if let Some(value) = value {
+                call = call.query(name, &value.to_string());
+            }
+        }
+        ask(target, call).await
+    }
+}
+
+/// The tenants that have limits.
+pub async fn all(target: &ConnectionArgs) -> Result<Vec<TenantRateLimits>, Failure> {
+    match ask(target, ClientCall::new(Method::GET).path(PATH)).await {
+        Ok(AllRateLimits { tenants }) => Ok(tenants),
+        // An older server has no such route, and no limits.
+        Err(failure) if failure.exit == Exit::NotFound => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+pub fn line(limits: &TenantRateLimits) -> String {
+    let requests = limits
+        .requests_per_second
+        .map(|count| format!("{count} requests/s"));
+    let bytes = limits
+        .bytes_per_second
+        .map(|bytes| format!("{}/s", size(bytes)));
+    let all: Vec<String> = requests.into_iter().chain(bytes).collect();
+    if all.is_empty() {
+        return format!("tenant {}: no rate limits", limits.tenant);
+    }
+    format!(
+        "tenant {}: at most {} on each server",
+        limits.tenant,
+        all.join(" and ")
+    )
+}
