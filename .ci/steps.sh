@@ -73,7 +73,7 @@ step_lint() {
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
   with_clients mypy --cache-dir /dev/null --strict compat-tests/{make_data,manual,metrics,recording,report,sso_recipes}.py packaging/helm/check.py \
     bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load}.py
-  with_clients mypy --cache-dir /dev/null --strict compat-tests/permissions compat-tests/accidents
+  with_clients mypy --cache-dir /dev/null --strict compat-tests/permissions compat-tests/accidents bench/{listings,overload}.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings

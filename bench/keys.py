@@ -3,24 +3,22 @@
   bench/keys.py NAME=BINARY...      for example: bench/keys.py minikv=target/release/minikv etcd=/usr/bin/etcd
 
 A binary whose file name is `etcd` is started as etcd, and any other as minikv. Both fsync every write and serve linearizable reads.
-etcd's batches are transactions. The clients use all three nodes. Values have 100 bytes. Requires the grpcio package.
+etcd's batches are transactions. The clients use all three nodes. Values have 100 bytes. Requires the grpcio package, and
+`cargo build --release -p s3load` for the load generator.
 """
 
 import argparse
 import importlib
-import itertools
 import os
-import re
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from compare import free_port
+from compare import RELEASE, free_port
 from kv import ACCESS, BASIC, SECRET, TICKS, VALUE
 from soak import until
 
@@ -28,8 +26,8 @@ GRPC = importlib.import_module("grpc")
 BASE_PORT = 19410
 BATCH = 1000
 KEYS = [f"kv/key-{number:06}".encode() for number in range(20 * BATCH)]
-# Outcomes that have only a revision.
-ALL_WRITTEN = re.compile(rb"(?:\n\x12\n\x10[0-9a-f]{16})+")
+# The length of a batch's response if every outcome is only a revision.
+ALL_WRITTEN = 20 * BATCH
 BATCHES = [KEYS[start : start + BATCH] for start in range(0, len(KEYS), BATCH)]
 
 
@@ -118,25 +116,21 @@ def start_etcd(stack: ExitStack, binary: str, home: Path) -> Cluster:
     return Cluster(ETCD, ports, pids)
 
 
-def measure(cluster: Cluster, method: str, requests: list[bytes], clients: int, seconds: float) -> str:
+def measure(cluster: Cluster, method: str, requests: list[bytes], clients: int, seconds: float, min_response: int = 0) -> str:
     """The requests together cover each key once."""
-    senders = cluster.senders(method)
-    for send in senders:
+    shortest, longest = (ALL_WRITTEN, ALL_WRITTEN) if method == MINIKV.batch[0] else (min_response, 1 << 22)
+    for send in cluster.senders(method):
         send(requests[0])
-
-    def client(first: int) -> int:
-        for sent in itertools.count():
-            if time.monotonic() >= began + seconds:
-                break
-            response = senders[first % 3](requests[(first + sent * clients) % len(requests)])
-            if method == MINIKV.batch[0] and not ALL_WRITTEN.fullmatch(response):
-                raise SystemExit("a write in a batch failed")
-        return sent
-
-    began, cpu = time.monotonic(), cluster.cpu_seconds()
-    with ThreadPoolExecutor(clients) as pool:
-        keys = sum(pool.map(client, range(clients))) * len(KEYS) / len(requests)
-    return f"{keys / (time.monotonic() - began):,.0f} ({(cluster.cpu_seconds() - cpu) * 1e6 / keys:.0f})"
+    with tempfile.NamedTemporaryFile() as file:
+        file.writelines(b"\0" + len(request).to_bytes(4, "big") + request for request in requests)
+        file.flush()
+        addresses = ",".join(f"127.0.0.1:{port}" for port in cluster.ports)
+        authorization = dict(cluster.protocol.metadata).get("authorization", "")
+        line = [str(RELEASE / "grpcload"), addresses, method, file.name, str(clients), str(seconds), authorization, f"{shortest}-{longest}"]
+        cpu = cluster.cpu_seconds()
+        calls, elapsed = subprocess.check_output(line, text=True).split()
+    keys = int(calls) * len(KEYS) / len(requests)
+    return f"{keys / float(elapsed):,.0f} ({(cluster.cpu_seconds() - cpu) * 1e6 / keys:.1f})"
 
 
 def row(cluster: Cluster, seconds: float, settle: float) -> list[str]:
@@ -154,7 +148,7 @@ def row(cluster: Cluster, seconds: float, settle: float) -> list[str]:
     return [
         measure(cluster, protocol.put[0], [protocol.put[1](key) for key in KEYS], 64, seconds),
         measure(cluster, protocol.batch[0], writes, 4, seconds),
-        measure(cluster, protocol.get[0], reads, 4, seconds),
+        measure(cluster, protocol.get[0], reads, 4, seconds, BATCH * len(VALUE)),
         idle,
     ]
 

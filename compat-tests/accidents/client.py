@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from urllib.parse import parse_qsl, quote
 
 ACCESS, SECRET = "accidents-access-key", "accidents-secret-key-for-one-run"
+ROOT = ACCESS, SECRET
 
 
 @dataclass(frozen=True)
@@ -25,26 +26,32 @@ class Response:
         return f"{self.status} with {len(self.body)} bytes" if self.ok else f"{self.status} {self.body[:500].decode(errors='replace')}"
 
 
-def send(address: str, service: str, method: str, url: str, body: bytes, headers: dict[str, str], now: float, timeout: float) -> Response:
+def sign(address: str, service: str, method: str, url: str, headers: dict[str, str], now: float, user: tuple[str, str]) -> tuple[str, dict[str, str]]:
+    """Returns the request's target and all of its headers."""
     path, _, query = url.partition("?")
     query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted(parse_qsl(query, keep_blank_values=True)))
     date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now))
     headers = headers | {"host": address, "x-amz-date": date, "x-amz-content-sha256": "UNSIGNED-PAYLOAD"}
-    if body and service == "s3":
-        headers["content-md5"] = b64encode(hashlib.md5(body).digest()).decode()
-
     names, scope = ";".join(sorted(headers)), f"{date[:8]}/us-east-1/{service}/aws4_request"
     lines = "".join(f"{name}:{value}\n" for name, value in sorted(headers.items()))
     digest = hashlib.sha256(f"{method}\n{path}\n{query}\n{lines}\n{names}\nUNSIGNED-PAYLOAD".encode()).hexdigest()
-    key = f"AWS4{SECRET}".encode()
+    key = f"AWS4{user[1]}".encode()
     for part in scope.split("/"):
         key = hmac.digest(key, part.encode(), "sha256")
     signature = hmac.digest(key, f"AWS4-HMAC-SHA256\n{date}\n{scope}\n{digest}".encode(), "sha256").hex()
-    headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={ACCESS}/{scope}, SignedHeaders={names}, Signature={signature}"
+    headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={user[0]}/{scope}, SignedHeaders={names}, Signature={signature}"
+    return f"{path}?{query}" if query else path, headers
 
+
+def send(
+    address: str, service: str, method: str, url: str, body: bytes, headers: dict[str, str], now: float, timeout: float, user: tuple[str, str] = ROOT
+) -> Response:
+    if body and service == "s3":
+        headers = headers | {"content-md5": b64encode(hashlib.md5(body).digest()).decode()}
+    target, headers = sign(address, service, method, url, headers, now, user)
     connection = http.client.HTTPConnection(address, timeout=timeout)
     try:
-        connection.request(method, f"{path}?{query}" if query else path, body, headers)
+        connection.request(method, target, body, headers)
         response = connection.getresponse()
         return Response(response.status, response.read(), {name.lower(): value for name, value in response.getheaders()})
     except (OSError, http.client.HTTPException) as error:

@@ -20,6 +20,9 @@ await test("a tenant is created, gets a quota and a user, and is deleted only wh
   await press("Edit quota for zeta");
   await submit("Save", { "Maximum size": "1 TB" });
   assert.equal((await admin("GET", "/admin/v1/quotas/tenants/zeta")).limit_bytes, 1e12);
+  await press("Edit rate limits for zeta");
+  await submit("Save", { "Requests per second": "500", "Bandwidth per second": "100 MB" });
+  assert.deepEqual((await admin("GET", "/admin/v1/rate-limits")).tenants, [{ tenant: "zeta", requests_per_second: 500, bytes_per_second: 1e8 }]);
   await checkScreen("tenants");
   await visit("users");
   await press("Create user");
