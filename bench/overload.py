@@ -17,7 +17,15 @@ from typing import Any
 from accidents.client import ROOT
 from accidents.lab import Lab, form_store
 from accidents.node import Node
-from accidents.tenants import QUIET, add_gateway, add_keys, add_quiet_tenant, memory_mib, stalled_downloads, terms
+from accidents.tenants import (
+    QUIET,
+    add_gateway,
+    add_keys,
+    add_quiet_tenant,
+    memory_mib,
+    stalled_downloads,
+    terms,
+)
 from compare import RELEASE
 
 Result = dict[str, Any]

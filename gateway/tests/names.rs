@@ -243,6 +243,11 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("PUT", "/admin/v1/quotas/buckets/demo?bytes=1000000"),
         ("GET", "/admin/v1/quotas/buckets/demo"),
         ("DELETE", "/admin/v1/quotas/buckets/demo"),
+        (
+            "PUT",
+            "/admin/v1/rate-limits/default?bytes_per_second=1000000000",
+        ),
+        ("GET", "/admin/v1/rate-limits"),
         ("POST", "/admin/v1/upkeep/verify"),
         ("GET", "/admin/v1/upkeep/verify"),
         ("POST", "/admin/v1/backups"),

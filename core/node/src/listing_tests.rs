@@ -59,7 +59,8 @@ fn existing_store_builds_its_index_after_the_upgrade_and_not_before() {
 
         let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
         clock::sleep(Duration::from_secs(20)).await;
-        assert!(!has_index(&node) && node.cluster_version() == PACK_COMMANDS);
+        assert_eq!(node.cluster_version(), PACK_COMMANDS);
+        assert!(!has_index(&node));
         node.upgrade_cluster().await.unwrap();
         let mut folders = 50;
         while !has_index(&node) {

@@ -44,6 +44,8 @@ pub(super) struct NewChanges {
     /// Whether the feed is enabled. `None`: not checked yet.
     are_kept: Option<bool>,
     rows: Vec<row::Change>,
+    /// Whether the entry may exceed the limit on engine operations (`transact::MAX_INLINE_PUTS`).
+    pub is_long_entry: bool,
 }
 
 impl NewChanges {
@@ -58,6 +60,7 @@ impl NewChanges {
             },
             are_kept: None,
             rows: Vec::new(),
+            is_long_entry: false,
         }
     }
 
@@ -251,18 +254,21 @@ impl ApplyContext<'_> {
         }
         feed.rows += changes.len() as u64;
         feed.newest = self.group.index;
-        self.trim_feed(&mut feed)?;
+        self.trim_feed(&mut feed, changes.len() as u64)?;
         Ok(self.ledger.put_row(key, &feed)?)
     }
 
-    fn trim_feed(&mut self, feed: &mut row::Feed) -> Result<(), Stop> {
+    fn trim_feed(&mut self, feed: &mut row::Feed, added: u64) -> Result<(), Stop> {
         let above = feed.rows.saturating_sub(feed.limit);
         if above < TRIMMED_TOGETHER {
             return Ok(());
         }
         let operations = OPERATIONS_PER_ENTRY.saturating_sub(self.ledger.operations());
         // Each row takes two operations: one to find it and one to delete it.
-        let most = above.min(u64::from(operations) / 2);
+        let affordable = u64::from(operations) / 2;
+        // A long entry may have no operations left, but must not outrun the trimming.
+        let needed = 2 * added * u64::from(self.changes.is_long_entry);
+        let most = above.min(affordable.max(needed));
         // Start one entry before `whole_from`, because that entry may have been only partly
         // trimmed.
         let mut oldest = keys::changes_from(feed.whole_from.saturating_sub(1), 0);

@@ -16,7 +16,8 @@ use super::{conditions, keys};
 
 /// Maximum number of checks and writes per group. Each may take a dozen engine operations.
 pub const MAX_ITEMS: usize = 64;
-/// The limit for an entry that has only inline puts. They are cheap enough to exceed `MAX_OPERATIONS`.
+/// The limit for an entry that has only inline puts. Its operations are cheap, so it may exceed
+/// `MAX_OPERATIONS`.
 pub const MAX_INLINE_PUTS: usize = 192;
 
 impl ApplyContext<'_> {
@@ -24,6 +25,7 @@ impl ApplyContext<'_> {
         let part = transact.part.as_ref().ok_or(Malformed("no part"))?;
         let is_long = part.writes.len() > MAX_ITEMS && self.allows_long_entry(part)?;
         check_part_within(part, if is_long { MAX_INLINE_PUTS } else { MAX_ITEMS })?;
+        self.changes.is_long_entry = is_long;
         if part.close_bucket != 0 {
             return Err(unsupported("deleting a bucket in one group"));
         }

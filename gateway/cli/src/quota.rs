@@ -35,7 +35,7 @@ The quota is a hard limit and applies once the command returns: writes that woul
 is kept even if it is over the quota. A bucket's usage also counts toward its tenant, so a write must fit both quotas. All versions and \
 uploads in progress count, and delete markers count as objects. Without --objects, the limit is one object per KiB, and at least 1000.
 
-Requests beyond a rate limit receive SlowDown, and transfers are slowed to the bandwidth. Setting one of the two keeps the other, and the \
+Requests beyond a rate limit receive SlowDown, and transfers are slowed to the bandwidth, or rejected if too many wait for it. Setting one of the two keeps the other, and the \
 storage quota.")]
     Set {
         #[command(flatten)]

@@ -121,6 +121,17 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("PUT", "/admin/v1/quotas/tenants/default", ""),
     ("GET", "/admin/v1/quotas/tenants/default", ""),
     ("GET", "/admin/v1/quotas/buckets/none", ""),
+    (
+        "PUT",
+        "/admin/v1/rate-limits/default?bytes_per_second=1000000000",
+        "",
+    ),
+    (
+        "PUT",
+        "/admin/v1/rate-limits/none?requests_per_second=1",
+        "",
+    ),
+    ("GET", "/admin/v1/rate-limits", ""),
     ("GET", "/admin/v1/usage", ""),
     ("GET", "/admin/v1/usage/history", ""),
     ("GET", "/admin/v1/usage/history?bucket=demo", ""),

@@ -23,6 +23,7 @@ use minikv_storage::log::LogItem;
 
 use super::receive::{name_of, named};
 use crate::group::Group;
+use crate::replica::peers::PeerError;
 use crate::store::ReadItemError;
 
 const MEMBER_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -69,7 +70,8 @@ fn from_any(
         for node in nodes {
             let asked = peers.ask(node, group.id, what.clone(), MEMBER_ANSWER_TIMEOUT);
             let answer = asked.await;
-            group.unresponsive.note(node, answer.is_ok());
+            let is_busy = answer.as_ref().is_err_and(PeerError::is_busy);
+            group.unresponsive.note(node, answer.is_ok() || is_busy);
             let Ok(reply::What::Fetched(fetched)) = answer else {
                 why = NotFetched::NotAnswered;
                 continue;

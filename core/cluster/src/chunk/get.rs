@@ -205,6 +205,10 @@ async fn frame(
 fn not_here(group: &Group, fault: ReadItemError, why: NotFetched) -> ReadItemError {
     match why {
         NotFetched::NobodyHasThem => fault,
+        NotFetched::NotAnswered if group.unresponsive.is_empty() => {
+            let why = format!("{}: the replicas that may have the data are busy", group.id);
+            ReadItemError::Other(KvError::SlowDown(why))
+        }
         NotFetched::NotAnswered => ReadItemError::Other(KvError::Unavailable(format!(
             "{}: the data is not available on this node, and a replica that may have it is not responding",
             group.id

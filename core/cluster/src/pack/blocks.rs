@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Drives;
+use super::rpc::is_busy;
 
 /// Once a drive has answered no read for this long, other fragments are read too.
 const SLOW_AFTER: Duration = Duration::from_millis(700);
@@ -163,6 +164,7 @@ impl Drives {
         });
         match select(&mut direct, hedged).await {
             Either::Left((Ok(blocks), _)) => Ok(blocks),
+            Either::Left((Err(own), _)) if is_busy(&own) => Err(own),
             Either::Left((Err(own), _)) => decode().await.map_err(|others| combine(own, others)),
             Either::Right((Ok(blocks), _)) => {
                 if self.hedging.is_slow(pack, slot) {
@@ -185,8 +187,9 @@ impl Drives {
         let missing = || DriveError::Damaged(format!("fragment {slot} was lost"));
         let file = pack.file(slot).ok_or_else(missing)?;
         let read = self.read_file(file, &pack.layout, blocks).await;
-        match read {
+        match &read {
             Ok(_) => self.hedging.note_answer(file.0),
+            Err(error) if is_busy(error) => self.hedging.note_answer(file.0),
             Err(DriveError::Unavailable(_)) => self.hedging.avoid(pack, slot),
             Err(DriveError::Damaged(_)) => {}
         }

@@ -42,6 +42,11 @@ fn unavailable(why: impl ToString) -> DriveError {
     DriveError::Unavailable(why.to_string())
 }
 
+/// Whether the drive's node responded, but only to say that it has too many requests.
+pub(super) fn is_busy(error: &DriveError) -> bool {
+    matches!(error, DriveError::Unavailable(why) if why.contains(PeerError::BUSY))
+}
+
 fn file_to_wire(drive: DriveId, name: &FragmentName) -> wire::FragmentFile {
     wire::FragmentFile {
         drive: drive.0,

@@ -17,6 +17,7 @@ use minikv_storage::log::LogItem;
 use parking_lot::Mutex;
 
 use super::Drives;
+use super::rpc::is_busy;
 use crate::group::Group;
 use crate::store::ReadItemError;
 use crate::store::frames::ChunkLayout;
@@ -146,6 +147,9 @@ fn first_frame(run: &ChunkRun) -> LogItem {
 }
 
 fn unreadable(at: &PackedRun, error: DriveError) -> KvError {
+    if is_busy(&error) {
+        return KvError::SlowDown(format!("the drives of {} are busy", at.pack.id));
+    }
     let scheme = at.pack.layout.scheme;
     let what = format!(
         "fewer than {} of the {} fragments of {} are readable ({error}); see `minikv drive ls`",

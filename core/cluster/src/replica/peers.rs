@@ -128,6 +128,10 @@ impl UnresponsivePeers {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     pub fn note(&self, node: NodeId, has_answered: bool) {
         let mut unresponsive = self.0.lock();
         match has_answered {

@@ -56,7 +56,7 @@ impl Majority {
                 }
                 // A missing majority is not a failure of the job. It is a result, which `check`
                 // reports.
-                Ok(Err(KvError::Unavailable(_))) => job.succeeded(),
+                Ok(Err(KvError::Unavailable(_) | KvError::SlowDown(_))) => job.succeeded(),
                 // Retry at once, so that one lost message does not make the node unready.
                 Err(_) => {
                     interval = Duration::ZERO;

@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * a request over the budget is rejected before its handler starts, so it can safely be resent;
-//! * Raft's own requests are never rejected;
+//! * requests of Raft, snapshots, backups and checks are never rejected. Their senders limit them;
 //! * object data cannot use up the budget of commands and lookups.
 //!
 //! Elsewhere: the senders' windows, which normally keep a node well below this budget (`window`).
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use minikv_base::env::host;
 use minikv_base::env::net::TrafficClass;
+use minikv_proto::control;
 use minikv_proto::peer::ask;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -44,8 +45,10 @@ impl HandlerBudget {
         len: usize,
     ) -> Result<Option<OwnedSemaphorePermit>, Busy> {
         let budget = match request {
-            _ if request.lane() == TrafficClass::Bulk => &self.bulk,
+            Request::Peer(ask::What::Rows(_)) if request.lane() == TrafficClass::Bulk => &self.bulk,
             Request::Peer(ask::What::Propose(_) | ask::What::Rows(_)) => &self.other,
+            Request::Control(control::request::What::List(_)) => &self.bulk,
+            _ if request.transfer().is_some() => &self.bulk,
             _ => return Ok(None),
         };
         let transferred = request.transfer().map_or(0, |transfer| transfer.bytes);

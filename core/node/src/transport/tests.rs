@@ -308,8 +308,9 @@ fn node_rejects_transfers_beyond_its_budget_and_still_serves_raft() {
         assert_eq!(rejected(), 1);
         request(513, ask::What::Append(Default::default()));
         request(514, ask::What::Rows(Default::default()));
+        request(515, ask::What::Piece(Default::default()));
         clock::sleep(Duration::from_millis(1)).await;
-        assert_eq!(net.sent.lock().len(), 2);
+        assert_eq!(net.sent.lock().len(), 3);
         assert_eq!(rejected(), 0);
     });
 }

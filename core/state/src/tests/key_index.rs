@@ -129,8 +129,9 @@ fn index_lists_what_the_shards_list() {
     w.put(b, "erased/k", "x");
     let writes = vec![write(&w, b, "held/k", "y", 0), erase(&w, b, "erased/k")];
     let held = txn(1);
+    let session = w.open_session();
     assert!(matches!(
-        w.propose(prepare(&held, vec![], writes), b"y"),
+        w.command(session, 1, 1, prepare(&held, vec![], writes), b"y"),
         ApplyResult::Done(_)
     ));
     let undecided = listing(b, request("held", "/", 1));
@@ -264,6 +265,29 @@ fn long_entry_of_puts_applies_only_once_the_index_has_begun() {
 }
 
 #[test]
+fn long_entries_do_not_outrun_the_trimming_of_the_change_feed() {
+    let mut w = indexed_world();
+    w.done(Body::KeepChanges(wire::KeepChanges {
+        limit: 200,
+        record_uncovered: true,
+    }));
+    let b = w.bucket(1, Versioning::Enabled);
+    for _ in 0..6 {
+        let writes = (0..MAX_INLINE_PUTS).map(|n| write(&w, b, &n.to_string(), "x", n as u32));
+        let part = Some(wire::TxnPart {
+            writes: writes.collect(),
+            ..Default::default()
+        });
+        let payload = [b'x'; MAX_INLINE_PUTS];
+        let result = w.propose(Body::Transact(wire::Transact { part }), &payload);
+        assert!(matches!(result, ApplyResult::Done(_)));
+    }
+    let changes = w.rows.0.keys().filter_map(|key| keys::parse_change(key));
+    assert_eq!(changes.count(), 200);
+    w.check();
+}
+
+#[test]
 fn golden_rows_and_entries_of_cluster_version_15() {
     let progress = KeyIndex {
         next: keys::current(VShard(3), BucketId(7), b"a/b"),
@@ -280,6 +304,8 @@ fn golden_rows_and_entries_of_cluster_version_15() {
     assert_eq!(row(&w), [0][..]);
     w.delete(b, "a\0b");
     assert_eq!(row(&w), [1][..]);
-    w.done(prepare(&txn(1), vec![], vec![erase(&w, b, "a\0b")]));
+    let session = w.open_session();
+    let body = prepare(&txn(1), vec![], vec![erase(&w, b, "a\0b")]);
+    w.command(session, 1, 1, body, b"");
     assert_eq!(row(&w), [2][..]);
 }

@@ -20,6 +20,7 @@ use crate::apply::{Applied, Dropped, GroupContext, MAX_OPERATIONS, apply};
 use crate::apply_result::{ApplyResult, Completed, Done, versioning_to_row};
 use crate::entry::{self, Body, Entry};
 use crate::read::{self, Decisions, Lookup, Reference};
+use crate::transact::MAX_ITEMS;
 use crate::{key_index, keys, list_versions, usage};
 
 /// Rows in memory.
@@ -121,8 +122,10 @@ impl World {
                 "the same entry produced a different outcome"
             );
         }
+        let is_long = matches!(&entry.body, Some(Body::Transact(transact))
+            if transact.part.as_ref().is_some_and(|part| part.writes.len() > MAX_ITEMS));
         assert!(
-            applied.operations <= MAX_OPERATIONS,
+            applied.operations <= MAX_OPERATIONS * if is_long { 3 } else { 1 },
             "{} operations: {:?}",
             applied.operations,
             entry.body

@@ -36,11 +36,17 @@ pub(crate) struct Batch<'a> {
 
 /// Every key of the call fails for this reason.
 #[derive(Debug)]
-pub(crate) struct DirectoryUnavailable(String);
+pub(crate) enum DirectoryError {
+    Unavailable(String),
+    Busy(String),
+}
 
-impl DirectoryUnavailable {
+impl DirectoryError {
     pub fn error(&self) -> OpError {
-        OpError::Unavailable(self.0.clone())
+        match self {
+            DirectoryError::Unavailable(why) => OpError::Unavailable(why.clone()),
+            DirectoryError::Busy(why) => OpError::SlowDown(why.clone()),
+        }
     }
 }
 
@@ -53,18 +59,19 @@ pub(crate) struct PreparedGet<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Looks each bucket up once. Fails at the first lookup that finds the directory unavailable.
+    /// Looks each bucket up once. Fails at the first lookup that finds the directory unavailable or busy.
     pub async fn new(
         ctx: &'a OpContext,
         caller: &'a Caller,
         buckets: BTreeSet<&str>,
-    ) -> Result<Batch<'a>, DirectoryUnavailable> {
+    ) -> Result<Batch<'a>, DirectoryError> {
         let mut lookups = Vec::with_capacity(buckets.len());
         for name in buckets {
             let bucket = BucketRef::named(name);
             lookups.push(async move {
                 match authorize::find(ctx, caller, &bucket).await {
-                    Err(OpError::Unavailable(why)) => Err(DirectoryUnavailable(why)),
+                    Err(OpError::Unavailable(why)) => Err(DirectoryError::Unavailable(why)),
+                    Err(OpError::SlowDown(why)) => Err(DirectoryError::Busy(why)),
                     found => Ok(found.ok().map(|found| (bucket.name, found))),
                 }
             });

@@ -64,7 +64,9 @@ pub async fn change_rate_limits(
         .apply(old)
         .map_err(|error| OpError::Request(error.to_string()))?;
     kv.set_tenant_rates(tenant.id, new).await.map_err(failed)?;
-    refresh(kv, ctx.rates()).await.map_err(failed)?;
+    if let Err(error) = refresh(kv, ctx.rates()).await {
+        tracing::debug!(%error, "the new rate limits take effect at the next refresh");
+    }
     Ok(Some(new))
 }
 
@@ -87,7 +89,9 @@ pub fn follow_rate_limits(ctx: &OpContext, kv: &Kv) {
         async move {
             match refresh(&kv, &rates).await {
                 // The last limits stay in force, and the readiness check reports the outage.
-                Ok(()) | Err(KvError::Unavailable(_)) => Ok(JobProgress::Idle),
+                Ok(()) | Err(KvError::Unavailable(_) | KvError::SlowDown(_)) => {
+                    Ok(JobProgress::Idle)
+                }
                 Err(error) => Err(error.into()),
             }
         }

@@ -216,7 +216,7 @@ impl ObjectWatch {
             match authorize::open(ctx, caller, Action::ListBucket, &self.asked, None).await {
                 Ok(bucket) if bucket.id == self.id => return Ok(bucket),
                 Ok(_) => return Err(OpError::TokenTooOld),
-                Err(OpError::Unavailable(_)) if clock::now() < until => {
+                Err(OpError::Unavailable(_) | OpError::SlowDown(_)) if clock::now() < until => {
                     clock::sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error),

@@ -45,7 +45,7 @@ pub struct RequestLimiter(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     limit: usize,
     waiting: AtomicUsize,
     tenants: Mutex<Tenants>,
@@ -102,7 +102,7 @@ impl RequestLimiter {
         let downloads = limit.min((host::memory_bytes() / 8 / DOWNLOAD_BYTES) as usize);
         let min_window = (limit / 16).max(8 * host::cores());
         RequestLimiter(Arc::new(Inner {
-            places: Arc::new(Semaphore::new(limit)),
+            slots: Arc::new(Semaphore::new(limit)),
             limit,
             waiting: AtomicUsize::new(0),
             tenants: Mutex::new(Tenants {
@@ -131,8 +131,8 @@ impl RequestLimiter {
 
     async fn queue(&self) -> Option<OwnedSemaphorePermit> {
         let _waiting = Waiting::begin(&self.0.waiting, self.0.limit)?;
-        let place = self.0.places.clone().acquire_owned();
-        let queued = clock::timeout(QUEUE_TIMEOUT, place);
+        let slot = self.0.slots.clone().acquire_owned();
+        let queued = clock::timeout(QUEUE_TIMEOUT, slot);
         steps::waits(WaitStep::Admission, None, queued)
             .await
             .ok()?
@@ -140,13 +140,13 @@ impl RequestLimiter {
     }
 
     pub fn in_flight(&self) -> usize {
-        self.0.limit - self.0.places.available_permits()
+        self.0.limit - self.0.slots.available_permits()
     }
 }
 
 impl Inner {
     fn free_slot(&self) -> Option<OwnedSemaphorePermit> {
-        self.places.clone().try_acquire_owned().ok()
+        self.slots.clone().try_acquire_owned().ok()
     }
 
     /// The turn if it is due now, and otherwise the queue to wait in.
@@ -267,7 +267,7 @@ impl AdmissionSlot {
         }
     }
 
-    /// Trades the slot for a download's place, if the tenant may have one.
+    /// Trades the slot for a download slot, if the tenant may have one.
     #[doc(hidden)]
     pub fn begin_download(&self) {
         let (limiter, mut held) = (&self.0.limiter, self.0.held.lock());
@@ -349,14 +349,14 @@ mod tests {
     fn flood_does_not_queue() {
         sim::run(1, async {
             let admission = RequestLimiter::new(2);
-            let _places = (
+            let _slots = (
                 admission.enter().await.unwrap(),
                 admission.enter().await.unwrap(),
             );
             let asked = clock::now();
             let refusals = futures::future::join_all((0..1000).map(|_| async {
-                let place = admission.enter().await;
-                assert!(place.is_none());
+                let slot = admission.enter().await;
+                assert!(slot.is_none());
                 asked.elapsed()
             }));
             let waits = refusals.await;
@@ -441,9 +441,9 @@ mod tests {
             let admission = RequestLimiter::new(2);
             let mut slow = Vec::new();
             for _ in 0..1000 {
-                let place = admission.enter().await.unwrap();
-                place.lend();
-                slow.push(place);
+                let slot = admission.enter().await.unwrap();
+                slot.lend();
+                slow.push(slot);
             }
             assert_eq!(admission.in_flight(), 0);
             // Data arrives for all of them, and they continue with or without a slot.

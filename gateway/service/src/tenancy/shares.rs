@@ -3,10 +3,10 @@
 //! Always true:
 //! * a tenant holds at most seven times as many slots as are free. A tenant that is alone gets 7/8 of
 //!   them, busy tenants get equal parts, and some remain for a tenant that has none. The same goes for
-//!   the places of downloads;
+//!   download slots;
 //! * while another tenant is active, a tenant runs only as many short requests as it finishes within
 //!   the target latency. Its excess then waits in its own queue, instead of in queues that all share;
-//! * a request stops counting as short after two periods, so long transfers are limited only by slots.
+//! * a request stops counting as short after two periods, so long transfers make way for others.
 //!
 //! Elsewhere: waiting (`admission`), limits that an administrator sets (`rates`).
 
@@ -20,6 +20,8 @@ const HELD_PER_FREE: usize = 7;
 const PERIOD: Duration = Duration::from_millis(500);
 /// A tenant counts as active for this long after a request.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
+/// Its requests do not make it active, or any port scanner could slow down the real tenants.
+const ANONYMOUS: TenantId = TenantId(0);
 
 /// A running request.
 #[derive(Clone, Copy, Debug)]
@@ -103,14 +105,15 @@ impl Shares {
     }
 
     pub fn note_arrival(&mut self, tenant: TenantId, now: Instant) {
-        if let Some((other, at)) = self.latest.replace((tenant, now))
+        if tenant != ANONYMOUS
+            && let Some((other, at)) = self.latest.replace((tenant, now))
             && other != tenant
         {
             self.latest_other = Some(at);
         }
     }
 
-    fn has_company(&self, tenant: TenantId, now: Instant) -> bool {
+    fn is_another_tenant_active(&self, tenant: TenantId, now: Instant) -> bool {
         let other = match self.latest {
             Some((other, at)) if other != tenant => Some(at),
             _ => self.latest_other,
@@ -126,7 +129,7 @@ impl Shares {
         latency: Duration,
         now: Instant,
     ) -> Option<Turn> {
-        let is_paced = weight > 0 && self.has_company(tenant, now);
+        let is_paced = weight > 0 && self.is_another_tenant_active(tenant, now);
         let load = self.tenants.entry(tenant).or_default();
         load.advance(now);
         let window = load.window(latency).max(self.min_window);
@@ -210,6 +213,7 @@ mod tests {
             }
             assert!((85..=115).contains(&concurrency), "{concurrency}");
             clock::sleep(ACTIVE_FOR).await;
+            shares.note_arrival(ANONYMOUS, clock::now());
             assert_eq!(start_all(&mut shares, 1, 1).len(), 448, "it is alone again");
         });
     }
