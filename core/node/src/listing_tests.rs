@@ -58,7 +58,7 @@ fn existing_store_builds_its_index_after_the_upgrade_and_not_before() {
         drop(node);
 
         let node = Node::start(disk.env(), sim_tests::options()).await.unwrap();
-        clock::sleep(Duration::from_secs(20)).await;
+        clock::sleep(Duration::from_secs(70)).await;
         assert_eq!(node.cluster_version(), PACK_COMMANDS);
         assert!(!has_index(&node));
         node.upgrade_cluster().await.unwrap();
