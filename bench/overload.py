@@ -29,6 +29,8 @@ from accidents.tenants import (
 from compare import RELEASE
 
 Result = dict[str, Any]
+# Stalled downloads use bandwidth until their buffers are full. Only the quiet tenant is measured meanwhile.
+FILL_SECONDS = 4
 
 
 @dataclass
@@ -60,14 +62,15 @@ def finish(process: "subprocess.Popen[str]") -> Result:
 
 
 def row(name: str, entry: Node, nodes: list[Node], seconds: int) -> str:
-    load, timing = LOADS[name], f"--warmup 1 --duration {seconds}"
+    load, timing = LOADS[name], f"--warmup 0 --duration {seconds}"
     peak = finish(start(entry, ROOT, f"{load.options} {timing} --concurrency {load.clients}"))
     terms_before = terms(nodes[0])
     with ExitStack() as stack:
+        timing_of_quiet = f"--duration {seconds + (FILL_SECONDS if name == 'stalled' else 0)} --rate 25 --concurrency 8 --size 4KiB"
+        quiet = [start(entry, QUIET, f"{op} {timing_of_quiet}") for op in ("--op put", "--op get --objects 10 --prefix read/ --no-preload")]
         if name == "stalled":
             stack.enter_context(stalled_downloads(entry, "/data/huge", 500))
-        timing_of_quiet = f"--duration {seconds + 1} --rate 25 --concurrency 8 --size 4KiB"
-        quiet = [start(entry, QUIET, f"{op} {timing_of_quiet}") for op in ("--op put", "--op get --objects 10 --prefix read/ --no-preload")]
+            time.sleep(FILL_SECONDS)
         clients = load.clients * (1 if name == "stalled" else 10)
         noisy = start(entry, ROOT, f"{load.options} {timing} --concurrency {clients}")
         memory = [0, 0]

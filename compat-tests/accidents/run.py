@@ -66,7 +66,10 @@ def main() -> int:
     if options.list:
         print(*(case.name for case in cases), sep="\n")
         return 0
-    codes = in_parallel(run_in_child, cases, options.jobs)
+    # These saturate the machine, which would fail the time limits of others.
+    alone = [case for case in cases if case.name.startswith("overload:")]
+    codes = in_parallel(run_in_child, [case for case in cases if case not in alone], options.jobs)
+    codes += map(run_in_child, alone)
     passed, skipped = codes.count(0), codes.count(EXIT_SKIPPED)
     failed = len(codes) - passed - skipped
     print(f"{passed} passed, {failed} failed, {skipped} skipped")

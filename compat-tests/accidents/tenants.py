@@ -74,4 +74,4 @@ def memory_mib(node: Node, field: str = "VmHWM") -> int:
 
 def terms(node: Node) -> list[int]:
     """These change with every election."""
-    return [group["term"] for group in node.report("cluster")["groups"]]
+    return [group["term"] for group in node.report("status")["groups"]]

@@ -76,9 +76,10 @@ def slow_downloads_spare_the_nodes(lab: Lab, drives: int = 2) -> None:
     with stalled_downloads(gateway, "/data/large", 500) as connections:
         time.sleep(12)
         assert (put := as_quiet(gateway, "PUT", "/quiet/key", b"x")).ok, put
-        responses = [connection.getresponse() for connection in connections]
+        # First, because the server disconnects a download that stalls for a minute.
+        assert connections[0].getresponse().read() == content
+        responses = [connection.getresponse() for connection in connections[1:]]
         assert_only_slow_down([Response(one.status, b"" if one.status == 200 else one.read(), {}) for one in responses])
-        assert next(one for one in responses if one.status == 200).read() == content
     grown = [memory_mib(node) - was for node, was in zip(nodes, before, strict=True)]
     assert max(grown) < 400, f"the nodes grew by {grown} MiB"
 

@@ -33,7 +33,7 @@ impl IndexListing<'_> {
             return Ok(page);
         }
         let mut rows = SkipScan::new(self.view, &from, &to);
-        let mut rows_read = 0;
+        let (mut rows_read, mut skip_to) = (0, Vec::new());
         while let Some(found) = rows.next() {
             let (row_key, row) = found?;
             let state = KeyState::from_row(&row_key, &row)?;
@@ -46,7 +46,8 @@ impl IndexListing<'_> {
                 Some(prefix) => {
                     if state != KeyState::Intent || self.has_version(&key)? {
                         let hidden = key.len() - prefix.len();
-                        rows.skip_to(&keys::successor(&row_key[..row_key.len() - hidden]));
+                        keys::write_successor(&row_key[..row_key.len() - hidden], &mut skip_to);
+                        rows.skip_to(&skip_to);
                         page.lines.push(prefix_line(key.slice_ref(prefix)));
                     }
                 }

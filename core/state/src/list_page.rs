@@ -29,19 +29,20 @@ pub struct GroupListing {
 
 impl GroupListing {
     pub fn read(&self, view: &dyn View) -> Result<Page, EngineError> {
-        let owned = read::vshards(view)?;
-        if !owned.iter().map(|owned| &owned.vshard).eq(&self.vshards) {
+        let (bucket, request, decisions) = (self.bucket, &self.request, &self.decisions);
+        // With the index, older versions take a seek per key. That pays off only if keys are skipped.
+        let reads_every_version = request.versions && request.delimiter.is_empty();
+        if reads_every_version || !key_index::is_complete(view)? {
+            let owned = read::vshards(view)?;
+            if owned.iter().map(|owned| &owned.vshard).eq(&self.vshards) {
+                return self.read_shards(view);
+            }
             return Ok(Page {
                 other_shards: true,
                 ..Page::default()
             });
         }
-        let (bucket, request, decisions) = (self.bucket, &self.request, &self.decisions);
-        // With the index, older versions take a seek per key. That pays off only if keys are skipped.
-        let reads_every_version = request.versions && request.delimiter.is_empty();
-        if reads_every_version || !key_index::is_complete(view)? {
-            return self.read_shards(view);
-        }
+        // The index covers all shards that the group was formed with, and shards never move.
         let listing = IndexListing {
             view,
             bucket,

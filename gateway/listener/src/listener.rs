@@ -72,8 +72,7 @@ pub async fn serve<H: Handler>(
                 continue;
             }
         };
-        // Nagle's algorithm and delayed ACKs together add 40 ms to small responses.
-        if stream.set_nodelay(true).is_err() {
+        if configure(&stream).is_err() {
             continue;
         }
         let entry = match places.clone().try_acquire_owned() {
@@ -197,6 +196,17 @@ async fn refuse(mut stream: TcpStream) {
         Ok::<_, io::Error>(())
     };
     let _ = tokio::time::timeout(REFUSAL_TIMEOUT, answered).await;
+}
+
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    // The kernel would otherwise take 4 MiB for each stalled download. A few hundred of them exhaust
+    // `tcp_mem`, and then all connections lose packets. Data in flight is not limited.
+    #[cfg(target_os = "linux")]
+    if let Err(cause) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(256 << 10) {
+        tracing::debug!(%cause, "cannot limit the unsent data of a connection");
+    }
+    // Nagle's algorithm and delayed ACKs together add 40 ms to small responses.
+    stream.set_nodelay(true)
 }
 
 #[cfg(test)]

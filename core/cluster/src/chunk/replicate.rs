@@ -201,7 +201,7 @@ impl Replicator {
                     let given_up = pin!(ended.then(|_| clock::sleep(COPY_TIMEOUT)));
                     match select(pin!(store_on(&group, node, &frame, checksum)), given_up).await {
                         Either::Left((stored, _)) => stored,
-                        Either::Right(_) => Err(not_in_time(node)),
+                        Either::Right(_) => Err(not_in_time(&group, node)),
                     }
                 }
             };
@@ -272,8 +272,17 @@ fn given_up() -> KvError {
     KvError::Unavailable("the upload was abandoned because no data arrived for too long".to_owned())
 }
 
-fn not_in_time(node: NodeId) -> WriteFrameError {
-    KvError::Unavailable(format!("node {} did not store a frame in time", node.0)).into()
+fn not_in_time(group: &Group, node: NodeId) -> WriteFrameError {
+    let why = format!("node {} did not store a frame in time", node.0);
+    if is_responding(group, node) {
+        return KvError::SlowDown(why).into();
+    }
+    KvError::Unavailable(why).into()
+}
+
+fn is_responding(group: &Group, node: NodeId) -> bool {
+    let laggards = &group.pressure.laggards;
+    node == group.replica.node || laggards.has_answered_within(node, COPY_TIMEOUT)
 }
 
 /// Stores a frame on another replica and returns that replica's life. Retries until `COPY_TIMEOUT`.
@@ -329,7 +338,7 @@ async fn store_on(
             Outcome::Unknown if is_busy => {
                 return Err(KvError::SlowDown(format!("node {} is busy", node.0)).into());
             }
-            Outcome::Unknown => return Err(not_in_time(node)),
+            Outcome::Unknown => return Err(not_in_time(group, node)),
         }
     }
 }
@@ -362,13 +371,16 @@ pub async fn complete(
         }
         list = join(list);
     }
-    match is_enough(&list) {
-        true => Ok(list),
-        false => Err(KvError::Unavailable(format!(
-            "{}: too few replicas stored the data",
-            group.id
-        ))),
+    if is_enough(&list) {
+        return Ok(list);
     }
+    let why = format!("{}: too few replicas stored the data", group.id);
+    let members = membership.receivers().keys().copied();
+    let responding = members.filter(|node| is_responding(group, NodeId(*node)));
+    if membership.is_quorum(&responding.collect()) {
+        return Err(KvError::SlowDown(why));
+    }
+    Err(KvError::Unavailable(why))
 }
 
 /// Sends some chunks of a run to one replica. Returns its life if it stored all of them in the same

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use minikv_base::ids::GroupId;
+use minikv_base::ids::{GroupId, VShard};
 use minikv_base::types::{Bucket, KvError, Version, VersionSelector};
 use minikv_state::read::{self, Decisions, Lookup};
 use minikv_storage::engine::unreadable;
@@ -24,26 +24,35 @@ impl Kv {
     /// The result of `head` for the current version of each key, in order. Each is linearizable, but
     /// together they are not a snapshot.
     pub async fn head_many(&self, keys: &[(&Bucket, Bytes)]) -> Vec<HeadResult> {
-        let mut results = Vec::with_capacity(keys.len());
-        let mut of_group: BTreeMap<GroupId, (Arc<Group>, Vec<usize>)> = BTreeMap::new();
+        let mut results = vec![None; keys.len()];
+        let mut of_group: BTreeMap<GroupId, (Arc<Group>, Vec<(VShard, usize)>)> = BTreeMap::new();
         for (at, (bucket, key)) in keys.iter().enumerate() {
             match self.router().route(bucket.id, key) {
                 Ok(route) => {
                     let entry = of_group.entry(route.group.id);
-                    entry.or_insert((route.group, Vec::new())).1.push(at);
+                    let (_, positions) = entry.or_insert((route.group, Vec::new()));
+                    positions.push((route.vshard, at));
                 }
-                Err(error) => results.push((at, Err(error))),
+                Err(error) => results[at] = Some(Err(error)),
             }
         }
         let mut reads = Vec::with_capacity(of_group.len());
-        for (group, positions) in of_group.values() {
+        for (group, positions) in of_group.values_mut() {
+            // The rows of a shard are adjacent, so their lookups share cache lines.
+            positions.sort_unstable();
             for positions in positions.chunks(KEYS_PER_READ) {
-                reads.push(self.head_in_group(group, keys, positions.to_vec()));
+                let positions = positions.iter().map(|(_, at)| *at).collect();
+                reads.push(self.head_in_group(group, keys, positions));
             }
         }
-        results.extend(join_all(reads).await.into_iter().flatten());
-        results.sort_unstable_by_key(|(at, _)| *at);
-        results.into_iter().map(|(_, result)| result).collect()
+        for (at, result) in join_all(reads).await.into_iter().flatten() {
+            results[at] = Some(result);
+        }
+        let missing = || Err(KvError::Unavailable("a key was not looked up".to_owned()));
+        let results = results.into_iter();
+        results
+            .map(|result| result.unwrap_or_else(missing))
+            .collect()
     }
 
     async fn head_in_group(

@@ -1,12 +1,8 @@
-//! Lets concurrent small puts to one bucket and group share entries, which cost a cluster far more
-//! than their writes do.
+//! Lets concurrent small puts to one bucket and group share entries. A put waits until an earlier
+//! entry is committed, and others join it meanwhile.
 //!
-//! ```text
-//!   puts:      a   b  c d     e
-//!   entries:   |----a----|-b c d-|--e--|
-//! ```
 //! Always true:
-//! * a put that finds no other in progress is not delayed, and none waits longer than `MAX_DELAY`;
+//! * a put that finds only a few others in progress is not delayed, and none waits longer than `MAX_DELAY`;
 //! * values of different buckets never share an entry, so a bucket's deleted data is not kept for
 //!   the sake of another bucket.
 
@@ -28,6 +24,8 @@ use crate::group::Group;
 
 /// Bounds the wait behind a slow or distant group.
 const MAX_DELAY: Duration = Duration::from_millis(10);
+/// Raft already sends and fsyncs concurrent entries together, so sharing pays off only beyond a few.
+const MAX_UNSHARED: usize = 4;
 
 type QueueKey = (GroupId, u64);
 
@@ -83,7 +81,7 @@ impl PutQueues {
         }
         queue.entries += 1;
         let guard = EntryGuard(self.clone(), key);
-        if queue.entries == 1 {
+        if queue.entries <= MAX_UNSHARED {
             return QueuedPut::Alone(guard);
         }
         let mut entry = OpenEntry::default();

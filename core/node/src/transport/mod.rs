@@ -498,7 +498,9 @@ impl Inner {
                 let left = deadline.since(clock::now()).as_millis() as u64;
                 ask.within_ms = left.max(1);
             }
-            let sent = self.net.send(to.0, lane, wire::encode(message, envelope)?);
+            let bytes = wire::encode(message, envelope)?;
+            let lane = wire::lane_by_length(lane, bytes.len());
+            let sent = self.net.send(to.0, lane, bytes);
             if sent != Err(NotSent::Full) {
                 return sent;
             }

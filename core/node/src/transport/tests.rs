@@ -185,6 +185,23 @@ fn votes_and_heartbeats_never_wait_behind_entries_or_frames() {
 }
 
 #[test]
+fn short_message_does_not_wait_behind_object_data() {
+    run(1, async {
+        let net = Arc::new(Narrow::default());
+        let peers = transport(net.clone()).peers();
+        for (len, lane) in [(100, TrafficClass::Log), (1 << 20, TrafficClass::Bulk)] {
+            let frame = ask::What::StoreFrame(peer::StoreFrame {
+                bytes: vec![0; len].into(),
+                ..Default::default()
+            });
+            let asked = peers.ask(NodeId(2), GroupId(1), frame, Duration::from_secs(1));
+            assert!(asked.await.is_err());
+            assert_eq!(net.sent.lock().pop().unwrap().0, lane);
+        }
+    });
+}
+
+#[test]
 fn older_build_sees_a_control_request_as_unsupported() {
     run(1, async {
         let net = Arc::new(Narrow::default());

@@ -15,6 +15,7 @@ use super::window::{Resource, Transfer};
 const FRAME_BYTES: usize = 1 << 20;
 /// A transfer counts as at least this long, so that a window also limits the number of requests.
 const MIN_TRANSFER_BYTES: usize = 32 << 10;
+const MIN_BULK_BYTES: usize = 16 << 10;
 /// A request for more keys or ranges than this has a long response, which must not delay entries.
 const MAX_SHORT_LOOKUPS: usize = 16;
 
@@ -47,7 +48,7 @@ impl Request {
         }
     }
 
-    /// A response uses the same lane as its request.
+    /// The lane of the request and its response, unless they are short (`lane_by_length`).
     pub(super) fn lane(&self) -> TrafficClass {
         use control::request::What;
         match self {
@@ -136,6 +137,14 @@ pub(super) fn encode(
         envelope.encode(&mut rest).map_err(|_| NotSent::TooLong)?;
     }
     Ok(buffer.into())
+}
+
+/// Requests for data, acknowledgments and small objects do not wait behind large transfers.
+pub(super) fn lane_by_length(lane: TrafficClass, len: usize) -> TrafficClass {
+    match lane {
+        TrafficClass::Bulk if len < MIN_BULK_BYTES => TrafficClass::Log,
+        _ => lane,
+    }
 }
 
 fn lane_of(what: &ask::What) -> TrafficClass {

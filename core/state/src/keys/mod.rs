@@ -124,15 +124,23 @@ impl Key {
 
 /// The smallest key above everything that starts with `prefix`.
 pub fn successor(prefix: &[u8]) -> Bytes {
+    let mut next = Vec::new();
+    write_successor(prefix, &mut next);
+    Bytes::from(next)
+}
+
+/// Like `successor`, into a buffer that can be reused.
+pub(crate) fn write_successor(prefix: &[u8], next: &mut Vec<u8>) {
     let kept = prefix.iter().rposition(|&byte| byte != 0xFF);
     let kept = kept.map_or(0, |at| at + 1);
     assert!(
         kept > 0,
         "a row key begins with its space, which is never 0xFFFF"
     );
-    let mut next = prefix[..kept].to_vec();
+    next.clear();
+    next.reserve_exact(kept);
+    next.extend_from_slice(&prefix[..kept]);
     next[kept - 1] += 1;
-    Bytes::from(next)
 }
 
 /// The smallest key above `key`.

@@ -3,6 +3,7 @@
 //! These conversions are part of the public API, and Rust requires them to be in the crate that
 //! defines one of the two types.
 
+use minikv_model::object::etag::hex;
 use minikv_proto::kv::event::Kind;
 use minikv_proto::kv::{self as wire, WatchResponse};
 
@@ -10,9 +11,10 @@ use super::{Event, EventKind, Events, KvItem};
 
 impl From<KvItem> for wire::Item {
     fn from(item: KvItem) -> wire::Item {
+        // Like `to_string`, whose formatting and reallocations were a tenth of a long read.
         wire::Item {
-            key: item.name.to_string(),
-            revision: item.revision.to_string(),
+            key: [&*item.name.bucket, "/", &*item.name.key].concat(),
+            revision: hex(&item.revision.0.to_be_bytes()),
             size: item.size,
             value: item.value,
         }
