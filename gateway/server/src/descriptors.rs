@@ -1,6 +1,7 @@
 //! Raises the open file limit, so that thousands of connections still leave file descriptors for
 //! the log.
 
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises the soft limit, 1024 on many systems, to the hard one. Returns the limit.
@@ -23,4 +24,13 @@ pub fn raise_limit() -> u64 {
         .into_iter()
         .find(is_accepted)
         .unwrap_or(soft)
+}
+
+/// Grows the kernel's table of descriptors now. On a busy machine, each later growth would block the
+/// threads that accept connections or open files for up to hundreds of milliseconds.
+pub(crate) fn reserve(limit: u64) {
+    let highest = limit.min(1 << 15) as i32 - 1;
+    if let Err(cause) = fcntl_dupfd_cloexec(std::io::stderr(), highest) {
+        tracing::debug!(%cause, "cannot reserve file descriptors");
+    }
 }

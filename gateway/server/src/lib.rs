@@ -115,6 +115,7 @@ async fn start_and_serve(
     // Read before anything is started, so that a wrong path is reported immediately.
     let certificate = Certificate::from_files(config)?;
     let descriptors = descriptors::raise_limit();
+    descriptors::reserve(descriptors);
     // Bind first and accept last: a port in use is reported before the recovery, and clients that
     // connect during the recovery wait instead of failing.
     let sockets = Sockets::bind(config).await?;

@@ -18,6 +18,8 @@ use crate::txn::resolver;
 /// With the longest keys, a request to a remote group stays within 1 MiB.
 const KEYS_PER_READ: usize = 256;
 
+/// For each of a group's keys, its shard and its position in the call.
+type Positions = Vec<(VShard, usize)>;
 type HeadResult = Result<Option<Version>, KvError>;
 
 impl Kv {
@@ -25,7 +27,7 @@ impl Kv {
     /// together they are not a snapshot.
     pub async fn head_many(&self, keys: &[(&Bucket, Bytes)]) -> Vec<HeadResult> {
         let mut results = vec![None; keys.len()];
-        let mut of_group: BTreeMap<GroupId, (Arc<Group>, Vec<(VShard, usize)>)> = BTreeMap::new();
+        let mut of_group: BTreeMap<GroupId, (Arc<Group>, Positions)> = BTreeMap::new();
         for (at, (bucket, key)) in keys.iter().enumerate() {
             match self.router().route(bucket.id, key) {
                 Ok(route) => {

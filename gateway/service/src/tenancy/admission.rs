@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use minikv_base::env::{clock, host};
+use minikv_base::env::{clock, host, task};
 use minikv_base::ids::TenantId;
 use minikv_base::steps::{self, WaitStep};
 use parking_lot::Mutex;
@@ -232,13 +232,20 @@ impl AdmissionSlot {
                 Box::pin(limiter.wait_for_turn(&queue, request)).await
             }
         };
-        let mut held = self.0.held.lock();
-        if turn.is_some() {
-            (held.tenant, held.turn) = (Some(request.tenant), turn);
+        let Some(turn) = turn else {
+            self.0.was_rejected.store(true, Ordering::Relaxed);
+            return false;
+        };
+        {
+            let mut held = self.0.held.lock();
+            (held.tenant, held.turn) = (Some(request.tenant), Some(turn));
             held.permit = held.permit.take().or_else(|| limiter.free_slot());
         }
-        self.0.was_rejected.store(turn.is_none(), Ordering::Relaxed);
-        turn.is_some()
+        if turn.is_paced {
+            // Otherwise requests that never wait would queue in the runtime, where no window counts them.
+            task::yield_now().await;
+        }
+        true
     }
 
     /// Whether the request's turn did not come in time.

@@ -27,6 +27,8 @@ use super::admission::{AdmissionSlot, TurnRequest};
 const SECOND: u64 = 1_000_000_000;
 /// How long a busy tenant's short requests should take beside other tenants, plus their round trips.
 const TARGET_LATENCY: Duration = Duration::from_millis(50);
+/// Less for reads, which mostly need the CPU: another tenant's write waits behind them several times.
+const TARGET_READ_LATENCY: Duration = Duration::from_millis(15);
 /// The most round trips between nodes that a small write needs.
 const ROUND_TRIPS: u32 = 4;
 /// A new transfer is rejected if its first bytes would have to wait longer for bandwidth.
@@ -203,10 +205,14 @@ impl Rates {
             return Err(RateLimited(backlog - MAX_BACKLOG));
         }
         let round_trip = Duration::from_nanos(self.round_trip_ns.load(Ordering::Relaxed));
+        let latency = match request.method {
+            Method::GET | Method::HEAD => TARGET_READ_LATENCY,
+            _ => TARGET_LATENCY,
+        };
         let turn = TurnRequest {
             tenant: caller.tenant,
             weight: cost as usize,
-            latency: TARGET_LATENCY + ROUND_TRIPS * round_trip,
+            latency: latency + ROUND_TRIPS * round_trip,
         };
         if !slot.take_turn(turn).await {
             return Err(RateLimited(Duration::ZERO));

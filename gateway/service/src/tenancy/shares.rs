@@ -28,6 +28,8 @@ const ANONYMOUS: TenantId = TenantId(0);
 pub(super) struct Turn {
     weight: usize,
     period: u64,
+    /// Whether the tenant's window applied.
+    pub is_paced: bool,
 }
 
 #[derive(Debug)]
@@ -139,7 +141,11 @@ impl Shares {
         }
         load.running[0] += weight;
         let period = load.period;
-        Some(Turn { weight, period })
+        Some(Turn {
+            weight,
+            period,
+            is_paced,
+        })
     }
 
     pub fn finish(&mut self, tenant: TenantId, turn: Turn, now: Instant) {
