@@ -535,6 +535,17 @@ fn wait_for_failing_job(dir: &Path, name: &str) {
     panic!("{name} is not reported:\n{}", ok(dir, &["status"]));
 }
 
+fn wait_for_snapshot(dir: &Path) {
+    for _ in 0..600 {
+        let status = ok(dir, &["erasure", "status", "--json"]);
+        if !serde_json::from_str::<Value>(&status).unwrap()["snapshots"]["time_ms"].is_null() {
+            return;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    panic!("no snapshot was taken");
+}
+
 /// The commands print a node's responses.
 fn ask_of_cluster(dir: &Path, answers: &mut Answers) {
     // No other node connects to this address.
@@ -576,6 +587,7 @@ fn ask_of_drives(dir: &Path, answers: &mut Answers) {
     ask("drive flush", &[]);
     ask("drive purge", &[]);
     ask("drive purge", &["--yes"]);
+    wait_for_snapshot(dir);
     ask("drive snapshot set", &["--interval", "1m"]);
     // It warns that the drives share a file system, which is certain only while both are online.
     ask("erasure status", &[]);
