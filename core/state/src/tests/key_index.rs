@@ -192,8 +192,8 @@ fn folder_costs_one_seek() {
     let b = w.bucket(1, Versioning::Off);
     (0..500).for_each(|n| _ = w.put(b, &format!("{}/{n}", n % 10), "x"));
     for (request, lines, reads) in [
-        (request("", "/", 1000), 10, 13),
-        (request("none", "", 1), 0, 3),
+        (request("", "/", 1000), 10, 12),
+        (request("none", "", 1), 0, 2),
     ] {
         let view = Counted(&w.rows, AtomicUsize::new(0));
         let page = listing(b, request).read(&view).unwrap();
