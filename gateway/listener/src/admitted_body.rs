@@ -1,7 +1,7 @@
 //! The response body of a request that has an admission slot.
 //!
 //! Always true: the slot is released when the body is sent or abandoned. A body of several frames
-//! trades it for a download's place if one is free, because it will mostly wait for its client.
+//! trades it for a download slot if one is free, because it will mostly wait for its client.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

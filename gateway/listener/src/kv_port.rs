@@ -22,7 +22,6 @@ use minikv_service::ops::UnboundedResponse;
 use minikv_service::trace::Requests;
 
 use super::admission::RequestLimiter;
-use super::admitted_body::AdmittedBody;
 use super::body::ClientBody;
 use super::connection::Handler;
 use super::forwarded;
@@ -119,7 +118,7 @@ impl KvPort {
             place.lend();
             measure.ends_here();
         }
-        response.map(|body| Body::new(AdmittedBody::new(Measured::new(body, measure), Some(place))))
+        response.map(|body| Body::new(Measured::admitted(body, measure, Some(place))))
     }
 }
 

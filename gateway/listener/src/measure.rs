@@ -18,6 +18,9 @@ use minikv_service::trace::{RequestRecord, Requests};
 
 use super::body::ClientBody;
 
+use super::admission::AdmissionSlot;
+use super::admitted_body::AdmittedBody;
+
 pub struct Measure {
     metrics: Arc<Metrics>,
     requests: Arc<Requests>,
@@ -134,12 +137,18 @@ impl Drop for Measure {
 
 /// A response body that counts the bytes sent.
 pub struct Measured<B> {
-    inner: B,
+    inner: AdmittedBody<B>,
     measure: Measure,
 }
 
 impl<B> Measured<B> {
     pub fn new(inner: B, measure: Measure) -> Measured<B> {
+        Measured::admitted(inner, measure, None)
+    }
+
+    /// Like `new`, for a body that holds its slot and follows its tenant's bandwidth limit.
+    pub(crate) fn admitted(inner: B, measure: Measure, slot: Option<AdmissionSlot>) -> Measured<B> {
+        let inner = AdmittedBody::new(inner, slot);
         Measured { inner, measure }
     }
 }

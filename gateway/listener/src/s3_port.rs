@@ -46,8 +46,7 @@ use minikv_service::tenancy::rates::RateLimits;
 use minikv_service::trace::Requests;
 
 use super::admission::{AdmissionSlot, RequestLimiter};
-use super::admitted_body::AdmittedBody;
-use super::body::ClientBody;
+use super::body::{ClientBody, GuardedBody};
 use super::connection::Handler;
 use super::forwarded;
 use super::http_port::HttpPort;
@@ -299,7 +298,7 @@ fn is_metrics(path: &str) -> bool {
 }
 
 impl Handler for S3Port {
-    type Body = AdmittedBody<Either<Measured<ReplyBody>, Full<Bytes>>>;
+    type Body = GuardedBody<Either<Measured<ReplyBody>, Full<Bytes>>, Option<AdmissionSlot>>;
 
     fn over(self, secured: TlsParameters) -> S3Port {
         S3Port {
@@ -324,7 +323,7 @@ impl Handler for S3Port {
             } else {
                 self.probe(&request)
             };
-            return answer.map(|body| AdmittedBody::new(Either::Right(body), None));
+            return answer.map(|body| GuardedBody::new(Either::Right(body), None));
         }
         let client = forwarded::annotate(&mut request, peer.ip(), &self.proxies, self.secured);
         let (metrics, requests) = (self.metrics.clone(), self.requests.clone());
@@ -381,6 +380,8 @@ impl S3Port {
             place.iter().for_each(AdmissionSlot::lend);
             measure.ends_here();
         }
-        response.map(|body| AdmittedBody::new(Either::Left(Measured::new(body, measure)), place))
+        response.map(|body| {
+            GuardedBody::new(Either::Left(Measured::admitted(body, measure, place)), None)
+        })
     }
 }

@@ -43,6 +43,9 @@ const DOWNLOAD_BYTES: u64 = 3 << 20;
 #[derive(Clone, Debug)]
 pub struct RequestLimiter(Arc<Inner>);
 
+// Keeps the exported `RequestLimiter` unwind safe.
+impl std::panic::RefUnwindSafe for Inner {}
+
 #[derive(Debug)]
 struct Inner {
     slots: Arc<Semaphore>,

@@ -50,6 +50,8 @@ pub struct Rates {
     round_trip_ns: AtomicU64,
 }
 
+impl std::panic::UnwindSafe for Rates {}
+
 /// A tenant with limits of its own.
 struct LimitedTenant {
     rates: TenantRates,
