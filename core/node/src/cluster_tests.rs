@@ -316,7 +316,10 @@ fn node_with_unreadable_rows_does_not_report_copies_as_complete() {
 #[test]
 #[ignore = "slow"]
 fn slow_third_disk_does_not_limit_upload_speed() {
-    let (equal, slow) = (upload(21, 20 << 20), upload(21, 2 << 20));
+    // The median, because a single schedule can include waits of up to a second.
+    let mut times = [21, 22, 23, 24, 25].map(|seed| upload(seed, 2 << 20));
+    times.sort_unstable();
+    let (equal, slow) = (upload(21, 20 << 20), times[2]);
     println!("{equal:?} with three equal disks, {slow:?} with a slow one");
     assert!(slow < equal * 5 / 4, "{slow:?} instead of {equal:?}");
 }
