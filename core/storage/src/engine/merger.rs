@@ -134,13 +134,15 @@ impl Merger {
         let limit = RateLimit::new(self.bytes_per_second);
         // A merge gets a thread of its own if one is spare, and otherwise shares this one.
         let spare = Arc::new(Semaphore::new(self.threads.saturating_sub(1)));
-        let start = |store| {
-            let merge = self.clone().merge(store, limit.share(), failures.clone());
+        let start = |store: Arc<RunStore>| {
+            let merge = self
+                .clone()
+                .merge(store.clone(), limit.share(), failures.clone());
             let Ok(thread) = spare.clone().try_acquire_owned() else {
                 return merge.boxed();
             };
             let merging = task::spawn_thread("merger", merge.map(|()| drop(thread)));
-            MergeThread(merging).join().boxed()
+            MergeThread(merging).join(store, failures.clone()).boxed()
         };
         let mut running = FuturesUnordered::new();
         while !self.closed.load(Ordering::Relaxed) {
@@ -175,9 +177,10 @@ impl Merger {
 struct MergeThread(JoinHandle<()>);
 
 impl MergeThread {
-    async fn join(mut self) {
+    async fn join(mut self, store: Arc<RunStore>, failures: Arc<Failures>) {
         if let Err(error) = (&mut self.0).await {
-            tracing::error!(%error, "a merge did not finish");
+            let error = EngineError::GivenUp(format!("a merge did not finish: {error}"));
+            failures.report(&store, Some(&error));
         }
     }
 }
