@@ -5,14 +5,18 @@ use std::time::{Duration, Instant};
 
 use crate::apply::{SECRET, key};
 use crate::groups::{cli, rejected};
-use crate::process::Server;
 use crate::process::signed::Key;
+use crate::process::{Server, minikv, text};
 
 const TENANT: &str = r#"
 tenants = [{ name = "acme", rate-limits = { requests-per-second = 1 } }]
 users = [{ name = "app", tenant = "acme", policies = ["readwrite"] }]
 keys = [{ access-key = "APPKEY", user = "app", tenant = "acme", secret-file = "secret" }]
 buckets = [{ name = "files", tenant = "acme" }]
+
+[[policies]]
+name = "quotas"
+document = '{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "minikv:ManageQuotas", "Resource": "*"}]}'
 "#;
 
 fn start(dir: &Path) -> Server {
@@ -55,6 +59,33 @@ fn request_limit_applies_to_one_tenant_until_it_is_removed() {
         ),
     ] {
         rejected(dir, command, why);
+    }
+}
+
+#[test]
+fn permission_to_manage_quotas_is_enough_to_change_all_limits() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = start(dir);
+    let user = Key::of_new_user(dir, "billing", "quotas");
+    let as_user = |line: &str| {
+        let output = minikv(dir, &line.split(' ').collect::<Vec<_>>())
+            .arg(format!("--http-endpoint=http://{}", server.http))
+            .env("AWS_ACCESS_KEY_ID", &user.access_key)
+            .env("AWS_SECRET_ACCESS_KEY", &user.secret_key)
+            .output()
+            .unwrap();
+        (output.status.code(), text(&output.stderr))
+    };
+    assert_eq!(as_user("user ls").0, Some(4));
+    for (line, listed) in [
+        ("quota set acme --bytes 1GiB", 2),
+        ("quota unset acme", 0),
+        ("quota set acme --requests-per-second 7", 1),
+    ] {
+        let (code, error) = as_user(line);
+        assert_eq!(code, Some(0), "{line}: {error}");
+        assert_eq!(cli(dir, "quota ls").lines().count(), listed, "{line}");
     }
 }
 

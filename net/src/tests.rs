@@ -493,6 +493,11 @@ async fn disconnected_nodes_communicate_through_a_relay() {
         .know(vec![cluster.known(2, &two), apart(1, &one)]);
     passes(&two, (1, &one), TrafficClass::Log, "to one").await;
     passes(&two, (3, &three), TrafficClass::Log, "to three").await;
+    // `passes` repeats its message on a slow machine, so discard the copies.
+    for (id, node) in [(1, &one), (3, &three)] {
+        send(&two, id, TrafficClass::Log, Bytes::from("last")).await;
+        while received(node).await.1 != "last" {}
+    }
     for lane in [TrafficClass::Urgent, TrafficClass::Log] {
         for len in [0, 10, 15_000, 20_000, MAX_MESSAGE] {
             let message = bytes(len);
