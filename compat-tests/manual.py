@@ -30,8 +30,10 @@ README = "../README.md"
 # These tests run every shell block of their page.
 PAGES_RUN_ELSEWHERE = {
     "command-line.md": "gateway/tests/everyday_commands.rs",
+    "key-management.md": "compat-tests/kms/run.py",
     "kv.md": "gateway/tests/kv/manual.rs",
     "sso-recipes.md": "compat-tests/sso_recipes.py",
+    "targets.md": "gateway/tests/notify/brokers.rs",
     "websites.md": "gateway/tests/website.rs",
 }
 # A page, text that identifies one of its blocks, and the reason.
@@ -50,6 +52,7 @@ EXCLUDED = [
     ("operations.md", "docker/files.sh", "needs Docker; see docker/check.sh"),
     ("operations.md", "docker compose", "needs Docker; see docker/check.sh"),
     ("operations.md", "helm install", "needs Kubernetes and a registry"),
+    ("compose.md", "docker build", "needs Docker and a registry"),
     ("drives.md", "http://host", "needs four host names, and listens on all interfaces"),
 ]
 SECRET = "k7Qw2-secret-for-one-run"

@@ -48,9 +48,9 @@ const receiver = await listening(async (request, response) => {
 await test("a webhook is added and tested, and neither it nor its token is replaced by accident", async () => {
   const fields = { Name: "hooks", URL: `http://127.0.0.1:${receiver.address().port}/events` };
   await visit("webhooks");
-  await press("Add webhook");
+  await press("Add target");
   await submit("Save", { ...fields, "Auth token": "first", default: true });
-  await press("Add webhook");
+  await press("Add target");
   await fill(fields);
   await press("Save");
   await sees("already exists");
@@ -73,11 +73,34 @@ await test("a notification rule delivers events, and editing keeps event types t
   await press("Edit rule 1");
   await submit("Save", { Prefix: "tmp/" });
   await press("Create rule");
-  await submit("Save", { Webhook: ["hooks"], Suffix: ".jpg" });
+  await submit("Save", { Target: ["hooks"], Suffix: ".jpg" });
   assert((await content("photos?notification")).includes(`${rule}<Filter>`));
   await checkScreen("events");
   await s3("PUT", "photos/a.jpg", "picture");
   await eventually(() => assert(events.some(({ Key }) => Key === "photos/a.jpg")));
+});
+
+await test("a broker is added beside a webhook of the same name, keeps its options when edited, and gets a rule", async () => {
+  await visit("webhooks");
+  await press("Add target");
+  await fill({ Name: "hooks", Type: ["amqp"], URL: `amqps://127.0.0.1:${receiver.address().port}`, Exchange: "<b>uploads", "User name": "app", Password: "first" });
+  await fill({ "Persistent messages": false, "Accept any certificate": true });
+  await checkScreen("broker-form");
+  await submit("Save");
+  await sees("<b>uploads");
+  await press("Edit", page.getByRole("region", { name: "hooks:amqp" }));
+  await submit("Save", { Password: "second" });
+  const { options, secrets, arn } = (await admin("GET", "/admin/v1/targets")).targets[1];
+  assert.deepEqual([options, secrets], [{ exchange: "<b>uploads", persistent: "false", "tls-skip-verify": "true", username: "app" }, ["password"]]);
+  await visit("buckets/photos/?show=settings&tab=events");
+  await press("Create rule");
+  await submit("Save", { Target: ["hooks:amqp"] });
+  assert((await content("photos?notification")).includes(arn));
+  await press("Delete rule 3");
+  await submit("Delete");
+  await visit("webhooks");
+  await press("Delete hooks:amqp");
+  await submit("Delete");
 });
 
 const remote = await startServer("remote");
@@ -114,7 +137,7 @@ await test("an offline site shows its lag, and the overview reports it and a fai
   await sees(/\d+ s, 1 change pending/);
   await checkScreen("replication");
   await visit("overview");
-  await sees('Webhook "hooks" is failing');
+  await sees('Target "hooks" is failing');
   await sees('Replication of "photos" to backup/photos is failing');
 });
 

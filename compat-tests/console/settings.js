@@ -208,7 +208,7 @@ await test("a tenant's administrator gets the settings of their own bucket, and 
   assert.equal(await region("Compression").count(), 0);
   await openTab("Events");
   await press("Create rule");
-  await submit("Save", { Webhook: "hooks" });
+  await submit("Save", { Target: "hooks" });
   await signInAs("bob", "readonly");
   await openSettings("events");
   await sees("hooks");

@@ -86,7 +86,9 @@ pub mod console {
 }
 
 pub mod declared {
-    pub use minikv_admin::http::declared::{AppliedChanges, MAX_BYTES, PATH, apply, export};
+    pub use minikv_admin::http::declared::{MAX_BYTES, PATH, export};
+
+    pub use crate::released_apply::{AppliedChanges, apply};
 }
 
 pub mod demo {

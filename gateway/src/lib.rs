@@ -19,6 +19,7 @@ pub mod kv;
 pub mod object;
 pub mod ops;
 pub mod outbound;
+mod released_apply;
 mod released_routes;
 pub mod s3;
 pub mod serve;

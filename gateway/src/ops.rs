@@ -49,10 +49,9 @@ pub mod access_logs {
 }
 
 pub mod apply {
-    pub use minikv_service::ops::apply::{
-        AppliedChange, ApplyOptions, ExistingItems, FieldChange, ItemKind, apply_state,
-        export_state,
-    };
+    pub use minikv_service::ops::apply::{ApplyOptions, ExistingItems, FieldChange, export_state};
+
+    pub use crate::released_apply::{AppliedChange, ItemKind, apply_state};
 }
 
 pub mod point_in_time {

@@ -32,6 +32,7 @@ mod import;
 mod import_iam;
 mod interrupted_commands;
 mod kill;
+mod kms;
 mod kv;
 mod lifecycle_kill;
 mod lost_key_files;

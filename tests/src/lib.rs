@@ -48,7 +48,7 @@ pub mod world;
 #[cfg(feature = "planted")]
 pub fn plant(bug: &str) -> Result<(), String> {
     let bug = planted::find(bug)?;
-    if bug.edit.is_some() {
+    if bug.edits().next().is_some() {
         return Err(format!(
             "only `planted-bugs {}` can plant this bug",
             bug.name

@@ -18,8 +18,7 @@ pub struct PlantedBug {
     /// What the core does wrong while the bug is on.
     pub effect: &'static str,
     pub caught_by: CaughtBy,
-    /// `None` if the switch is in the source.
-    pub edit: Option<Edit>,
+    edits: [Option<Edit>; 2],
 }
 
 /// Prefer a test: it takes a fraction of the time, and does not depend on a lucky seed.
@@ -52,18 +51,25 @@ const fn bug(name: &'static str, effect: &'static str, caught_by: CaughtBy) -> P
         name,
         effect,
         caught_by,
-        edit: None,
+        edits: [None, None],
     }
 }
 
 impl PlantedBug {
+    /// Empty if the switch is in the source.
+    pub fn edits(&self) -> impl Iterator<Item = &Edit> {
+        self.edits.iter().flatten()
+    }
+
     const fn edit(
         mut self,
         file: &'static str,
         original: &'static str,
         replacement: &'static str,
     ) -> Self {
-        self.edit = Some(Edit {
+        assert!(self.edits[1].is_none(), "a bug has at most two edits");
+        let free = self.edits[0].is_some() as usize;
+        self.edits[free] = Some(Edit {
             file,
             original,
             replacement,
@@ -75,14 +81,20 @@ impl PlantedBug {
 #[rustfmt::skip]
 pub static ALL: &[PlantedBug] = &[
     // Raft
-    bug("append-failure-is-success", "an append without a response counts as stored, so an entry is committed without a majority", Integration("members::consensus::isolated_leader_acknowledges_no_write")),
-    bug("append-not-fsynced", "entries are acknowledged before their fsync", Integration("members::consensus::write_waits_for_the_fsync_of_a_follower")),
-    bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members::consensus::follower_applies_an_entry_only_after_its_own_fsync")),
-    bug("leader-restored-at-start", "a leader that restarts continues without an election", Integration("members::consensus::restarted_leader_does_not_continue_its_term")),
-    bug("pre-vote-granted-on-failure", "a pre-vote without a response counts as granted", Integration("members::consensus::isolated_follower_keeps_its_term")),
+    bug("append-failure-is-success", "an append without a response counts as stored, so an entry is committed without a majority", Integration("members::consensus::isolated_leader_acknowledges_no_write"))
+        .edit("core/cluster/src/raft/network.rs", "«»let appended = self.ask(append,", "return Ok(self.ask(append, timeout, appended_in).await.unwrap_or(AppendEntriesResponse::Success))"),
+    bug("append-not-fsynced", "entries are acknowledged before their fsync", Integration("members::consensus::write_waits_for_the_fsync_of_a_follower"))
+        .edit("core/cluster/src/raft/log.rs", "map(to_log).collect();«»", "{ let queued = self.log().append(self.group, entries, Box::new(drop)); callback.io_completed(Ok(())); return queued.map_err(failed) }"),
+    bug("apply-before-local-fsync", "an entry is applied before its record is durable on this node", Integration("members::consensus::follower_applies_an_entry_only_after_its_own_fsync"))
+        .edit("core/cluster/src/raft/log.rs", "«durable.await?»;", "()"),
+    bug("leader-restored-at-start", "a leader that restarts continues without an election", Integration("members::consensus::restarted_leader_does_not_continue_its_term"))
+        .edit("core/cluster/src/raft/handle.rs", "enable_leader_restore: Some(«false»)", "true"),
+    bug("pre-vote-granted-on-failure", "a pre-vote without a response counts as granted", Integration("members::consensus::isolated_follower_keeps_its_term"))
+        .edit("core/cluster/src/raft/network.rs", "«»let request = vote_request_out(request, true);", "{ let granted = VoteResponse::new(request.vote, None, true); return Ok(self.ask(vote_request_out(request, true), option.hard_ttl(), voted_in).await.unwrap_or(granted)) }"),
     bug("read-before-applied", "a member serves a read before it has applied the read index", Integration("members::reads::read_on_a_lagging_follower_sees_the_acknowledged_write")),
     bug("read-gives-up-with-another", "a read fails with the round of another read that it had joined", Unit("node", "read_tests::read_is_retried_when_the_round_that_it_joined_fails")),
-    bug("read-without-round", "the leader returns its index without confirming that it leads", Integration("members::reads::isolated_leader_serves_no_read")),
+    bug("read-without-round", "the leader returns its index without confirming that it leads", Integration("members::reads::isolated_leader_serves_no_read"))
+        .edit("core/cluster/src/raft/handle.rs", "«»let read = self.raft.get_read_linearizer", "return Ok(self.raft.metrics().borrow_watched().last_applied.map_or(0, |at| at.index))"),
     bug("joined-read-round", "a read joins a round that began before it", Unit("cluster", "group::read::tests::read_waits_for_a_round_that_starts_after_it")),
     bug("read-joins-a-sent-request", "a read uses the response to a request that was sent before it", Unit("cluster", "group::term_requests::tests::read_waits_for_a_message_that_is_sent_after_it")),
     bug("term-of-another-group", "a read uses the vote of another group in the same response", Unit("cluster", "group::term_requests::tests::groups_share_a_message_and_get_their_own_terms")),
@@ -91,10 +103,13 @@ pub static ALL: &[PlantedBug] = &[
     bug("early-read-meets-a-later-policy", "a key that was read early is authorized with a later policy", Unit("node", "read_tests::early_read_is_not_used_with_a_later_policy")),
     bug("error-sent-before-confirmation", "a missing key is reported before the caller is authorized", Unit("service", "ops::confirmation_tests::missing_key_is_not_reported_after_access_is_revoked")),
     bug("write-proposed-before-confirmation", "a write is authorized with a cached bucket", Unit("service", "ops::confirmation_tests::write_is_not_proposed_after_access_is_revoked")),
-    bug("follower-sleeps-through-silence", "a sleeping follower does not notice that its leader is silent", Unit("node", "sleep_tests::silent_leader_of_sleeping_groups_is_replaced")),
+    bug("follower-sleeps-through-silence", "a sleeping follower does not notice that its leader is silent", Unit("node", "sleep_tests::silent_leader_of_sleeping_groups_is_replaced"))
+        .edit("core/cluster/src/raft/sleep.rs", "among.sleep.silence() >= among.pace.slowdown.stretched(LEADER_LEASE)", "false"),
     bug("list-without-round", "listings read this node's replicas without requesting a read index", Integration("members::reads::isolated_node_serves_no_listing")),
-    bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members::consensus::follower_that_missed_a_write_is_not_elected")),
-    bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members::consensus::vote_is_granted_only_after_its_fsync")),
+    bug("vote-for-a-shorter-log", "a node votes for a candidate with an older log", Integration("members::consensus::follower_that_missed_a_write_is_not_elected"))
+        .edit("core/cluster/src/raft/wire.rs", "id_in(vote.last)", "vote.vote.map(|asks| log_id(asks.term, u64::MAX / 2))"),
+    bug("vote-not-fsynced", "a vote is sent before its fsync", Integration("members::consensus::vote_is_granted_only_after_its_fsync"))
+        .edit("core/cluster/src/raft/log.rs", "«»saved.await", "return Ok(())"),
     // Lost files
     bug("lost-segment-not-noticed", "a member that lost its newest meta segment votes", Integration("lost_files::cluster::lost_meta_segment_cannot_elect_a_leader_that_lacks_writes")),
     bug("new-segment-not-in-manifest", "the manifest keeps naming the segment that the start found", Integration("lost_files::single_node::lost_meta_segment_can_be_restored")),
@@ -102,7 +117,8 @@ pub static ALL: &[PlantedBug] = &[
     bug("applied-mark-behind", "the state's applied index is one lower than it should be", Unit("node", "changes_tests::feed_token_survives_a_crash")),
     bug("half-installed-snapshot", "a member switches to a snapshot before it has all payloads", Integration("scrub::payload_missing_from_a_snapshot_is_read_from_another_member")),
     bug("install-keeps-old-overlay", "rows that no checkpoint held yet stay above an installed snapshot", Unit("storage", "engine::conformance::behavior::on_native::installed_checkpoint_replaces_everything")),
-    bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node", "copies_tests::rejected_snapshot_leaves_no_files")),
+    bug("refused-state-is-installed", "a snapshot that openraft rejected is remembered as installed", Unit("node", "copies_tests::rejected_snapshot_leaves_no_files"))
+        .edit("core/cluster/src/raft/incoming.rs", "now != from", "false"),
     // Boots
     bug("boot-lineage-ignored", "a higher boot number is enough, so an old copy of a disk is accepted after a few starts", Unit("node", "boot::known::tests::disk_restored_from_an_old_copy_is_rejected")),
     bug("boot-not-confirmed-before-vote", "a node votes and acknowledges entries before its boot is confirmed", Unit("node", "boot::exchange::tests::rejoining_replica_does_not_wait_for_removed_founders")),
@@ -112,56 +128,81 @@ pub static ALL: &[PlantedBug] = &[
     // Sessions
     bug("conditions-checked-by-the-gateway", "conditions are checked by a read before the write, not by apply", Integration("members::retries::only_one_of_two_racing_creates_succeeds")),
     bug("retry-without-session", "a repeated command carries no session", Integration("members::retries::create_succeeds_although_its_first_response_is_lost")),
-    bug("session-result-not-looked-up", "apply executes a repeated command again", Unit("state", "tests::sessions::second_delivery_returns_the_first_result")),
+    bug("session-result-not-looked-up", "apply executes a repeated command again", Unit("state", "tests::sessions::second_delivery_returns_the_first_result"))
+        .edit("core/state/src/session.rs", "command.sequence <= session.highest", "false"),
     bug("unknown-is-not-done", "a command without a response counts as not executed", Integration("members::retries::write_without_any_response_has_an_unknown_outcome")),
     // State
-    bug("apply-by-its-own-clock", "apply uses the clock of its node", Unit("state", "tests::objects::last_modified_never_goes_back_within_a_key")),
-    bug("bucket-delete-without-prepare-check", "a bucket that has objects can be deleted", Unit("state", "tests::delete_bucket::non_empty_bucket_is_not_deleted")),
-    bug("stale-bucket-epoch", "a group ignores that a command was planned with newer settings of the bucket", Unit("state", "tests::objects::command_planned_with_another_bucket_state_is_retryable")),
-    bug("version-order-by-clock", "the version with the later clock is the newest", Integration("members::reads::overwrite_wins_although_the_clocks_went_back")),
+    bug("apply-by-its-own-clock", "apply uses the clock of its node", Unit("state", "tests::objects::last_modified_never_goes_back_within_a_key"))
+        .edit("core/state/src/apply_context.rs", "entry.now_ms", "minikv_base::env::clock::wall_ms()"),
+    bug("bucket-delete-without-prepare-check", "a bucket that has objects can be deleted", Unit("state", "tests::delete_bucket::non_empty_bucket_is_not_deleted"))
+        .edit("core/state/src/prepare.rs", "usage.versions + usage.markers + uploads == 0", "true"),
+    bug("stale-bucket-epoch", "a group ignores that a command was planned with newer settings of the bucket", Unit("state", "tests::objects::command_planned_with_another_bucket_state_is_retryable"))
+        .edit("core/state/src/apply_context.rs", "«»if epoch < facts.epoch", "return Ok(facts)"),
+    bug("version-order-by-clock", "the version with the later clock is the newest", Integration("members::reads::overwrite_wins_although_the_clocks_went_back"))
+        .edit("core/state/src/version.rs", "«»if new.null && current.null_seq != 0", "if let Some(former) = &current.version && self.now_ms < former.modified_ms { return self.drop_version(place, new); }"),
     // Transactions
     bug("answer-before-the-commit", "the client receives \"done\" before the commit entry is committed", Unit("cluster", "txn::model::search::one_transaction_survives_every_single_fault")),
     bug("commit-before-every-yes", "the coordinator commits once its own group has prepared", Unit("cluster", "txn::model::search::one_transaction_survives_every_single_fault")),
-    bug("commit-over-aborted", "a transaction commits after its abort was committed", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
+    bug("commit-over-aborted", "a transaction commits after its abort was committed", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing"))
+        .edit("core/state/src/txn_decision.rs", "match «state» {", "if state == TxnState::Aborted { TxnState::Pending } else { state }"),
     bug("no-record-is-aborted", "an intent without a transaction record is removed without committing the abort", Unit("cluster", "txn::recovery::tests::only_a_record_decides")),
     bug("participant-not-told", "the coordinator drops its record although a participant has not received the outcome", Unit("node", "tests::transaction_across_groups_is_atomic")),
-    bug("pending-over-aborted", "a late `pending` is accepted after the abort was committed", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
+    bug("pending-over-aborted", "a late `pending` is accepted after the abort was committed", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing"))
+        .edit("core/state/src/txn_decision.rs", "Some(known) = «found»", "found.filter(|record| record.state != row::TxnState::Aborted as i32)"),
     bug("reader-takes-the-old-value", "a reader that meets an intent returns the old value, whatever was decided", Unit("node", "tests::transaction_across_groups_is_atomic")),
-    bug("record-dropped-unconfirmed", "a transaction record is dropped before all participants have confirmed the outcome", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing")),
+    bug("record-dropped-unconfirmed", "a transaction record is dropped before all participants have confirmed the outcome", Unit("state", "tests::transactions::decision_is_final_and_a_late_pending_changes_nothing"))
+        .edit("core/state/src/txn_decision.rs", "!all_confirmed", "false"),
     bug("silence-is-an-abort", "a commit without a response counts as aborted", Unit("cluster", "txn::coordinator::tests::commit_with_unknown_outcome_is_never_proposed_again")),
-    bug("written-over-an-intent", "a write ignores the intent on its key", Unit("state", "tests::transactions::intent_blocks_other_writes_until_it_is_decided")),
+    bug("written-over-an-intent", "a write ignores the intent on its key", Unit("state", "tests::transactions::intent_blocks_other_writes_until_it_is_decided"))
+        .edit("core/state/src/apply_context.rs", "intent_of(place, &current)?", "None"),
     // Change feed
-    bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state", "tests::changes::transaction_appears_in_the_feed_when_it_becomes_visible")),
+    bug("change-position-by-sequence", "a change is positioned in the feed where its version got its sequence, not where it became visible", Unit("state", "tests::changes::transaction_appears_in_the_feed_when_it_becomes_visible"))
+        .edit("core/state/src/changes.rs", "keys::change(«self.group.index», ordinal)", "change.revision >> 12"),
     bug("token-skips-a-group", "a token skips a group's changes that did not fit in the page", Integration("members::reads::small_pages_of_the_change_feed_skip_no_change")),
     // Limits
-    bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", Unit("state", "quota_allocation::tests::quota_below_the_usage_allocates_nothing")),
-    bug("freed-room-counts-twice", "a group may use quota freed during an allocation, which also counts it", Unit("state", "tests::quota_shares::quota_freed_during_an_allocation_waits_for_the_next_one")),
+    bug("debt-not-paid-first", "groups get shares although more is stored than the limit allows, so deletes pay for writes", Unit("state", "quota_allocation::tests::quota_below_the_usage_allocates_nothing"))
+        .edit("core/state/src/quota_allocation.rs", "shares: «Vec::new()»", "empty(closed)")
+        .edit("core/state/src/quota_share.rs", "let dealt = «!deal.shares.is_empty()»", "false"),
+    bug("freed-room-counts-twice", "a group may use quota freed during an allocation, which also counts it", Unit("state", "tests::quota_shares::quota_freed_during_an_allocation_waits_for_the_next_one"))
+        .edit("core/state/src/quota_share.rs", "taken > 0 || account.open", "true"),
     bug("refused-while-room-moves", "a write is rejected based on group usage measured at different times", Integration("quotas::write_fits_although_an_object_moves_during_allocation")),
     // TTL
-    bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state", "tests::ttl::renewal_always_wins_over_the_earlier_timeout")),
+    bug("time-out-by-sequence", "a time-out removes the version that it has waited for, although that was renewed", Unit("state", "tests::ttl::renewal_always_wins_over_the_earlier_timeout"))
+        .edit("core/state/src/ttl.rs", "«»self.replace_timer(&place, &mut current, renew.ttl_ms)", "current.timer = None")
+        .edit("core/state/src/ttl.rs", "named != Some(name)", "false"),
     bug("timers-by-the-wall-clock", "a leader counts short TTLs by its wall clock", Unit("cluster", "leader::timers::tests::short_ttl_ignores_the_wall_clock")),
     // Chunks
-    bug("claim-below-majority", "a claim needs one copy only", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
+    bug("claim-below-majority", "a claim needs one copy only", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies"))
+        .edit("core/state/src/claim.rs", "members.len() / 2", "0"),
     bug("claims-not-looked-for", "a member fetches only copies that are on the list of missing ones", Unit("cluster", "store::repair_queue::tests::full_queue_triggers_a_search_of_all_rows")),
     bug("copies-told-before-they-are-stored", "a claim names every member as a holder", Integration("members::copies::missing_copy_stays_listed_until_it_is_fetched")),
     bug("copy-confirmed-unfetched", "a member confirms a missing copy without fetching it", Integration("members::copies::missing_copy_stays_listed_until_it_is_fetched")),
     bug("frame-acknowledged-before-fsync", "a frame is acknowledged before its fsync", Integration("members::consensus::upload_waits_for_the_fsync_of_its_frames")),
     bug("frames-of-closed-stages-taken", "a member stores frames of stages that have ended", Integration("members::copies::frame_that_arrives_after_its_object_was_released_is_not_kept")),
-    bug("late-claim-applies", "a claim of a closed stage is applied", Unit("state", "tests::objects::late_claim_of_an_abandoned_stage_is_rejected")),
+    bug("late-claim-applies", "a claim of a closed stage is applied", Unit("state", "tests::objects::late_claim_of_an_abandoned_stage_is_rejected"))
+        .edit("core/state/src/claim.rs", "«»let stage = stage.ok_or(Refusal::StageGone)?;", "if stage.is_none() { return Ok((id, row::Stage { upload: \"gone\".into(), ..row::Stage::default() })); }"),
     bug("no-second-look-at-the-stage", "a frame is kept although its stage ended while it was written", Unit("cluster", "store::stage_watch::tests::snapshot_ends_only_the_watches_that_began_before_it")),
     bug("pins-ignored", "chunks are released although they are still being read", Integration("members::moving::download_completes_although_its_node_drops_the_group")),
     bug("reads-ask-nobody", "a GET does not ask other members for missing or damaged bytes", Integration("chunks::damaged_chunks_are_read_from_another_member_and_repaired")),
     bug("recovered-frames-not-judged", "frames that recovery found stay, even if nothing refers to them", Unit("node", "sim_tests::unreferenced_payload_copy_is_not_kept")),
     bug("released-at-once", "the next sweep releases freed chunks even if they are being read", Integration("chunks::clock_jump_does_not_release_chunks_being_read")),
     bug("released-by-the-wall-clock", "a leader trusts the wall clock of the node that freed a chunk", Integration("chunks::clock_jump_does_not_release_chunks_being_read")),
-    bug("short-list-not-kept", "a claim does not list missing copies", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
+    bug("short-list-not-kept", "a claim does not list missing copies", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies"))
+        .edit("core/state/src/claim.rs", "all.filter(|node| !have.contains(node)).collect()", "Vec::new()"),
     // Membership changes
-    bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", Unit("state", "tests::members::acknowledgments_from_before_a_node_left_do_not_count")),
-    bug("admit-without-confirmation", "a learner counts as a member before it has everything", Unit("state", "tests::members::replacement_counts_only_once_it_has_every_chunk")),
-    bug("change-over-in-any-term", "what a leader saw of a membership change counts in later terms", Unit("state", "tests::members::leader_view_of_the_membership_counts_only_in_its_term")),
-    bug("claim-counts-strangers", "a claim counts copies on nodes that are not members", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies")),
+    bug("acknowledged-as-earlier-member", "copies count that a node acknowledged before it left the group and came back", Unit("state", "tests::members::acknowledgments_from_before_a_node_left_do_not_count"))
+        .edit("core/state/src/claim.rs", "self.all.get(node) == Some(*life)", "self.all.contains_key(node)"),
+    bug("admit-without-confirmation", "a learner counts as a member before it has everything", Unit("state", "tests::members::replacement_counts_only_once_it_has_every_chunk"))
+        .edit("core/state/src/members.rs", "admit.confirmed_index < candidate.since_index", "false"),
+    bug("change-over-in-any-term", "what a leader saw of a membership change counts in later terms", Unit("state", "tests::members::leader_view_of_the_membership_counts_only_in_its_term"))
+        .edit("core/state/src/members.rs", "seen_in != self.group.term", "false"),
+    bug("claim-counts-strangers", "a claim counts copies on nodes that are not members", Unit("state", "tests::members::claim_needs_a_majority_and_lists_the_missing_copies"))
+        .edit("core/state/src/claim.rs", "self.holding(holders)", "holders.keys().copied().collect()")
+        .edit("core/state/src/claim.rs", "members.intersection(nodes).count()", "nodes.len()"),
     bug("data-removed-without-asking", "a node deletes its member once the directory names other nodes, without asking the group", Integration("members::leaving::drained_node_keeps_its_copy_while_the_group_counts_on_it")),
-    bug("learner-counts-as-member", "a claim counts the copy of a learner", Unit("state", "tests::members::replacement_counts_only_once_it_has_every_chunk")),
+    bug("learner-counts-as-member", "a claim counts the copy of a learner", Unit("state", "tests::members::replacement_counts_only_once_it_has_every_chunk"))
+        .edit("core/state/src/claim.rs", "&[Member, Retiring]", "&[Member, Retiring, Learner]")
+        .edit("core/state/src/claim.rs", "&[Member, Admitted]", "&[Member, Admitted, Learner]"),
     bug("openraft-before-the-state", "openraft changes the voters before the state has", Unit("cluster", "leader::membership::tests::change_that_is_no_longer_wanted_is_undone")),
     bug("rehosted-votes-at-once", "a member that came back empty votes at once", Integration("members::rejoining::member_that_rejoins_empty_does_not_elect_a_stale_candidate")),
     // Drives and packs
@@ -186,20 +227,34 @@ pub static ALL: &[PlantedBug] = &[
     bug("fragment-not-fsynced", "a fragment is acknowledged without an fsync of its bytes", Unit("storage", "drive::tests::writes::acknowledged_fragment_survives_a_power_cut")),
     bug("parity-not-checked", "wrong parity is stored without being decoded first", Unit("storage", "drive::tests::packs::any_k_fragments_rebuild_the_others_exactly")),
     bug("wrong-parity", "the codec computes wrong parity", Unit("storage", "drive::tests::packs::any_k_fragments_rebuild_the_others_exactly")),
-    bug("attach-to-open-pack", "runs are attached to a pack that is not sealed", Unit("state", "tests::packed_runs::runs_are_attached_only_to_a_sealed_pack")),
-    bug("attach-without-compare", "a run is attached although it was deleted or has moved", Unit("state", "tests::packed_runs::run_that_was_deleted_while_it_was_packed_does_not_come_back")),
-    bug("frames-needed-only-if-loose", "members do not keep the frames of a run that has no loose row yet", Unit("state", "tests::packed_runs::run_without_a_loose_row_still_needs_its_frames")),
-    bug("frames-released-like-a-deleted-run", "releasing the frames of a packed run also removes its extent", Unit("state", "tests::packed_runs::frames_stay_until_their_release_and_the_extent_outlives_them")),
-    bug("live-pack-dropped", "a pack with live bytes is dropped", Unit("state", "tests::packs::pack_is_dropped_only_after_its_last_byte_is_released")),
-    bug("move-worsens-spread", "a move puts more fragments on one node than the pack can lose", Unit("state", "tests::packs::move_does_not_take_a_pack_below_the_tolerance_of_its_group")),
-    bug("narrow-pack-cannot-move", "the packs of a single node cannot spread when it becomes a cluster", Unit("state", "tests::packs::pack_of_a_single_node_spreads_step_by_step_when_it_becomes_a_cluster")),
-    bug("orphans-deleted-after-recovery", "files whose rows a recovery discarded count as garbage", Unit("state", "tests::packs::files_from_before_a_recovery_are_kept_until_they_are_purged")),
-    bug("pack-on-any-drives", "a new pack need not survive as many failures as its group", Unit("state", "tests::packs::new_pack_survives_as_many_node_failures_as_its_group")),
-    bug("packed-copies-still-missing", "a packed run stays on the list of missing copies", Unit("state", "tests::packed_runs::packed_run_has_no_missing_copies")),
-    bug("packed-frames-fetched-back", "members fetch the frames of packed runs", Unit("state", "tests::packed_runs::frames_of_a_packed_run_are_kept_but_not_fetched")),
-    bug("pending-fragment-is-garbage", "a fragment that is being written counts as garbage", Unit("state", "tests::packs::file_is_live_from_the_entry_that_names_it")),
-    bug("rebuilt-fragment-not-compared", "a slot switches to a rebuilt fragment that differs from the original", Unit("state", "tests::packs::slot_switches_only_to_a_file_with_the_original_checksum")),
-    bug("sealed-without-all-fragments", "a pack is sealed before all its fragments are durable", Unit("state", "tests::packs::pack_is_sealed_only_when_every_placement_is_acknowledged")),
+    bug("attach-to-open-pack", "runs are attached to a pack that is not sealed", Unit("state", "tests::packed_runs::runs_are_attached_only_to_a_sealed_pack"))
+        .edit("core/state/src/packs/mod.rs", "|pack| «pack.row.sealed»", "true"),
+    bug("attach-without-compare", "a run is attached although it was deleted or has moved", Unit("state", "tests::packed_runs::run_that_was_deleted_while_it_was_packed_does_not_come_back"))
+        .edit("core/state/src/packs/extents.rs", "!was_there", "false"),
+    bug("frames-needed-only-if-loose", "members do not keep the frames of a run that has no loose row yet", Unit("state", "tests::packed_runs::run_without_a_loose_row_still_needs_its_frames"))
+        .edit("core/state/src/read/packs.rs", "fn is_packed(view: &dyn View, run: &ChunkRun) -> Result<bool, EngineError> {«»", "if packing(view, run.vshard)?.is_some() { return Ok(!is_loose(view, run)?); }"),
+    bug("frames-released-like-a-deleted-run", "releasing the frames of a packed run also removes its extent", Unit("state", "tests::packed_runs::frames_stay_until_their_release_and_the_extent_outlives_them"))
+        .edit("core/state/src/packs/extents.rs", "if old.pack.is_none() {«»", "self.release_extent(&run)?"),
+    bug("live-pack-dropped", "a pack with live bytes is dropped", Unit("state", "tests::packs::pack_is_dropped_only_after_its_last_byte_is_released"))
+        .edit("core/state/src/packs/lifecycle.rs", "pack.row.live > 0", "false"),
+    bug("move-worsens-spread", "a move puts more fragments on one node than the pack can lose", Unit("state", "tests::packs::move_does_not_take_a_pack_below_the_tolerance_of_its_group"))
+        .edit("core/state/src/packs/moves.rs", "!is_spread", "false"),
+    bug("narrow-pack-cannot-move", "the packs of a single node cannot spread when it becomes a cluster", Unit("state", "tests::packs::pack_of_a_single_node_spreads_step_by_step_when_it_becomes_a_cluster"))
+        .edit("core/state/src/packs/moves.rs", "«»let is_spread", "if !before.covers(needed) { return Err(TryAgain::StalePlacement.into()); }"),
+    bug("orphans-deleted-after-recovery", "files whose rows a recovery discarded count as garbage", Unit("state", "tests::packs::files_from_before_a_recovery_are_kept_until_they_are_purged"))
+        .edit("core/state/src/read/packs.rs", "if «is_judged»", "true"),
+    bug("pack-on-any-drives", "a new pack need not survive as many failures as its group", Unit("state", "tests::packs::new_pack_survives_as_many_node_failures_as_its_group"))
+        .edit("core/state/src/packs/lifecycle.rs", "!is_spread", "false"),
+    bug("packed-copies-still-missing", "a packed run stays on the list of missing copies", Unit("state", "tests::packed_runs::packed_run_has_no_missing_copies"))
+        .edit("core/state/src/packs/extents.rs", "if «was_loose»", "false"),
+    bug("packed-frames-fetched-back", "members fetch the frames of packed runs", Unit("state", "tests::packed_runs::frames_of_a_packed_run_are_kept_but_not_fetched"))
+        .edit("core/state/src/read/packs.rs", "view.get(&keys::extent(run.vshard, run.stage))?.is_some()", "false"),
+    bug("pending-fragment-is-garbage", "a fragment that is being written counts as garbage", Unit("state", "tests::packs::file_is_live_from_the_entry_that_names_it"))
+        .edit("core/state/src/read/packs.rs", "if «is_pending»", "false"),
+    bug("rebuilt-fragment-not-compared", "a slot switches to a rebuilt fragment that differs from the original", Unit("state", "tests::packs::slot_switches_only_to_a_file_with_the_original_checksum"))
+        .edit("core/state/src/packs/moves.rs", "done.acks.iter().all(is_original)", "true"),
+    bug("sealed-without-all-fragments", "a pack is sealed before all its fragments are durable", Unit("state", "tests::packs::pack_is_sealed_only_when_every_placement_is_acknowledged"))
+        .edit("core/state/src/packs/lifecycle.rs", "!is_complete", "false"),
     bug("drives-on-one-device-counted-twice", "drives on one device count as independent failures", Unit("drives", "plan::tests::health::drives_on_one_device_count_as_one_failure")),
     bug("no-space-reserved", "new data uses the space that rebuilds and repacks need", Unit("drives", "plan::tests::space::loose_data_counts_as_free_space_only_for_its_own_packing")),
     bug("offline-drive-is-lost", "fragments are rebuilt as soon as their drive is offline", Unit("drives", "plan::tests::health::offline_drive_lowers_the_margin_but_is_not_rebuilt")),

@@ -15,31 +15,37 @@ use crate::planted;
 pub struct Edit {
     /// Relative to the workspace.
     pub file: &'static str,
+    /// The expression. If it needs context to be unique, it stands between `«` and `»`. With nothing
+    /// between them, `replacement` is a statement that is inserted there.
     pub original: &'static str,
     pub replacement: &'static str,
+}
+
+impl Edit {
+    fn apply(&self, bug: &str, text: &str) -> io::Result<String> {
+        let (before, rest) = self.original.split_once('«').unwrap_or(("", self.original));
+        let (right, after) = rest.split_once('»').unwrap_or((rest, ""));
+        let (site, wrong) = ([before, right, after].concat(), self.replacement);
+        let count = text.matches(&site).count();
+        if count != 1 {
+            let why = format!("{bug}: {} contains `{site}` {count} times", self.file);
+            return Err(io::Error::other(why));
+        }
+        let switch = if right.is_empty() {
+            format!("minikv_base::planted!({bug:?} => {wrong});")
+        } else {
+            format!("minikv_base::planted!({bug:?}, {wrong}, {right})")
+        };
+        Ok(text.replace(&site, &[before, &switch, after].concat()))
+    }
 }
 
 /// The text of a source file with the switches of all its bugs.
 pub fn with_edits(file: &Path, mut text: String) -> io::Result<String> {
     for bug in planted::ALL {
-        let Some(edit) = bug.edit.as_ref().filter(|edit| file == edit.file) else {
-            continue;
-        };
-        let (
-            name,
-            Edit {
-                original,
-                replacement,
-                ..
-            },
-        ) = (bug.name, edit);
-        let count = text.matches(original).count();
-        if count != 1 {
-            let why = format!("{name}: {} contains `{original}` {count} times", edit.file);
-            return Err(io::Error::other(why));
+        for edit in bug.edits().filter(|edit| file == edit.file) {
+            text = edit.apply(bug.name, &text)?;
         }
-        let switch = format!("minikv_base::planted!({name:?}, {replacement}, {original})");
-        text = text.replace(original, &switch);
     }
     Ok(text)
 }

@@ -42,12 +42,15 @@ fn imports_follow_the_documented_order() {
     assert!(crates.len() >= 6, "ARCHITECTURE.md gives the orders");
     let mut violations = Vec::new();
     for (dir, layers) in crates {
-        let src = root().join(dir).join("src");
+        let is_crate = !dir.contains("/src/");
+        let src = root().join(dir).join(if is_crate { "src" } else { "" });
         for file in files(&src, "rs") {
             let path = file.strip_prefix(&src).unwrap().to_str().unwrap();
             let module = path.split(['/', '.']).next().unwrap();
             // `planted` and `skipped` serve tests, and `renamed` keeps released items.
-            if path.contains("test") || ["lib", "planted", "renamed", "skipped"].contains(&module) {
+            if path.contains("test")
+                || ["lib", "mod", "planted", "renamed", "skipped"].contains(&module)
+            {
                 continue;
             }
             let own = layers

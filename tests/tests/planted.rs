@@ -65,7 +65,7 @@ fn table_matches_the_planted_bugs_in_the_core() {
         }
     }
     for bug in planted::ALL {
-        if let Some(edit) = &bug.edit {
+        for edit in bug.edits() {
             let text = sources(&workspace.join(edit.file));
             in_core.extend(planted_in(&with_edits(edit.file.as_ref(), text).unwrap()));
         }

@@ -102,6 +102,7 @@ mod write_batch_tests;
 
 pub use background::ScrubCounts;
 pub use boot::identity::{StoredNode, stored_node};
+pub use boot::new_directory;
 pub use cluster::{
     ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move, NodeOverview, Overview,
     Rebalance, RecoveredGroup, RecoveryPlan, RecoveryRefused, UnreadableObjects, VersionStatus,

@@ -17,7 +17,7 @@ use minikv_base::env::disk::{DirLock, Disk, Open};
 
 use super::StartError;
 use super::backup::RESTORE_MARKER;
-use super::boot::identity;
+use super::boot::new_directory;
 use super::cluster::group_data::remove_all;
 
 pub(super) const LOCK: &str = "lock";
@@ -61,7 +61,7 @@ impl StartCleanup {
             let dir = self.dir.display().to_string();
             return Err(StartError::HalfRestored { dir });
         }
-        let is_new = identity::is_empty(disk, &self.dir);
+        let is_new = new_directory::is_new(disk, &self.dir);
         self.is_new = is_new.map_err(StartError::io("list", &self.dir))?;
         Ok(self.is_new)
     }

@@ -111,8 +111,8 @@ pub(super) struct ApplyContext<'a> {
     /// The number of timers that this entry has set so far.
     timers: u32,
     buckets: Vec<LoadedBucket>,
-    /// The shard that was read last. No entry both changes a shard's row and writes keys.
-    vshard: Option<(VShard, row::Vshard)>,
+    /// The shard that was read last. An entry that changes its row and writes keys must clear this.
+    pub(super) vshard: Option<(VShard, row::Vshard)>,
 }
 
 struct LoadedBucket {
@@ -126,11 +126,7 @@ impl<'a> ApplyContext<'a> {
         ApplyContext {
             ledger: WriteSet::new(view),
             group: *group,
-            now_ms: minikv_base::planted!(
-                "apply-by-its-own-clock",
-                minikv_base::env::clock::wall_ms(),
-                entry.now_ms
-            ),
+            now_ms: entry.now_ms,
             command: entry.command,
             dropped: Vec::new(),
             claimed: Vec::new(),
@@ -155,6 +151,7 @@ impl<'a> ApplyContext<'a> {
         self.charges.clear();
         self.changes.clear();
         self.buckets.clear();
+        self.vshard = None;
         self.payload_kept = false;
         self.writes = 0;
         self.frees = 0;
@@ -292,7 +289,6 @@ impl<'a> ApplyContext<'a> {
         if facts.gone {
             return Err(Refusal::NoSuchBucket.into());
         }
-        minikv_base::planted!("stale-bucket-epoch" => return Ok(facts));
         if epoch < facts.epoch {
             return Err(TryAgain::StaleEpoch(facts.epoch).into());
         }
@@ -355,9 +351,7 @@ impl<'a> ApplyContext<'a> {
     /// is returned as a row without a version.
     pub fn current(&mut self, place: &WriteTarget) -> Result<row::Current, Stop> {
         let current = self.current_row(place)?;
-        let holder = intent_of(place, &current)?;
-        minikv_base::planted!("written-over-an-intent" => return Ok(current));
-        match holder {
+        match intent_of(place, &current)? {
             Some(txn) => Err(TryAgain::Blocked(txn).into()),
             None => Ok(current),
         }

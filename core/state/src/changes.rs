@@ -23,6 +23,7 @@
 
 use minikv_base::ids::{GroupId, VShard};
 use minikv_base::types::content::Malformed;
+use minikv_base::types::preserved::Preserved;
 use minikv_proto::{entry as wire, row};
 use row::{ChangeCause, ChangeKind, Uncovered};
 
@@ -146,7 +147,7 @@ impl ApplyContext<'_> {
         // Write `meta` only if the write has an origin, which proves that every member knows the
         // `meta` field.
         if !place.origin.is_empty() {
-            change.meta = written.meta.clone();
+            change.meta = Preserved::strip(&written.meta);
         }
         self.changes.rows.push(change);
         Ok(())
@@ -220,7 +221,10 @@ impl ApplyContext<'_> {
             size: version.size,
             etag: version.etag.clone(),
             time_ms: self.now_ms,
-            origin: place.origin.clone(),
+            origin: match Preserved::read(&version.meta) {
+                Some(preserved) => preserved.followed_by(&Preserved::strip(&place.origin)),
+                None => place.origin.clone(),
+            },
             ..row::Change::default()
         }
     }
@@ -244,13 +248,8 @@ impl ApplyContext<'_> {
             }
         }
         for (ordinal, change) in (0..).zip(&changes) {
-            let index = minikv_base::planted!(
-                "change-position-by-sequence",
-                self.index_of(change)?,
-                self.group.index
-            );
             self.ledger
-                .put_new_row(keys::change(index, ordinal), change)?;
+                .put_new_row(keys::change(self.group.index, ordinal), change)?;
         }
         feed.rows += changes.len() as u64;
         feed.newest = self.group.index;
@@ -287,15 +286,4 @@ impl ApplyContext<'_> {
 /// The version's sequence number, or 0 if there is no version.
 fn seq_of(version: Option<&row::Version>) -> u64 {
     version.map_or(0, |version| version.seq)
-}
-
-#[cfg(feature = "planted")]
-impl ApplyContext<'_> {
-    /// For the planted bug: the entry that assigned the change's sequence number.
-    fn index_of(&mut self, change: &row::Change) -> Result<u64, Stop> {
-        let vshard = VShard::of(minikv_base::ids::BucketId(change.bucket), &change.key);
-        let row: Option<row::Vshard> = self.ledger.row(&keys::vshard(vshard))?;
-        let row = row.unwrap_or_default();
-        Ok(row.since_index + ((change.revision - row.seq_base) >> 12))
-    }
 }

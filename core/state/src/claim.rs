@@ -56,7 +56,6 @@ pub struct ChunkMembers {
 impl ChunkMembers {
     pub fn of(members: &[row::Member]) -> ChunkMembers {
         use row::MemberRole::*;
-        minikv_base::planted!("learner-counts-as-member" => return ChunkMembers::with_learners(members));
         ChunkMembers {
             old: nodes_with_role(members, &[Member, Retiring]),
             new: nodes_with_role(members, &[Member, Admitted]),
@@ -66,7 +65,6 @@ impl ChunkMembers {
 
     /// The holders that are members and fsynced their copies in their current life.
     fn holding(&self, holders: &Holders) -> BTreeSet<u64> {
-        minikv_base::planted!("acknowledged-as-earlier-member" => return self.holding_in_any_life(holders));
         let in_this_life = |(node, life): &(&u64, &u64)| self.all.get(node) == Some(*life);
         let holding = holders.iter().filter(in_this_life);
         holding.map(|(node, _)| *node).collect()
@@ -74,25 +72,13 @@ impl ChunkMembers {
 
     /// Whether the members among these holders are a majority of both memberships.
     pub fn has_quorum(&self, holders: &Holders) -> bool {
-        let holding = minikv_base::planted!(
-            "claim-counts-strangers",
-            holders.keys().copied().collect(),
-            self.holding(holders)
-        );
-        self.is_quorum(&holding)
+        self.is_quorum(&self.holding(holders))
     }
 
     /// Whether these nodes are a majority of both memberships.
     pub fn is_quorum(&self, nodes: &BTreeSet<u64>) -> bool {
-        let majority_of = |members: &BTreeSet<u64>| {
-            let holding = minikv_base::planted!(
-                "claim-counts-strangers",
-                nodes.len(),
-                members.intersection(nodes).count()
-            );
-            let needed = minikv_base::planted!("claim-below-majority", 1, members.len() / 2 + 1);
-            holding >= needed
-        };
+        let majority_of =
+            |members: &BTreeSet<u64>| members.intersection(nodes).count() > members.len() / 2;
         majority_of(&self.old) && majority_of(&self.new)
     }
 
@@ -135,9 +121,6 @@ impl ApplyContext<'_> {
     ) -> Result<(StageId, row::Stage), Stop> {
         let id = StageId::of_row(staged.stage.as_ref())?;
         let stage: Option<row::Stage> = self.ledger.row(&keys::stage(place.vshard, id))?;
-        minikv_base::planted!("late-claim-applies" => if stage.is_none() {
-            return Ok((id, ended_stage()));
-        });
         let stage = stage.ok_or(Refusal::StageGone)?;
         let is_same =
             stage.bucket == place.bucket.0 && stage.key == place.key && stage.upload == upload;
@@ -173,11 +156,7 @@ impl ApplyContext<'_> {
                 .ok_or(TryAgain::StalePlacement)?;
             let have = members.holding(&holders);
             let all = members.all.keys().copied();
-            let missing: Vec<u64> = minikv_base::planted!(
-                "short-list-not-kept",
-                Vec::new(),
-                all.filter(|node| !have.contains(node)).collect()
-            );
+            let missing: Vec<u64> = all.filter(|node| !have.contains(node)).collect();
             if !missing.is_empty() {
                 let have = have.into_iter().collect();
                 let item = row::Short {
@@ -266,33 +245,5 @@ fn staged_run(
         Ok(run)
     } else {
         Err(Malformed("shape of the chunks"))
-    }
-}
-
-#[cfg(feature = "planted")]
-impl ChunkMembers {
-    /// The planted bug: a learner counts like a member.
-    fn with_learners(members: &[row::Member]) -> ChunkMembers {
-        use row::MemberRole::*;
-        ChunkMembers {
-            old: nodes_with_role(members, &[Member, Retiring, Learner]),
-            new: nodes_with_role(members, &[Member, Admitted, Learner]),
-            all: members.iter().map(|m| (m.node, m.since_index)).collect(),
-        }
-    }
-
-    /// The planted bug: counts the copies that a member held before it left and came back.
-    fn holding_in_any_life(&self, holders: &Holders) -> BTreeSet<u64> {
-        let nodes = holders.keys().copied();
-        nodes.filter(|node| self.all.contains_key(node)).collect()
-    }
-}
-
-/// The planted bug: a stage that has ended can still be claimed. It no longer reserves any quota.
-#[cfg(feature = "planted")]
-fn ended_stage() -> row::Stage {
-    row::Stage {
-        upload: bytes::Bytes::from_static(b"gone"),
-        ..row::Stage::default()
     }
 }

@@ -20,6 +20,7 @@
 //!   version 13  appendable packs
 //!   version 14  small objects in packs; records of who placed fragments
 //!   version 15  the key index; pages that replicas compute; long entries of puts; rate limits of tenants
+//!   version 16  imported version IDs and times; broker targets; a key ring protected by a KMS
 //! ```
 //! To add a kind or a field: raise `NEWEST`, return its version from `needed_by`, and check
 //! `ClusterCache::may_write` before using it.
@@ -32,7 +33,7 @@ use minikv_storage::engine::{EngineError, View};
 use super::entry::Body;
 use super::packs::{self, appends};
 use super::write_set::decode;
-use super::{group_time, identity, key_index, keys, read, ttl};
+use super::{group_time, identity, key_index, keys, preserved, read, ttl};
 
 /// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -42,7 +43,7 @@ impl ClusterVersion {
     /// The version of a cluster that has no version row.
     pub const FIRST: ClusterVersion = ClusterVersion(1);
     /// The newest version that this build can read.
-    pub const NEWEST: ClusterVersion = ClusterVersion(15);
+    pub const NEWEST: ClusterVersion = ClusterVersion(16);
 }
 
 impl std::fmt::Display for ClusterVersion {
@@ -92,6 +93,12 @@ pub const PACK_COMMANDS: ClusterVersion = ClusterVersion(14);
 pub const KEY_INDEX: ClusterVersion = ClusterVersion(15);
 /// Rate limits of tenants need this version. An older build would ignore them.
 pub const TENANT_RATES: ClusterVersion = ClusterVersion(15);
+/// Versions that keep the ID and time they had in another store need this version.
+pub const PRESERVED_HISTORY: ClusterVersion = ClusterVersion(16);
+/// Notification targets other than webhooks need this version.
+pub const BROKER_TARGETS: ClusterVersion = ClusterVersion(16);
+/// A key ring that a KMS protects needs this version.
+pub const EXTERNAL_KMS: ClusterVersion = ClusterVersion(16);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
@@ -117,6 +124,7 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::FreezeVshard(_) | Body::AdoptVshard(_) | Body::DropVshard(_) => {
             ClusterVersion(ClusterVersion::NEWEST.0 + 1)
         }
+        body if preserved::is_written_by(body) => PRESERVED_HISTORY,
         body if has_origin(body) => ORIGINS,
         Body::SetTags(set) if set.replaces.is_some() => REPLACES_TAGS,
         Body::Renew(_) | Body::TimeOut(_) => TIMERS,

@@ -3,6 +3,7 @@
 use minikv_base::ids::VersionId;
 use minikv_base::types::Deleted;
 use minikv_base::types::content::Malformed;
+use minikv_base::types::preserved::Preserved;
 use minikv_proto::{entry as wire, row};
 
 use super::apply_context::{ApplyContext, Stop, WriteTarget};
@@ -19,7 +20,14 @@ impl ApplyContext<'_> {
             .version
             .as_ref()
             .is_some_and(|version| !version.delete_marker);
-        let marker = self.delete_key(&place, current)?;
+        let marker = if Preserved::is_in(&place.origin) {
+            let mut marker = self.delete_marker(&place, &current)?;
+            self.preserve(&place, &current, &mut marker)?;
+            self.install(&place, current, marker.clone(), 0)?;
+            Some(marker)
+        } else {
+            self.delete_key(&place, current)?
+        };
         Ok(Done::Deleted(Deleted {
             marker: marker
                 .as_ref()
@@ -54,7 +62,7 @@ impl ApplyContext<'_> {
             wire::delete_version::Version::Null(_) => VersionRef::Null,
             wire::delete_version::Version::Seq(seq) => VersionRef::Seq(seq),
         };
-        let found = self.find(&place, &current, version)?;
+        let found = self.find_named(&place, &current, version)?;
         conditions::check(delete.conditions.as_ref(), found.as_ref())?;
         let Some(gone) = found else {
             return Ok(Done::Deleted(Deleted::default()));

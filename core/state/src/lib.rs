@@ -42,6 +42,7 @@ mod nodes;
 pub mod packs;
 pub mod placement_policy;
 mod prepare;
+pub mod preserved;
 mod put;
 mod quorum_recovery;
 pub mod quota_allocation;

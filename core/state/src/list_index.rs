@@ -51,6 +51,11 @@ impl IndexListing<'_> {
                         page.lines.push(prefix_line(key.slice_ref(prefix)));
                     }
                 }
+                // The index alone shows that a line follows the page.
+                None if lines_before == max && state == KeyState::Object => {
+                    page.truncated = true;
+                    break;
+                }
                 None => self.add_versions(&key, below_seq, max + 1, &mut page.lines)?,
             }
             if page.lines.len() > max {

@@ -16,7 +16,7 @@
 //!   group. A retention that is applied while the clock is behind therefore does not end early
 //!   either. Only a trusted time lowers that starting point (`group_time`).
 //! * A bucket with object lock has versioning enabled permanently, so no write replaces a version
-//!   there.
+//!   there. An import that would is rejected (`preserved`).
 //!
 //! Elsewhere: keeping a clock that runs ahead out of entries (`group::entry_time`).
 

@@ -63,12 +63,7 @@ impl ApplyContext<'_> {
         if candidate.role != row::MemberRole::Learner as i32 {
             return Err(unsupported("admitting a node that is no learner"));
         }
-        let confirmed_index = minikv_base::planted!(
-            "admit-without-confirmation",
-            candidate.since_index,
-            admit.confirmed_index
-        );
-        if confirmed_index < candidate.since_index {
+        if admit.confirmed_index < candidate.since_index {
             return Err(TryAgain::NotYet.into());
         }
         candidate.role = row::MemberRole::Admitted as i32;
@@ -128,11 +123,10 @@ impl ApplyContext<'_> {
     /// (`seen_in`; 0 accepts any term). A proposal can arrive late, after another leader has
     /// changed the membership.
     fn check_term(&self, seen_in: u64) -> Result<(), Stop> {
-        let term = minikv_base::planted!("change-over-in-any-term", 0, seen_in);
-        match term == 0 || term == self.group.term {
-            true => Ok(()),
-            false => Err(TryAgain::NotYet.into()),
+        if seen_in != 0 && seen_in != self.group.term {
+            return Err(TryAgain::NotYet.into());
         }
+        Ok(())
     }
 
     /// Completes the change, once openraft has the new membership.

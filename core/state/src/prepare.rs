@@ -291,11 +291,7 @@ impl ApplyContext<'_> {
         }
         let usage = row.usage.unwrap_or_default();
         let uploads = if with_uploads { 0 } else { usage.uploads };
-        let is_empty = minikv_base::planted!(
-            "bucket-delete-without-prepare-check",
-            true,
-            usage.versions + usage.markers + uploads == 0
-        );
+        let is_empty = usage.versions + usage.markers + uploads == 0;
         if !is_empty {
             return Err(Refusal::BucketNotEmpty.into());
         }

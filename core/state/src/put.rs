@@ -24,6 +24,7 @@ impl ApplyContext<'_> {
         let mut version = self.next_version(&place, &current)?;
         version.content = self.take_content(&place, put.content.as_ref(), new.size, b"")?;
         self.describe(&place, &mut version, new, new.lock)?;
+        self.preserve(&place, &current, &mut version)?;
         let answer = Done::Written(written(&place, &version));
         self.install(&place, current, version, new.ttl_ms)?;
         Ok(answer)

@@ -55,7 +55,7 @@ pub fn share_out(
     let objects = left(limit.objects, sum(|group| group.used.objects));
     let (Some(mut bytes), Some(mut objects)) = (bytes, objects) else {
         return Shares {
-            shares: minikv_base::planted!("debt-not-paid-first", empty(closed), Vec::new()),
+            shares: Vec::new(),
             fits: vec![false; waiting.len()],
             used: QuotaAmount {
                 bytes: sum(|group| group.used.bytes),

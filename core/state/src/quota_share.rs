@@ -130,7 +130,6 @@ fn check_shares(deal: &wire::Deal) -> Result<(), Stop> {
         sum.0 += u128::from(share.bytes);
         sum.1 += u128::from(share.objects);
     }
-    minikv_base::planted!("debt-not-paid-first" => return Ok(()));
     let fits = |limit: Option<u64>, sum| limit.is_none_or(|limit| sum <= u128::from(limit));
     let dealt = !deal.shares.is_empty();
     if dealt && !(fits(deal.bytes, sum.0) && fits(deal.objects, sum.1)) {
@@ -166,9 +165,8 @@ pub(super) fn take(
         }
     }
     account.freed |= bytes < 0 || objects < 0;
-    let comes_back = minikv_base::planted!("freed-room-counts-twice", true, account.open);
     for (left, taken) in [(&mut account.bytes, bytes), (&mut account.objects, objects)] {
-        if taken > 0 || comes_back {
+        if taken > 0 || account.open {
             *left = left.saturating_sub(taken);
         }
     }

@@ -50,8 +50,7 @@ impl ApplyContext<'_> {
         if command.sequence < session.lowest || command.sequence < command.lowest {
             return Ok(CommandAdmission::TryAgain(TryAgain::SessionGone));
         }
-        let highest = minikv_base::planted!("session-result-not-looked-up", 0, session.highest);
-        if command.sequence <= highest {
+        if command.sequence <= session.highest {
             let key = keys::result(command.session, command.sequence);
             if let Some(result) = self.ledger.get(&key)? {
                 let answer =

@@ -128,7 +128,6 @@ impl ApplyContext<'_> {
             return Err(Refusal::PreconditionFailed.into());
         }
         let answer = Done::Written(written(&place, object));
-        minikv_base::planted!("time-out-by-sequence" => current.timer = None);
         self.replace_timer(&place, &mut current, renew.ttl_ms)?;
         self.put_current(&place, &current)?;
         Ok(answer)
@@ -163,8 +162,7 @@ impl ApplyContext<'_> {
             return Ok(false);
         }
         let named = current.timer.and_then(|timer| timer.name);
-        let is_its = minikv_base::planted!("time-out-by-sequence", true, named == Some(name));
-        if !is_its {
+        if named != Some(name) {
             return Err(damaged(&key_of(name), "timer is not referenced by its key").into());
         }
         self.delete_key(&place, current)?;

@@ -37,8 +37,7 @@ impl ApplyContext<'_> {
         }
         let key = keys::txn(txn.id);
         let found: Option<row::Txn> = self.ledger.row(&key)?;
-        let known = minikv_base::planted!("pending-over-aborted", unless_aborted(found), found);
-        if let Some(known) = known {
+        if let Some(known) = found {
             match of_row(TxnState::of_row(known.state))? {
                 TxnState::Aborted => return Err(Refusal::Aborted.into()),
                 state => return Ok(Done::Txn(state)),
@@ -63,8 +62,7 @@ impl ApplyContext<'_> {
         let Some(mut record) = self.ledger.row::<row::Txn>(&key)? else {
             return Err(Refusal::Aborted.into());
         };
-        let found = of_row(TxnState::of_row(record.state))?;
-        let state = minikv_base::planted!("commit-over-aborted", pending_if_aborted(found), found);
+        let state = of_row(TxnState::of_row(record.state))?;
         match state {
             TxnState::Aborted => return Err(Refusal::Aborted.into()),
             TxnState::Committed => {}
@@ -124,31 +122,12 @@ impl ApplyContext<'_> {
         };
         let txn = record.txn.unwrap_or_default();
         let mut participants = txn.participants.iter();
-        let all_confirmed = minikv_base::planted!(
-            "record-dropped-unconfirmed",
-            true,
-            participants.all(|group| drop.confirmed.contains(group))
-        );
+        let all_confirmed = participants.all(|group| drop.confirmed.contains(group));
         let decided = record.state != row::TxnState::Pending as i32;
         if !decided || !all_confirmed || !self.is_closed(id)? {
             return Err(TryAgain::NotYet.into());
         }
         self.ledger.delete(key)?;
         Ok(Done::Nothing)
-    }
-}
-
-/// The planted bug: a `pending` does not see that the transaction was aborted.
-#[cfg(feature = "planted")]
-fn unless_aborted(record: Option<row::Txn>) -> Option<row::Txn> {
-    record.filter(|record| record.state != row::TxnState::Aborted as i32)
-}
-
-/// The planted bug: a commit treats an aborted record as pending.
-#[cfg(feature = "planted")]
-fn pending_if_aborted(state: TxnState) -> TxnState {
-    match state {
-        TxnState::Aborted => TxnState::Pending,
-        state => state,
     }
 }

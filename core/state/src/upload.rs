@@ -166,17 +166,19 @@ impl ApplyContext<'_> {
         let open: Option<row::OpenUpload> = self.ledger.row(&open_key)?;
         let open = open.ok_or_else(|| damaged(&open_key, "an open upload is not listed"))?;
         self.describe(&place, &mut version, new, open.lock)?;
+        self.preserve(&place, &current, &mut version)?;
+        // A repeated Complete is recognized by the ETag of its parts, not by a preserved one.
         let completed = row::Completed {
             seq: version.seq,
             null: version.null,
             modified_ms: version.modified_ms,
-            etag: version.etag.clone(),
+            etag: new.etag.clone(),
             size: version.size,
             parts: complete.parts.clone(),
         };
         let answer = Completed {
             written: written(&place, &version),
-            etag: version.etag.clone(),
+            etag: new.etag.clone(),
             size: version.size,
         };
         // From now on the version is charged for the bytes of the listed parts.

@@ -10,7 +10,7 @@
 //! * A key has at most one null version. It is either the newest version or the older one at
 //!   `null_seq`.
 //! * Last-Modified never decreases from one version of a key to the next, unless a wrong clock had
-//!   put it in the future (`group_time`).
+//!   put it in the future (`group_time`), or both versions were imported (`preserved`).
 
 use minikv_base::types::Refusal;
 use minikv_proto::row;
@@ -83,21 +83,16 @@ impl ApplyContext<'_> {
                 + Delta::newest(current.version.as_ref(), Some(&new))
                 + Delta::hiding(current.version.as_ref(), &new),
         )?;
-        let newest = minikv_base::planted!(
-            "version-order-by-clock",
-            self.newest_by_clock(&mut current, new),
-            new
-        );
-        if newest.null && current.null_seq != 0 {
+        if new.null && current.null_seq != 0 {
             let replaced = self.take_older(place, current.null_seq)?;
             self.drop_version(place, replaced)?;
             current.null_seq = 0;
         }
         match current.version.take() {
-            Some(replaced) if newest.null && replaced.null => self.drop_version(place, replaced)?,
+            Some(replaced) if new.null && replaced.null => self.drop_version(place, replaced)?,
             Some(former) => {
                 assert!(
-                    former.seq < newest.seq,
+                    former.seq < new.seq,
                     "versions of a key must be installed in sequence order"
                 );
                 if former.null {
@@ -110,7 +105,7 @@ impl ApplyContext<'_> {
             }
             None => {}
         }
-        current.version = Some(newest);
+        current.version = Some(new);
         self.put_current(place, &current)
     }
 
@@ -148,7 +143,7 @@ impl ApplyContext<'_> {
         let found = match which {
             None => current.version.clone().ok_or(Refusal::NoSuchKey)?,
             Some(which) => self
-                .find(place, current, which)?
+                .find_named(place, current, which)?
                 .ok_or(Refusal::NoSuchVersion)?,
         };
         if found.delete_marker {
@@ -227,21 +222,8 @@ impl ApplyContext<'_> {
     /// version passes through here, so this is where object lock is enforced.
     fn drop_version(&mut self, place: &WriteTarget, gone: row::Version) -> Result<(), Stop> {
         self.check_lock(&gone)?;
+        self.drop_alias(place, &gone)?;
         self.charge(place.bucket, Delta::version(&gone, -1))?;
         self.drop_content(place.vshard, gone.content)
-    }
-}
-
-#[cfg(feature = "planted")]
-impl ApplyContext<'_> {
-    /// The planted bug: the version with the later time becomes the newest.
-    fn newest_by_clock(&self, current: &mut row::Current, mut new: row::Version) -> row::Version {
-        if let Some(former) = &mut current.version
-            && self.now_ms < former.modified_ms
-        {
-            std::mem::swap(&mut former.seq, &mut new.seq);
-            std::mem::swap(former, &mut new);
-        }
-        new
     }
 }

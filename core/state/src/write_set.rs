@@ -17,8 +17,24 @@ use crate::keys::KeyRange;
 
 pub(super) struct WriteSet<'a> {
     view: &'a dyn View,
-    rows: BTreeMap<Bytes, Touched>,
+    rows: BTreeMap<RowKey, Touched>,
     operations: u32,
+}
+
+/// Sorts like `bytes`, but most comparisons end at `head`, without following the pointer.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RowKey {
+    /// The first eight bytes, padded with zeros.
+    head: u64,
+    bytes: Bytes,
+}
+
+impl From<Bytes> for RowKey {
+    fn from(bytes: Bytes) -> RowKey {
+        let padded = || std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0));
+        let head = u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(padded));
+        RowKey { head, bytes }
+    }
 }
 
 /// A row that was read or written.
@@ -49,18 +65,16 @@ impl<'a> WriteSet<'a> {
     }
 
     pub fn get(&mut self, key: &Bytes) -> Result<Option<Bytes>, EngineError> {
-        if let Some(touched) = self.rows.get(key) {
-            return Ok(touched.now.clone());
-        }
+        let untouched = match self.rows.entry(key.clone().into()) {
+            Entry::Occupied(touched) => return Ok(touched.get().now.clone()),
+            Entry::Vacant(untouched) => untouched,
+        };
         self.operations += 1;
         let row = self.view.get(key)?;
-        self.rows.insert(
-            key.clone(),
-            Touched {
-                before: row.clone(),
-                now: row.clone(),
-            },
-        );
+        untouched.insert(Touched {
+            before: row.clone(),
+            now: row.clone(),
+        });
         Ok(row)
     }
 
@@ -86,7 +100,7 @@ impl<'a> WriteSet<'a> {
         self.operations += 1;
         let now = Some(Bytes::from(row.encode_to_vec()));
         self.rows
-            .entry(key)
+            .entry(key.into())
             .or_insert(Touched {
                 before: None,
                 now: None,
@@ -102,7 +116,7 @@ impl<'a> WriteSet<'a> {
     /// Deletes a row that `scan` has just returned. Saves a read.
     pub fn delete_found(&mut self, key: Bytes, row: Bytes) {
         self.operations += 1;
-        let touched = self.rows.entry(key).or_insert(Touched {
+        let touched = self.rows.entry(key.into()).or_insert(Touched {
             before: Some(row),
             now: None,
         });
@@ -115,22 +129,22 @@ impl<'a> WriteSet<'a> {
             self.view.get(&key).ok().is_none_or(|row| row == before),
             "the row has another value"
         );
-        self.rows.insert(key, Touched { before, now });
+        self.rows.insert(key.into(), Touched { before, now });
     }
 
     /// The rows that differ from the original, each with its original and its new value.
     pub fn changed(&self) -> impl Iterator<Item = (&Bytes, Option<&Bytes>, Option<&Bytes>)> {
         let rows = self.rows.iter().filter(|(_, row)| row.before != row.now);
-        rows.map(|(key, row)| (key, row.before.as_ref(), row.now.as_ref()))
+        rows.map(|(key, row)| (&key.bytes, row.before.as_ref(), row.now.as_ref()))
     }
 
     fn change(&mut self, key: Bytes, now: Option<Bytes>) -> Result<(), EngineError> {
         self.operations += 1;
-        match self.rows.entry(key) {
+        match self.rows.entry(key.into()) {
             Entry::Occupied(touched) => touched.into_mut().now = now,
             Entry::Vacant(untouched) => {
                 self.operations += 1;
-                let before = self.view.get(untouched.key())?;
+                let before = self.view.get(&untouched.key().bytes)?;
                 untouched.insert(Touched { before, now });
             }
         }
@@ -147,7 +161,8 @@ impl<'a> WriteSet<'a> {
         let mut stored = self.view.scan(&range.from, &range.to).peekable();
         let mut touched = self
             .rows
-            .range(range.from.clone()..range.to.clone())
+            .range(RowKey::from(range.from.clone())..RowKey::from(range.to.clone()))
+            .map(|(key, row)| (&key.bytes, row))
             .peekable();
         while found.len() < limit {
             let stored_key = match stored.peek() {
@@ -191,9 +206,9 @@ impl<'a> WriteSet<'a> {
 
     /// The changes, ascending by key, and what to add to the digest.
     pub fn finish(self) -> (Vec<Change>, u128) {
-        let mut changes = Vec::new();
+        let mut changes = Vec::with_capacity(self.rows.len());
         let mut sum = 0u128;
-        for (key, touched) in self.rows {
+        for (RowKey { bytes: key, .. }, touched) in self.rows {
             if touched.before == touched.now {
                 continue;
             }

@@ -27,7 +27,7 @@ Examples:
   minikv apply state.toml --dry-run
   minikv apply state.toml")]
 pub struct ApplyArgs {
-    /// TOML or JSON file with tenants, buckets, policies, groups, users and access keys
+    /// TOML or JSON file with tenants, buckets, policies, groups, users, access keys and targets
     #[arg(value_name = "FILE", required_unless_present = "export")]
     file: Option<PathBuf>,
     /// Show the changes without making them

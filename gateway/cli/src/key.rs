@@ -3,12 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use futures::executor::block_on;
-use minikv_base::env::disk::DiskPath;
+use minikv_model::config::kms::{STATIC_KEY, VAULT_ADDR};
 use minikv_model::config::{Environment, home, sources};
-use minikv_model::object::encryption::ring::{KeyRing, NamedKey, RingError};
+use minikv_model::object::encryption::ring::RingError;
+use minikv_model::object::encryption::stored_ring::{StoredKey, StoredRing};
 use minikv_server::data_dir::{Access, DataDir};
-use minikv_server::keyring::{self, FIRST_KEY, KeyringError, new_key};
+use minikv_server::keyring::{self, KeyringError};
+use minikv_server::kms::Kms;
+use minikv_server::kms::change::{RingChange, RingChangeError};
 
 use super::exit::{Exit, Failure};
 use super::output::Output;
@@ -49,6 +51,23 @@ enum KeyCommand {
         #[command(flatten)]
         place: KeyringArgs,
     },
+    /// Encrypt the key ring with the configured KMS, or with the newest version of its key
+    #[command(
+        after_help = "Examples:\n  minikv key protect\n\nSet MINIKV_VAULT_* or MINIO_KMS_SECRET_KEY for every server first, and for this command. A ring in plain text also gets a new version of each key."
+    )]
+    Protect {
+        /// Use MINIO_KMS_SECRET_KEY although Vault is configured
+        #[arg(long)]
+        static_key: bool,
+        #[command(flatten)]
+        place: KeyringArgs,
+    },
+    /// Store the key ring in plain text, so that it no longer needs the KMS
+    #[command(after_help = "Examples:\n  minikv key unprotect")]
+    Unprotect {
+        #[command(flatten)]
+        place: KeyringArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -62,100 +81,132 @@ struct KeyringArgs {
 }
 
 impl KeyringArgs {
-    /// Calls `work` with the key ring's file.
-    fn with_file<T>(
-        &self,
-        access: Access,
-        work: impl FnOnce(&DiskPath) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        let environment = Environment::of_process();
-        if let Some(named) = &self.keyring {
-            return work(&named.into());
-        }
-        if let Some(named) = environment.get("MINIKV_KEYRING") {
-            return work(&home::expand("MINIKV_KEYRING", named.as_ref(), &environment)?.into());
-        }
-        let path = sources::data_dir(self.data_dir.as_deref(), &environment)?;
-        if access == Access::Read {
-            // The server may be running.
-            let located = minikv_server::data_dir::locate(&path)?;
-            return work(&keyring::file_in(&DataDir::plain(&located).root, None));
-        }
-        let data_dir = block_on(DataDir::of_stopped_node(&path, access))?;
-        let done = work(&keyring::file_in(&data_dir.root, None));
-        let closed = block_on(data_dir.close());
-        done.and_then(|done| Ok(closed.map(|()| done)?))
-    }
-
-    fn change(
-        &self,
-        how: impl FnOnce(Option<KeyRing>) -> Result<KeyRing, RingError>,
-    ) -> Result<KeyRing, Failure> {
-        self.with_file(Access::Write, |file| {
-            keyring::change(file, how).map_err(failed)
+    /// The key ring's file, if it is not in the data directory.
+    fn named(&self, environment: &Environment) -> Result<Option<PathBuf>, Failure> {
+        Ok(match (&self.keyring, environment.get("MINIKV_KEYRING")) {
+            (None, Some(named)) => {
+                Some(home::expand("MINIKV_KEYRING", named.as_ref(), environment)?)
+            }
+            (flag, _) => flag.clone(),
         })
     }
+
+    /// Works while the server is running.
+    fn read(&self, environment: &Environment) -> Result<StoredRing, Failure> {
+        let path = match self.named(environment)? {
+            Some(named) => named,
+            None => {
+                let dir = sources::data_dir(self.data_dir.as_deref(), environment)?;
+                keyring::path(&minikv_server::data_dir::locate(&dir)?, None)
+            }
+        };
+        keyring::read_stored(&path.as_path().into())
+            .and_then(|ring| ring.ok_or(KeyringError::Missing(path)))
+            .map_err(|error| failed(error.into()))
+    }
+
+    fn kms(&self, environment: &Environment) -> Result<Kms, Failure> {
+        Ok(Kms::new(environment, self.named(environment)?.as_deref())?)
+    }
+
+    async fn change(
+        &self,
+        environment: &Environment,
+        change: RingChange<'_>,
+    ) -> Result<StoredRing, Failure> {
+        let kms = self.kms(environment)?;
+        if let Some(named) = self.named(environment)? {
+            return kms.change(&named.into(), change).await.map_err(failed);
+        }
+        let path = sources::data_dir(self.data_dir.as_deref(), environment)?;
+        let data_dir = DataDir::of_stopped_node(&path, Access::Write).await?;
+        let changed = kms
+            .change(&keyring::file_in(&data_dir.root, None), change)
+            .await;
+        let closed = data_dir.close().await;
+        let ring = changed.map_err(failed)?;
+        closed?;
+        Ok(ring)
+    }
 }
 
-pub fn run(args: &KeyArgs, output: Output) -> Result<(), Failure> {
-    let ring = match &args.what {
-        KeyCommand::List { place } => place.with_file(Access::Read, |file| {
-            keyring::read(file).map_err(failed)?.ok_or_else(|| {
-                Failure::new(Exit::NotFound, format!("no key ring {}", file.display()))
-                    .fix("start a server there first, or specify another location: --data-dir DIR or --keyring FILE")
-            })
-        })?,
-        KeyCommand::Add { name, place } => place.change(|ring| match ring {
-            None => KeyRing::new(name, new_key()),
-            Some(mut ring) => ring.add(name, new_key()).map(|()| ring),
-        })?,
-        KeyCommand::Rotate { name, place } => place.change(|ring| {
-            let absent = || RingError::Absent(name.clone().unwrap_or(FIRST_KEY.to_owned()));
-            let mut ring = ring.ok_or_else(absent)?;
-            let name = name.clone().unwrap_or(ring.current_name().to_owned());
-            ring.rotate(&name, new_key()).map(|()| ring)
-        })?,
+pub async fn run(args: KeyArgs, output: Output) -> Result<(), Failure> {
+    let environment = &Environment::of_process();
+    let print = |ring: StoredRing| output.answer(|| text(&ring), || json(&ring));
+    let (place, change) = match &args.what {
+        KeyCommand::List { place } => return print(place.read(environment)?),
+        KeyCommand::Add { name, place } => (place, RingChange::Add(name)),
+        KeyCommand::Rotate { name, place } => (place, RingChange::Rotate(name.as_deref())),
+        KeyCommand::Unprotect { place } => (place, RingChange::Protect(None)),
+        KeyCommand::Protect { static_key, place } => {
+            let kms = place.kms(environment)?;
+            let key = if *static_key {
+                kms.static_key()
+            } else {
+                kms.configured_key()
+            };
+            let key = key.ok_or_else(|| {
+                Failure::new(Exit::Config, "no KMS key is configured").fix(format!(
+                    "set {VAULT_ADDR} as for the server, or {STATIC_KEY} for a key ring in the data directory"
+                ))
+            })?;
+            (place, RingChange::Protect(Some(key)))
+        }
     };
-    output.answer(|| text(&ring), || json(&ring))
+    let is_move =
+        matches!(change, RingChange::Protect(Some(_))) && place.read(environment)?.has_plain_keys();
+    let ring = place.change(environment, change).await?;
+    if is_move {
+        output.hint(
+            "earlier key versions remain in plain text in old backups and snapshots, and in a cluster's log",
+            "take a new backup, and see \"Old copies\" in docs/key-management.md",
+        );
+    }
+    print(ring)
 }
 
-fn text(ring: &KeyRing) -> String {
-    let line = |key: &NamedKey| {
-        let current = if key.name == ring.current_name() {
+fn ids(key: &StoredKey) -> Vec<String> {
+    key.versions
+        .iter()
+        .map(|version| version.id().to_string())
+        .collect()
+}
+
+fn text(ring: &StoredRing) -> String {
+    let line = |key: &StoredKey| {
+        let current = if key.name == ring.current {
             "  (used for SSE-S3)"
         } else {
             ""
         };
-        let versions = key.ids().count();
-        format!(
-            "{:<24}  version {versions}  {}{current}\n",
-            key.name,
-            key.newest().id()
-        )
+        let (versions, newest) = (key.versions.len(), ids(key).pop().unwrap_or_default());
+        format!("{:<24}  version {versions}  {newest}{current}\n", key.name)
     };
-    ring.keys().iter().map(line).collect()
+    let protection = ring.kms.iter().map(|kms| format!("protected by {kms}\n"));
+    ring.keys.iter().map(line).chain(protection).collect()
 }
 
-fn json(ring: &KeyRing) -> serde_json::Value {
-    let key = |key: &NamedKey| {
-        let versions: Vec<_> = key.ids().map(|id| id.to_string()).collect();
-        serde_json::json!({ "name": key.name, "versions": versions })
-    };
-    let keys: Vec<_> = ring.keys().iter().map(key).collect();
-    serde_json::json!({ "current": ring.current_name(), "keys": keys })
+fn json(ring: &StoredRing) -> serde_json::Value {
+    let key = |key: &StoredKey| serde_json::json!({ "name": key.name, "versions": ids(key) });
+    let keys: Vec<_> = ring.keys.iter().map(key).collect();
+    let kms = ring.kms.as_ref().map(ToString::to_string);
+    serde_json::json!({ "current": ring.current, "keys": keys, "kms": kms })
 }
 
-fn failed(error: KeyringError) -> Failure {
+fn failed(error: RingChangeError) -> Failure {
     let exit = match &error {
-        KeyringError::Bad {
-            cause: RingError::Absent(_),
-            ..
+        RingChangeError::File(KeyringError::Missing(path)) => {
+            return Failure::new(Exit::NotFound, format!("no key ring {}", path.display()))
+                .fix("start a server there first, or specify another location: --data-dir DIR or --keyring FILE");
         }
-        | KeyringError::Missing(_) => Exit::NotFound,
-        KeyringError::Bad {
-            cause: RingError::Name(_),
-            ..
-        } => Exit::Usage,
+        RingChangeError::Kms(cause) => {
+            return Failure::new(
+                Exit::Failure,
+                format!("the key ring was not changed: {cause}"),
+            );
+        }
+        RingChangeError::Ring(RingError::Absent(_)) => Exit::NotFound,
+        RingChangeError::Ring(RingError::Name(_)) => Exit::Usage,
         _ => Exit::Failure,
     };
     Failure::new(exit, error.to_string())

@@ -186,7 +186,7 @@ enum Command {
     Audit(audit::AuditArgs),
     /// Explain a request: who sent it, why it was rejected, and how long each step took
     Explain(explain::ExplainArgs),
-    /// Manage webhook targets for bucket notifications
+    /// Manage webhooks and brokers for bucket notifications
     Target(notify_target::NotifyTargetArgs),
     /// Manage remote sites for bucket replication
     Site(site::SiteArgs),
@@ -232,7 +232,7 @@ enum Command {
     Credentials(credentials::CredentialsArgs),
     /// Show what a damaged Raft group has lost, and accept the loss to bring it back online
     Recover(recover::RecoverArgs),
-    /// List, add and rotate the master keys for server-side encryption
+    /// List, add, rotate and protect the master keys for server-side encryption
     Key(key::KeyArgs),
     /// Show the server's settings
     Config(config::ConfigArgs),
@@ -317,7 +317,7 @@ pub fn main() -> ExitCode {
         Some(Command::ClientConfig(args)) => on_client_runtime(client_config::run(&args, output)),
         Some(Command::Credentials(args)) => credentials::run(&args, output),
         Some(Command::Recover(args)) => recover::run(&args, output),
-        Some(Command::Key(args)) => key::run(&args, output),
+        Some(Command::Key(args)) => on_client_runtime(key::run(args, output)),
         Some(Command::Config(args)) => config::run(args, output),
         Some(Command::Completion(args)) => completion::run(&args, output),
         Some(Command::Man(args)) => man::run(&args, output),

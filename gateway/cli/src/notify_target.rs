@@ -4,14 +4,17 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use http::Method;
-use minikv_admin::http::targets::{TargetRequest, Targets};
-use minikv_service::outbound::TargetLine;
+use minikv_admin::http::targets::PutTarget;
+use minikv_model::config::targets::{TargetOptions, is_secret};
+use minikv_model::object::target_kind::target_arn;
+use minikv_service::outbound::targets::TargetDetails;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::client::ClientCall;
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::identity::{print, with_json};
 use super::ls::to_the_second;
 use super::output::Output;
@@ -25,19 +28,25 @@ pub struct NotifyTargetArgs {
 
 #[derive(Debug, Subcommand)]
 enum NotifyTargetCommand {
-    /// Add or replace a webhook target for bucket notification rules
+    /// Add or replace a webhook or broker target for bucket notification rules
     #[command(
-        after_help = "Examples:\n  minikv target add hooks --url http://127.0.0.1:8080/events\n  minikv target add hooks --url https://hooks.example/minikv --token-file token.txt\n  mc event add ALIAS/BUCKET arn:minikv:sqs::hooks:webhook --event put,delete\n\nWhen you replace a target, its queued events are delivered to the new URL. Link-local, multicast and metadata addresses are rejected."
+        after_help = "Examples:\n  minikv target add hooks --url http://127.0.0.1:8080/events\n  minikv target add hooks --url https://hooks.example/minikv --token-file token.txt\n  minikv target add events --url kafka://k1:9092,k2:9092 --set topic=uploads\n  minikv target add events --url nats://nats:4222 --set subject=uploads --set jetstream=true\n  minikv target add events --url amqps://rabbit/prod --set exchange=uploads --set username=minikv --set-file password=password.txt\n  minikv target add events --url redis://redis:6379 --set key=uploads --set format=access\n  minikv target add events --url mqtts://mqtt:8883 --set topic=uploads --set-file ca=ca.crt\n  mc event add ALIAS/BUCKET arn:minikv:sqs::hooks:webhook --event put,delete\n\nA broker target's name gets its type as a suffix, as in events:kafka. When you replace a target, its queued events are delivered to the new URL. Link-local, multicast and metadata addresses are rejected."
     )]
     Add {
         /// Target name: 1 to 64 letters, digits, `-`, `_` or `.`
         name: String,
-        /// URL to post events to: http://HOST:PORT/PATH, or the https equivalent
+        /// Where to send events. The scheme is http, kafka, nats, amqp, redis or mqtt; with TLS, it is https, kafka+tls, nats+tls, amqps, rediss or mqtts
         #[arg(long, value_name = "URL")]
         url: String,
         /// File containing a token to send as `Authorization: Bearer TOKEN`
         #[arg(long, value_name = "FILE")]
         token_file: Option<PathBuf>,
+        /// Set an option, such as topic=uploads; can be repeated
+        #[arg(long, value_name = "OPTION=VALUE")]
+        set: Vec<String>,
+        /// Read an option, such as a password or a certificate, from a file; can be repeated
+        #[arg(long, value_name = "OPTION=FILE")]
+        set_file: Vec<String>,
         /// Restrict the target to this tenant's buckets; can be repeated. By default, all tenants can use it
         #[arg(long = "tenant", value_name = "NAME")]
         tenants: Vec<String>,
@@ -73,6 +82,38 @@ enum NotifyTargetCommand {
 
 const PATH: &str = "/admin/v1/targets";
 
+#[derive(Deserialize)]
+struct Targets {
+    targets: Vec<TargetDetails>,
+}
+
+fn read_options(values: &[String], files: &[String]) -> Result<TargetOptions, Failure> {
+    let usage = |what: String| Failure::new(Exit::Usage, what);
+    let mut options = TargetOptions::new();
+    for (pairs, is_file) in [(values, false), (files, true)] {
+        for pair in pairs {
+            let Some((option, value)) = pair.split_once('=') else {
+                return Err(usage("an option has no value".to_owned())
+                    .fix("use --set OPTION=VALUE, or --set-file OPTION=FILE"));
+            };
+            let value = if is_file {
+                value_file::read(value.as_ref())?
+            } else if is_secret(option) {
+                return Err(usage(format!(
+                    "{option} is a secret, and other users can see a command line"
+                ))
+                .fix(format!("use --set-file {option}=FILE")));
+            } else {
+                value.to_owned()
+            };
+            if options.insert(option.to_owned(), value).is_some() {
+                return Err(usage(format!("the option {option} is specified twice")));
+            }
+        }
+    }
+    Ok(options)
+}
+
 pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> {
     let call = |method, name: &str| ClientCall::new(method).path(PATH).part(name);
     match args.what {
@@ -80,21 +121,26 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
             name,
             url,
             token_file,
+            set,
+            set_file,
             tenants,
             target,
         } => {
             let token = token_file.as_deref().map(value_file::read).transpose()?;
             let users = allowed_tenants(&tenants);
-            let request = TargetRequest {
+            let request = PutTarget {
+                options: read_options(&set, &set_file)?,
                 url,
                 token,
                 tenants,
             };
             let call = with_json(call(Method::PUT, &name), &request);
             let done: Value = ask(&target, call).await?;
+            let name = done["target"].as_str().unwrap_or(&name).to_owned();
+            let arn = target_arn(&name);
             let word = done["done"].as_str().unwrap_or("defined").to_owned();
             output.answer(
-                || format!("{word} target {name}; rules refer to it as arn:minikv:sqs::{name}:webhook\ntenants that may use it: {users}"),
+                || format!("{word} target {name}; rules refer to it as {arn}\ntenants that may use it: {users}"),
                 || done,
             )
         }
@@ -104,14 +150,15 @@ pub async fn run(args: NotifyTargetArgs, output: Output) -> Result<(), Failure> 
                 output,
                 ["target", "url", "rules", "tenants", ""],
                 &targets,
-                |target| {
+                |details| {
+                    let target = &details.line;
                     let (name, url) = (target.name.clone(), target.url.clone());
                     [
                         name,
                         url,
                         target.rules.to_string(),
                         allowed_tenants(&target.tenants),
-                        state(target),
+                        state(details),
                     ]
                 },
             )
@@ -146,7 +193,8 @@ pub fn allowed_tenants(tenants: &[String]) -> String {
 }
 
 /// Describes a target's state.
-fn state(target: &TargetLine) -> String {
+fn state(details: &TargetDetails) -> String {
+    let target = &details.line;
     let mut notes = Vec::new();
     if let Some(error) = &target.error {
         notes.push(match &target.waiting_since {
@@ -166,6 +214,15 @@ fn state(target: &TargetLine) -> String {
             target.gaps,
             to_the_second(last)
         ));
+    }
+    if !details.unsent_events.is_empty() {
+        notes.push(format!(
+            "selected by rules, but never sent: {}",
+            details.unsent_events.join(", ")
+        ));
+    }
+    if details.from_environment {
+        notes.push("defined by MINIO_NOTIFY_* variables".to_owned());
     }
     notes.join("; ")
 }

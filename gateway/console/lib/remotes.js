@@ -1,4 +1,4 @@
-// What webhooks and replication sites have in common. Both are remote servers that root defines and that bucket rules refer to by name.
+// What event targets and replication sites have in common. Both are remote servers that root defines and that bucket rules refer to by name.
 
 import { html, useState } from "../vendor/htm-preact.js";
 import { ask, path } from "./api.js";
@@ -20,11 +20,12 @@ import { Empty, Head, LoadStatus, Properties, tell, useLoad, useRepeat, useWork 
  * @property {string} tested what a successful test has shown
  * @property {(remote: any) => unknown[][]} describe
  * @property {(remote: any) => Child} form `remote` is undefined for a new one
+ * @property {(fields: Record<string, string>) => string} [fullName] the name under which a new one is stored
  * @property {(fields: Record<string, string>, remote: any) => object} read
  */
 
 /** By their name in the admin API. */
-const KINDS = { targets: { noun: "webhook", page: "webhooks" }, sites: { noun: "site", page: "replication" } };
+const KINDS = { targets: { noun: "target", page: "webhooks" }, sites: { noun: "site", page: "replication" } };
 
 /**
  * @param {keyof typeof KINDS} kind
@@ -52,7 +53,7 @@ function Editor({ type, remote, tenants, close, reload }) {
   const { noun } = KINDS[type.kind];
   /** @type {import("./dialogs.js").Submit} */
   const send = async (fields, all) => {
-    const name = remote?.name ?? fields.name.trim();
+    const name = remote?.name ?? type.fullName?.(fields) ?? fields.name.trim();
     // The same request would replace an existing definition.
     if (!remote && (await list(type.kind)).some((other) => other.name === name)) throw new Error(`A ${noun} named "${name}" already exists.`);
     await ask("PUT", path`/admin/v1/${type.kind}/${name}`, { ...type.read(fields, remote), tenants: all("tenants") });

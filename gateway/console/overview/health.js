@@ -123,10 +123,10 @@ function* ofQuota(kind, quota) {
  */
 function* ofDeliveries({ targets = [], replication = [] }, now) {
   /** @type {[string, string][]} */
-  const [webhooks, sites] = [["Open Webhooks", link("webhooks")], ["Open Replication", link("replication")]];
+  const [webhooks, sites] = [["Open Event targets", link("webhooks")], ["Open Replication", link("replication")]];
   for (const { name, error: cause, last_gap: gap } of targets) {
-    if (cause) yield warning(`Webhook "${name}" is failing: ${cause}`, "Check its URL and token. Events are retried until it responds.", webhooks);
-    if (now - Date.parse(gap) < DAY_MS) yield warning(`Webhook "${name}" lost events on ${exactTime(gap)}.`, "Have the receiver list the buckets to catch up.", webhooks);
+    if (cause) yield warning(`Target "${name}" is failing: ${cause}`, "Check its URL and credentials. Events are retried until it responds.", webhooks);
+    if (now - Date.parse(gap) < DAY_MS) yield warning(`Target "${name}" lost events on ${exactTime(gap)}.`, "Have the receiver list the buckets to catch up.", webhooks);
   }
   for (const line of replication) {
     const subject = `Replication of "${line.bucket}" to ${line.site}/${line.destination}`;

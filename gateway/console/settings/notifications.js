@@ -1,4 +1,4 @@
-// The rules that send a bucket's events to webhooks.
+// The rules that send a bucket's events to webhooks and brokers.
 
 import { html } from "../vendor/htm-preact.js";
 import { CheckboxGroup, TextField } from "../lib/fields.js";
@@ -27,9 +27,9 @@ const EVENTS = {
   "s3:ObjectTagging:*": "Tags changed",
 };
 
-/** The name in arn:minikv:sqs::NAME:webhook, or in an AWS queue ARN. @param {any} rule */
-function webhookOf({ Queue = "" }) {
-  return Queue.replace(/:webhook$/, "").split(":").pop();
+/** NAME:TYPE in arn:minikv:sqs::NAME:TYPE, or only NAME for a webhook. @param {any} rule */
+function targetOf({ Queue = "" }) {
+  return Queue.replace(/:webhook$/, "").split(":").slice(4).join(":");
 }
 
 /**
@@ -43,15 +43,15 @@ function filterOf(rule, name) {
 /** @param {any} rule */
 function describe(rule) {
   const events = rule.Events?.map((/** @type {string} */ event) => EVENTS[event] ?? event);
-  return [["Webhook", webhookOf(rule)], ["Event types", events?.join(", ")], ["Prefix", filterOf(rule, "prefix")], ["Suffix", filterOf(rule, "suffix")]];
+  return [["Target", targetOf(rule)], ["Event types", events?.join(", ")], ["Prefix", filterOf(rule, "prefix")], ["Suffix", filterOf(rule, "suffix")]];
 }
 
 /** @type {import("./card.js").ReadRule} */
 function read(fields, all, stored) {
-  if (!fields.webhook) throw new Error("Choose a webhook.");
+  if (!fields.target) throw new Error("Choose a target.");
   if (all("events").length === 0) throw new Error("Select at least one event type.");
   const Rules = ["prefix", "suffix"].filter((name) => fields[name]).map((Name) => ({ Name, Value: fields[Name] }));
-  const Queue = fields.webhook === webhookOf(stored) ? stored.Queue : `arn:minikv:sqs::${fields.webhook}:webhook`;
+  const Queue = fields.target === targetOf(stored) ? stored.Queue : `arn:minikv:sqs::${fields.target}${fields.target.includes(":") ? "" : ":webhook"}`;
   return { ...stored, Queue, Events: all("events"), Filter: Rules.length > 0 ? { S3Key: { Rules } } : undefined };
 }
 
@@ -60,7 +60,7 @@ export function NotificationsCard({ bucket, may, session }) {
   const loaded = useConfiguration(bucket, NOTIFICATION);
   const save = (/** @type {object[]} */ Rules) => loaded.save({ Rules });
   const form = (/** @type {any} */ rule) =>
-    html`<${RemoteField} kind="targets" label="Webhook" name="webhook" value=${webhookOf(rule)} session=${session} />
+    html`<${RemoteField} kind="targets" label="Target" name="target" value=${targetOf(rule)} session=${session} />
       <${CheckboxGroup} label="Event types" name="events" options=${EVENTS} values=${rule.Events ?? ["s3:ObjectCreated:*"]} />
       <div class="columns">
         <${TextField} label="Prefix (optional)" name="prefix" value=${filterOf(rule, "prefix")} placeholder="images/" />
@@ -68,7 +68,7 @@ export function NotificationsCard({ bucket, may, session }) {
       </div>`;
   return html`<${RulesCard}
     title="Event notifications"
-    about="Send an event to a webhook when an object changes."
+    about="Send an event to a webhook or a broker when an object changes."
     rules=${loaded.data?.Rules}
     mayWrite=${may("PutBucketNotification")}
     ...${{ loaded, describe, form, read, save }}

@@ -16,6 +16,7 @@ use s3s::{S3Result, s3_error};
 
 use super::call::S3Call;
 use super::error::WireError;
+use super::import;
 use super::lock;
 use super::route;
 
@@ -82,5 +83,6 @@ impl S3Access for Routes {
 pub fn take_route(call: &S3Call, operation: &str) -> Result<(), WireError> {
     let route = route::admit(operation, &call.query)?;
     call.set_route(route);
+    import::admit(call, route.name)?;
     lock::check_place(route.name, &call.headers)
 }

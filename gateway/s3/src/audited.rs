@@ -33,6 +33,7 @@ use super::access_log_format::TlsParameters;
 use super::access_log_record::{self, ResponseSummary};
 use super::error::ErrorCode;
 use super::host::Hosts;
+use super::import;
 
 /// The verified caller, stored as a response extension.
 #[derive(Clone, Debug)]
@@ -314,7 +315,7 @@ impl FinishedRequest {
         let mut record = Record {
             at_ms: now_ms,
             event_source: "s3.amazonaws.com",
-            event_name: self.api,
+            event_name: who.map_or(self.api, |who| import::audit_name(&who.caller, self.api)),
             read_only: is_read(self.api),
             source: self.asked.address,
             user_agent: cut(text(self.asked.agent.as_ref())),

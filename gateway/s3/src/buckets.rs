@@ -1,6 +1,8 @@
 //! Bucket operations.
 
+use http::HeaderMap;
 use minikv_model::auth::condition_values::LOCATION;
+use minikv_model::object::import::{self, ImportRequest};
 use minikv_service::ops::{self, OpContext};
 use minikv_service::store::Versioning;
 use s3s::S3Response;
@@ -11,7 +13,7 @@ use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::minio;
-use super::objects::Reply;
+use super::objects::{Reply, header};
 use super::tagging;
 use super::xml::Document;
 
@@ -20,6 +22,11 @@ pub async fn list_buckets(
     call: &S3Call,
     input: ListBucketsInput,
 ) -> Reply<ListBucketsOutput> {
+    let mut out = HeaderMap::new();
+    if let Some(request) = call.caller.import().request() {
+        ops::prepare_import(ctx, &call.caller, *request == ImportRequest::Check).await?;
+        header(&mut out, import::HEADER, "ready");
+    }
     let request = ops::ListBuckets {
         prefix: input.prefix.clone().unwrap_or_default(),
         region: input.bucket_region,
@@ -42,7 +49,7 @@ pub async fn list_buckets(
     document.maybe("ContinuationToken", page.token);
     document.maybe("Prefix", input.prefix);
     call.answer_with(document);
-    Ok(S3Response::new(ListBucketsOutput::default()))
+    Ok(S3Response::with_headers(ListBucketsOutput::default(), out))
 }
 
 pub async fn create_bucket(

@@ -7,6 +7,8 @@
 //! Always true:
 //! * memory holds at most the fields, one piece of the body and a delimiter;
 //! * a body that ends before its last delimiter is an error, not a shorter file.
+//!
+//! `multer` does not bound memory: it buffers the body for as long as more of it is ready.
 
 use std::borrow::Cow;
 use std::pin::Pin;

@@ -33,6 +33,7 @@ mod front;
 pub mod header_rules;
 mod headers;
 pub mod host;
+mod import;
 pub mod inputs;
 mod labels;
 mod lifecycle;
@@ -62,6 +63,8 @@ pub mod website;
 mod website_config;
 mod wire;
 mod xml;
+
+pub use lifecycle::parse_lifecycle;
 
 /// The operation name (`PutObject`), stored as a response extension for metrics and logs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

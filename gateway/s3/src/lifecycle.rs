@@ -10,11 +10,13 @@ use minikv_model::object::lifecycle::{self, BucketLifecycleRule, Filter, FilterF
 use minikv_service::ops::{self, OpContext};
 use s3s::S3Response;
 use s3s::dto::*;
+use s3s::xml::{Deserialize, Deserializer};
 
 use super::call::S3Call;
 use super::error::WireError;
 use super::headers;
 use super::objects::{Reply, header};
+use super::request_xml;
 use super::xml::Document;
 
 const MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
@@ -52,8 +54,7 @@ pub async fn put_bucket_lifecycle_configuration(
     let document = input.lifecycle_configuration;
     let document = document.ok_or_else(WireError::malformed_xml)?;
     let drafts = document.rules.into_iter().map(draft).collect();
-    let make_id = || hex(&ops::random_key()[..18]);
-    let rules = check(drafts, varies, make_id)?;
+    let rules = check(drafts, varies, new_rule_id)?;
     let bucket = headers::bucket(call, input.bucket);
     ops::put_bucket_lifecycle(ctx, &call.caller, &bucket, Some(&rules)).await?;
     let mut out = HeaderMap::with_capacity(1);
@@ -100,6 +101,18 @@ pub async fn delete_bucket_lifecycle(
     let bucket = headers::bucket(call, input.bucket);
     ops::put_bucket_lifecycle(ctx, &call.caller, &bucket, None).await?;
     Ok(S3Response::new(DeleteBucketLifecycleOutput::default()))
+}
+
+/// The rules that a bucket would get from this document. `None` if they would be rejected.
+pub fn parse_lifecycle(xml: bytes::Bytes) -> Option<Lifecycle> {
+    let xml = request_xml::plain(xml).ok()?;
+    let document = BucketLifecycleConfiguration::deserialize(&mut Deserializer::new(&xml)).ok()?;
+    let drafts = document.rules.into_iter().map(draft).collect();
+    check(drafts, false, new_rule_id).ok()
+}
+
+fn new_rule_id() -> String {
+    hex(&ops::random_key()[..18])
 }
 
 fn draft(rule: LifecycleRule) -> Draft {

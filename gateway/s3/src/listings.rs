@@ -9,7 +9,9 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use minikv_model::auth::canonical;
+use minikv_model::auth::request_import::ImportFacts;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
+use minikv_model::object::import::{TAGS_ELEMENT, TIME_ELEMENT};
 use minikv_model::object::listing::Naming;
 use minikv_model::object::metadata::DEFAULT_TYPE;
 use minikv_service::ops::{
@@ -283,7 +285,7 @@ pub async fn list_object_versions(
         max: input.max_keys,
         with_details: wants_details(call),
     };
-    let page = ops::list_object_versions(ctx, &call.caller, request).await?;
+    let (page, imports) = ops::list_versions_with_imports(ctx, &call.caller, request).await?;
     let (next_key, next_version) = page
         .next
         .map_or((None, None), |(key, version)| (Some(key), version));
@@ -313,22 +315,41 @@ pub async fn list_object_versions(
     document.maybe("EncodingType", encoding.map(EncodingType::as_str));
     document.flag("IsTruncated", next_key.is_some());
     let mut owners = Owners::new(ctx, &page.owner);
-    for line in &page.versions {
+    let is_import = call.caller.import().request().is_some();
+    for (line, imported) in page.versions.iter().zip(&imports) {
+        let imported = imported.as_deref();
         let name = if line.is_marker {
             "DeleteMarker"
         } else {
             "Version"
         };
-        document.inside(name, |inner| version(inner, line, naming, &mut owners));
+        document.inside(name, |inner| {
+            version(inner, line, imported, naming, &mut owners);
+            if let Some(imported) = imported.filter(|_| is_import) {
+                inner.flag(TAGS_ELEMENT, imported.has_imported_tags);
+                if let Some(preserved) = &imported.preserved {
+                    inner.moment(TIME_ELEMENT, preserved.modified_ms);
+                }
+            }
+        });
     }
     prefixes(&mut document, page.prefixes.iter().map(name), naming);
     call.answer_with(document);
     Ok(S3Response::new(ListObjectVersionsOutput::default()))
 }
 
-fn version(document: &mut Document, line: &VersionLine, naming: Naming, owners: &mut Owners<'_>) {
+fn version(
+    document: &mut Document,
+    line: &VersionLine,
+    imported: Option<&ImportFacts>,
+    naming: Naming,
+    owners: &mut Owners<'_>,
+) {
     document.element("Key", naming.write(&name(&line.key)));
-    document.element("VersionId", line.version.to_string());
+    match imported.and_then(ImportFacts::preserved_id) {
+        Some(id) => document.element("VersionId", id),
+        None => document.element("VersionId", line.version.to_string()),
+    }
     document.flag("IsLatest", line.is_latest);
     document.moment("LastModified", line.modified_ms);
     if !line.is_marker {

@@ -122,7 +122,7 @@ fn replicates(parts: &Parts) -> Option<WireError> {
         StatusCode::NOT_IMPLEMENTED,
         format!(
             "minikv cannot be the target of MinIO's bucket replication ({by}). Copy the buckets instead, with their versions: \
-             minikv import --from URL"
+             minikv import --from URL --preserve"
         ),
     ))
 }

@@ -20,6 +20,7 @@ use super::copy_source::SourceName;
 use super::encryption;
 use super::error::WireError;
 use super::headers;
+use super::import;
 use super::labels;
 use super::lock;
 use super::minio;
@@ -55,7 +56,11 @@ pub async fn put_object(
     };
     let reply = ops::put_object(ctx, &call.caller, request).await?;
     let mut out = HeaderMap::with_capacity(8);
-    header(&mut out, "etag", &etag::quoted(&reply.etag));
+    header(
+        &mut out,
+        "etag",
+        &etag::quoted(import::etag(call, &reply.etag)),
+    );
     headers::of_checksum(&mut out, &reply.checksum);
     header(&mut out, "x-amz-checksum-type", reply.checksum.kind.name());
     if let Some(version) = reply.version {

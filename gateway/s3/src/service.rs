@@ -26,6 +26,7 @@ use super::error::{WireError, from_s3s, name_region, stamp};
 use super::fast_path::Direct;
 use super::front::{self, Admitted};
 use super::host::Hosts;
+use super::import;
 use super::listen;
 use super::minio;
 use super::minio_admin;
@@ -295,6 +296,7 @@ impl S3Service {
                 Response::from_parts(parts, outcome.body.unwrap_or_else(|| ReplyBody::wire(body)))
             }
         };
+        import::complete_headers(&call.caller, response.headers_mut());
         response.extensions_mut().insert(who);
         (response, call.operation())
     }

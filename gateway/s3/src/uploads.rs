@@ -16,6 +16,7 @@ use super::call::S3Call;
 use super::encryption;
 use super::error::WireError;
 use super::headers;
+use super::import;
 use super::labels;
 use super::listings::{checksum, naming, prefixes};
 use super::lock;
@@ -178,7 +179,7 @@ pub async fn complete_multipart_upload(
     document.element("Location", location);
     document.element("Bucket", input.bucket);
     document.element("Key", input.key);
-    document.etag(&reply.etag);
+    document.etag(import::etag(call, &reply.etag));
     if let Some(checksum) = &reply.checksum {
         document.checksum(checksum);
         document.element("ChecksumType", checksum.kind.name());

@@ -1,4 +1,4 @@
-//! Applies the settings `apply` and `create-buckets` at startup.
+//! Applies the settings `apply` and `create-buckets`, and the directories that stand for buckets, at startup.
 //!
 //! Always true: only a file that cannot be read prevents startup. A conflict with the stored state,
 //! or a full disk, is retried in the background, because fixing it may need a running server.
@@ -18,12 +18,17 @@ use minikv_service::ops::apply::{ApplyOptions, apply_state};
 use minikv_service::tenancy::audit::Audit;
 use minikv_service::tenancy::identity::change::ChangeError;
 
+use crate::bucket_directories::BucketDirectories;
+
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
+#[derive(Default)]
 pub struct StartupState {
     declared: DeclaredState,
     /// Created if they are missing, and otherwise left unchanged.
     buckets: BTreeMap<String, DeclaredBucket>,
+    /// Reported if no bucket has their name.
+    old_directories: Vec<String>,
 }
 
 /// Parses `NAME[:ACCESS]`.
@@ -71,7 +76,18 @@ impl StartupState {
                 .map_err(ConfigError::DeclaredState)?
                 .unwrap_or_default(),
             buckets,
+            old_directories: Vec::new(),
         }))
+    }
+
+    pub(crate) fn add_directories(&mut self, directories: BucketDirectories) {
+        for name in directories.new {
+            self.buckets.entry(name.clone()).or_insert(DeclaredBucket {
+                name,
+                ..DeclaredBucket::default()
+            });
+        }
+        self.old_directories = directories.old;
     }
 
     pub async fn apply(self, kv: Kv, ctx: OpContext, root: Caller, audit: Option<Audit>) {
@@ -99,7 +115,8 @@ impl StartupState {
         audit: Option<&Audit>,
     ) -> Result<(), ChangeError> {
         let (mut state, mut missing) = (self.declared.clone(), self.buckets.clone());
-        for bucket in kv.all_buckets().await? {
+        let existing = kv.all_buckets().await?;
+        for bucket in &existing {
             missing.remove(&bucket.name);
         }
         for bucket in state
@@ -110,6 +127,16 @@ impl StartupState {
             missing.remove(&bucket.name);
         }
         state.buckets.extend(missing.into_values());
+        for directory in &self.old_directories {
+            let declared = state.buckets.iter().map(|bucket| &bucket.name);
+            let mut names = existing.iter().map(|bucket| &bucket.name).chain(declared);
+            if !names.any(|name| name == directory) {
+                tracing::warn!(
+                    directory,
+                    "a directory becomes a bucket only at the first start; remove it, or add it to MINIKV_CREATE_BUCKETS"
+                );
+            }
+        }
         for change in apply_state(ctx, root, &state, ApplyOptions::default(), audit).await? {
             tracing::info!(
                 item = change.item(),

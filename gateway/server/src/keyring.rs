@@ -14,6 +14,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::disk::DiskPath;
@@ -21,11 +22,14 @@ use minikv_base::jobs::JobError;
 use minikv_model::config::text_file;
 use minikv_model::object::encryption::keys::MasterKey;
 use minikv_model::object::encryption::ring::{KeyRing, RingError};
+use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_model::object::text::{self, Syntax};
 use minikv_node::drives::KEY_RING_REQUIRED;
 use minikv_service::ops::{OpContext, random_key};
 use rustix::fs::FlockOperation;
 
+use super::kms::Kms;
+use super::kms::change::RingChangeError;
 use super::{atomic_file, credentials};
 
 /// Name of the key in a new ring.
@@ -37,6 +41,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const HEAD: &str = "\
 # Master keys for server-side encryption. Encrypted objects cannot be read without them, so keep a copy of this file in a
 # separate location. Anyone with this file and the data can read everything except SSE-C objects. Use `minikv key` to change it.
+";
+
+const PROTECTED_HEAD: &str = "\
+# Master keys for server-side encryption, encrypted by a KMS. Encrypted objects need both this file and the KMS key, so keep a
+# copy of each in a separate location. The credentials keys are secret. Use `minikv key` to change this file.
 ";
 
 #[derive(Debug, thiserror::Error)]
@@ -85,25 +94,38 @@ pub fn is_named(setting: Option<&Path>) -> bool {
 /// Fails before anything is started if the configured ring is missing or unreadable.
 pub fn check(named: Option<&Path>) -> Result<(), KeyringError> {
     match self::named(named) {
-        Some(path) if read(path)?.is_none() => Err(KeyringError::Missing(path.to_owned())),
+        Some(path) if read_stored(&path.into())?.is_none() => {
+            Err(KeyringError::Missing(path.to_owned()))
+        }
         _ => Ok(()),
     }
 }
 
-/// `None` when there is no such file.
+/// Reads a ring that no KMS protects. `None` when there is no such file.
 pub fn read(file: impl Into<DiskPath>) -> Result<Option<KeyRing>, KeyringError> {
-    let file = file.into();
+    read_with(&file.into(), KeyRing::parse)
+}
+
+/// `None` when there is no such file.
+pub fn read_stored(file: &DiskPath) -> Result<Option<StoredRing>, KeyringError> {
+    read_with(file, StoredRing::parse)
+}
+
+fn read_with<T>(
+    file: &DiskPath,
+    parse: fn(&str) -> Result<T, RingError>,
+) -> Result<Option<T>, KeyringError> {
     let path = &file.path;
     let io = |cause| KeyringError::Io {
         path: path.to_owned(),
         cause,
     };
-    let text = match read_text(&file) {
+    let text = match read_text(file) {
         Ok(text) => text,
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(cause) => return Err(io(cause)),
     };
-    let ring = KeyRing::parse(&text).map_err(|cause| KeyringError::Bad {
+    let ring = parse(&text).map_err(|cause| KeyringError::Bad {
         path: path.to_owned(),
         cause,
     })?;
@@ -121,40 +143,67 @@ fn read_text(file: &DiskPath) -> io::Result<zeroize::Zeroizing<String>> {
     Ok(text.into_owned().into())
 }
 
-/// The ring that a server starts with. Only the first start creates one, and only in the data directory: a new ring could not decrypt
-/// what the old one encrypted.
+/// Opens or creates a ring that no KMS protects, as a server does at startup.
 pub fn open(data_dir: impl Into<DiskPath>, named: Option<&Path>) -> Result<KeyRing, KeyringError> {
     let data_dir = data_dir.into();
     let file = file_in(&data_dir, named);
-    let path = file.path.clone();
-    match read(&file)? {
-        Some(ring) => {
+    if let Some(ring) = read(&file)? {
+        warn_if_open(&file.real_path());
+        return Ok(ring);
+    }
+    require_first_start(&data_dir, named)?;
+    change(&file, |ring| {
+        ring.map_or_else(|| KeyRing::new(FIRST_KEY, new_key()), Ok)
+    })
+}
+
+/// The ring that a server starts with.
+pub(crate) async fn open_stored(
+    data_dir: &DiskPath,
+    named: Option<&Path>,
+    kms: &Kms,
+) -> Result<StoredRing, KeyringError> {
+    let file = file_in(data_dir, named);
+    loop {
+        if let Some(ring) = read_stored(&file)? {
             warn_if_open(&file.real_path());
-            Ok(ring)
+            return Ok(ring);
         }
-        None if is_named(named) => Err(KeyringError::Missing(path)),
-        None => {
-            // The first start writes the credentials file after the ring. If only the credentials
-            // file or the mark of a restore exists, the ring was lost.
-            for witness in [
-                credentials::file_in(&data_dir),
-                data_dir.with_path(data_dir.path.join(KEY_RING_REQUIRED)),
-            ] {
-                match witness.try_exists() {
-                    Ok(false) => {}
-                    Ok(true) => return Err(KeyringError::Lost(path)),
-                    Err(cause) => return Err(KeyringError::Io { path, cause }),
-                }
-            }
-            let ring = change(&file, |ring| match ring {
-                // Another process created it.
-                Some(ring) => Ok(ring),
-                None => KeyRing::new(FIRST_KEY, new_key()),
-            })?;
-            tracing::info!(path = %path.display(), "created a key ring for server-side encryption; keep a copy of it in a separate location");
-            Ok(ring)
+        require_first_start(data_dir, named)?;
+        if replace(&file, None, &first_ring(&file, kms).await?)? {
+            tracing::info!(path = %file.display(), "created a key ring for server-side encryption; keep a copy of it in a separate location");
         }
     }
+}
+
+/// A new store's ring, which is not stored yet.
+pub(crate) async fn first_ring(file: &DiskPath, kms: &Kms) -> Result<StoredRing, KeyringError> {
+    let failed = |error: RingChangeError| {
+        io_error(file, io::Error::other(format!("cannot create it: {error}")))
+    };
+    kms.new_ring(kms.first_key_name()).await.map_err(failed)
+}
+
+/// Only the first start creates a ring, and only in the data directory: a new ring could not decrypt
+/// what the old one encrypted.
+fn require_first_start(data_dir: &DiskPath, named: Option<&Path>) -> Result<(), KeyringError> {
+    let path = path(&data_dir.path, named);
+    if is_named(named) {
+        return Err(KeyringError::Missing(path));
+    }
+    // The first start writes the credentials file after the ring. If only the credentials file or
+    // the mark of a restore exists, the ring was lost.
+    for witness in [
+        credentials::file_in(data_dir),
+        data_dir.join(KEY_RING_REQUIRED),
+    ] {
+        match witness.try_exists() {
+            Ok(false) => {}
+            Ok(true) => return Err(KeyringError::Lost(path)),
+            Err(cause) => return Err(KeyringError::Io { path, cause }),
+        }
+    }
+    Ok(())
 }
 
 pub fn new_key() -> MasterKey {
@@ -167,37 +216,52 @@ pub fn change(
     how: impl FnOnce(Option<KeyRing>) -> Result<KeyRing, RingError>,
 ) -> Result<KeyRing, KeyringError> {
     let file = file.into();
-    let path = &file.path;
-    let io = |cause: io::Error| KeyringError::Io {
-        path: path.to_owned(),
-        cause,
-    };
-    let dir = path
-        .parent()
-        .filter(|dir| !dir.as_os_str().is_empty())
-        .unwrap_or(Path::new("."));
-    let _lock = (!file.is_mirrored())
-        .then(|| lock(dir))
-        .transpose()
-        .map_err(io)?;
+    let _lock = lock(&file).map_err(|cause| io_error(&file, cause))?;
     let ring = how(read(&file)?).map_err(|cause| KeyringError::Bad {
-        path: path.to_owned(),
+        path: file.path.clone(),
         cause,
     })?;
-    let keys = ring.text();
-    // Allocate the full size up front: a buffer that grows leaves copies of the keys in memory.
-    let mut text = zeroize::Zeroizing::new(String::with_capacity(HEAD.len() + 1 + keys.len()));
-    for part in [HEAD, "\n", &keys] {
-        text.push_str(part);
-    }
-    atomic_file::write(&file, text.as_bytes(), 0o600).map_err(io)?;
+    write(&file, &ring.stored())?;
     Ok(ring)
 }
 
-fn lock(dir: &Path) -> io::Result<File> {
-    let dir = File::open(dir)?;
+/// Durably replaces the file if it still holds `old`. Returns whether it did.
+pub(crate) fn replace(
+    file: &DiskPath,
+    old: Option<&StoredRing>,
+    new: &StoredRing,
+) -> Result<bool, KeyringError> {
+    let _lock = lock(file).map_err(|cause| io_error(file, cause))?;
+    let is_unchanged = read_stored(file)?.as_ref() == old;
+    if is_unchanged {
+        write(file, new)?;
+    }
+    Ok(is_unchanged)
+}
+
+/// The caller must hold the lock, or be creating the directory.
+pub fn write(file: &DiskPath, ring: &StoredRing) -> Result<(), KeyringError> {
+    let head = ring.kms.as_ref().map_or(HEAD, |_| PROTECTED_HEAD);
+    // `concat` allocates once: a buffer that grows leaves copies of the keys in memory.
+    let text = zeroize::Zeroizing::new([head, "\n", &ring.text()].concat());
+    atomic_file::write(file, text.as_bytes(), 0o600).map_err(|cause| io_error(file, cause))
+}
+
+fn io_error(file: &DiskPath, cause: io::Error) -> KeyringError {
+    KeyringError::Io {
+        path: file.path.clone(),
+        cause,
+    }
+}
+
+fn lock(file: &DiskPath) -> io::Result<Option<File>> {
+    if file.is_mirrored() {
+        return Ok(None);
+    }
+    let dir = file.path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = File::open(dir.unwrap_or(Path::new(".")))?;
     rustix::fs::flock(&dir, FlockOperation::LockExclusive)?;
-    Ok(dir)
+    Ok(Some(dir))
 }
 
 fn warn_if_open(path: &Path) {
@@ -215,42 +279,58 @@ fn version(path: &Path) -> Option<(u64, i64, i64)> {
 
 /// Reloads the ring in the running server when the file changes.
 pub async fn watch(path: PathBuf, ops: OpContext) {
+    follow(path.into(), ops, Arc::default()).await;
+}
+
+/// Like [`watch`], and unlocks the keys once the KMS is available.
+pub(crate) async fn follow(file: DiskPath, ops: OpContext, kms: Arc<Kms>) {
     let job = ops.outbound().kv().jobs().register("key-ring");
-    let mut loaded = version(&path);
-    let mut all_loaded = KeyRing::clone(&ops.ring());
+    let mut stored = ops.ring().stored();
+    let mut all_loaded = stored.clone();
+    // The file may have changed while the start waited for the KMS. A pipe cannot be read again.
+    let mut loaded = version(&file.path).filter(|_| !file.path.is_file());
     loop {
+        let ring = kms.unlock(&stored).await;
+        if ring != *ops.ring() {
+            tracing::info!(path = %file.display(), "using the changed key ring");
+            ops.replace_ring(ring);
+        }
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let now = version(&path);
-        if now.is_some() && now == loaded {
+        let now = version(&file.path);
+        // No other process can change a mirrored file.
+        if file.is_mirrored() || (now.is_some() && now == loaded) {
             continue;
         }
         // A failure is retried at every check, because `chmod` does not change the version.
-        loaded = None;
-        let why = match read(&path) {
-            Ok(Some(ring)) => {
-                all_loaded.merge(&ring);
-                if let Some(id) = ring.first_missing(&all_loaded) {
-                    // New objects must not depend on a key that is only in memory.
-                    ops.replace_ring(ring.opening(&all_loaded));
-                    job.failed(JobError::persistent(format!(
-                        "the key ring {} no longer has the key {id}, so data that it encrypted \
-                         will be unreadable after a restart and in new backups; put the key back, \
-                         or restart if you removed it on purpose",
-                        path.display()
-                    )));
-                    continue;
-                }
-                tracing::info!(path = %path.display(), "using the changed key ring");
-                ops.replace_ring(ring);
-                loaded = now;
-                job.succeeded();
-                continue;
-            }
-            Ok(None) => format!("the key ring {} is missing", path.display()),
-            Err(error) => error.to_string(),
-        };
-        let why = format!("{why}; the server keeps using the ring it has loaded");
-        job.failed(JobError::persistent(why));
+        loaded = job
+            .report(reload(&file, &mut stored, &mut all_loaded))
+            .and(now);
+    }
+}
+
+fn reload(
+    file: &DiskPath,
+    stored: &mut StoredRing,
+    all_loaded: &mut StoredRing,
+) -> Result<(), JobError> {
+    let unreadable = |why: String| {
+        JobError::persistent(format!(
+            "{why}; the server keeps using the ring it has loaded"
+        ))
+    };
+    // Even if it lacks a key: new objects must not depend on a key that is only in memory.
+    *stored = read_stored(file)
+        .map_err(|error| unreadable(error.to_string()))?
+        .ok_or_else(|| unreadable(format!("the key ring {} is missing", file.display())))?;
+    all_loaded.merge(stored);
+    match stored.first_missing(all_loaded) {
+        None => Ok(()),
+        Some(id) => Err(JobError::persistent(format!(
+            "the key ring {} no longer has the key {id}, so data that it encrypted will be \
+             unreadable after a restart and in new backups; put the key back, or restart if you \
+             removed it on purpose",
+            file.display()
+        ))),
     }
 }
 

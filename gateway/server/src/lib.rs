@@ -15,6 +15,7 @@
 
 pub mod atomic_file;
 pub mod banner;
+mod bucket_directories;
 pub mod cluster;
 pub mod credentials;
 pub mod data_dir;
@@ -25,6 +26,7 @@ pub mod error;
 mod grow;
 mod http_handler;
 pub mod keyring;
+pub mod kms;
 pub mod lock_holder;
 pub mod node_options;
 pub mod offline;
@@ -36,6 +38,7 @@ pub mod reload;
 pub mod service_manager;
 mod services;
 mod sockets;
+mod targets;
 pub mod tls;
 mod usage_history;
 pub mod users;
@@ -44,16 +47,18 @@ mod workers;
 use std::time::Duration;
 
 use banner::Ready;
+use bucket_directories::BucketDirectories;
 use cluster::initial::Port;
 use cluster::{ClusterNode, membership};
 use data_dir::DataDir;
 pub use error::ServeError;
 use futures::future::BoxFuture;
+use kms::Kms;
 pub use minikv_listener::{
     admission, body, connection, http_port, listener, logging, measure, s3_port, shutdown, socket,
     timeouts,
 };
-use minikv_model::config::{LoadedConfig, ServerRole, check};
+use minikv_model::config::{Environment, LoadedConfig, ServerRole, weak_root};
 use open_store::OpenStore;
 use process::{OperatorInputs, Process};
 use reload::ReadAgain;
@@ -109,9 +114,10 @@ async fn start_and_serve(
     opened: &mut Option<DataDir>,
 ) -> Result<(), ServeError> {
     let config = &loaded.config;
-    let (mut process, inputs) = Process::start(&loaded, ready, read_again)?;
+    let (mut process, mut inputs) = Process::start(&loaded, ready, read_again)?;
     providers::check(&loaded.providers)?;
     keyring::check(config.keyring.as_deref())?;
+    let kms = Kms::new(&Environment::of_process(), config.keyring.as_deref())?;
     // Read before anything is started, so that a wrong path is reported immediately.
     let certificate = Certificate::from_files(config)?;
     let descriptors = descriptors::raise_limit();
@@ -124,6 +130,9 @@ async fn start_and_serve(
         None => DataDir::of_server(&loaded).await?,
     };
     let data_dir = &*opened.insert(data_dir);
+    if config.role == ServerRole::Node {
+        inputs.add_directories(BucketDirectories::find(&data_dir.root)?);
+    }
 
     // Join only after the ports are bound, so that a server that cannot start does not become a
     // cluster member. Joining can take a minute, so a signal interrupts it.
@@ -149,7 +158,7 @@ async fn start_and_serve(
         }
     }
 
-    let served = serve(&store, sockets, certificate, process, inputs).await;
+    let served = serve(&store, sockets, certificate, kms, process, inputs).await;
     store.close(&served).await;
     match &served {
         Ok(()) => tracing::info!("stopped"),
@@ -183,6 +192,7 @@ async fn serve(
     store: &OpenStore<'_>,
     sockets: Sockets,
     certificate: Certificate,
+    kms: Kms,
     mut process: Process,
     inputs: OperatorInputs,
 ) -> Result<(), ServeError> {
@@ -196,10 +206,12 @@ async fn serve(
     else {
         return Ok(());
     };
-    check::root_credentials(config, &root.access_key, &root.secret_key)?;
+    if let Some(warning) = weak_root::check(store.loaded, &root.access_key, &root.secret_key)? {
+        tracing::warn!("{warning}");
+    }
     let addresses = sockets.addresses(config, &certificate);
 
-    let services = Services::new(store, root, &addresses).await?;
+    let services = Services::new(store, root, kms, &addresses).await?;
     let workers = Workers::start(store, &services, &certificate, inputs).await?;
     let http_port =
         http_handler::build(store, &services, &addresses, &workers, process.started).await?;

@@ -8,7 +8,8 @@
 //! * everything written by startup, recovery and takeover stays in memory. The disk may therefore
 //!   be full or mounted read-only, and a node can rejoin its cluster afterward;
 //! * the node's drives are only read: they are neither locked nor labeled, and no file is deleted;
-//! * nothing is sent anywhere: no events, no replication, no messages to other nodes.
+//! * nothing is sent anywhere: no events, no replication, no messages to other nodes. Only a KMS
+//!   that protects the key ring is contacted.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,7 +22,7 @@ use minikv_base::env::Env;
 use minikv_base::env::disk::{DirLock, DiskPath, MemoryDisk, RealDisk};
 use minikv_cluster::kv::Credentials;
 use minikv_listener::endpoint::Endpoint;
-use minikv_model::config::{Config, LoadedConfig};
+use minikv_model::config::{Config, Environment, LoadedConfig};
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_node::{
     Node, NodeOptions, RecoverError, Recovery, RecoveryRefused, StartError, lock, recover,
@@ -31,6 +32,7 @@ use minikv_node::{
 use super::admission::RequestLimiter;
 use super::cluster::membership;
 use super::data_dir::{Access, DataDir, MirrorError};
+use super::kms::Kms;
 use super::s3_port::S3Port;
 use super::shutdown::{Stopper, stopper};
 use super::{ServeError, descriptors, keyring, listener, lock_holder};
@@ -77,6 +79,8 @@ pub struct OfflineServer {
     pub has_peers: bool,
     /// Groups that lost requests because of damage.
     pub losses: Vec<Recovery>,
+    /// Why encrypted objects cannot be read, if the KMS did not provide their keys.
+    pub kms_error: Option<String>,
     _stopper: Stopper,
     _lock: Option<Box<dyn DirLock>>,
 }
@@ -144,12 +148,15 @@ pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, Offli
                 node = start().await.map_err(ServeError::Start)?;
             }
         }
-        let (address, root, stopper) = listen(node, &loaded.config, &data_dir).await?;
+        let kms = Kms::new(&Environment::of_process(), loaded.config.keyring.as_deref())
+            .map_err(ServeError::Config)?;
+        let (address, root, stopper) = listen(node, &loaded.config, &data_dir, &kms).await?;
         Ok(OfflineServer {
             address,
             root,
             has_peers,
             losses,
+            kms_error: kms.unlock_error(),
             _stopper: stopper,
             _lock: lock,
         })
@@ -190,11 +197,12 @@ async fn listen(
     node: Arc<Node>,
     given: &Config,
     data_dir: &DiskPath,
+    kms: &Kms,
 ) -> Result<(SocketAddr, Credentials, Stopper), ServeError> {
     let root = node.kv().root_credentials().await?;
     keyring::check(given.keyring.as_deref())?;
-    let ring = match keyring::read(keyring::file_in(data_dir, given.keyring.as_deref()))? {
-        Some(ring) => ring,
+    let ring = match keyring::read_stored(&keyring::file_in(data_dir, given.keyring.as_deref()))? {
+        Some(ring) => kms.unlock(&ring).await,
         // Without a key ring, use a random key. Reading an encrypted object then returns an
         // explicit error.
         None => KeyRing::new(keyring::FIRST_KEY, keyring::new_key())

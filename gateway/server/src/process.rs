@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, Either, select};
 use minikv_model::config::LoadedConfig;
 
 use crate::banner::Ready;
+use crate::bucket_directories::BucketDirectories;
 use crate::declared::StartupState;
 use crate::reload::{Hangups, ReadAgain};
 use crate::shutdown::Signals;
@@ -25,6 +26,16 @@ pub(crate) struct OperatorInputs {
     pub declared: Option<StartupState>,
     pub hangups: Hangups,
     pub read_again: ReadAgain,
+}
+
+impl OperatorInputs {
+    pub fn add_directories(&mut self, directories: BucketDirectories) {
+        if !directories.new.is_empty() || !directories.old.is_empty() {
+            self.declared
+                .get_or_insert_default()
+                .add_directories(directories);
+        }
+    }
 }
 
 impl Process {

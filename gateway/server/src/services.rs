@@ -16,6 +16,8 @@ use minikv_service::trace::Requests;
 
 use crate::admission::RequestLimiter;
 use crate::cluster::keyring_sync;
+use crate::kms::Kms;
+use crate::kms::change::RingChange;
 use crate::open_store::OpenStore;
 use crate::s3_port::S3Port;
 use crate::sockets::Addresses;
@@ -23,8 +25,7 @@ use crate::{ServeError, keyring};
 
 pub(crate) struct Services {
     pub root: Credentials,
-    /// The key ring at startup.
-    pub ring: KeyRing,
+    pub kms: Arc<Kms>,
     pub metrics: Arc<Metrics>,
     pub audit: Option<Audit>,
     pub requests: Arc<Requests>,
@@ -36,6 +37,7 @@ impl Services {
     pub async fn new(
         store: &OpenStore<'_>,
         root: Credentials,
+        kms: Kms,
         addresses: &Addresses,
     ) -> Result<Services, ServeError> {
         // Redirect browsers to the port that was actually bound, in case port 0 was configured.
@@ -43,7 +45,7 @@ impl Services {
             http_addr: addresses.http,
             ..store.config().clone()
         };
-        let ring = open_key_ring(store).await?;
+        let ring = open_key_ring(store, &kms).await?;
         let metrics = Arc::new(Metrics::default());
         let admission = RequestLimiter::new(config.limits.requests_in_flight);
         let audit = config.audit.then(|| start_audit(store));
@@ -52,16 +54,19 @@ impl Services {
             &config,
             store.node.kv(),
             &root,
-            ring.clone(),
+            ring,
             admission.clone(),
             metrics.clone(),
             store.probes.clone(),
         )
         .with_audit(audit.clone())
         .with_requests(requests.clone());
+        s3_port
+            .operations()
+            .set_auto_encryption(kms.auto_encryption());
         Ok(Services {
             root,
-            ring,
+            kms: Arc::new(kms),
             metrics,
             audit,
             requests,
@@ -75,13 +80,38 @@ impl Services {
     }
 }
 
-async fn open_key_ring(store: &OpenStore<'_>) -> Result<KeyRing, ServeError> {
-    let kv = store.node.kv();
-    Ok(match (store.shares_key_ring(), store.files()) {
-        (true, Some(data_dir)) => keyring_sync::share(&kv, data_dir).await?,
-        (true, None) => keyring_sync::read(&kv).await?,
-        (false, _) => keyring::open(&store.data_dir.root, store.config().keyring.as_deref())?,
-    })
+/// Only the creation of a ring requires the KMS. Without it, an existing ring's keys stay locked.
+async fn open_key_ring(store: &OpenStore<'_>, kms: &Kms) -> Result<KeyRing, ServeError> {
+    let (data_dir, named) = (&store.data_dir.root, store.config().keyring.as_deref());
+    let mut ring = if store.shares_key_ring() {
+        keyring_sync::synchronize(&store.node.kv(), store.files(), kms)
+            .await?
+            .ring
+    } else {
+        keyring::open_stored(data_dir, named, kms).await?
+    };
+    if let Some(name) = kms.minio_key_name()
+        && ring.named(name).is_none()
+        && store.files().is_some()
+    {
+        let file = keyring::file_in(data_dir, named);
+        match kms.change(&file, RingChange::EnsureKey(name)).await {
+            Ok(changed) => {
+                tracing::warn!(
+                    name,
+                    "added the key that MINIO_KMS_SECRET_KEY names; update your copy of the key ring"
+                );
+                // A cluster uses the key once every node has it.
+                if !store.shares_key_ring() {
+                    ring = changed;
+                }
+            }
+            Err(error) => {
+                tracing::error!(name, %error, "cannot add the key that MINIO_KMS_SECRET_KEY names")
+            }
+        }
+    }
+    Ok(kms.unlock(&ring).await)
 }
 
 fn start_audit(store: &OpenStore<'_>) -> Audit {

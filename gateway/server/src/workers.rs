@@ -8,6 +8,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
 use minikv_model::config::ServerRole;
 use minikv_service::ops::{access_logs, follow_rate_limits, replication};
+use minikv_service::outbound::targets::use_brokers;
 use minikv_service::store::GatewayStore;
 use minikv_service::tenancy::identity::last_used::LastUsed;
 use tokio::task::JoinHandle;
@@ -22,7 +23,7 @@ use crate::tls::renew::WatchedCertificate;
 use crate::tls::startup::Certificate;
 use crate::usage_history::UsageSampler;
 use crate::users::Users;
-use crate::{ServeError, keyring, providers};
+use crate::{ServeError, keyring, kms, providers, targets};
 
 /// The shutdown timeout for the last records of the audit trail. Any remaining records stay in the
 /// data directory.
@@ -56,6 +57,7 @@ impl Workers {
         let operations = services.operations();
         tokio::spawn(access_logs::run(operations.clone()));
         let outbound = operations.outbound().clone();
+        use_brokers(&outbound, minikv_brokers::connect);
         let notifications = tokio::spawn(outbound.run(operations.region_name()));
         let replication = tokio::spawn(replication::run(operations.clone()));
         follow_configuration(store, services, certificate, inputs).await?;
@@ -118,6 +120,7 @@ async fn follow_configuration(
     if config.role == ServerRole::Node {
         providers::store(operations, &store.loaded.providers, store.cluster.is_none()).await?;
         operations.federation().start_jobs();
+        targets::store(config, store.node.kv(), operations.outbound().clone()).await?;
     }
     if let Some(state) = inputs.declared {
         let root = Caller::alone(Principal::root(root_key));
@@ -140,19 +143,19 @@ async fn follow_configuration(
 }
 
 fn follow_key_ring(store: &OpenStore<'_>, services: &Services) {
-    let operations = services.operations().clone();
+    let (ops, kms) = (services.operations().clone(), services.kms.clone());
+    let (kv, files) = (store.node.kv(), store.files().cloned());
+    tokio::spawn(kms::job::run(
+        kms.clone(),
+        kv.clone(),
+        ops.clone(),
+        files.clone(),
+    ));
     if store.shares_key_ring() {
-        tokio::spawn(keyring_sync::follow_in(
-            store.node.kv(),
-            store.files().cloned(),
-            operations,
-            services.ring.clone(),
-        ));
-        return;
-    }
-    let file = keyring::file_in(&store.data_dir.root, store.config().keyring.as_deref());
-    // No other process can change a mirrored file.
-    if !file.is_mirrored() {
-        tokio::spawn(keyring::watch(file.path, operations));
+        let used = ops.ring().as_ref().clone();
+        tokio::spawn(keyring_sync::follow_in(kv, files, ops, used, kms));
+    } else {
+        let file = keyring::file_in(&store.data_dir.root, store.config().keyring.as_deref());
+        tokio::spawn(keyring::follow(file, ops, kms));
     }
 }

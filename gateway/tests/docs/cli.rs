@@ -154,7 +154,16 @@ const TOPICS: [(&str, &[&str]); 18] = [
             "credentials show",
         ],
     ),
-    ("Encryption keys", &["key list", "key add", "key rotate"]),
+    (
+        "Encryption keys",
+        &[
+            "key list",
+            "key add",
+            "key rotate",
+            "key protect",
+            "key unprotect",
+        ],
+    ),
     ("Maintenance", &["verify", "repair", "compact", "recover"]),
     ("Shells and man pages", &["completion", "man"]),
 ];

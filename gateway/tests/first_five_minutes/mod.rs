@@ -1,10 +1,12 @@
 //! What a new user does in the first five minutes, and what can go wrong.
 
+mod bucket_directories;
 mod command_output;
 mod container;
 mod from_minio;
 use crate::process;
 mod starts;
+mod weak_root;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

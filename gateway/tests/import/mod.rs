@@ -6,6 +6,7 @@ mod errors;
 mod fidelity;
 mod memory_use;
 mod network;
+mod preserve;
 pub mod relay;
 mod unusual_sources;
 mod world;

@@ -5,6 +5,7 @@ use crate::process;
 pub mod receiver;
 use crate::process::signed;
 
+mod brokers;
 mod details;
 mod manual;
 mod proxies;

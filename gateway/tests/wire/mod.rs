@@ -30,6 +30,7 @@ mod multipart;
 mod objects;
 mod operations;
 mod policies;
+mod preserved;
 mod rewind;
 mod sessions;
 mod settings;

@@ -278,3 +278,22 @@ async fn get_caller_identity_returns_the_assumed_role() {
     assert_eq!(who.one("Account"), "000000000001");
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_root_key_writes_preserved_versions() {
+    let world = World::with_bucket().await;
+    let put = || {
+        world
+            .put("/bucket/k")
+            .with("x-amz-minikv-import", "id=null&time=1")
+    };
+    let admin = add_member(&world, "admin").await;
+    let session = Temporary::of(&assume(&world, ROOT, None, &policy("s3:*", "*")).await);
+    for denied in [put().by(admin).send().await, session.send(put()).await] {
+        denied.refused(403, "AccessDenied");
+        assert!(denied.text().contains("Only the root key"));
+    }
+    world.expect_absent("/bucket/k").await;
+    assert_eq!(put().send().await.status, 200);
+    world.stop().await;
+}

@@ -10,6 +10,7 @@ mod error;
 pub mod lifecycle;
 mod listing;
 mod lock;
+pub mod preserved;
 mod quota;
 mod revision;
 mod shared_row;

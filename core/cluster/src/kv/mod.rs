@@ -18,6 +18,7 @@ mod change_notifier;
 pub mod changes;
 mod get;
 mod head_many;
+mod imported;
 mod listing;
 mod objects;
 mod plan;

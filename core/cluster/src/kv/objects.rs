@@ -39,6 +39,7 @@ impl Kv {
             && value.len() <= self.small_value_limit()
             && conditions == Conditions::default()
             && new.ttl.is_none()
+            && !self.is_preserving()
         {
             let value = value.clone();
             return Box::pin(self.put_queued(bucket, SmallPut { key, new, value }));
@@ -90,9 +91,10 @@ impl Kv {
         })
     }
 
-    /// Rejects a revision condition unless every node in the cluster supports it.
+    /// Rejects a revision condition or a preserved version unless every node supports it.
     pub(super) async fn prepare_for(&self, conditions: &Conditions) -> Result<(), KvError> {
         match conditions.if_match_revision {
+            _ if self.is_preserving() => self.require_preserving().await,
             None => Ok(()),
             // Boxed, because it is rare and would make every write's future larger.
             Some(_) => Box::pin(self.router().require_version(REVISIONS)).await,
@@ -158,9 +160,8 @@ impl Kv {
         let version = match &which {
             VersionSelector::Current => None,
             VersionSelector::Null => Some(wire::delete_version::Version::Null(true)),
-            VersionSelector::Id(id) => match id.open(plan.route.vshard) {
+            VersionSelector::Id(id) => match plan.seq_of(*id).await? {
                 Some(seq) => Some(wire::delete_version::Version::Seq(seq)),
-                // This ID was never issued.
                 None if conditions.is_some() => return Err(Refusal::NoSuchVersion.into()),
                 None => return Ok(Deleted::default()),
             },
@@ -228,8 +229,7 @@ impl Kv {
             VersionSelector::Current => None,
             VersionSelector::Null => Some(wire::set_tags::Version::Null(true)),
             VersionSelector::Id(id) => {
-                // An ID that was never issued fails to decode.
-                let seq = id.open(plan.route.vshard).ok_or(Refusal::NoSuchVersion)?;
+                let seq = plan.seq_of(*id).await?.ok_or(Refusal::NoSuchVersion)?;
                 Some(wire::set_tags::Version::Seq(seq))
             }
         };
@@ -269,7 +269,7 @@ impl Kv {
             VersionSelector::Current => None,
             VersionSelector::Null => Some(wire::set_lock::Version::Null(true)),
             VersionSelector::Id(id) => {
-                let seq = id.open(plan.route.vshard).ok_or(Refusal::NoSuchVersion)?;
+                let seq = plan.seq_of(*id).await?.ok_or(Refusal::NoSuchVersion)?;
                 Some(wire::set_lock::Version::Seq(seq))
             }
         };

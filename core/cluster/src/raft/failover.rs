@@ -10,7 +10,8 @@ use minikv_base::env::clock;
 use minikv_base::ids::{GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 
-use super::handle::{LEADER_LEASE, RaftHandle};
+use super::handle::RaftHandle;
+use super::timeouts::LEADER_LEASE;
 
 /// Time for the other followers to notice, too.
 const FIRST_DELAY: Duration = Duration::from_millis(10);

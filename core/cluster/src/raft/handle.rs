@@ -20,6 +20,7 @@ use openraft::errors::Fatal;
 use openraft::impls::BasicNode;
 use openraft::metrics::WaitError;
 use openraft::{ChangeMembers, Config, ReadPolicy, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::RaftError;
@@ -29,20 +30,11 @@ use super::network::RaftNetwork;
 use super::pace::Pace;
 use super::reversion::Acknowledgements;
 use super::runtime::paced;
-use super::sleep::SleepState;
+use super::sleep_state::SleepState;
 use super::state_machine::StateMachine;
-use super::transfer::LastTransfer;
+use super::timeouts::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL, LEADER_LEASE};
 use super::types::{Command, RaftResponse, Types, term_of};
 use crate::replica::peers::{NoPeers, Peers};
-
-/// The election timeout on fast disks (`pace`). Each member picks a random one, up to 1.5 times as
-/// long.
-pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
-
-pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
-/// A follower grants no vote for this long after a heartbeat. openraft uses the longest election
-/// timeout. Reads never rely on the lease.
-pub(super) const LEADER_LEASE: Duration = Duration::from_millis(600);
 
 /// A group's status as reported by openraft.
 #[derive(Clone, Debug)]
@@ -85,7 +77,8 @@ pub struct RaftHandle {
 pub(super) struct ReplicatedGroupState {
     pub log: RaftLog,
     pub pace: Arc<Pace>,
-    pub last_transfer: LastTransfer,
+    /// The term and time of this member's last transfer request.
+    pub last_transfer: Mutex<Option<(u64, Instant)>>,
     pub sleep: SleepState,
     pub may_campaign: AtomicBool,
     room: Arc<MemberDiskSpace>,
@@ -116,11 +109,7 @@ fn config(group: GroupId, may_campaign: bool) -> Config {
         // A node that was cut off comes back without forcing an election.
         enable_pre_vote: Some(true),
         // After a start, nothing is served until an entry of a new term has been applied.
-        enable_leader_restore: Some(minikv_base::planted!(
-            "leader-restored-at-start",
-            true,
-            false
-        )),
+        enable_leader_restore: Some(false),
         // Checkpoints are triggered by log and memtable size, not by the number of entries
         // (`group::checkpoint`).
         snapshot_policy: SnapshotPolicy::Never,
@@ -159,7 +148,7 @@ impl RaftHandle {
             Arc::new(ReplicatedGroupState {
                 log: log.clone(),
                 pace: pace.clone(),
-                last_transfer: LastTransfer::default(),
+                last_transfer: Mutex::default(),
                 sleep: SleepState::new(pace.clone()),
                 may_campaign: AtomicBool::new(may_campaign),
                 room: room.clone(),
@@ -249,7 +238,6 @@ impl RaftHandle {
     /// index is taken first. A majority then confirms this node as leader, in a round that begins
     /// after the index was taken.
     pub(crate) async fn read_index(&self) -> Result<u64, RaftError> {
-        minikv_base::planted!("read-without-round" => return Ok(self.last_applied()));
         let _awake = self.keep_awake();
         let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await?;
         Ok(read.read_log_id().index())
@@ -462,16 +450,5 @@ impl RaftHandle {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "a group did not stop cleanly");
         }
-    }
-}
-
-/// Faulty behavior for planted bugs.
-#[cfg(feature = "planted")]
-impl RaftHandle {
-    /// An index that no majority has confirmed.
-    fn last_applied(&self) -> u64 {
-        let watched = self.raft.metrics();
-        let applied = watched.borrow_watched().last_applied;
-        applied.map_or(0, |at| at.index)
     }
 }

@@ -146,8 +146,7 @@ impl RaftLog {
             .entries(self.group, from..to, READ_BYTES, EntryPart::Head)
             .await?;
         // Fsyncs are in order within a group: when the last entry is durable, all are.
-        let last = minikv_base::planted!("apply-before-local-fsync", None, entries.last());
-        if let Some(last) = last {
+        if let Some(last) = entries.last() {
             let durable = self.log().wait_durable_entry(self.group, last.id.index);
             durable.await?;
         }
@@ -262,7 +261,6 @@ impl RaftLogStorage<Types> for RaftLog {
         let ack = Box::new(move |settled| drop(told.send(settled)));
         let queued = self.log().save_vote(self.group, encode_vote(vote), ack);
         queued.map_err(failed)?;
-        minikv_base::planted!("vote-not-fsynced" => return Ok(()));
         saved.await.unwrap_or(Err(LogError::Closed)).map_err(failed)
     }
 
@@ -282,7 +280,6 @@ impl RaftLogStorage<Types> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().map(to_log).collect();
-        minikv_base::planted!("append-not-fsynced" => return self.acknowledge_at_once(entries, callback));
         let ack = Box::new(move |settled: Result<(), LogError>| {
             callback.io_completed(settled.map_err(failed));
         });
@@ -310,20 +307,5 @@ impl RaftLogStorage<Types> for RaftLog {
         // Do not wait for the purge: entries that reappear after a crash are harmless.
         let purged = self.log().purge(self.group, to_log_id(&id), Box::new(drop));
         purged.map_err(failed)
-    }
-}
-
-/// Faulty behavior for planted bugs.
-#[cfg(feature = "planted")]
-impl RaftLog {
-    /// Reports entries as durable as soon as they are queued.
-    fn acknowledge_at_once(
-        &self,
-        entries: Vec<minikv_storage::log::LogEntry>,
-        callback: IOFlushed<Types>,
-    ) -> io::Result<()> {
-        let queued = self.log().append(self.group, entries, Box::new(drop));
-        callback.io_completed(Ok(()));
-        queued.map_err(failed)
     }
 }

@@ -6,7 +6,7 @@
 //!                                ├──> state_machine  committed entries go to `replica`, snapshots come and go
 //!                                ├──> network, wire  messages to the other members, by `replica::peers`; whose disks are full (`disk_space`)
 //!                                └──> runtime        tasks, and a clock that slows down with latency (`pace`) and stops when idle (`sleep`)
-//!   node::transport ──> handle, wire (responses to the other members' messages)
+//!   node::transport ──> incoming (responses to the other members' messages)
 //! ```
 //! Belongs here: translation between openraft and the rest of the core, openraft's settings
 //! (`handle`), and the parts of leadership transfer that openraft omits (`transfer`).
@@ -17,6 +17,7 @@ mod disk_space;
 mod error;
 mod failover;
 pub mod handle;
+mod incoming;
 pub mod log;
 pub(crate) mod network;
 mod pace;
@@ -25,11 +26,13 @@ mod restart;
 mod reversion;
 mod runtime;
 pub(crate) mod sleep;
+mod sleep_state;
 mod snapshot;
 pub(crate) mod state_machine;
 #[cfg(test)]
 mod storage_suite;
 mod term_starts;
+mod timeouts;
 mod transfer;
 pub mod types;
 pub mod wire;

@@ -27,20 +27,17 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::storage::Snapshot;
 
 use super::disk_space::MemberDiskSpace;
 use super::log::RaftLog;
 use super::pace::Pace;
 use super::reversion::Acknowledgements;
-use super::state_machine::SnapshotData;
-use super::types::{Committed, RaftLogId, RaftVote, Types};
+use super::state_machine::{RaftSnapshot, SnapshotData};
+use super::types::{RaftLogId, RaftVote, Types};
 use super::wire::{
     append_out, appended_in, reminder_out, transfer_out, vote_request_out, voted_in,
 };
 use crate::replica::peers::{PeerError, Peers};
-
-pub(crate) type RaftSnapshot = Snapshot<Committed, u64, BasicNode, SnapshotData>;
 
 /// The timeout for an append with entries, which the follower fsyncs. Extended if its disk is known
 /// to be slow.
@@ -139,7 +136,6 @@ impl RaftNetworkV2<Types> for Connection {
         let last = request.entries.last().map(|entry| entry.log_id.index);
         let usual = last.map_or(option.hard_ttl(), |_| APPEND_TIMEOUT);
         let timeout = self.pace.fsync_timeout(self.to, usual);
-        minikv_base::planted!("append-failure-is-success" => return self.append_always(request, timeout).await);
         let (vote, previous) = (request.vote, request.prev_log_id);
         let append = append_out(request, self.pace.lead());
         let appended = self.ask(append, timeout, appended_in).await?;
@@ -173,7 +169,6 @@ impl RaftNetworkV2<Types> for Connection {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        minikv_base::planted!("pre-vote-granted-on-failure" => return self.pre_vote_always(request, option).await);
         let request = vote_request_out(request, true);
         let timeout = self.pace.slowdown.stretched(option.hard_ttl());
         self.ask(request, timeout, voted_in).await
@@ -217,32 +212,5 @@ impl RaftNetworkV2<Types> for Connection {
         };
         let timeout = self.pace.slowdown.stretched(option.hard_ttl());
         self.ask(transfer_out(&request), timeout, decode).await
-    }
-}
-
-/// Faulty behavior for planted bugs.
-#[cfg(feature = "planted")]
-impl Connection {
-    /// Treats a failure as a success.
-    async fn append_always(
-        &self,
-        request: AppendEntriesRequest<Types>,
-        timeout: Duration,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let append = append_out(request, self.pace.lead());
-        let answer = self.ask(append, timeout, appended_in).await;
-        Ok(answer.unwrap_or(AppendEntriesResponse::Success))
-    }
-
-    /// Treats a failure as a grant.
-    async fn pre_vote_always(
-        &self,
-        request: VoteRequest<Types>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let vote = request.vote;
-        let request = vote_request_out(request, true);
-        let answer = self.ask(request, option.hard_ttl(), voted_in).await;
-        Ok(answer.unwrap_or_else(|_| VoteResponse::new(vote, None, true)))
     }
 }

@@ -29,8 +29,8 @@ use minikv_base::ids::NodeId;
 use minikv_storage::log::Log;
 use parking_lot::Mutex;
 
-use super::handle::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL};
 use super::runtime::Slowdown;
+use super::timeouts::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL};
 
 /// Sequential fsyncs per election.
 const ELECTION_FSYNCS: u32 = 5;

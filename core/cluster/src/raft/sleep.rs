@@ -15,52 +15,20 @@
 //!
 //! Elsewhere: sending the node heartbeats (`leader::heartbeat`), the clock (`runtime`).
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::NodeId;
 use minikv_proto::peer;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use parking_lot::Mutex;
 
-use super::handle::{ELECTION_TIMEOUT, LEADER_LEASE, RaftHandle};
-use super::pace::Pace;
-use super::types::RaftVote;
+use super::handle::RaftHandle;
+use super::sleep_state::{AwakeGuard, Role};
+use super::timeouts::{ELECTION_TIMEOUT, LEADER_LEASE};
 use super::wire::{id_out, vote_out};
 
-/// A leader is idle after this long without a call.
-const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// A follower falls asleep only this soon after an append, so that most of its lease is left.
 const FRESH_LEASE: Duration = Duration::from_millis(250);
-
-pub(super) struct SleepState {
-    pace: Arc<Pace>,
-    activity: Mutex<Activity>,
-}
-
-struct Activity {
-    asleep: Option<Role>,
-    /// Calls into openraft that are pending.
-    calls: u32,
-    used_at: Instant,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Role {
-    Leader,
-    Follower(RaftVote),
-}
-
-/// Keeps a member awake until dropped.
-pub(super) struct AwakeGuard<'a>(&'a SleepState);
-
-impl Drop for AwakeGuard<'_> {
-    fn drop(&mut self) {
-        self.0.activity.lock().calls -= 1;
-    }
-}
 
 /// The state that a leader's followers must have in order to sleep.
 #[derive(PartialEq)]
@@ -68,46 +36,6 @@ pub(crate) struct IdleLeader {
     pub vote: peer::RaftVote,
     pub last: peer::LogId,
     pub followers: Vec<NodeId>,
-}
-
-impl Activity {
-    fn is_unused(&self) -> bool {
-        self.calls == 0 && self.used_at.elapsed() >= IDLE_AFTER
-    }
-}
-
-impl SleepState {
-    pub(super) fn new(pace: Arc<Pace>) -> SleepState {
-        let activity = Mutex::new(Activity {
-            asleep: None,
-            calls: 0,
-            used_at: clock::now(),
-        });
-        SleepState { pace, activity }
-    }
-
-    fn wake(&self, activity: &mut Activity) {
-        activity.used_at = clock::now();
-        match activity.asleep.take() {
-            Some(Role::Leader) => self.pace.slowdown.resume(Duration::ZERO),
-            Some(Role::Follower(_)) => self.pace.slowdown.resume(self.silence()),
-            None => {}
-        }
-    }
-
-    /// The time since a leader was last heard from.
-    fn silence(&self) -> Duration {
-        self.pace.led_at().map_or(Duration::MAX, Instant::elapsed)
-    }
-
-    /// A follower sleeps through the empty appends of its leader, which might be awake because of
-    /// another follower.
-    pub(super) fn on_append(&self, vote: &RaftVote, has_entries: bool) {
-        let mut activity = self.activity.lock();
-        if has_entries || activity.asleep != Some(Role::Follower(*vote)) {
-            self.wake(&mut activity);
-        }
-    }
 }
 
 impl RaftHandle {
@@ -118,11 +46,7 @@ impl RaftHandle {
     }
 
     pub(super) fn keep_awake(&self) -> Option<AwakeGuard<'_>> {
-        let sleep = &self.among.as_ref()?.sleep;
-        let mut activity = sleep.activity.lock();
-        sleep.wake(&mut activity);
-        activity.calls += 1;
-        Some(AwakeGuard(sleep))
+        Some(self.among.as_ref()?.sleep.keep_awake())
     }
 
     pub fn is_asleep(&self) -> bool {
@@ -137,11 +61,9 @@ impl RaftHandle {
         let asleep = among.sleep.activity.lock().asleep;
         let is_needed = match asleep {
             Some(Role::Leader) => self.idle_leader().is_none(),
-            Some(Role::Follower(_)) => minikv_base::planted!(
-                "follower-sleeps-through-silence",
-                false,
+            Some(Role::Follower(_)) => {
                 among.sleep.silence() >= among.pace.slowdown.stretched(LEADER_LEASE)
-            ),
+            }
             None => false,
         };
         if is_needed {

@@ -17,7 +17,6 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
 use parking_lot::Mutex;
 
-use super::network::RaftSnapshot;
 use super::types::{Committed, RaftLogId, RaftResponse, RaftStoredMembership, Types, from_log_id};
 use crate::replica::snapshot_receiver::{self, ReceivedSnapshot};
 use crate::replica::snapshot_sender::OutgoingSnapshot;
@@ -27,6 +26,7 @@ use crate::replica::{AppliedMark, CommittedEntry, Replica, Round};
 const MAX_ROUND_ENTRIES: usize = 64;
 const MAX_ROUND_BYTES: usize = 1 << 20;
 
+pub(crate) type RaftSnapshot = Snapshot<Committed, u64, openraft::impls::BasicNode, SnapshotData>;
 type Meta = SnapshotMeta<Committed, u64, openraft::impls::BasicNode>;
 type Responder = openraft::storage::ApplyResponder<Types>;
 

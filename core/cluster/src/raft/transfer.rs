@@ -12,10 +12,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::clock;
 use minikv_base::ids::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
-use parking_lot::Mutex;
 
 use super::RaftError;
 use super::handle::RaftHandle;
@@ -24,10 +23,6 @@ use super::handle::RaftHandle;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A member that lacks more entries than this would keep writers waiting during a transfer.
 const MAX_LAG: u64 = 1_000;
-
-/// The term and time of this member's last transfer request.
-#[derive(Default)]
-pub(super) struct LastTransfer(Mutex<Option<(u64, Instant)>>);
 
 impl RaftHandle {
     /// The voter that should lead next. `None`: this node does not lead, or is the only voter.
@@ -84,14 +79,14 @@ impl RaftHandle {
             return Ok(());
         };
         self.wake();
-        *among.last_transfer.0.lock() = Some((status.term, clock::now()));
+        *among.last_transfer.lock() = Some((status.term, clock::now()));
         Ok(self.raft().trigger().transfer_leader(to.0).await?)
     }
 
     /// The node to try next, if this leader has requested a transfer and no node has taken over in
     /// time.
     pub(crate) fn overdue_transfer(&self) -> Option<NodeId> {
-        let (term, asked) = (*self.among.as_ref()?.last_transfer.0.lock())?;
+        let (term, asked) = (*self.among.as_ref()?.last_transfer.lock())?;
         let is_overdue = term == self.status().term && asked.elapsed() > self.attempt_timeout();
         is_overdue.then(|| self.transfer_target()).flatten()
     }

@@ -11,6 +11,8 @@ use std::ops::Bound;
 use bytes::Bytes;
 use minikv_storage::engine::{EngineError, RowIter, View};
 
+const MIN_MERGED: usize = 32;
+
 pub struct PendingRows<'a> {
     base: &'a dyn View,
     changes: BTreeMap<Bytes, Option<Bytes>>,
@@ -25,7 +27,12 @@ impl<'a> PendingRows<'a> {
     }
 
     pub fn change(&mut self, changes: Vec<(Bytes, Option<Bytes>)>) {
-        self.changes.extend(changes);
+        // An entry's changes are sorted, so merging many is cheaper than searching for each.
+        if changes.len() >= MIN_MERGED.max(self.changes.len() / 4) {
+            self.changes.append(&mut changes.into_iter().collect());
+        } else {
+            self.changes.extend(changes);
+        }
     }
 
     /// All changes, ascending by key.
@@ -137,5 +144,10 @@ mod tests {
         assert_eq!(seen(b"c", b"e"), [(row("c"), row("old"))]);
         assert_eq!(pending.get(b"a").unwrap(), None);
         assert_eq!(pending.get(b"c").unwrap(), Some(row("old")));
+
+        let many = (b'b'..=u8::MAX).map(|key| (vec![key].into(), Some(row("newest"))));
+        pending.change(many.collect());
+        assert_eq!(pending.get(b"a").unwrap(), None);
+        assert_eq!(pending.get(b"b").unwrap(), Some(row("newest")));
     }
 }

@@ -9,7 +9,6 @@
 //!   ID from group 0;
 //! * a directory with a newer format is rejected, with a message that names both formats.
 
-use std::io;
 use std::path::Path;
 
 use minikv_base::env::disk::Disk;
@@ -18,7 +17,7 @@ use minikv_base::ids::NodeId;
 use minikv_state::cluster_version::ClusterVersion;
 use prost::Message;
 
-use super::table_file;
+use super::{new_directory, table_file};
 use crate::{Cluster, StartError};
 use minikv_storage::mirrored_file::{Body, MirroredFile, MirroredRead};
 
@@ -26,19 +25,6 @@ use minikv_storage::mirrored_file::{Body, MirroredFile, MirroredRead};
 /// because any build that opens the directory must be able to read its entries.
 const FORMAT: u32 = ClusterVersion::FIRST.0;
 const MAGIC: [u8; 8] = *b"minikvID";
-
-/// Files allowed in an otherwise empty directory: the lock, drafts from a crashed first startup,
-/// the directory that mkfs creates, the key that the gateway uses to join a cluster, and the
-/// process ID that `minikv dev-cluster` records.
-const IGNORED: [&str; 7] = [
-    "lock",
-    "identity.new",
-    "identity.twin.new",
-    "lost+found",
-    "node.pem",
-    "node.pem.new",
-    "pid",
-];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Identity {
@@ -245,22 +231,12 @@ pub(crate) fn exists(disk: &dyn Disk, dir: &Path) -> bool {
 }
 
 fn refuse_foreign(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
-    match is_empty(disk, dir).map_err(StartError::io("list", dir))? {
+    match new_directory::is_new(disk, dir).map_err(StartError::io("list", dir))? {
         true => Ok(()),
         false => Err(StartError::Foreign {
             dir: dir.display().to_string(),
         }),
     }
-}
-
-/// Whether a store can be made in this directory.
-pub(crate) fn is_empty(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
-    let is_ignored = |path: &Path| {
-        path.file_name()
-            .and_then(|name| name.to_str())
-            .is_some_and(|name| IGNORED.contains(&name))
-    };
-    Ok(disk.list(dir)?.iter().all(|entry| is_ignored(&entry.path)))
 }
 
 pub(crate) fn draw(data_groups: u16, cluster: Option<&Cluster>, disk_name: &[u8]) -> Identity {

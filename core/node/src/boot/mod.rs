@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   identity    the node and cluster that the disk belongs to; generated once
+//!               (`new_directory`)
 //!   number      every boot has a number and a nonce
 //!   known       the rules for each node's latest boot and for voting, without disk or network
 //!   addresses   the address that each node announced in its latest boot
@@ -25,6 +26,7 @@ pub(crate) mod exchange;
 pub(crate) mod identity;
 pub(crate) mod known;
 pub(crate) mod markers;
+pub mod new_directory;
 pub(crate) mod number;
 pub(crate) mod positions;
 pub(crate) mod recovered;

@@ -27,6 +27,7 @@
 //! (`boot::exchange`).
 
 mod client;
+mod handler;
 mod handler_budget;
 #[cfg(test)]
 mod tests;
@@ -46,15 +47,16 @@ use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
-use minikv_cluster::replica::peers::{PeerError, Peers};
+use minikv_cluster::replica::peers::Peers;
 use minikv_proto::control;
 use minikv_proto::peer::{self, ask, message::Content, reply};
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 use self::client::TransportPeers;
-use self::handler_budget::{Busy, HandlerBudget};
+use self::handler::PeerRequest;
+use self::handler_budget::HandlerBudget;
 use self::window::Windows;
 use self::wire::{Request, Response};
 use super::boot::duplicate;
@@ -392,87 +394,6 @@ impl Inner {
         })
     }
 
-    fn start_handler(
-        self: &Arc<Self>,
-        question: PeerRequest,
-        group: u32,
-        request: Option<Request>,
-        len: usize,
-    ) {
-        let admitted = request
-            .as_ref()
-            .map(|request| self.handlers.admit(request, len));
-        let permit = match admitted.transpose() {
-            Ok(permit) => permit.flatten(),
-            Err(Busy) => return self.reject_as_busy(&question),
-        };
-        task::spawn(
-            self.clone()
-                .answer_in_time(question, group, request, permit),
-        );
-    }
-
-    fn reject_as_busy(&self, question: &PeerRequest) {
-        let mut message = self.message(question.number, question.boot);
-        let what = Some(peer_requests::failed(PeerError::BUSY));
-        message.content = Some(Content::Reply(peer::Reply { what }));
-        let (to, bytes) = (question.from.0, message.encode_to_vec().into());
-        if let Err(error) = self.net.send(to, TrafficClass::Log, bytes) {
-            tracing::debug!(to, %error, "could not send a response");
-        }
-    }
-
-    /// Handles a peer's request and sends the response. If the response is late or cannot be sent,
-    /// the request times out at the peer.
-    async fn answer_in_time(
-        self: Arc<Self>,
-        question: PeerRequest,
-        group: u32,
-        request: Option<Request>,
-        _memory: Option<OwnedSemaphorePermit>,
-    ) {
-        let PeerRequest {
-            from,
-            number,
-            boot,
-            deadline,
-        } = question;
-        let lane = request.as_ref().map_or(TrafficClass::Log, Request::lane);
-        let is_read_only = request.as_ref().is_some_and(Request::is_read_only);
-        let handler = async {
-            match request {
-                Some(Request::Peer(what)) => {
-                    Response::Peer(self.answer(from, boot, group, what).await)
-                }
-                Some(Request::Control(what)) => Box::pin(self.handle_control(from, what))
-                    .await
-                    .map_or_else(Response::Peer, Response::Control),
-                // The request comes from a newer build. Respond, so that the sender does not wait
-                // for its timeout.
-                None => Response::Peer(peer_requests::not_known_here(self.node)),
-            }
-        };
-        let response = if is_read_only {
-            match clock::timeout_at(deadline, handler).await {
-                Ok(response) => response,
-                Err(_) => return,
-            }
-        } else {
-            handler.await
-        };
-        let (what, envelope) = response.into_wire();
-        let mut message = self.message(number, boot);
-        message.content = Some(Content::Reply(peer::Reply { what }));
-        let sent = clock::timeout_at(
-            deadline,
-            self.send(from, lane, &mut message, envelope.as_deref(), deadline),
-        )
-        .await;
-        if let Ok(Err(error)) = sent {
-            tracing::debug!(to = from.0, %error, "could not send a response");
-        }
-    }
-
     fn message(&self, number: u64, asked_in_boot: u64) -> peer::Message {
         peer::Message {
             cluster: self.cluster.clone(),
@@ -509,16 +430,6 @@ impl Inner {
             task::yield_now().await;
         }
     }
-}
-
-/// A request from a peer.
-struct PeerRequest {
-    from: NodeId,
-    number: u64,
-    /// The sender's boot.
-    boot: u64,
-    /// When the peer stops waiting.
-    deadline: Instant,
 }
 
 fn time_left(within_ms: u64) -> Duration {

@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 
 use futures::future::BoxFuture;
 use minikv_base::ids::GroupId;
+use minikv_cluster::replica::peers::PeerError;
 use minikv_proto::control;
 
 use super::*;

@@ -27,10 +27,16 @@ const TIMER: u8 = 0x11;
 const TIME: u8 = 0x13;
 const KEY_INDEX: u8 = 0x15;
 const INDEXED_KEY: u8 = 0x16;
+const HISTORY_START: u8 = 0x17;
 
 /// The group itself.
 pub fn the_group() -> Bytes {
     Key::new(SPACE, GROUP, 0).done()
+}
+
+/// The earliest preserved time of a bucket's versions in this group.
+pub(crate) fn history_start(bucket: BucketId) -> Bytes {
+    Key::new(SPACE, HISTORY_START, 8).u64(bucket.0).done()
 }
 
 /// A shard that the group owns.

@@ -1,10 +1,11 @@
 //! Keys in a shard's space. All rows of an object move with its shard.
 
 use bytes::Bytes;
-use minikv_base::ids::{BucketId, GroupId, StageId, VShard};
+use minikv_base::ids::{BucketId, GroupId, StageId, VShard, VersionId};
 
 use super::{Key, KeyRange, UploadName, fields, parse_object};
 
+const PRESERVED_ID: u8 = 0x00;
 const CURRENT: u8 = 0x01;
 const OLDER: u8 = 0x02;
 const STAGE: u8 = 0x03;
@@ -73,6 +74,20 @@ pub fn olders(vshard: VShard, bucket: BucketId, prefix: &[u8]) -> KeyRange {
 pub fn parse_older(row_key: &[u8]) -> Option<(BucketId, Bytes, u64)> {
     let (bucket, key, rest) = parse_object(row_key, OLDER)?;
     Some((bucket, key, !u64::from_be_bytes(rest.try_into().ok()?)))
+}
+
+/// The sequence of the imported version that has this alias.
+pub(crate) fn preserved_id(
+    vshard: VShard,
+    bucket: BucketId,
+    key: &[u8],
+    alias: VersionId,
+) -> Bytes {
+    Key::of(vshard, PRESERVED_ID, key.len() + 28)
+        .u64(bucket.0)
+        .key(key)
+        .raw(&alias.0.to_be_bytes())
+        .done()
 }
 
 pub fn stage(vshard: VShard, stage: StageId) -> Bytes {

@@ -49,7 +49,7 @@ impl ApplyContext<'_> {
                 return Err(Malformed("run to attach").into());
             }
             let was_there = self.detach(&run, one.from.as_ref())?;
-            if !minikv_base::planted!("attach-without-compare", true, was_there) {
+            if !was_there {
                 continue;
             }
             let extent = row::Extent {
@@ -77,7 +77,6 @@ impl ApplyContext<'_> {
     fn detach(&mut self, run: &ChunkRun, from: Option<&row::StageName>) -> Result<bool, Stop> {
         let Some(from) = from else {
             let was_loose = self.dequeue_run(run)?;
-            minikv_base::planted!("packed-copies-still-missing" => return Ok(was_loose));
             if was_loose {
                 self.forget_missing_copies(run.stage)?;
             }
@@ -146,7 +145,6 @@ impl ApplyContext<'_> {
             let run = of_row(ChunkRun::of_row(&old.run.unwrap_or_default()))?;
             self.ledger.delete(key)?;
             if old.pack.is_none() {
-                minikv_base::planted!("frames-released-like-a-deleted-run" => self.release_extent(&run)?);
                 self.dropped.push(Dropped::Chunks(run));
                 continue;
             }

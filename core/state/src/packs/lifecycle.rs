@@ -46,7 +46,7 @@ impl ApplyContext<'_> {
         }
         let needed = self.needed_tolerance(&open.members)?;
         let is_spread = Tolerance::of_pack(&open.drives, scheme.parity()).covers(needed);
-        if !minikv_base::planted!("pack-on-any-drives", true, is_spread) {
+        if !is_spread {
             return Err(TryAgain::StalePlacement.into());
         }
         let mut row = row::Pack {
@@ -77,7 +77,7 @@ impl ApplyContext<'_> {
         }
         let placed = pack.row.slots.iter().map(|slot| slot.current);
         let is_complete = placed.eq(seal.acks.iter().map(|ack| ack.placement));
-        if !minikv_base::planted!("sealed-without-all-fragments", true, is_complete) {
+        if !is_complete {
             return Err(unsupported("sealing a pack without all of its fragments"));
         }
         (pack.row.sealed, pack.row.trailer_len) = (true, seal.trailer_len);
@@ -93,7 +93,7 @@ impl ApplyContext<'_> {
         let Some(mut pack) = self.find_pack(vshard, id)? else {
             return Ok(Done::Nothing);
         };
-        if minikv_base::planted!("live-pack-dropped", 0, pack.row.live) > 0 {
+        if pack.row.live > 0 {
             return Err(TryAgain::NotYet.into());
         }
         self.end_appends(vshard, id)?;

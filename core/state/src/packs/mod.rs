@@ -116,9 +116,7 @@ impl ApplyContext<'_> {
 
     fn sealed_pack(&mut self, vshard: VShard, id: PackId) -> Result<PackRow, Stop> {
         let pack = self.find_pack(vshard, id)?;
-        let is_sealed =
-            |pack: &PackRow| minikv_base::planted!("attach-to-open-pack", true, pack.row.sealed);
-        pack.filter(is_sealed)
+        pack.filter(|pack| pack.row.sealed)
             .ok_or_else(|| unsupported("no such sealed pack"))
     }
 

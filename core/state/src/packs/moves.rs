@@ -72,11 +72,8 @@ impl ApplyContext<'_> {
             .parity();
         let before = Tolerance::of_pack(&place.drives, parity);
         let needed = self.needed_tolerance(&place.members)?;
-        minikv_base::planted!("narrow-pack-cannot-move" => if !before.covers(needed) {
-            return Err(TryAgain::StalePlacement.into());
-        });
         let is_spread = Tolerance::of_pack(&after, parity).covers(needed.lower(before));
-        if !minikv_base::planted!("move-worsens-spread", true, is_spread) {
+        if !is_spread {
             return Err(TryAgain::StalePlacement.into());
         }
         self.put_pack(&pack)?;
@@ -110,11 +107,7 @@ impl ApplyContext<'_> {
             return Err(TryAgain::StalePlacement.into());
         }
         let is_original = |ack| slot_of(ack).is_some_and(|slot| slot.crc64 == ack.crc64);
-        if !minikv_base::planted!(
-            "rebuilt-fragment-not-compared",
-            true,
-            done.acks.iter().all(is_original)
-        ) {
+        if !done.acks.iter().all(is_original) {
             return Err(unsupported(
                 "a rebuilt fragment that differs from the original",
             ));

@@ -52,7 +52,10 @@ pub enum Lookup<T> {
     Undecided(Vec<TxnRef>),
 }
 
-fn row<M: Message + Default>(view: &dyn View, key: &Bytes) -> Result<Option<M>, EngineError> {
+pub(crate) fn row<M: Message + Default>(
+    view: &dyn View,
+    key: &Bytes,
+) -> Result<Option<M>, EngineError> {
     view.get(key)?.map(|row| decode(key, row)).transpose()
 }
 

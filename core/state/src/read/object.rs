@@ -10,6 +10,7 @@ use minikv_storage::engine::{EngineError, View};
 use super::{Decisions, Lookup, row, rows, sound};
 use crate::intent::{TxnRef, TxnState};
 use crate::keys;
+use crate::preserved::seq_of_alias;
 use crate::ttl::ttl_of_row;
 
 /// Converts a version's row. `ttl_ms` is the TTL of the key's newest version.
@@ -136,13 +137,16 @@ pub fn version(
             Some(null) => Some(null.clone()),
             None => older(seen.null_seq)?,
         },
-        VersionSelector::Id(id) => match id.open(vshard) {
-            None => None,
-            Some(seq) => match seen.newest.iter().find(|version| version.seq == seq) {
-                Some(version) => Some(version.clone()),
-                None => older(seq)?,
-            },
-        },
+        VersionSelector::Id(id) => {
+            let with_seq = |seq| match seen.newest.iter().find(|version| version.seq == seq) {
+                Some(version) => Ok(Some(version.clone())),
+                None => older(seq),
+            };
+            match id.open(vshard).map_or(Ok(None), with_seq)? {
+                None => seq_of_alias(view, bucket, key, *id)?.map_or(Ok(None), with_seq)?,
+                found => found,
+            }
+        }
     };
     let Some(found) = found else {
         return Ok(Lookup::Known(None));

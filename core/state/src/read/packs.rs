@@ -45,10 +45,6 @@ pub fn is_loose(view: &dyn View, run: &ChunkRun) -> Result<bool, EngineError> {
 
 /// Whether the run is in a pack, so that no member needs its frames.
 pub fn is_packed(view: &dyn View, run: &ChunkRun) -> Result<bool, EngineError> {
-    minikv_base::planted!("frames-needed-only-if-loose" => if packing(view, run.vshard)?.is_some() {
-        return Ok(!is_loose(view, run)?);
-    });
-    minikv_base::planted!("packed-frames-fetched-back" => return Ok(false));
     Ok(view.get(&keys::extent(run.vshard, run.stage))?.is_some())
 }
 
@@ -322,7 +318,7 @@ pub fn file_verdict(
             });
         }
         let is_pending = pack.live_files().any(|(_, live)| live == *name);
-        if minikv_base::planted!("pending-fragment-is-garbage", false, is_pending) {
+        if is_pending {
             return Ok(FileVerdict::Pending);
         }
     }
@@ -344,7 +340,7 @@ pub(super) fn unreferenced_verdict(
     } else {
         name.incarnation < group.incarnation && group.purged == group.incarnation
     };
-    if minikv_base::planted!("orphans-deleted-after-recovery", true, is_judged) {
+    if is_judged {
         Ok(FileVerdict::Garbage)
     } else {
         Ok(FileVerdict::Orphan)

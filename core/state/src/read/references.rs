@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, PayloadId, StageId, VShard};
 use minikv_base::types::content::{self, ChunkRun, Content};
+use minikv_base::types::preserved::Preserved;
 use minikv_proto::row;
 use minikv_storage::engine::{EngineError, View};
 
@@ -184,6 +185,7 @@ pub fn references_of_row(
 pub struct StoredContent {
     pub content: Content,
     pub etag: String,
+    /// When it was written to this store.
     pub modified_ms: u64,
 }
 
@@ -195,7 +197,11 @@ pub fn contents_of_row(key: &Bytes, row: Bytes) -> Result<Vec<StoredContent>, En
             modified_ms,
         })
     };
-    let of_version = |of: row::Version| stored(of.content, of.etag, of.modified_ms);
+    let of_version = |of: row::Version| {
+        // Backups tell contents apart by this time, and a repeated import encrypts with another key.
+        let written_ms = Preserved::read(&of.meta).map_or(of.modified_ms, |it| it.imported_ms);
+        stored(of.content, of.etag, written_ms)
+    };
     if keys::parse_current(key).is_some() {
         let current: row::Current = decode(key, row)?;
         let intended = current.intent.and_then(|intent| match intent.write {

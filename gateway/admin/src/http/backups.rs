@@ -81,7 +81,7 @@ pub async fn begin(State(state): State<Arc<HttpState>>) -> Response {
             cluster: format!("{:032x}", moment.cluster),
             cluster_version: moment.version.0,
             groups: groups.collect(),
-            keyring: (!state.is_ring_apart).then(|| ring.text().to_string()),
+            keyring: (!state.is_ring_apart).then(|| ring.stored().text().to_string()),
         },
     })
 }

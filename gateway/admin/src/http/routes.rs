@@ -274,12 +274,12 @@ pub static ROUTES: &[Route] = routes! {
             .query::<point_in_time::RewindQuery>().answers::<RewindStep>().or(&[404, 409]);
 
     // Defining a target or a site makes the server connect to an address.
-    GET "/admin/v1/targets" => targets::all, Root, All,
+    GET "/admin/v1/targets" => targets::list, Root, All,
         operation("targets", "List event targets and their delivery progress")
-            .answers::<targets::Targets>();
-    PUT "/admin/v1/targets/{target}" => targets::define, Root, Nodes,
+            .answers::<targets::TargetList>();
+    PUT "/admin/v1/targets/{target}" => targets::put, Root, Nodes,
         operation("putTarget", "Create or replace a target")
-            .body::<targets::TargetRequest>().answers::<targets::TargetDone>();
+            .body::<targets::PutTarget>().answers::<targets::TargetDone>();
     DELETE "/admin/v1/targets/{target}" => targets::delete, Root, Nodes,
         operation("deleteTarget", "Delete a target that no rule refers to")
             .query::<targets::DeleteTargetQuery>().answers::<targets::TargetDone>().or(&[404, 409]);
@@ -385,7 +385,7 @@ pub static ROUTES: &[Route] = routes! {
             .query::<identity::OfTenant>().answers::<identity::Done>().or(&[404, 409]);
 
     GET "/admin/v1/state" => declared::export, Root, All,
-        operation("exportState", "Export tenants, buckets, policies, groups, users and keys")
+        operation("exportState", "Export tenants, buckets, policies, groups, users, keys and targets")
             .answers::<DeclaredState>();
     POST "/admin/v1/state" => declared::apply, Root, Nodes,
         operation("applyState", "Create or update the items of a declared state")

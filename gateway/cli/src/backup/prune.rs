@@ -18,7 +18,7 @@ use std::num::NonZeroUsize;
 use futures::{StreamExt, TryStreamExt, stream};
 use minikv_admin::http::backups::BackedUpStore;
 use minikv_base::env::clock;
-use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::encryption::stored_ring::StoredRing;
 
 use super::destination::{BackupDestination, damaged, is_damage};
 use super::manifest::{self, DATA, FINISHED, Manifest, UNFINISHED, is_data};
@@ -130,7 +130,7 @@ fn reason_to_keep(backups: &[BackedUpStore], at: usize) -> Option<&'static str> 
     let Some(new_ring) = later.iter().rev().find_map(|new| new.keyring.as_ref()) else {
         return Some("it is the last one that includes the master keys");
     };
-    match (KeyRing::parse(old_ring), KeyRing::parse(new_ring)) {
+    match (StoredRing::parse(old_ring), StoredRing::parse(new_ring)) {
         (Ok(old), Ok(new)) if new.first_missing(&old).is_none() => None,
         _ => Some("it has a master key that later backups lack"),
     }

@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt};
 use indicatif::BinaryBytes;
 use minikv_model::config::Environment;
 use minikv_model::config::sources;
-use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_model::object::etag::unhex;
 use minikv_node::backup::{Restore, RestoreError, RestoreOntoDrives};
 use minikv_node::{ClusterVersion, NodeOptions, StartError};
@@ -124,6 +124,11 @@ pub async fn run(args: RestoreArgs, output: Output) -> Result<(), Failure> {
             " --keyring FILE\nFILE is the store's key ring, which is not included in backups",
         );
     }
+    if let Some(kms) = keyring_of(&backup)?.and_then(|ring| ring.kms) {
+        text.push_str(&format!(
+            "\nthe key ring is protected by {kms}, so the server needs the variables of that KMS"
+        ));
+    }
     if !is_whole {
         text.push_str(
             "\nsome objects cannot be read; run `minikv verify` after the start to list them",
@@ -211,9 +216,15 @@ async fn begin(
     Ok(restore)
 }
 
+fn keyring_of(backup: &Manifest) -> Result<Option<StoredRing>, Failure> {
+    let ring = backup.store.keyring.as_deref().map(StoredRing::parse);
+    ring.transpose()
+        .map_err(|error| Failure::new(Exit::Failure, error.to_string()))
+}
+
 fn write_keyring(backup: &Manifest, dir: &DataDir) -> Result<(), Failure> {
-    if let Some(text) = &backup.store.keyring {
-        keyring::change(keyring::file_in(&dir.root, None), |_| KeyRing::parse(text))
+    if let Some(ring) = keyring_of(backup)? {
+        keyring::write(&keyring::file_in(&dir.root, None), &ring)
             .map_err(|error| Failure::new(Exit::Failure, error.to_string()))?;
     }
     Ok(())

@@ -33,6 +33,10 @@ pub async fn open(
             "run the same command without --stopped against a running node",
         );
     }
+    if let Some(why) = &stopped.kms_error {
+        let what = format!("encrypted objects cannot be read: {why}");
+        output.warn(&Failure::new(Exit::Failure, what));
+    }
     for loss in &stopped.losses {
         let why = loss.trouble.as_deref().unwrap_or("it is damaged");
         let lost = loss.lost.iter().map(|entry| {

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   headers, metadata    copied again if the source's date says that it was rewritten there; otherwise kept
-//!   tags                 follow the source
+//!   tags                 follow the source, unless they were set at the destination
 //!   legal hold           set if the source has it; released if the source has released its own
 //!   retention            extended or made stricter; weakened only with --overwrite
 //! ```
@@ -79,7 +79,9 @@ impl Compared {
         } else {
             theirs.contains_key(MTIME) && wanted.get(MTIME) != stored.get(MTIME)
         };
-        let is_outdated = if is_dated_by_import {
+        let is_outdated = if let Some(preserved_ms) = copy.preserved_ms {
+            modified_ms > preserved_ms
+        } else if is_dated_by_import {
             copied_ms.is_some_and(|copied_ms| modified_ms > copied_ms)
         } else {
             // This compares the clocks of two servers. Some stores round their dates down to seconds.
@@ -107,8 +109,8 @@ impl Compared {
             }
         }
         Compared {
-            is_copy: version.etag == copy.etag || has_same_date,
-            is_foreign,
+            is_copy: version.etag == copy.etag || has_same_date || copy.preserved_ms.is_some(),
+            is_foreign: is_foreign && copy.preserved_ms.is_none(),
             headers_differ: significant(&wanted) != significant(&stored),
             is_outdated,
             is_of_later_write: is_dated_by_import && copied_ms > Some(modified_ms),
@@ -144,13 +146,17 @@ pub enum Update {
 impl Update {
     /// The updates that make `ours` equal to `theirs`. Each is paired with a flag that is set if
     /// the update might undo a change made at the destination.
-    pub fn all(theirs: Attributes, ours: &Attributes) -> Vec<(Update, bool)> {
+    pub fn all(
+        theirs: Attributes,
+        ours: &Attributes,
+        has_imported_tags: bool,
+    ) -> Vec<(Update, bool)> {
         let mut updates = Vec::new();
         if let Some(tags) = theirs
             .tags
             .filter(|tags| *tags != ours.tags.clone().unwrap_or_default())
         {
-            updates.push((Update::Tags(tags), false));
+            updates.push((Update::Tags(tags), !has_imported_tags));
         }
         let is_held = ours.hold == Some(Some(true));
         if let Some(hold) = theirs.hold.filter(|hold| hold.unwrap_or(false) != is_held) {

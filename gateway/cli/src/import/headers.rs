@@ -82,6 +82,17 @@ pub fn to_store(source: &HeaderMap, modified_ms: u64) -> HeaderMap {
     out
 }
 
+/// Adapts the result of `to_store` to a version that keeps its time and ETag.
+pub fn for_preserving(source: &HeaderMap, out: &mut HeaderMap) {
+    if !source.contains_key(MTIME) {
+        out.remove(MTIME);
+    }
+    // With SSE-S3, clients would compare the preserved ETag with the MD5 of the content.
+    if has_opaque_etag(source) {
+        put(out, ENCRYPTION, "aws:kms");
+    }
+}
+
 /// The object's modification time. The listing's value is more precise, and is used if it falls in
 /// the same second.
 pub fn modified_ms(source: &HeaderMap, listed_ms: u64) -> u64 {

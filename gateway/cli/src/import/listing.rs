@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use http::Method;
 use minikv_model::object::dates;
 use minikv_model::object::etag::unquoted;
+use minikv_model::object::import::{self, ImportRequest};
 use minikv_service::outbound::xml::{Element, url_decoded};
 
 use super::transfer::expect;
@@ -27,6 +28,16 @@ pub struct Version {
     pub etag: String,
     pub size: u64,
     pub modified_ms: u64,
+    /// At the destination: the source's time, if an import has preserved it.
+    pub preserved_ms: Option<u64>,
+    /// At the destination: whether an import set the current tags.
+    pub has_imported_tags: bool,
+}
+
+impl Version {
+    pub fn is_null(&self) -> bool {
+        ["", "null"].contains(&self.id.as_str())
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -56,6 +67,8 @@ pub struct BucketListing<'a> {
     pub prefix: &'a str,
     /// Whether to list versions. Some stores cannot, so their objects are listed instead.
     pub has_versions: bool,
+    /// Whether to request what was imported. Only the destination supports that.
+    pub with_imports: bool,
 }
 
 impl<'a> BucketListing<'a> {
@@ -78,6 +91,9 @@ impl<'a> BucketListing<'a> {
             true => call.query("versions", ""),
             false => call.query("list-type", "2"),
         };
+        if self.with_imports {
+            call = call.header(import::HEADER, ImportRequest::Copy.to_string());
+        }
         match from {
             None => {}
             Some(Next::Versions { key, id }) => {
@@ -122,6 +138,8 @@ impl Page {
                 etag: unquoted(line.text_of("ETag")).to_owned(),
                 size: line.text_of("Size").parse().unwrap_or_default(),
                 modified_ms: dates::parse_rfc3339(line.text_of("LastModified")).unwrap_or_default(),
+                preserved_ms: dates::parse_rfc3339(line.text_of(import::TIME_ELEMENT)),
+                has_imported_tags: line.text_of(import::TAGS_ELEMENT) == "true",
             };
             Some((name(line.text_of("Key")), version))
         });

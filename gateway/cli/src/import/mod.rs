@@ -11,18 +11,22 @@
 //! * nothing is deleted, and nothing that was changed at the destination is replaced unless
 //!   `--overwrite` is given.
 //!
-//! Elsewhere: which versions are missing (`plan`), how one is copied and checked (`transfer`, `parts`), changes under the same ETag
-//! (`refresh`), buckets (`settings`), users (`iam`).
+//! Elsewhere: which versions are missing (`plan`, `history`), how they are copied and checked (`keys`, `transfer`, `parts`),
+//! changes under the same ETag (`refresh`), buckets (`settings`), users (`iam`).
 
 mod attributes;
 mod changes;
 mod headers;
+mod history;
 mod iam;
+mod keys;
 mod layout;
 mod listing;
+mod notifications;
 mod parts;
 mod plan;
 mod policy;
+mod preflight;
 mod refresh;
 mod report;
 mod settings;
@@ -37,16 +41,14 @@ use clap::Args;
 use futures::stream::{self, TryStreamExt};
 use http::Method;
 use iam::IamImport;
-use listing::{BucketListing, Key, Version, VersionLookup};
+use keys::OneBucket;
+use listing::{BucketListing, VersionLookup};
 use minikv_model::config::Environment;
-use minikv_service::outbound::retry::Transient;
-use plan::{ByDate, Dated, ImportPlan};
-use refresh::Refresh;
-use report::{NotCopied, Report, add};
+use report::{NotCopied, Report};
 use settings::{Buckets, Prepared};
 use source::{Servers, SourceArgs};
 use tokio::sync::Semaphore;
-use transfer::{Copied, Current, Transfer, at_source, expect, is_transient};
+use transfer::{Transfer, at_source, expect, is_transient};
 
 use super::client::{CliClient, ClientCall};
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
@@ -55,15 +57,12 @@ use super::interrupt::until_stopped;
 use super::multipart::OpenUploads;
 use super::output::Output;
 
-/// Maximum attempts for a key that another client keeps writing.
-const MAX_CONFLICTS: u32 = 4;
-
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Running the command again copies only missing and changed objects. Nothing is deleted from the source or the destination. Anything that could not be copied is listed at the end, and the exit code is then nonzero.
 
 Examples:
-  minikv import --from https://minio.example.org:9000 --from-profile minio
+  minikv import --from https://minio.example.org:9000 --from-profile minio --preserve
   # Show what would be copied
   minikv import --from http://old:9000 --dry-run
   minikv import --from http://old:9000 --bucket photos --prefix 2026/
@@ -85,6 +84,9 @@ pub struct ImportArgs {
     /// Also copy MinIO's users, groups, policies, access keys and quotas; FILE is an archive from `mc admin cluster iam export`
     #[arg(long, value_name = "FILE")]
     iam: Option<Option<PathBuf>>,
+    /// Keep version IDs, modification times and ETags; requires the root key
+    #[arg(long, requires = "from")]
+    preserve: bool,
     /// Show what would be copied without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -123,6 +125,9 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
         servers.source.keys()?.access_key.clone(),
     );
     let (source, here) = servers.connect()?;
+    if args.preserve {
+        preflight::check_destination(&here, args.dry_run).await?;
+    }
     let mut iam = None;
     if args.iam.is_some() {
         let iam = iam.insert(IamImport::new(ours, &args, output)?);
@@ -222,6 +227,7 @@ impl Import<'_> {
             into,
             is_dry_run: self.args.dry_run,
             with_settings: !self.args.no_settings,
+            preserves: self.args.preserve,
             prefix: self.args.prefix.as_deref().unwrap_or_default(),
         };
         let prepared = buckets.prepare(report).await?;
@@ -239,13 +245,23 @@ impl Import<'_> {
         prepared: &Prepared,
         report: &Report,
     ) -> Result<(), Failure> {
-        let listing = |client, bucket, has_versions| BucketListing {
-            client,
-            bucket,
+        let source = BucketListing {
+            client: self.source,
+            bucket: buckets.from,
             prefix: buckets.prefix,
-            has_versions,
+            has_versions: prepared.source_has_versions,
+            with_imports: false,
         };
-        let here = listing(self.here, buckets.into, true);
+        let here = BucketListing {
+            client: self.here,
+            bucket: buckets.into,
+            prefix: buckets.prefix,
+            has_versions: true,
+            with_imports: buckets.preserves,
+        };
+        if buckets.preserves {
+            Box::pin(preflight::warn_of_expiry(buckets, source.clone(), report)).await?;
+        }
         let keys = OneBucket {
             transfer: Transfer {
                 source: self.source,
@@ -256,12 +272,13 @@ impl Import<'_> {
                 uploads: self.uploads,
                 progress: report.progress(),
                 attributes: SourceAttributes::new(self.source, report, prepared.may_have_lock),
+                preserves: buckets.preserves,
             },
             here: here.clone(),
             report,
             args: self.args,
         };
-        let theirs = listing(self.source, buckets.from, prepared.source_has_versions).keys();
+        let theirs = source.keys();
         let ours = prepared.exists.then(|| VersionLookup::new(here));
         let both = stream::try_unfold((theirs, ours), |(mut theirs, mut ours)| async move {
             let Some(key) = theirs.next().await.map_err(at_source)? else {
@@ -277,205 +294,5 @@ impl Import<'_> {
             .try_buffer_unordered(self.args.parallel.into())
             .try_collect()
             .await
-    }
-}
-
-/// Copies the keys of one bucket.
-struct OneBucket<'a> {
-    transfer: Transfer<'a>,
-    here: BucketListing<'a>,
-    report: &'a Report,
-    args: &'a ImportArgs,
-}
-
-impl OneBucket<'_> {
-    /// A returned error ends the whole import. Errors that affect only this key are added to the
-    /// report.
-    async fn copy(&self, key: Key, mut here: Vec<Version>) -> Result<(), Failure> {
-        add(&self.report.listed, key.versions.len() as u64);
-        let (mut backoff, mut conflicts, mut counted) = (self.transfer.source.backoff(), 0, None);
-        loop {
-            let before = counted;
-            let failure = match self.try_copy(&key, &here, &mut counted).await {
-                Ok(()) => break,
-                Err(failure) => failure,
-            };
-            // Reset the backoff for each version.
-            if counted != before {
-                backoff = self.transfer.source.backoff();
-            }
-            let is_conflict = failure.exit == Exit::Precondition;
-            conflicts += u32::from(is_conflict);
-            let conflict =
-                (is_conflict && conflicts < MAX_CONFLICTS).then_some(Transient::Interrupted);
-            match failure.retry.or(conflict) {
-                Some(cause) if backoff.retry(cause).await => {}
-                _ if is_transient(&failure) && !self.do_both_answer().await => return Err(failure),
-                _ => {
-                    self.report.failure(&key.name, failure);
-                    break;
-                }
-            }
-            // The last write may have succeeded even though its response was lost.
-            let mut again = self.here.clone();
-            again.prefix = &key.name;
-            here = VersionLookup::new(again).versions(&key.name).await?;
-        }
-        self.report.show_progress();
-        Ok(())
-    }
-
-    /// Whether both servers respond. If so, the problem is specific to this object.
-    async fn do_both_answer(&self) -> bool {
-        let Transfer {
-            source,
-            here,
-            from,
-            into,
-            ..
-        } = &self.transfer;
-        for (client, bucket) in [(source, from), (here, into)] {
-            let call = ClientCall::new(Method::HEAD).bucket(bucket);
-            let answer = client.send(call).await;
-            if answer.is_err_and(|failure| is_transient(&failure)) {
-                return false;
-            }
-        }
-        true
-    }
-
-    /// `counted` is the number of versions, from the oldest, that are already in the report. They
-    /// are not retried.
-    async fn try_copy(
-        &self,
-        key: &Key,
-        here: &[Version],
-        counted: &mut Option<usize>,
-    ) -> Result<(), Failure> {
-        let report = self.report;
-        let all = key.versions.len();
-        let Some(present) = self.missing(key, here).await? else {
-            return Ok(());
-        };
-        let refresh = Refresh {
-            transfer: &self.transfer,
-            report,
-            is_dry_run: self.args.dry_run,
-            overwrites: self.args.overwrite,
-        };
-        let first = refresh.newest(key, here, present).await?;
-        if counted.is_none() {
-            refresh.older(key, here, first, first < present).await?;
-        }
-        match *counted {
-            None => {
-                add(&report.present, first.min(here.len()) as u64);
-                // These older versions expired or were deleted at the destination, or were rejected
-                // in an earlier import. They cannot be inserted before newer versions.
-                add(
-                    &report.older_missing,
-                    first.saturating_sub(here.len()) as u64,
-                );
-            }
-            // These versions were written by the previous attempt, whose response was lost.
-            Some(counted) => add(&report.copied, first.saturating_sub(counted) as u64),
-        }
-        let first = first.max(counted.unwrap_or_default());
-        *counted = Some(first);
-        let mut current = match here.first().filter(|newest| !newest.is_marker) {
-            None => Current::Nothing,
-            Some(newest) => Current::Object {
-                etag: newest.etag.clone(),
-            },
-        };
-        for version in key.versions.iter().rev().skip(first) {
-            if self.args.dry_run {
-                add(&report.copied, 1);
-                add(&report.bytes, version.size);
-                continue;
-            }
-            match self.transfer.copy(&key.name, version, &current).await {
-                Ok(Copied::Gone) => add(&report.gone, 1),
-                Ok(Copied::Marker) => {
-                    add(&report.copied, 1);
-                    current = Current::Nothing;
-                }
-                Ok(Copied::Object { etag, bytes }) => {
-                    add(&report.copied, 1);
-                    add(&report.bytes, bytes);
-                    current = Current::Object { etag };
-                }
-                Err(failure) if is_transient(&failure) || failure.exit == Exit::Precondition => {
-                    return Err(failure);
-                }
-                // Report the failure and continue, because the later versions are still worth
-                // copying.
-                Err(mut failure) if all > 1 => {
-                    failure.what = format!("version {}: {}", version.id, failure.what);
-                    report.failure(&key.name, failure);
-                }
-                Err(failure) => return Err(failure),
-            }
-            *counted = counted.map(|counted| counted + 1);
-        }
-        Ok(())
-    }
-
-    /// The index of the first version to copy, counted from the oldest. `None` if the key was
-    /// reported as kept and stays unchanged.
-    async fn missing(&self, key: &Key, here: &[Version]) -> Result<Option<usize>, Failure> {
-        let all = key.versions.len();
-        let found = match plan::plan(&key.versions, here) {
-            ImportPlan::Complete => return Ok(Some(all)),
-            ImportPlan::CopyFrom(first) => return Ok(Some(first)),
-            ImportPlan::Ask { found } => found,
-        };
-        let newest = (
-            self.dated(
-                self.transfer.source,
-                self.transfer.from,
-                &key.name,
-                key.versions.first(),
-            ),
-            self.dated(
-                self.transfer.here,
-                self.transfer.into,
-                &key.name,
-                here.first(),
-            ),
-        );
-        let newest = (newest.0.await.map_err(at_source)?, newest.1.await?);
-        let first = match plan::by_date(&key.versions, here, found, newest) {
-            ByDate::Complete => all,
-            ByDate::CopyFrom(first) => first,
-            ByDate::Keep if self.args.overwrite => found.min(all - 1),
-            ByDate::Keep => {
-                self.report.kept(&key.name);
-                return Ok(None);
-            }
-        };
-        Ok(Some(first))
-    }
-
-    async fn dated(
-        &self,
-        client: &CliClient,
-        bucket: &str,
-        key: &str,
-        version: Option<&Version>,
-    ) -> Result<Dated, Failure> {
-        let Some(version) = version.filter(|version| !version.is_marker) else {
-            return Ok(Dated::default());
-        };
-        let mut call = ClientCall::new(Method::HEAD).bucket(bucket).key(key);
-        if !version.id.is_empty() {
-            call = call.query("versionId", &version.id);
-        }
-        match client.send(call).await {
-            Ok((answer, _)) => Ok(headers::dated(&answer)),
-            // It was deleted after it was listed.
-            Err(failure) if failure.exit == Exit::NotFound => Ok(Dated::default()),
-            Err(failure) => Err(failure),
-        }
     }
 }

@@ -17,6 +17,7 @@ use http::Method;
 use minikv_model::object::checksum::Algorithm;
 use minikv_model::object::complete_plan;
 use minikv_model::object::etag::{multipart_etag, unquoted};
+use minikv_model::object::import;
 use minikv_service::outbound::copy::part_size;
 use minikv_service::outbound::xml::escaped;
 
@@ -98,6 +99,7 @@ struct Upload<'a> {
     cut: ImportPartSplit,
     /// Whether the ETags of the copied parts must combine to the source's ETag.
     is_md5: bool,
+    import_header: String,
 }
 
 impl Transfer<'_> {
@@ -125,6 +127,7 @@ impl Transfer<'_> {
             None => None,
         };
 
+        let import_header = self.import_header(place.version, &head)?;
         let mut create = ClientCall::new(Method::POST)
             .bucket(self.into)
             .key(place.key)
@@ -142,6 +145,7 @@ impl Transfer<'_> {
         let is_opaque = headers::has_opaque_etag(&head) || headers::has_opaque_etag(&open.headers);
         let upload = Upload {
             id: &open.id,
+            import_header,
             seen: &seen,
             cut: sizes.map_or_else(
                 || ImportPartSplit::guess(&seen, way),
@@ -190,6 +194,7 @@ impl Transfer<'_> {
             .bucket(self.into)
             .key(place.key)
             .query("uploadId", upload.id)
+            .header(import::HEADER, &upload.import_header)
             .header("content-type", "application/xml")
             .content(CallBody::Bytes(Bytes::from(list)), None);
         let answer = self.here.send_xml(conditions(complete, current)).await?;

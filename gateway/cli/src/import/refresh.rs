@@ -8,6 +8,7 @@
 use futures::stream::{self, StreamExt, TryStreamExt};
 use http::{HeaderMap, Method};
 use minikv_base::env::clock;
+use minikv_model::object::import::{self, ImportRequest};
 use minikv_service::outbound::copy::{legal_hold_xml, retention_xml, tagging_xml};
 
 use super::attributes::{Attribute, Attributes, tag_set};
@@ -69,7 +70,25 @@ impl Refresh<'_> {
         let source = &key.versions[key.versions.len() - present..];
         let done = usize::from(!is_replaced && newest_pair(source, here).is_some());
         let pairs = pairs(source, here).into_iter().skip(done);
-        let compared = stream::iter(pairs).map(|pair| self.reported(&key.name, here, pair, false));
+        self.in_place(&key.name, here, pairs).await
+    }
+
+    /// Compares versions with copies that cannot be replaced.
+    pub async fn in_place(
+        &self,
+        key: &str,
+        here: &[Version],
+        pairs: impl IntoIterator<Item = (&Version, &Version)>,
+    ) -> Result<(), Failure> {
+        let compared = stream::iter(pairs).map(|pair| {
+            // A preserved ID identifies the copy, so there are no other candidates.
+            let here = if self.transfer.preserves {
+                std::slice::from_ref(pair.1)
+            } else {
+                here
+            };
+            self.reported(key, here, pair, false)
+        });
         compared
             .buffer_unordered(PARALLEL_VERSIONS)
             .map_ok(drop)
@@ -114,9 +133,10 @@ impl Refresh<'_> {
         let candidates = here.iter().skip_while(|copy| !std::ptr::eq(*copy, paired));
         let mut first = None;
         for copy in candidates.filter(|copy| copy.etag == paired.etag) {
-            let Some(ours) =
-                head(self.transfer.here, self.of_copy(Method::HEAD, key, copy)).await?
-            else {
+            let call = self
+                .of_copy(Method::HEAD, key, copy)
+                .header(import::HEADER, ImportRequest::Copy.to_string());
+            let Some(ours) = head(self.transfer.here, call).await? else {
                 continue;
             };
             let compared = Compared::new(source, (copy, &ours));
@@ -149,7 +169,9 @@ impl Refresh<'_> {
             return Ok(Outcome::Done);
         };
         let of_copy = |method| self.of_copy(method, key, copy);
-        if !compared.is_copy {
+        // The next run copies a null version that was replaced after it was listed.
+        let is_replaced = transfer.preserves && version.is_null() && compared.is_outdated;
+        if !compared.is_copy || is_replaced {
             return Ok(Outcome::Done);
         }
         if compared.headers_differ {
@@ -157,8 +179,13 @@ impl Refresh<'_> {
                 return Ok(Outcome::CopyAgain);
             }
             if !is_newest {
+                let why = if transfer.preserves {
+                    "it has the same version ID"
+                } else {
+                    "newer versions exist"
+                };
                 let what = format!(
-                    "version {}: its copy has different metadata, and cannot be replaced because newer versions exist",
+                    "version {}: its copy has different metadata, and cannot be replaced because {why}",
                     version.id
                 );
                 let fix = "copy all versions into a new bucket: --into NAME";
@@ -174,7 +201,9 @@ impl Refresh<'_> {
             stored.tags = Some(tag_set(&transfer.here.send_xml(tagging).await?));
         }
         let (mut is_updated, mut is_kept) = (false, false);
-        for (update, undoes) in Update::all(transfer.attributes(place, &theirs).await?, &stored) {
+        let wanted = transfer.attributes(place, &theirs).await?;
+        for (update, undoes) in Update::all(wanted, &stored, ours.contains_key(import::TAGS_HEADER))
+        {
             if (undoes || compared.is_foreign) && !self.overwrites {
                 is_kept = true;
                 continue;
@@ -182,7 +211,7 @@ impl Refresh<'_> {
             if !self.is_dry_run {
                 transfer
                     .here
-                    .send(request(of_copy(Method::PUT), &update))
+                    .send(request(of_copy(Method::PUT), &update, self.overwrites))
                     .await?;
             }
             is_updated = true;
@@ -214,9 +243,16 @@ async fn head(client: &CliClient, call: ClientCall) -> Result<Option<HeaderMap>,
     }
 }
 
-fn request(mut put: ClientCall, update: &Update) -> ClientCall {
+fn request(mut put: ClientCall, update: &Update, overwrites: bool) -> ClientCall {
     let (attribute, document) = match update {
         Update::Tags(tags) => {
+            // The server checks again, because a client may be setting tags right now.
+            let request = if overwrites {
+                ImportRequest::Overwrite
+            } else {
+                ImportRequest::Copy
+            };
+            put = put.header(import::HEADER, request.to_string());
             let tags = tags.iter().map(|(key, value)| (&**key, &**value));
             (Attribute::Tags, tagging_xml(tags))
         }

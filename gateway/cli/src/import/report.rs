@@ -187,7 +187,10 @@ impl Report {
     pub fn advise(&self, text: &str, advice: &str) {
         let text = format!("{}: {text}", self.bucket);
         self.bar.suspend(|| self.output.hint(&text, advice));
-        self.warnings.borrow_mut().push(text);
+        let mut warnings = self.warnings.borrow_mut();
+        if warnings.len() < MAX_NAMED {
+            warnings.push(text);
+        }
     }
 
     /// Reports something that the source's access key is not allowed to read. This is only a
@@ -313,7 +316,7 @@ impl Report {
     }
 }
 
-fn versions(count: u64) -> String {
+pub fn versions(count: u64) -> String {
     match count {
         1 => "1 version".to_owned(),
         count => format!("{count} versions"),

@@ -2,10 +2,11 @@
 //!
 //! ```text
 //!   before   the bucket itself, versions, object lock, tags, CORS rules, default encryption, website
-//!   after    default retention, lifecycle rules, suspended versions
+//!   after    default retention, lifecycle rules, notifications, suspended versions
 //! ```
 //! If applied earlier, default retention would lock objects that are not locked at the source, and
-//! lifecycle rules would delete versions while others are still missing.
+//! lifecycle rules would delete versions while others are still missing. Notification rules would
+//! report every copied object as a new one.
 //!
 //! Always true:
 //! * a setting that the destination bucket already has is left unchanged;
@@ -26,7 +27,7 @@ use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
 /// Name, and sub-resource of the bucket.
-type Setting = (&'static str, &'static str);
+pub(super) type Setting = (&'static str, &'static str);
 
 const BEFORE: [Setting; 4] = [
     ("tags", "tagging"),
@@ -39,11 +40,7 @@ const LOCK: Setting = ("default retention", "object-lock");
 const POLICY: Setting = ("policy", "policy");
 const ACL: Setting = ("public access", "acl");
 /// Settings that are never copied, each with advice.
-const NEVER: [(Setting, &str); 3] = [
-    (
-        ("notifications", "notification"),
-        "add their webhooks at the destination (minikv target add), then put the rules again",
-    ),
+const NEVER: [(Setting, &str); 2] = [
     (
         ("replication", "replication"),
         "add its sites at the destination (minikv site add), then put the rules again",
@@ -92,6 +89,8 @@ pub struct Buckets<'a> {
     pub into: &'a str,
     pub is_dry_run: bool,
     pub with_settings: bool,
+    /// Preserved versions can be written while versioning is suspended.
+    pub preserves: bool,
     /// The prefix of the keys to copy.
     pub prefix: &'a str,
 }
@@ -207,6 +206,7 @@ impl Buckets<'_> {
             bucket: self.from,
             prefix: self.prefix,
             has_versions,
+            with_imports: false,
         };
         let mut keys = listing(true).keys();
         let (versioning, evidence) = loop {
@@ -215,7 +215,7 @@ impl Buckets<'_> {
                     if key
                         .versions
                         .iter()
-                        .any(|version| version.is_marker || !["", "null"].contains(&&*version.id))
+                        .any(|version| version.is_marker || !version.is_null())
                     {
                         break (
                             Versioning::Enabled,
@@ -259,6 +259,7 @@ impl Buckets<'_> {
         }
         match versioning {
             Versioning::Off => Ok(()),
+            _ if self.preserves => versioning.write(self.here, self.into).await,
             _ => Versioning::Enabled.write(self.here, self.into).await,
         }
     }
@@ -294,6 +295,7 @@ impl Buckets<'_> {
             if let Some(rules) = self.at_source(LIFECYCLE, report).await? {
                 self.copy(LIFECYCLE, rules, report).await?;
             }
+            self.copy_notifications(report).await?;
             // Copy the policy last, because it might deny writes.
             match self.at_source(POLICY, report).await? {
                 Some(_) if self.from != self.into => {
@@ -329,7 +331,9 @@ impl Buckets<'_> {
         wanted: Versioning,
         wants_lock: bool,
     ) -> Result<(), Failure> {
-        let needs_versions = wanted != Versioning::Off && here != Versioning::Enabled;
+        let is_ready =
+            here == Versioning::Enabled || (self.preserves && here == Versioning::Suspended);
+        let needs_versions = wanted != Versioning::Off && !is_ready;
         let needs_lock = wants_lock && !self.has_lock_here().await?;
         if !needs_versions && !needs_lock {
             return Ok(());
@@ -381,7 +385,11 @@ impl Buckets<'_> {
     }
 
     /// The document of a setting; `None` if it is not set.
-    async fn at_source(&self, setting: Setting, report: &Report) -> Result<Option<Bytes>, Failure> {
+    pub(super) async fn at_source(
+        &self,
+        setting: Setting,
+        report: &Report,
+    ) -> Result<Option<Bytes>, Failure> {
         document_of(
             setting,
             get(self.source, self.from, setting.1).await,
@@ -389,7 +397,12 @@ impl Buckets<'_> {
         )
     }
 
-    async fn copy(&self, setting: Setting, theirs: Bytes, report: &Report) -> Result<(), Failure> {
+    pub(super) async fn copy(
+        &self,
+        setting: Setting,
+        theirs: Bytes,
+        report: &Report,
+    ) -> Result<(), Failure> {
         if self.is_dry_run {
             return Ok(());
         }
@@ -432,7 +445,11 @@ fn document_of(
     }
 }
 
-async fn get(client: &CliClient, bucket: &str, resource: &str) -> Result<Bytes, Failure> {
+pub(super) async fn get(
+    client: &CliClient,
+    bucket: &str,
+    resource: &str,
+) -> Result<Bytes, Failure> {
     let call = ClientCall::new(Method::GET)
         .bucket(bucket)
         .query(resource, "");
@@ -470,7 +487,7 @@ pub fn is_not_offered(failure: &Failure) -> bool {
         .is_some_and(|code| codes.contains(&code))
 }
 
-fn parsed(document: &[u8]) -> Option<Element> {
+pub(super) fn parsed(document: &[u8]) -> Option<Element> {
     std::str::from_utf8(document).ok().and_then(Element::parse)
 }
 
@@ -500,6 +517,10 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
     fn sorted(mut element: Element) -> Element {
         element.text = element.text.trim().to_owned();
         element.children = element.children.into_iter().map(sorted).collect();
+        // minikv shows this default, and MinIO omits it.
+        element
+            .children
+            .retain(|child| child.name != "BucketKeyEnabled" || child.text != "false");
         element
             .children
             .sort_by_cached_key(|child| format!("{child:?}"));

@@ -16,8 +16,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName, Method};
 use md5::{Digest, Md5};
 use minikv_base::env::clock;
+use minikv_base::types::preserved::Preserved;
 use minikv_model::object::checksum::Algorithm;
 use minikv_model::object::etag::{unhex, unquoted};
+use minikv_model::object::import::{self, ImportRequest};
 use minikv_service::outbound::xml::Element;
 use tokio::sync::Semaphore;
 
@@ -117,6 +119,7 @@ pub struct Transfer<'a> {
     pub uploads: &'a OpenUploads,
     pub progress: ProgressCallback,
     pub attributes: SourceAttributes<'a>,
+    pub preserves: bool,
 }
 
 impl Transfer<'_> {
@@ -131,10 +134,16 @@ impl Transfer<'_> {
             // Send the delete only once, because a retry would add a second marker. Also check the
             // current object, because a marker would hide one that was just written at the
             // destination.
-            let call = ClientCall::new(Method::DELETE)
+            let mut call = ClientCall::new(Method::DELETE)
                 .bucket(self.into)
                 .key(key)
                 .once();
+            if self.preserves {
+                call = call.header(
+                    import::HEADER,
+                    self.import_header(version, &HeaderMap::new())?,
+                );
+            }
             let call = match current {
                 Current::Object { etag } => call.header("if-match", format!("\"{etag}\"")),
                 Current::Nothing => {
@@ -228,7 +237,8 @@ impl Transfer<'_> {
         };
         let mut put = ClientCall::new(Method::PUT)
             .bucket(self.into)
-            .key(place.key);
+            .key(place.key)
+            .header(import::HEADER, self.import_header(place.version, &head)?);
         if let Some(md5) = md5 {
             put = put.header("content-md5", BASE64.encode(md5));
         }
@@ -241,6 +251,28 @@ impl Transfer<'_> {
             etag: etag_of(&answer),
             bytes: seen.bytes,
         }))
+    }
+
+    /// The import header of the write that creates the copy. `source` holds the version's headers.
+    pub fn import_header(&self, version: &Version, source: &HeaderMap) -> Result<String, Failure> {
+        if !self.preserves {
+            return Ok(ImportRequest::Copy.to_string());
+        }
+        let request = ImportRequest::preserve(Preserved {
+            id: (!version.is_null()).then(|| version.id.clone()),
+            // A null version may have been replaced since it was listed.
+            modified_ms: if version.is_null() {
+                headers::modified_ms(source, version.modified_ms)
+            } else {
+                version.modified_ms
+            },
+            etag: Some(etag_of(source)).filter(|etag| !etag.is_empty()),
+            ..Preserved::default()
+        });
+        request.map(|request| request.to_string()).map_err(|error| {
+            Failure::new(Exit::Failure, error.to_string())
+                .fix("import this bucket without --preserve")
+        })
     }
 
     /// The MD5 of what the source sends.
@@ -261,6 +293,9 @@ impl Transfer<'_> {
     ) -> Result<HeaderMap, Failure> {
         let modified = headers::modified_ms(source, place.version.modified_ms);
         let mut wanted = headers::to_store(source, modified);
+        if self.preserves {
+            headers::for_preserving(source, &mut wanted);
+        }
         self.attributes(place, source).await?.add_to(&mut wanted);
         Ok(wanted)
     }

@@ -34,8 +34,9 @@ use super::condition_values::{CallFacts, ObjectContext};
 use super::permit::AccessTarget;
 use super::policy::{Policy, PolicyCaller, PolicyKind, PolicyQuery, PolicyVerdict, Resource};
 use super::principal::{PrincipalRole, account_number};
+use crate::object::encryption::EncryptionError;
 use crate::object::encryption::keys::{MasterKey, MasterKeyId};
-use crate::object::encryption::ring::KeyRing;
+use crate::object::encryption::ring::{KeyRing, LOCKED};
 
 /// Maximum size of a token's body in bytes. Its base64 encoding must leave space for other headers
 /// (`s3::header_rules`).
@@ -224,7 +225,14 @@ pub fn open(
     let bytes = BASE64URL.decode(token).map_err(|_| invalid())?;
     let (master, rest) = bytes.split_first_chunk::<ID_BYTES>().ok_or_else(invalid)?;
     let (tag, text) = rest.split_at_checked(MAC_BYTES).ok_or_else(invalid)?;
-    let master = ring.master(MasterKeyId(*master)).ok_or_else(invalid)?;
+    let id = MasterKeyId(*master);
+    let master = &ring.for_credentials(id).ok_or_else(|| {
+        if ring.is_locked(&EncryptionError::MasterMissing { id, name: None }) {
+            AuthError::Unavailable(LOCKED.to_owned())
+        } else {
+            invalid()
+        }
+    })?;
     // The body names the key that verifies it. Trust nothing else in the body until it is verified.
     let body: Body = serde_json::from_slice(text).map_err(|_| invalid())?;
     let parent = parent(&body.parent);

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::error::ConfigError;
 use super::users::is_access_key;
-use super::{Config, IpNetwork, ListenAddr, ServerRole, TlsMode};
+use super::{Config, IpNetwork, ListenAddr, ServerRole, TlsMode, weak_root};
 use crate::object::origin::is_address;
 
 /// Minimum length of a secret key when the server listens on a non-loopback address.
@@ -47,6 +47,10 @@ const WELL_KNOWN: &[&str] = &[
 
 /// Whether a server may start with these settings.
 pub fn startable(config: &Config) -> Result<(), ConfigError> {
+    startable_with(config, false)
+}
+
+pub(super) fn startable_with(config: &Config, allows_weak_root: bool) -> Result<(), ConfigError> {
     if config.data_dir.as_os_str().is_empty() {
         return Err(ConfigError::EmptyDataDir);
     }
@@ -71,7 +75,9 @@ pub fn startable(config: &Config) -> Result<(), ConfigError> {
             if secret.expose().is_empty() {
                 return Err(ConfigError::EmptySecret);
             }
-            root_credentials(config, access, secret.expose())?;
+            if !allows_weak_root {
+                root_credentials(config, access, secret.expose())?;
+            }
         }
     }
     for name in &config.domains {
@@ -284,7 +290,7 @@ pub fn root_credentials(
     access_key: &str,
     secret_key: &str,
 ) -> Result<(), ConfigError> {
-    strong_enough(config, "root credentials", access_key, secret_key)
+    strong_enough(config, weak_root::ROOT, access_key, secret_key)
 }
 
 /// Rejects weak credentials if any listen address is not loopback. `whose` identifies a user by

@@ -116,7 +116,8 @@ pub enum ConfigError {
     #[error("root-secret-key is empty; set a secret of at least 8 characters")]
     EmptySecret,
     #[error(
-        "{setting} = {addr} can be reached from other machines, and the {whose} are weak: {why}. Use a secret of at least 8 characters that is not a well-known default (set MINIKV_ROOT_SECRET_KEY, or set no credentials to have random ones generated), or listen on 127.0.0.1"
+        "{setting} = {addr} can be reached from other machines, and the {whose} are weak: {why}. Use a secret of at least 8 characters that is not a well-known default (set MINIKV_ROOT_SECRET_KEY, or set no credentials to have random ones generated), or listen on 127.0.0.1{}",
+        super::weak_root::hint(whose)
     )]
     WeakCredentials {
         setting: &'static str,

@@ -21,6 +21,7 @@ pub mod environment;
 pub mod error;
 pub mod example;
 pub mod home;
+pub mod kms;
 pub mod kubernetes;
 pub mod minio;
 pub mod network;
@@ -29,10 +30,12 @@ pub mod role;
 pub mod settings;
 pub mod size;
 pub mod sources;
+pub mod targets;
 pub mod telemetry;
 pub mod text_file;
 pub mod users;
 pub mod value;
+pub mod weak_root;
 
 #[cfg(test)]
 mod tests;
@@ -203,7 +206,7 @@ documented! {
         /// File with the master keys for server-side encryption. `minikv key add` creates one.
         ///
         /// The default is keyring.toml in the data directory, created on first start. In that case, a stolen disk contains both the data
-        /// and its keys.
+        /// and its keys, unless a KMS protects them (docs/key-management.md).
         pub keyring: Option<PathBuf>,
         /// Accepts SSE-C keys over plain HTTP, where others on the network can read them. For testing only.
         pub sse_c_over_http: bool,

@@ -18,11 +18,14 @@ use toml::{Table, Value};
 use super::drives::{self, DriveSettings};
 use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
+use super::kms::{self, KmsSettings};
 use super::nearest::nearest;
 use super::provider::ProviderDefinition;
 use super::settings::{SECTIONS, Setting, settings};
 use super::telemetry::{self, Telemetry};
-use super::{Config, ServerRole, check, home, kubernetes, minio, role, text_file, users};
+use super::{
+    Config, ServerRole, check, home, kubernetes, minio, role, text_file, users, weak_root,
+};
 use crate::object::text::Syntax;
 
 const ACCEPT_DATA_LOSS: &str = "MINIKV_ACCEPT_DATA_LOSS";
@@ -30,6 +33,7 @@ const ACCEPT_DATA_LOSS: &str = "MINIKV_ACCEPT_DATA_LOSS";
 /// minikv variables that are not settings.
 const OTHER_VARIABLES: &[&str] = &[
     ACCEPT_DATA_LOSS,
+    weak_root::VARIABLE,
     "MINIKV_BACKUP_ACCESS_KEY",
     "MINIKV_BACKUP_ENDPOINT",
     "MINIKV_BACKUP_SECRET_KEY",
@@ -147,20 +151,34 @@ pub fn load(
     }
     let mut drives =
         minio::drives::apply(&given.directories, environment, &mut config, &mut origins)?;
-    drives.accept_data_loss = given.accept_data_loss || accepts_data_loss(environment)?;
+    drives.accept_data_loss =
+        given.accept_data_loss || is_on(environment, ACCEPT_DATA_LOSS, "accept-data-loss")?;
     if config.role == ServerRole::Node {
         drives.paths = drives::paths_of(&config, environment)?;
     }
     if !drives.hold_data_dir {
         drives::check_apart(&config.data_dir, &drives.paths)?;
     }
-    check::startable(&config)?;
+    let allows_weak_root = is_on(environment, weak_root::VARIABLE, weak_root::KEY)?;
+    if allows_weak_root {
+        let origin = SettingOrigin::Variable(weak_root::VARIABLE.to_owned());
+        origins.insert(weak_root::KEY, origin);
+    }
+    check::startable_with(&config, allows_weak_root)?;
     warnings.extend(role::check(&config, &origins)?);
     let origin = origins
         .get("otlp-endpoint")
         .unwrap_or(&SettingOrigin::Default);
     let endpoint = config.otlp_endpoint.as_deref();
     let telemetry = telemetry::read(endpoint, origin, environment, &mut warnings)?;
+    KmsSettings::read(
+        environment,
+        config
+            .keyring
+            .as_ref()
+            .is_some_and(|path| !path.as_os_str().is_empty()),
+    )?;
+    warnings.extend(minio::notify::read(environment, &config).warnings);
     let providers = if ours.in_file.contains("users") {
         Vec::new()
     } else {
@@ -176,12 +194,13 @@ pub fn load(
     })
 }
 
-fn accepts_data_loss(environment: &Environment) -> Result<bool, ConfigError> {
-    let text = environment.get(ACCEPT_DATA_LOSS).unwrap_or("false");
+/// Reads a boolean variable that is not a setting. An error calls it `key`.
+fn is_on(environment: &Environment, variable: &str, key: &str) -> Result<bool, ConfigError> {
+    let text = environment.get(variable).unwrap_or("false");
     boolean(text).ok_or_else(|| ConfigError::BadValue {
-        key: "accept-data-loss".to_owned(),
+        key: key.to_owned(),
         value: format!("`{text}`"),
-        origin: SettingOrigin::Variable(ACCEPT_DATA_LOSS.to_owned()),
+        origin: SettingOrigin::Variable(variable.to_owned()),
         what: "it must be true or false".to_owned(),
     })
 }
@@ -442,7 +461,10 @@ fn likely_mistakes(environment: &Environment) -> Vec<String> {
     let ours: Vec<String> = settings.map(Setting::variable).collect();
     let known = |name: &str| {
         let plain = name.strip_suffix("_FILE").unwrap_or(name);
-        ours.iter().any(|v| v == plain) || OTHER_VARIABLES.contains(&name)
+        ours.iter().any(|v| v == plain)
+            || OTHER_VARIABLES.contains(&name)
+            || plain == kms::PREVIOUS_STATIC_KEY
+            || name.starts_with(kms::VAULT_PREFIX)
     };
     let unknown = environment
         .starting_with("MINIKV_")

@@ -4,9 +4,8 @@
 //!   rule   arn:minikv:sqs::hooks:webhook     s3:ObjectCreated:*      prefix in/      suffix .jpg      since TOKEN
 //! ```
 //! Always true:
-//! * a change matches at most one rule of a bucket, because overlapping rules are rejected, as in
-//!   AWS;
-//! * a rule cannot subscribe to an event that minikv never emits;
+//! * overlapping rules are rejected, as in AWS, unless a target has MinIO's format (`minio_event`);
+//! * every rule subscribes to an event that minikv emits;
 //! * a rule reports only changes made after it was put (`since`).
 //!
 //! Elsewhere: the event format (`s3_event`), the rules' XML (`s3::notification`), delivery
@@ -18,14 +17,16 @@ use bytes::Bytes;
 use minikv_base::types::{FeedToken, KeyChange};
 use prost::Message;
 
+use super::minio_event;
 use super::record::RecordError;
 use super::s3_event::EventName;
+use super::target_kind::TargetKind;
 
 const MAX_RULES: usize = 100;
 /// Maximum length of an ID, prefix or suffix.
 const MAX_LENGTH: usize = 1024;
 
-const ALL: [EventName; 9] = [
+pub(super) const ALL: [EventName; 9] = [
     EventName::Put,
     EventName::Copy,
     EventName::Post,
@@ -57,7 +58,7 @@ pub struct NotificationRule {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotificationRuleError {
     #[error(
-        "The ARN {0} does not identify a target: use arn:minikv:sqs::NAME:webhook, where NAME is a target listed by `minikv target ls`"
+        "The ARN {0} does not identify a target: use arn:minikv:sqs::NAME:TYPE, where NAME is a target listed by `minikv target ls`, and TYPE is webhook, kafka, nats, amqp, redis or mqtt"
     )]
     Arn(String),
     #[error("The event {0} is not supported for notifications{1}")]
@@ -117,15 +118,18 @@ pub fn is_target_name(name: &str) -> bool {
 }
 
 impl NotificationRule {
-    /// The name of the target: `arn:minikv:sqs:REGION:NAME:webhook`, or the same with `minio`. The region may be left out.
+    /// The target of `arn:minikv:sqs:REGION:NAME:TYPE`, or the same with `minio`: `NAME` for a
+    /// webhook, and `NAME:TYPE` for a broker. The region may be left out.
     pub fn target(&self) -> Result<&str, NotificationRuleError> {
         let mut parts = self.arn.split(':');
         let mut next = || parts.next().unwrap_or_default();
         let (arn, store, kind) = (next(), next(), next());
         let (_region, name, form) = (next(), next(), next());
         let is_ours = arn == "arn" && ["minikv", "minio"].contains(&store) && kind == "sqs";
-        match parts.next() {
-            None if is_ours && form == "webhook" && is_target_name(name) => Ok(name),
+        let is_valid = is_ours && is_target_name(name) && parts.next().is_none();
+        match TargetKind::parse(form).filter(|_| is_valid) {
+            Some(TargetKind::Webhook) => Ok(name),
+            Some(_) => Ok(&self.arn[self.arn.len() - name.len() - 1 - form.len()..]),
             _ => Err(NotificationRuleError::Arn(self.arn.clone())),
         }
     }
@@ -195,14 +199,21 @@ impl NotificationRule {
         same_start && same_end && ALL.iter().any(same_event)
     }
 
-    fn check(&self) -> Result<(), NotificationRuleError> {
+    fn check(&self, is_minio: bool) -> Result<(), NotificationRuleError> {
         self.target()?;
         let lengths = [Some(&self.id), self.prefix.as_ref(), self.suffix.as_ref()];
         if lengths.iter().flatten().any(|text| text.len() > MAX_LENGTH) {
             return Err(NotificationRuleError::TooLong);
         }
+        // By default, `mc event add` also subscribes to reads.
+        let sends_any = self.events.iter().any(|event| minio_event::is_sent(event));
         for event in &self.events {
-            if !ALL.iter().any(|known| known.is(event)) {
+            let is_accepted = if is_minio {
+                minio_event::is_sent(event) || (sends_any && minio_event::is_unsent(event))
+            } else {
+                ALL.iter().any(|known| known.is(event))
+            };
+            if !is_accepted {
                 return Err(NotificationRuleError::Event(
                     event.clone(),
                     instead_of(event),
@@ -232,16 +243,26 @@ pub fn replacing(before: &[NotificationRule], rules: &[NotificationRule]) -> Vec
 
 /// Rejects rules that AWS rejects, and rules that would never report anything.
 pub fn check(rules: &[NotificationRule]) -> Result<(), NotificationRuleError> {
+    check_with(rules, &|_| false)
+}
+
+/// Like `check`, but accepts what MinIO accepts for the rules whose target has MinIO's format.
+pub fn check_with(
+    rules: &[NotificationRule],
+    is_minio: &dyn Fn(&NotificationRule) -> bool,
+) -> Result<(), NotificationRuleError> {
     if rules.len() > MAX_RULES {
         return Err(NotificationRuleError::TooMany);
     }
     let mut ids = BTreeSet::new();
     for (number, rule) in rules.iter().enumerate() {
-        rule.check()?;
-        if !ids.insert(&rule.id) {
+        rule.check(is_minio(rule))?;
+        if !is_minio(rule) && !ids.insert(&rule.id) {
             return Err(NotificationRuleError::SameId(rule.id.clone()));
         }
-        if let Some(other) = rules[..number].iter().find(|other| other.overlaps(rule)) {
+        let conflicts =
+            |other: &&NotificationRule| !is_minio(rule) && !is_minio(other) && other.overlaps(rule);
+        if let Some(other) = rules[..number].iter().find(conflicts) {
             return Err(NotificationRuleError::Overlap(
                 other.id.clone(),
                 rule.id.clone(),
@@ -358,7 +379,7 @@ pub(crate) mod tests {
             "",
             "hooks",
             "arn:aws:sqs:us-east-1:1:queue",
-            "arn:minio:sqs::hooks:kafka",
+            "arn:minio:sqs::hooks:nsq",
             "arn:minio:sqs:::webhook",
             "arn:minio:sqs::a/b:webhook",
             "arn:minio:sqs::hooks:webhook:more",

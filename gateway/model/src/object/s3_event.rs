@@ -10,6 +10,7 @@
 
 use std::borrow::Cow;
 
+use minikv_base::types::preserved::Preserved;
 use minikv_base::types::{ChangeCause, ChangeKind, KeyChange};
 use serde_json::{Map, Value, json};
 
@@ -161,7 +162,8 @@ impl S3Event<'_> {
         }
         let requester = Requester::decode(&self.change.origin);
         let address = requester.address.map(|address| address.to_string());
-        if let Some(version) = self.version {
+        let preserved = Preserved::read(&self.change.origin).and_then(|preserved| preserved.id);
+        if let Some(version) = preserved.as_deref().or(self.version) {
             object["versionId"] = version.into();
         }
         json!({

@@ -10,9 +10,12 @@
 //! Always true:
 //! * a key is not used for encryption until a majority has it on disk, so losing one disk loses no
 //!   key;
-//! * keys are only ever added.
+//! * keys are only ever added;
+//! * a protected ring in group 0 gets no key in plain text, and its protection changes only after a
+//!   node has decrypted every key in the new form.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,9 +23,12 @@ use minikv_base::env::disk::DiskPath;
 use minikv_base::jobs::JobError;
 use minikv_cluster::kv::{Kv, KvError, SharedSecret};
 use minikv_model::object::encryption::ring::{KeyRing, RingError};
+use minikv_model::object::encryption::stored_ring::StoredRing;
 use minikv_service::ops::OpContext;
+use minikv_state::cluster_version::EXTERNAL_KMS;
 
-use crate::keyring::{self, FIRST_KEY, KeyringError, new_key};
+use crate::keyring::{self, KeyringError};
+use crate::kms::Kms;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Every node reads a changed ring from group 0 within this time.
@@ -44,101 +50,176 @@ pub enum SharedRingError {
     None,
 }
 
+/// The result of `synchronize`.
+pub(crate) struct Synchronized {
+    pub ring: StoredRing,
+    /// Why a change in this node's file is not part of `ring` yet.
+    pub postponed: Option<JobError>,
+}
+
 /// Returns the cluster's ring, merged with this node's keys. On return, the merged ring is stored
-/// on a majority of disks and in this node's file.
+/// on a majority of disks and in this node's file. Keys that a KMS protects stay locked.
 pub async fn share(kv: &Kv, data_dir: impl Into<DiskPath>) -> Result<KeyRing, SharedRingError> {
-    let path = keyring::file_in(&data_dir.into(), None);
+    without_kms(kv, Some(&data_dir.into())).await
+}
+
+/// Reads the cluster's ring, for a gateway. Keys that a KMS protects stay locked.
+pub async fn read(kv: &Kv) -> Result<KeyRing, SharedRingError> {
+    without_kms(kv, None).await
+}
+
+async fn without_kms(kv: &Kv, data_dir: Option<&DiskPath>) -> Result<KeyRing, SharedRingError> {
+    let kms = Kms::default();
+    let ring = synchronize(kv, data_dir, &kms).await?.ring;
+    Ok(kms.unlock(&ring).await)
+}
+
+/// Merges the rings of group 0 and of this node's file, and stores the result in both.
+pub(crate) async fn synchronize(
+    kv: &Kv,
+    data_dir: Option<&DiskPath>,
+    kms: &Kms,
+) -> Result<Synchronized, SharedRingError> {
+    let Some(data_dir) = data_dir else {
+        let ring = read_row(kv).await?.0.ok_or(SharedRingError::None)?;
+        return Ok(Synchronized {
+            ring,
+            postponed: None,
+        });
+    };
+    let file = keyring::file_in(data_dir, None);
     for _ in 0..8 {
-        let own = keyring::read(&path)?;
-        let found = kv.secret(SharedSecret::KEYRING).await?;
-        let shared = match found.revision {
-            0 => None,
-            _ => Some(parse(&found.value)?),
+        let own = keyring::read_stored(&file)?;
+        let (shared, revision) = read_row(kv).await?;
+        let mut ring = match shared.as_ref().or(own.as_ref()) {
+            Some(ring) => ring.clone(),
+            None => keyring::first_ring(&file, kms).await?,
         };
-        let mut ring = match (&shared, &own) {
-            (Some(shared), _) => shared.clone(),
-            (None, Some(own)) => own.clone(),
-            (None, None) => KeyRing::new(FIRST_KEY, new_key())?,
-        };
-        if let Some(own) = &own {
+        if let Some(own) = own.as_ref().filter(|own| **own != ring) {
             ring.merge(own);
         }
         if shared.as_ref() != Some(&ring) {
-            let text = Bytes::copy_from_slice(ring.text().as_bytes());
-            let written = kv.set_secret(SharedSecret::KEYRING, found.revision, text);
-            if !written.await? {
+            if let Some(shared) = shared {
+                if let Err(why) = prepare(kv, kms, &shared, &mut ring).await {
+                    return Ok(Synchronized {
+                        ring: shared,
+                        postponed: Some(why),
+                    });
+                }
+            } else if ring.generation > 0 {
+                kv.require_version(EXTERNAL_KMS).await?;
+            }
+            if !write_row(kv, revision, &ring).await? {
                 continue;
             }
         }
-        if own.as_ref() != Some(&ring) {
-            keyring::change(&path, |there| Ok(with_keys_of(&ring, there)))?;
+        if own.as_ref() == Some(&ring) || keyring::replace(&file, own.as_ref(), &ring)? {
+            return Ok(Synchronized {
+                ring,
+                postponed: None,
+            });
         }
-        return Ok(ring);
     }
     Err(SharedRingError::Busy)
 }
 
-/// Reads the cluster's ring, for a gateway.
-pub async fn read(kv: &Kv) -> Result<KeyRing, SharedRingError> {
+/// Makes `new` safe to store in place of `old`.
+async fn prepare(
+    kv: &Kv,
+    kms: &Kms,
+    old: &StoredRing,
+    new: &mut StoredRing,
+) -> Result<(), JobError> {
+    fn postponed(cause: impl std::fmt::Display) -> JobError {
+        JobError::persistent(format!(
+            "the cluster does not use this node's changed key ring yet: {cause}"
+        ))
+    }
+    if new.generation != old.generation {
+        kv.require_version(EXTERNAL_KMS).await.map_err(postponed)?;
+        kms.verify(new).await.map_err(postponed)?;
+    }
+    kms.apply_protection(new).await.map_err(postponed)
+}
+
+/// Gives the ring in group 0 the protection of `used`. A store keeps that row when it no longer
+/// shares its ring, for example after a restore from a cluster's backup.
+pub(crate) async fn protect_leftover(
+    kv: &Kv,
+    kms: &Kms,
+    used: &StoredRing,
+) -> Result<(), JobError> {
+    while let (Some(old), revision) = read_row(kv).await.map_err(job_error)?
+        && old.generation < used.generation
+    {
+        let mut new = old.clone();
+        new.adopt_protection(used);
+        prepare(kv, kms, &old, &mut new).await?;
+        write_row(kv, revision, &new).await?;
+    }
+    Ok(())
+}
+
+/// The ring in group 0, and its revision.
+async fn read_row(kv: &Kv) -> Result<(Option<StoredRing>, u64), SharedRingError> {
     let found = kv.secret(SharedSecret::KEYRING).await?;
-    match found.revision {
-        0 => Err(SharedRingError::None),
-        _ => Ok(parse(&found.value)?),
+    if found.revision == 0 {
+        return Ok((None, 0));
     }
-}
-
-/// The new content of the file. A key that `minikv key` has just added stays in the file, and is
-/// used once the next round has merged it into group 0.
-fn with_keys_of(shared: &KeyRing, file: Option<KeyRing>) -> KeyRing {
-    let mut both = shared.clone();
-    if let Some(file) = &file {
-        both.merge(file);
-    }
-    both
-}
-
-fn parse(text: &[u8]) -> Result<KeyRing, RingError> {
-    let text = std::str::from_utf8(text)
+    let text = std::str::from_utf8(&found.value)
         .map_err(|_| RingError::Form("it is not valid UTF-8".to_owned()))?;
-    KeyRing::parse(text)
+    Ok((Some(StoredRing::parse(text)?), found.revision))
+}
+
+async fn write_row(kv: &Kv, revision: u64, ring: &StoredRing) -> Result<bool, KvError> {
+    let text = Bytes::copy_from_slice(ring.text().as_bytes());
+    kv.set_secret(SharedSecret::KEYRING, revision, text).await
+}
+
+fn job_error(error: SharedRingError) -> JobError {
+    match error {
+        SharedRingError::Store(error) => error.into(),
+        error => JobError::persistent(error),
+    }
 }
 
 /// Keeps the file, group 0 and the running server in sync. `data_dir` is `None` for a gateway.
 pub async fn follow(kv: Kv, data_dir: Option<PathBuf>, ops: OpContext, used: KeyRing) {
-    follow_in(kv, data_dir.map(DiskPath::from), ops, used).await;
+    follow_in(kv, data_dir.map(DiskPath::from), ops, used, Arc::default()).await;
 }
 
-/// Like [`follow`], but on any disk.
+/// Like [`follow`], but on any disk, and unlocks the keys once the KMS is available.
 pub(crate) async fn follow_in(
     kv: Kv,
     data_dir: Option<DiskPath>,
     ops: OpContext,
     mut used: KeyRing,
+    kms: Arc<Kms>,
 ) {
     let job = kv.jobs().register("key-ring");
+    let mut stored = used.stored();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let shared = match &data_dir {
-            Some(dir) => share(&kv, dir).await,
-            None => read(&kv).await,
-        };
-        if shared.is_ok() {
-            job.succeeded();
-        }
-        match shared {
-            Ok(ring) if ring != used => {
-                // All nodes must be able to decrypt with the new keys before any node encrypts with
-                // them.
-                ops.replace_ring(used.opening(&ring));
-                tokio::time::sleep(PROPAGATION).await;
-                tracing::info!("using the changed key ring");
-                ops.replace_ring(ring.clone());
-                used = ring;
+        match synchronize(&kv, data_dir.as_ref(), &kms).await {
+            Ok(Synchronized { ring, postponed }) => {
+                stored = ring;
+                job.report(postponed.map_or(Ok(()), Err));
             }
-            Ok(_) => {}
-            Err(SharedRingError::Store(error)) => job.failed(error),
-            Err(error) => job.failed(JobError::persistent(error)),
+            Err(error) => job.failed(job_error(error)),
         }
+        let ring = kms.unlock(&stored).await;
+        if ring == used {
+            continue;
+        }
+        if used.stored().first_missing(&stored).is_some() {
+            // All nodes must be able to decrypt with the new keys before any node encrypts with
+            // them.
+            ops.replace_ring(used.opening(&ring));
+            tokio::time::sleep(PROPAGATION).await;
+        }
+        tracing::info!("using the changed key ring");
+        ops.replace_ring(ring.clone());
+        used = ring;
     }
 }
 
@@ -149,6 +230,7 @@ mod tests {
     use minikv_node::{Node, NodeOptions};
 
     use super::*;
+    use crate::keyring::new_key;
 
     /// `minikv key add` may run between two reads of the file. Its key is kept, but is not used
     /// until group 0 has it.
@@ -167,7 +249,9 @@ mod tests {
             })
         };
         let added = add("payroll").unwrap();
-        assert_eq!(with_keys_of(&first, Some(added.clone())), added);
+        let (file, outdated) = (DiskPath::from(path.clone()), first.stored());
+        assert!(!keyring::replace(&file, Some(&outdated), &outdated).unwrap());
+        assert_eq!(read(&kv).await.unwrap(), first);
         let shared = share(&kv, dir.path()).await.unwrap();
         assert_eq!(shared, added);
         assert_eq!(read(&kv).await.unwrap(), shared);

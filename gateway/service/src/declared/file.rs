@@ -7,7 +7,7 @@ use std::path::Path;
 use minikv_model::config::{Environment, text_file};
 use minikv_model::object::text::Syntax;
 
-use super::{DeclaredKey, DeclaredState};
+use super::{DeclaredKey, DeclaredState, DeclaredTarget};
 
 pub fn read(path: &Path, environment: &Environment) -> Result<DeclaredState, String> {
     let text = text_file::read(path, Syntax::Toml)
@@ -16,6 +16,10 @@ pub fn read(path: &Path, environment: &Environment) -> Result<DeclaredState, Str
     for key in &mut state.keys {
         read_secret(key, path, environment)
             .map_err(|why| format!("{}: access key {}: {why}", path.display(), key.access_key))?;
+    }
+    for target in &mut state.targets {
+        read_options(target, path, environment)
+            .map_err(|why| format!("{}: target {}: {why}", path.display(), target.name))?;
     }
     Ok(state)
 }
@@ -51,23 +55,53 @@ fn read_secret(
         key.secret_file.take(),
     ) {
         (secret, None, None) => secret,
-        (None, Some(name), None) => {
-            let found = environment
-                .get_or_file(&name)
-                .map_err(|error| error.to_string())?;
-            Some(
-                found
-                    .ok_or("the variable that secret-env names is not set")?
-                    .0,
-            )
-        }
-        (None, None, Some(file)) => {
-            let path = document.with_file_name(file);
-            let text = text_file::read(&path, Syntax::Plain)
-                .map_err(|cause| format!("cannot read {}: {cause}", path.display()))?;
-            Some(text.trim_end_matches(['\r', '\n']).to_owned())
-        }
+        (None, Some(name), None) => Some(read_variable(&name, "secret-env", environment)?),
+        (None, None, Some(file)) => Some(read_file(&file, document)?),
         _ => return Err("specify only one of secret, secret-env and secret-file".to_owned()),
     };
     Ok(())
+}
+
+fn read_options(
+    target: &mut DeclaredTarget,
+    document: &Path,
+    environment: &Environment,
+) -> Result<(), String> {
+    let mut values = Vec::new();
+    for (option, name) in std::mem::take(&mut target.options_env) {
+        let field = format!("options-env.{option}");
+        values.push((option, read_variable(&name, &field, environment)?));
+    }
+    for (option, file) in std::mem::take(&mut target.options_file) {
+        values.push((option, read_file(&file, document)?));
+    }
+    for (option, value) in values {
+        if value.is_empty() {
+            return Err(format!("the file for the option {option} is empty"));
+        }
+        if target
+            .options
+            .get_or_insert_default()
+            .insert(option.clone(), value)
+            .is_some()
+        {
+            return Err(format!("the option {option} is specified twice"));
+        }
+    }
+    Ok(())
+}
+
+fn read_variable(name: &str, field: &str, environment: &Environment) -> Result<String, String> {
+    match environment.get_or_file(name) {
+        Ok(Some((value, _))) => Ok(value),
+        Ok(None) => Err(format!("the variable that {field} names is not set")),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn read_file(file: &str, document: &Path) -> Result<String, String> {
+    let path = document.with_file_name(file);
+    let text = text_file::read(&path, Syntax::Plain)
+        .map_err(|cause| format!("cannot read {}: {cause}", path.display()))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }

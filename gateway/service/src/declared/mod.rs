@@ -13,6 +13,7 @@ pub use bucket::{
     DeclaredVersioning,
 };
 use minikv_model::auth::policy::Dialect;
+use minikv_model::config::targets::TargetOptions;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use values::{DeclaredQuota, DeclaredRateLimits, TenantName};
@@ -35,6 +36,26 @@ pub struct DeclaredState {
     pub keys: Vec<DeclaredKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<DeclaredBucket>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub targets: Vec<DeclaredTarget>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct DeclaredTarget {
+    pub name: String,
+    pub url: String,
+    /// The tenants that may use the target. Empty: all of them.
+    pub tenants: Option<Vec<String>>,
+    /// Secrets are never exported.
+    #[serde(default, deserialize_with = "values::options")]
+    pub options: Option<TargetOptions>,
+    /// Options, and the variables that hold their values. Valid only in a file.
+    #[serde(default, skip_serializing_if = "TargetOptions::is_empty")]
+    pub options_env: TargetOptions,
+    /// Options, and the files that hold their values. Valid only in a file.
+    #[serde(default, skip_serializing_if = "TargetOptions::is_empty")]
+    pub options_file: TargetOptions,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]

@@ -1,11 +1,15 @@
 //! Values that several kinds of declared items share.
 
+use std::collections::BTreeMap;
+
 use minikv_cluster::kv::TenantRates;
 use minikv_model::config::size::parse_size;
+use minikv_model::config::targets::TargetOptions;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use crate::store::Limit;
 use crate::tenancy::rates::{BandwidthTooLow, RateChange};
@@ -112,4 +116,20 @@ pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>,
 /// Replaces the parser's error, which would quote the value.
 pub(super) fn secret<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     Option::deserialize(from).map_err(|_| Error::custom("a secret must be enclosed in quotes"))
+}
+
+/// Accepts booleans and whole numbers without quotes.
+pub(super) fn options<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<TargetOptions>, D::Error> {
+    let text = |(name, value)| match value {
+        Value::String(text) => Ok((name, text)),
+        value if value.is_boolean() || value.is_u64() => Ok((name, value.to_string())),
+        _ => Err(Error::custom(format!(
+            "the option {name} must be enclosed in quotes"
+        ))),
+    };
+    Option::<BTreeMap<String, Value>>::deserialize(from)?
+        .map(|options| options.into_iter().map(text).collect())
+        .transpose()
 }

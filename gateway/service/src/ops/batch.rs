@@ -108,8 +108,8 @@ impl<'a> Batch<'a> {
         puts: &[(usize, PlainPut<'_>)],
     ) -> Vec<(usize, Result<Revision, OpError>)> {
         match self.buckets.get(bucket) {
-            Some(bucket) => plain_values::put(bucket, puts).await,
-            None => Vec::new(),
+            Some(bucket) if !self.ctx.auto_encryption() => plain_values::put(bucket, puts).await,
+            _ => Vec::new(),
         }
     }
 

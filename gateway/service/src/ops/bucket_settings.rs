@@ -131,12 +131,16 @@ pub(super) fn check_master_key(
     ctx: &OpContext,
     default: Option<&BucketDefault>,
 ) -> Result<(), OpError> {
-    match default.map(|default| &default.method) {
-        None => {}
-        Some(DefaultMethod::S3) => drop(ctx.ring().current()?),
-        Some(DefaultMethod::Kms(key)) => drop(ctx.ring().kms(key.as_deref())?),
+    let ring = ctx.ring();
+    let found = match default.map(|default| &default.method) {
+        None => return Ok(()),
+        Some(DefaultMethod::S3) => ring.current(),
+        Some(DefaultMethod::Kms(key)) => ring.kms(key.as_deref()),
+    };
+    match found {
+        Err(error) if !ring.is_locked(&error) => Err(error.into()),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Replaces the encryption configuration.

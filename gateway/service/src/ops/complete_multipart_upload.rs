@@ -14,6 +14,7 @@ use minikv_model::object::compression::Compression;
 use minikv_model::object::encryption::Guard;
 use minikv_model::object::encryption::keys::CustomerKey;
 use minikv_model::object::etag;
+use minikv_model::object::import::mark_tags;
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::ObjectRecord;
 
@@ -151,7 +152,10 @@ async fn attempt(
         etag: etag.clone(),
         size: stored,
         meta: object.encode(),
-        tags: record.acl.encode_with(&record.tags),
+        tags: mark_tags(
+            record.acl.encode_with(&record.tags),
+            bucket.import().request().is_some(),
+        ),
         // The core keeps the lock with the upload.
         lock: Lock::default(),
         ttl: None,

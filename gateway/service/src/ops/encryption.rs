@@ -2,7 +2,7 @@
 //!
 //! Always true:
 //! * a request gets the encryption it specifies, or an error; if it specifies none, it gets the
-//!   bucket's default;
+//!   bucket's default, or else SSE-KMS if auto-encryption is on;
 //! * a client key (SSE-C) is required if the object needs one, and rejected otherwise;
 //! * random keys and salts are generated here, fresh for each write attempt; `object/encryption` is
 //!   pure.
@@ -12,7 +12,7 @@ use minikv_model::object::encryption::keys::{
     CustomerKey, DataKey, GuardKey, KeySalt, MasterKeyId,
 };
 use minikv_model::object::encryption::pieces::Sealer;
-use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::encryption::ring::{KeyRing, LOCKED};
 use minikv_model::object::encryption::{
     BucketDefault, DefaultMethod, Encryption, EncryptionError, Guard, KmsGuard, RequestedEncryption,
 };
@@ -93,13 +93,17 @@ fn chosen(
     asked: &RequestedEncryption,
 ) -> Result<Option<Guard>, OpError> {
     let ring = ctx.ring();
-    let s3 = || -> Result<Guard, EncryptionError> {
-        let master = ring.current()?.newest().id();
+    let s3 = || -> Result<Guard, OpError> {
+        let master = ring
+            .current()
+            .map_err(|error| key_error(&ring, error))?
+            .newest()
+            .id();
         Ok(Guard::S3 { master })
     };
     let kms = |key: Option<&str>, context: &str, bucket_key: Option<bool>| {
-        let named = ring.kms(key)?;
-        Ok::<_, EncryptionError>(Guard::Kms(KmsGuard {
+        let named = ring.kms(key).map_err(|error| key_error(&ring, error))?;
+        Ok::<_, OpError>(Guard::Kms(KmsGuard {
             name: named.name.clone(),
             master: named.newest().id(),
             context: context.to_owned(),
@@ -122,6 +126,7 @@ fn chosen(
             kms(asked.key.as_deref(), &asked.context, bucket_key)?
         }
         RequestedEncryption::Nothing => match bucket.default_encryption()? {
+            None if ctx.auto_encryption() => kms(None, "", None)?,
             None => return Ok(None),
             Some(BucketDefault { method, bucket_key }) => match method {
                 DefaultMethod::S3 => s3()?,
@@ -159,7 +164,7 @@ fn holder<'a>(
     ring: &'a KeyRing,
     guard: &Guard,
     customer: Option<&'a CustomerKey>,
-) -> Result<GuardKey<'a>, EncryptionError> {
+) -> Result<GuardKey<'a>, OpError> {
     let master = |id: MasterKeyId, name: Option<&String>| {
         let found = ring.master(id).map(GuardKey::Master);
         found.ok_or_else(|| EncryptionError::MasterMissing {
@@ -167,12 +172,22 @@ fn holder<'a>(
             name: name.cloned(),
         })
     };
-    match (guard, customer) {
+    let key = match (guard, customer) {
         (Guard::Customer, Some(key)) => Ok(GuardKey::Customer(key)),
         (Guard::Customer, None) => Err(EncryptionError::KeyNeeded),
         (_, Some(_)) => Err(EncryptionError::NotApplicable),
         (Guard::S3 { master: id }, None) => master(*id, None),
         (Guard::Kms(kms), None) => master(kms.master, Some(&kms.name)),
+    };
+    key.map_err(|error| key_error(ring, error))
+}
+
+/// A locked key is a temporary failure, so that clients and replication try again.
+fn key_error(ring: &KeyRing, error: EncryptionError) -> OpError {
+    if ring.is_locked(&error) {
+        OpError::Unavailable(LOCKED.to_owned())
+    } else {
+        error.into()
     }
 }
 

@@ -4,13 +4,14 @@
 use bytes::Bytes;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
+use minikv_model::auth::request_import::ImportFacts;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 
 use crate::ops::list_details::{ListedDetails, details_of};
 use crate::ops::list_objects::{page_size, text};
 use crate::ops::version::listed_record_of;
 use crate::ops::{OpContext, OpError, VersionName, authorize};
-use crate::store::{ListItem, ListRequest, VersionSelector, Versioning};
+use crate::store::{ListItem, ListRequest, VersionId, VersionSelector, Versioning};
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -63,7 +64,7 @@ pub struct VersionsReply {
     pub prefixes: Vec<Bytes>,
     /// The key and version after which the next page starts. In a versioned bucket, a null version
     /// is identified by its ID rather than by `null`, because `null` would no longer resolve if the
-    /// version were deleted before the next page is requested.
+    /// version were deleted before the next page is requested. The same applies to a preserved ID.
     pub next: Option<(String, Option<VersionName>)>,
 }
 
@@ -72,6 +73,15 @@ pub async fn list_object_versions(
     caller: &Caller,
     request: ListVersions,
 ) -> Result<VersionsReply, OpError> {
+    Ok(list_versions_with_imports(ctx, caller, request).await?.0)
+}
+
+/// Also returns what each listed version has from an import.
+pub async fn list_versions_with_imports(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: ListVersions,
+) -> Result<(VersionsReply, Vec<Option<Box<ImportFacts>>>), OpError> {
     let bucket = authorize::open(
         ctx,
         caller,
@@ -89,7 +99,7 @@ pub async fn list_object_versions(
         next: None,
     };
     if page.lines == 0 {
-        return Ok(reply);
+        return Ok((reply, Vec::new()));
     }
     let key_marker = request.key_marker.unwrap_or_default();
     let version_marker = request
@@ -104,15 +114,19 @@ pub async fn list_object_versions(
     }
     let after_version = match VersionName::select(version_marker)? {
         VersionSelector::Current => None,
-        VersionSelector::Id(id) => Some(id),
-        // The core resumes a listing after a version ID, so the null version's ID must be looked
-        // up.
-        which @ VersionSelector::Null => {
+        // The core resumes a listing after an internal ID, so `null` and preserved IDs must be
+        // looked up.
+        which => {
             let store = bucket.store();
             let found = store.version(&bucket, key_marker.as_bytes(), &which).await;
-            found
-                .map_err(|error| OpError::kv(error, &bucket.name, &key_marker))?
-                .map(|version| version.id)
+            match found.map_err(|error| OpError::kv(error, &bucket.name, &key_marker))? {
+                Some(version) => Some(version.id),
+                None if which == VersionSelector::Null => None,
+                None => Some(version_marker.and_then(VersionId::parse).ok_or_else(|| {
+                    let message = "The key has no version with this ID. Use the NextVersionIdMarker of the previous page.";
+                    OpError::argument("version-id-marker", message)
+                })?),
+            }
         }
     };
     let scan = ListRequest {
@@ -129,7 +143,7 @@ pub async fn list_object_versions(
         .scan(&bucket, scan)
         .await
         .map_err(|error| OpError::kv(error, &bucket.name, ""))?;
-    let mut last = None;
+    let (mut last, mut imports) = (None, Vec::with_capacity(scanned.items.len()));
     for item in scanned.items {
         match item {
             ListItem::Prefix(prefix) => {
@@ -143,6 +157,7 @@ pub async fn list_object_versions(
                 let place = VersionName::of(version.id, alone);
                 last = Some((text(&version.key), Some(place)));
                 let details = request.with_details.then(|| details_of(&bucket, &version));
+                imports.push(ImportFacts::from_version(&version));
                 reply.versions.push(VersionLine {
                     details: details.transpose()?,
                     key: version.key,
@@ -160,5 +175,5 @@ pub async fn list_object_versions(
         }
     }
     reply.next = last.filter(|_| scanned.next.is_some());
-    Ok(reply)
+    Ok((reply, imports))
 }

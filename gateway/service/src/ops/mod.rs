@@ -51,6 +51,7 @@ mod object_lock;
 mod object_retention;
 mod plain_values;
 pub mod point_in_time;
+mod prepare_import;
 mod public_access;
 mod put_object;
 mod put_object_tagging;
@@ -60,6 +61,7 @@ mod rate_limits;
 mod reading;
 mod renew_object;
 pub mod replication;
+pub mod stored_secrets;
 mod transact;
 mod upload_part;
 mod upload_part_copy;
@@ -68,6 +70,7 @@ mod version_name;
 mod watch_objects;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use abort_multipart_upload::{AbortMultipartUpload, abort_multipart_upload};
 use authorize::GuardedStore;
@@ -114,7 +117,9 @@ pub use lifecycle::{Abort, get_bucket_lifecycle, put_bucket_lifecycle};
 pub use list_buckets::{BucketsPage, ListBuckets, all_buckets, list_buckets};
 pub use list_details::ListedDetails;
 pub use list_multipart_uploads::{ListUploads, UploadLine, UploadsReply, list_multipart_uploads};
-pub use list_object_versions::{ListVersions, VersionLine, VersionsReply, list_object_versions};
+pub use list_object_versions::{
+    ListVersions, VersionLine, VersionsReply, list_object_versions, list_versions_with_imports,
+};
 pub use list_objects::{ListObjects, ObjectLine, ObjectsReply, Start, list_objects};
 pub use list_parts::{ListParts, PartLine, PartsReply, list_parts};
 use minikv_model::auth::access_key::KeyStore;
@@ -130,6 +135,7 @@ pub use object_retention::{
 };
 use parking_lot::RwLock;
 pub(crate) use plain_values::{PlainPut, PlainValues};
+pub use prepare_import::prepare_import;
 pub use public_access::{explain_public_access, public_access, public_buckets};
 pub use put_object::{PutObject, PutReply, put_object};
 pub use put_object_tagging::put_object_tagging;
@@ -176,6 +182,7 @@ struct Inner {
     keys: Arc<KeyStore>,
     tokens: TokenKey,
     ring: SharedRing,
+    auto_encryption: AtomicBool,
     identities: Identities,
     federation: Federation,
     rules: lifecycle::LifecycleCache,
@@ -204,6 +211,7 @@ impl OpContext {
                 keys,
                 tokens,
                 ring,
+                auto_encryption: AtomicBool::new(false),
                 identities,
                 rules: lifecycle::LifecycleCache::default(),
                 logs: access_logs::AccessLogs::default(),
@@ -303,6 +311,16 @@ impl OpContext {
     /// Replaces the master keys. Calls in progress keep the old ones.
     pub fn replace_ring(&self, ring: KeyRing) {
         *self.inner.ring.write() = Arc::new(ring);
+    }
+
+    /// Sets whether SSE-KMS applies to buckets without a default encryption.
+    #[doc(hidden)]
+    pub fn set_auto_encryption(&self, is_on: bool) {
+        self.inner.auto_encryption.store(is_on, Ordering::Relaxed);
+    }
+
+    fn auto_encryption(&self) -> bool {
+        self.inner.auto_encryption.load(Ordering::Relaxed)
     }
 
     /// Ends all bucket watches, for shutdown.

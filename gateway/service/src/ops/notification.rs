@@ -4,13 +4,16 @@
 //! Always true: a new rule starts at the moment it is set, and an existing rule continues from its
 //! current position.
 
+use std::collections::BTreeSet;
+
 use minikv_cluster::kv::ORIGINS;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::object::notification::{NotificationRule, check, replacing};
+use minikv_model::object::notification::{NotificationRule, check_with, replacing};
 
 use crate::ops::bucket_settings::{change_settings, require_version, settings_of};
 use crate::ops::{OpContext, OpError, authorize};
+use crate::outbound::definition::Definition;
 use crate::tenancy::bucket::BucketRef;
 
 pub async fn get_bucket_notification(
@@ -37,15 +40,23 @@ pub async fn put_bucket_notification(
         ..rule.clone()
     };
     let mut rules: Vec<NotificationRule> = rules.iter().map(with_meaning).collect();
-    check(&rules)?;
+    // Limits the number of rules before their targets are read.
+    check_with(&rules, &|_| true)?;
     if exact_put {
         require_version(&bucket, ORIGINS).await?;
     }
     let failed = |error| OpError::kv(error, &bucket.name, "");
+    let mut minio_arns = BTreeSet::new();
     for rule in &rules {
         let target = rule.target()?;
-        let allowed = ctx.outbound().allows(target, bucket.tenant).await;
-        let allowed = allowed.map_err(failed)?;
+        let (definition, _) = ctx.outbound().definition(target).await.map_err(failed)?;
+        if definition
+            .as_ref()
+            .is_some_and(Definition::has_minio_format)
+        {
+            minio_arns.insert(rule.arn.clone());
+        }
+        let allowed = definition.map(|known| known.tenants.allows(bucket.tenant));
         if allowed == Some(false) {
             return Err(OpError::argument(
                 "Queue",
@@ -67,6 +78,7 @@ pub async fn put_bucket_notification(
             ));
         }
     }
+    check_with(&rules, &|rule| minio_arns.contains(&rule.arn))?;
     if !rules.is_empty() {
         let now = bucket.store().kv().feed_now().await.map_err(failed)?;
         for rule in &mut rules {

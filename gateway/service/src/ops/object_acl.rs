@@ -5,6 +5,7 @@
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::acl::{Acl, ObjectAcl, RequestedAcl};
+use minikv_model::object::import::{are_tags_imported, mark_tags};
 
 use crate::ops::authorize::{self, Actions, NewAcl};
 use crate::ops::error::while_replaced;
@@ -68,7 +69,10 @@ async fn attempt(access: &VersionAccess<'_>, asked: &RequestedAcl) -> Result<(),
         acl: asked.acl(&owner, &bucket.owner),
         ..acl_of(bucket, &version)?
     };
-    let kept = acl.encode_with(&tags_of(bucket, &version)?);
+    let kept = mark_tags(
+        acl.encode_with(&tags_of(bucket, &version)?),
+        are_tags_imported(&version.new.tags),
+    );
     match bucket
         .store()
         .kv()

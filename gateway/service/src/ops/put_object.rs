@@ -7,6 +7,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::Checksum;
 use minikv_model::object::encryption::{Guard, RequestedEncryption};
+use minikv_model::object::import::mark_tags;
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
 use minikv_model::object::name::ObjectKey;
@@ -194,7 +195,10 @@ pub(super) fn store<'a>(
             etag,
             size: stored_len,
             meta: record.encode(),
-            tags: acl.encode_with(&request.tags),
+            tags: mark_tags(
+                acl.encode_with(&request.tags),
+                bucket.import().request().is_some(),
+            ),
             lock: request.lock,
             ttl: request.ttl,
         };

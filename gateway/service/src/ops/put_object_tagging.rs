@@ -2,17 +2,21 @@
 //! not change.
 //!
 //! The newest version is determined when the entry is applied. Nothing is read first, unless
-//! objects may have ACLs, which are stored with the tags and must be preserved.
+//! objects may have ACLs, which are stored with the tags and must be preserved, or the request is
+//! an import, which must not replace tags that were set here.
 
+use minikv_cluster::kv::REPLACES_TAGS;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
+use minikv_model::object::import::{ImportRequest, are_tags_imported, mark_tags};
 use minikv_model::object::tags::Tags;
 
 use crate::ops::authorize::{self, Actions};
+use crate::ops::bucket_settings::require_version;
 use crate::ops::error::while_replaced;
 use crate::ops::version::{VersionAccess, acl_of};
 use crate::ops::{OpContext, OpError, VersionName, VersionRef};
-use crate::store::{KvError, Refusal};
+use crate::store::{KvError, Refusal, VersionSelector};
 
 /// Replaces the tags. Returns the version's name (`None` if the bucket has never had versioning).
 pub async fn put_object_tagging(
@@ -37,21 +41,38 @@ pub async fn put_object_tagging(
 async fn attempt(access: &VersionAccess<'_>, tags: &Tags) -> Result<Option<VersionName>, OpError> {
     let VersionAccess { bucket, key, .. } = access;
     let kv = bucket.store().kv();
-    let changed = match bucket.may_have_acls() {
-        true => {
-            let version = access.look_up_itself().await?;
-            let kept = acl_of(bucket, &version)?.encode_with(tags);
-            kv.replace_tags(bucket, &version, kept).await
+    let import = bucket.import().request();
+    let changed = if bucket.may_have_acls() || import.is_some() {
+        let version = access.look_up_itself().await?;
+        if import == Some(&ImportRequest::Copy) && !are_tags_imported(&version.new.tags) {
+            return Err(OpError::Precondition {
+                condition: "the tags were set by an import",
+            });
         }
-        false => {
-            let which = access.to_change().await?;
-            kv.set_tags(bucket, key.to_bytes(), which, tags.encode())
-                .await
-        }
+        require_version(bucket, REPLACES_TAGS).await?;
+        let kept = acl_of(bucket, &version)?.encode_with(tags);
+        kv.replace_tags(bucket, &version, mark_tags(kept, import.is_some()))
+            .await
+    } else {
+        let which = access.to_change().await?;
+        kv.set_tags(bucket, key.to_bytes(), which, tags.encode())
+            .await
     };
     match changed {
-        Ok(written) => Ok(VersionName::written(bucket, &written)),
-        // The ACL changed meanwhile.
+        Ok(written) => {
+            // The result of the entry does not include a preserved ID.
+            let tagged = VersionSelector::Id(written.id);
+            if !written.is_null && access.which != tagged {
+                let found = kv.head(bucket, key.as_str().as_bytes(), &tagged).await;
+                if let Some(version) =
+                    found.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?
+                {
+                    bucket.import().note(&version);
+                }
+            }
+            Ok(VersionName::written(bucket, &written))
+        }
+        // The ACL or the tags changed meanwhile.
         Err(KvError::Refused(Refusal::PreconditionFailed)) => Err(OpError::Replaced),
         Err(KvError::Refused(Refusal::NoSuchKey | Refusal::NoSuchVersion)) => {
             Err(access.why_absent().await)

@@ -121,6 +121,9 @@ impl<'a> VersionAccess<'a> {
             return Err(no_such_key(None));
         }
         bucket.settle(key, found.as_ref())?;
+        if let Some(version) = &found {
+            bucket.import().note(version);
+        }
         match found {
             None if is_newest => Err(bucket.absent(key, no_such_key(None))),
             None => Err(bucket.absent(

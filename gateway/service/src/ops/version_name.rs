@@ -2,10 +2,12 @@
 
 use std::fmt;
 
-use crate::ops::OpError;
-use crate::store::{Bucket, VersionId, VersionSelector, Versioning, Written};
+use minikv_base::types::preserved::{Preserved, alias_of, is_version_id};
 
-/// `null`, or 32 hex digits.
+use crate::ops::OpError;
+use crate::store::{Bucket, KeyChange, Version, VersionId, VersionSelector, Versioning, Written};
+
+/// `null`, or 32 hex digits. S3 clients see the preserved ID of an imported version instead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VersionName {
     /// Written while versioning was off or suspended.
@@ -48,13 +50,23 @@ impl VersionName {
         match text {
             None => Ok(VersionSelector::Current),
             Some("null") => Ok(VersionSelector::Null),
-            Some(text) => match VersionId::parse(text) {
-                Some(id) => Ok(VersionSelector::Id(id)),
-                None => Err(OpError::argument(
-                    "versionId",
-                    "Invalid version id specified",
-                )),
-            },
+            Some(text) if is_version_id(text) => Ok(VersionSelector::Id(alias_of(text))),
+            Some(_) => Err(OpError::argument(
+                "versionId",
+                "Invalid version id specified",
+            )),
         }
     }
+}
+
+/// The ID by which clients know a version.
+pub(super) fn client_id(version: &Version) -> String {
+    let preserved = Preserved::read(&version.new.meta).and_then(|preserved| preserved.id);
+    preserved.unwrap_or_else(|| VersionName::of(version.id, version.is_null).to_string())
+}
+
+/// Like `client_id`, for the version that a change concerns.
+pub(super) fn client_id_in(change: &KeyChange) -> String {
+    let preserved = Preserved::read(&change.origin).and_then(|preserved| preserved.id);
+    preserved.unwrap_or_else(|| VersionName::of(change.version, change.is_null).to_string())
 }

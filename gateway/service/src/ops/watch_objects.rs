@@ -17,6 +17,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
 use minikv_base::env::clock;
+use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::requester::Requester;
@@ -230,7 +231,11 @@ impl ObjectWatch {
 fn hide_details(bucket: &AuthorizedBucket<'_>, change: &mut KeyChange, shows_requesters: bool) {
     if !shows_requesters {
         let method = Requester::decode(&change.origin).method;
-        change.origin = Requester::encode("", None, method);
+        let hidden = Requester::encode("", None, method);
+        change.origin = match Preserved::read(&change.origin) {
+            Some(preserved) => preserved.followed_by(&hidden),
+            None => hidden,
+        };
     }
     let key = String::from_utf8_lossy(&change.key);
     if !bucket.may(Action::GetObject, Some(&key)) {

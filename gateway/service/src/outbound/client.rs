@@ -93,7 +93,7 @@ pub enum SendError {
     Request(http::Error),
     #[error("{0}")]
     Token(String),
-    /// An error from a remote store.
+    /// An error from a remote store or a broker.
     #[error("{0}")]
     Store(String),
 }
@@ -395,7 +395,8 @@ pub fn whole(bytes: Bytes) -> Outgoing {
         .boxed_unsync()
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+/// A connection, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 

@@ -1,20 +1,30 @@
-//! The stored definition of a target, as configured by root.
+//! The stored definition of a target, as configured by root (docs/formats/targets.md).
 //!
-//! Always true: its token is stored encrypted and bound to this name and URL, so write access to
-//! the row is not enough to redirect the token.
+//! Always true:
+//! * its secrets are stored encrypted and bound to its name, URL and other options, so write access
+//!   to the row is not enough to redirect them;
+//! * a webhook with at most a token is stored as it was before cluster version 16.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use minikv_cluster::kv::{ClusterVersion, TENANT_DESTINATIONS};
+use minikv_model::config::targets::{TargetOptions, TargetSettings, is_secret};
 use minikv_model::object::encryption::ring::KeyRing;
-use secrecy::SecretString;
+use minikv_model::object::target_kind::TargetKind;
+use minikv_state::cluster_version::BROKER_TARGETS;
+use secrecy::ExposeSecret;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use super::address::TargetUrl;
-use super::client::{OutboundClient, SendError};
+use super::address::{self, TargetUrl};
+use super::client::SendError;
+use super::sender::tls_connector;
 use super::tenants::AllowedTenants;
-use super::webhook::Post;
-use crate::tenancy::identity::sealed::{SealError, Sealed};
+use crate::tenancy::identity::change::ChangeError;
+use crate::tenancy::identity::sealed::Sealed;
 
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Definition {
     pub url: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -23,30 +33,72 @@ pub struct Definition {
     pub created_ms: u64,
     #[serde(default, skip_serializing_if = "AllowedTenants::is_unrestricted")]
     pub tenants: AllowedTenants,
+    /// Without secrets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: TargetOptions,
+    /// Without the token.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    secrets: BTreeMap<String, Sealed>,
+    /// Whether `MINIO_NOTIFY_*` variables defined it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub from_environment: bool,
 }
 
-/// The identity that the token is bound to. It cannot collide with an access key.
-fn holder(name: &str, url: &str) -> String {
-    format!("target {name} {url}")
+pub(super) fn invalid(why: impl ToString) -> ChangeError {
+    ChangeError::Invalid(why.to_string())
 }
 
 impl Definition {
+    /// Checks literal addresses and certificates, without using the network.
     pub fn new(
-        name: &str,
-        url: &TargetUrl,
-        token: Option<&SecretString>,
+        settings: &TargetSettings,
         ring: &KeyRing,
         created_ms: u64,
-    ) -> Result<Definition, SealError> {
-        let url = url.to_string();
-        let holder = holder(name, &url);
-        let token = token.map(|token| Sealed::new(&holder, token, ring));
-        Ok(Definition {
-            token: token.transpose()?,
-            url,
+    ) -> Result<Definition, ChangeError> {
+        let literals = settings
+            .servers
+            .iter()
+            .filter_map(|(host, _)| host.parse().ok());
+        for address in literals {
+            address::check(address).map_err(invalid)?;
+        }
+        tls_connector(settings).map_err(invalid)?;
+        let (secrets, options): (Vec<_>, Vec<_>) = settings
+            .options()
+            .partition(|(option, _)| is_secret(option));
+        let mut definition = Definition {
+            url: match settings.kind {
+                TargetKind::Webhook => TargetUrl::parse(&settings.url)
+                    .map_err(invalid)?
+                    .to_string(),
+                _ => settings.url.clone(),
+            },
             created_ms,
-            tenants: AllowedTenants::default(),
-        })
+            options: options
+                .into_iter()
+                .map(|(option, value)| (option.to_owned(), value.to_owned()))
+                .collect(),
+            ..Definition::default()
+        };
+        for (option, value) in secrets {
+            let holder = definition.holder(&settings.name, option);
+            let sealed = Sealed::new(&holder, &value.into(), ring).map_err(invalid)?;
+            definition.secrets.insert(option.to_owned(), sealed);
+        }
+        definition.token = definition.secrets.remove("token");
+        Ok(definition)
+    }
+
+    /// The identity that a secret is bound to. It cannot collide with an access key.
+    fn holder(&self, name: &str, option: &str) -> String {
+        if option == "token" && self.options.is_empty() {
+            return format!("target {name} {}", self.url);
+        }
+        format!(
+            "target {name} {} {option} {}",
+            self.url,
+            json!(self.options)
+        )
     }
 
     pub fn encode(&self) -> Bytes {
@@ -62,19 +114,59 @@ impl Definition {
         self.token.is_some()
     }
 
-    /// Creates a sender for this target.
-    pub fn post(&self, name: &str, ring: &KeyRing) -> Result<Post, SendError> {
-        let url = TargetUrl::parse(&self.url)?;
-        let holder = holder(name, &self.url);
-        let token = self.token.as_ref().map(|token| token.open(&holder, ring));
-        let token = token.transpose().map_err(|_| {
-            SendError::Token(format!(
-                "its token cannot be decrypted with this server's key ring; set it again: minikv target add {name} --url {} --token-file FILE",
-                self.url
-            ))
-        })?;
-        let client = OutboundClient::new(url);
-        Ok(Post { client, token })
+    fn is_broker(&self) -> bool {
+        TargetKind::from_url(&self.url).is_some_and(|(kind, _)| kind != TargetKind::Webhook)
+    }
+
+    /// Whether its events and rules are those of `minio_event`.
+    pub fn has_minio_format(&self) -> bool {
+        self.is_broker()
+            || self
+                .options
+                .get("format")
+                .is_some_and(|format| format == "minio")
+    }
+
+    /// The cluster version from which every node understands this row.
+    pub fn needed_version(&self) -> ClusterVersion {
+        if self.is_broker() || !self.options.is_empty() || !self.secrets.is_empty() {
+            BROKER_TARGETS
+        } else if self.tenants.is_unrestricted() {
+            ClusterVersion::FIRST
+        } else {
+            TENANT_DESTINATIONS
+        }
+    }
+
+    pub fn secret_names(&self) -> Vec<String> {
+        let token = self.token.as_ref().map(|_| "token".to_owned());
+        self.secrets.keys().cloned().chain(token).collect()
+    }
+
+    /// `None` if the secret is not set, or cannot be decrypted.
+    pub fn secret(&self, name: &str, option: &str, ring: &KeyRing) -> Option<String> {
+        let sealed = match option {
+            "token" => self.token.as_ref(),
+            _ => self.secrets.get(option),
+        };
+        let secret = sealed?.open(&self.holder(name, option), ring).ok()?;
+        Some(secret.expose_secret().to_owned())
+    }
+
+    /// Decrypts the secrets.
+    pub fn settings(&self, name: &str, ring: &KeyRing) -> Result<TargetSettings, SendError> {
+        let mut options = self.options.clone();
+        for option in self.secret_names() {
+            let secret = self.secret(name, &option, ring).ok_or_else(|| {
+                SendError::Token(format!(
+                    "its {option} cannot be decrypted with this server's key ring; set it again: minikv target add {name} --url {} --set-file {option}=FILE",
+                    self.url
+                ))
+            })?;
+            options.insert(option, secret);
+        }
+        TargetSettings::parse(name, &self.url, &options)
+            .map_err(|error| SendError::Store(error.to_string()))
     }
 }
 
@@ -86,23 +178,41 @@ mod tests {
 
     use super::*;
 
+    fn ring() -> KeyRing {
+        KeyRing::new("minikv", MasterKey::of_random(Zeroizing::new([1; 32]))).unwrap()
+    }
+
     #[test]
     fn target_token_is_sent_only_to_its_own_url() {
-        let key = MasterKey::of_random(Zeroizing::new([1; 32]));
-        let ring = KeyRing::new("minikv", key).unwrap();
-        let url = TargetUrl::parse("http://127.0.0.1:1/").unwrap();
-        let token = SecretString::from("canary");
-        let made = Definition::new("hooks", &url, Some(&token), &ring, 5).unwrap();
+        let options = [("token".to_owned(), "canary".to_owned())].into();
+        let settings = TargetSettings::parse("hooks", "http://127.0.0.1:1/", &options).unwrap();
+        let made = Definition::new(&settings, &ring(), 5).unwrap();
+        assert_eq!(made.needed_version(), ClusterVersion::FIRST);
         let row = made.encode();
         assert!(!String::from_utf8_lossy(&row).contains("canary"));
         let read = Definition::decode(&row).unwrap();
         assert_eq!(read, made);
-        let opens = |definition: &Definition, name| definition.post(name, &ring).is_ok();
+        let opens = |definition: &Definition, name| definition.settings(name, &ring()).is_ok();
         assert!(opens(&read, "hooks") && !opens(&read, "other"));
         let moved = Definition {
             url: "http://127.0.0.1:2/".to_owned(),
             ..read
         };
         assert!(!opens(&moved, "hooks"));
+    }
+
+    #[test]
+    fn golden_broker_target_opens_only_with_its_own_options() {
+        let row = include_str!("golden/target-16.json").trim().as_bytes();
+        let mut read = Definition::decode(row).unwrap();
+        assert_eq!(
+            (&*read.encode(), read.needed_version()),
+            (row, BROKER_TARGETS)
+        );
+        let settings = read.settings("events:redis", &ring()).unwrap();
+        assert_eq!(settings.value("password"), "canary");
+        read.options
+            .insert("tls-skip-verify".to_owned(), "true".to_owned());
+        assert!(read.settings("events:redis", &ring()).is_err());
     }
 }

@@ -11,7 +11,7 @@
 //! * a queue waits only for its own target.
 //!
 //! Elsewhere: which node runs it (`runner`), ordering within a page (`attempt`), how a change is
-//! delivered (`webhook`).
+//! delivered (`notifier`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum length of a stored error message.
 const MAX_ERROR: usize = 300;
 
-/// Receives changes: a webhook or a remote store.
+/// Receives changes: a notification target or a remote store.
 #[async_trait]
 pub trait Receiver: Send + Sync + 'static {
     /// Reloads the rules with a linearizable read. Returns whether they changed.

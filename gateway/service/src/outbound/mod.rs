@@ -1,8 +1,8 @@
 //! Outbound requests that this server initiates, and their targets.
 //!
 //! ```text
-//!   root ── defines a target: name, URL, token ──┐
-//!   users ── rules of buckets name targets ──────┴──> change feed ── a queue for each target ──> POST
+//!   root ── defines a target: name, URL, options ┐
+//!   users ── rules of buckets name targets ──────┴──> change feed ── a queue for each target ──> webhook or broker
 //! ```
 //! Always true:
 //! * the server connects only to targets that root has defined or that the settings specify
@@ -19,10 +19,12 @@
 
 pub mod address;
 mod attempt;
+pub mod broker;
 pub mod client;
 pub mod copy;
-mod definition;
+pub(crate) mod definition;
 pub mod delivery_queue;
+mod notifier;
 pub mod progress;
 pub mod proxy;
 mod redirect;
@@ -30,34 +32,32 @@ mod request;
 pub mod retry;
 mod rules;
 mod runner;
+mod sender;
 pub mod site;
 pub mod stall;
 pub mod store;
+pub mod targets;
 pub mod tenants;
 pub mod trust;
-mod webhook;
 pub mod xml;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use address::TargetUrl;
+use broker::ConnectBroker;
 use bytes::Bytes;
 use client::SendError;
 use definition::Definition;
 use delivery_queue::DeliveryCounts;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
-use minikv_model::object::dates::rfc3339;
-use minikv_model::object::notification::is_target_name;
 use parking_lot::Mutex;
 use rules::{ByTarget, NotificationRulesCache, by_target};
 use schemars::JsonSchema;
 use secrecy::{ExposeSecret, SecretString};
+use sender::Sender;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
-use tenants::AllowedTenants;
 use tokio::sync::Notify;
 
 use crate::tenancy::identity::SharedRing;
@@ -66,7 +66,6 @@ use crate::tenancy::identity::change::ChangeError;
 const TABLE: SharedTable = SharedTable::Targets;
 /// Attempts to update a target that is being changed concurrently.
 const MAX_TRIES: usize = 16;
-const MAX_TOKEN_BYTES: usize = 4096;
 
 /// Manages targets and delivery; see the module documentation. Cheap to clone.
 #[derive(Clone)]
@@ -80,6 +79,7 @@ struct Inner {
     rules: Arc<NotificationRulesCache>,
     /// By target.
     counts: Mutex<BTreeMap<String, Arc<DeliveryCounts>>>,
+    brokers: OnceLock<ConnectBroker>,
     wake: Notify,
     is_stopping: AtomicBool,
 }
@@ -132,6 +132,7 @@ impl Outbound {
                 kv,
                 ring,
                 counts: Mutex::default(),
+                brokers: OnceLock::new(),
                 wake: Notify::new(),
                 is_stopping: AtomicBool::new(false),
             }),
@@ -205,43 +206,9 @@ impl Outbound {
         token: Option<&SecretString>,
         tenants: &[String],
     ) -> Result<bool, ChangeError> {
-        if !is_target_name(name) {
-            let why = "a target name must have 1 to 64 letters, digits, `-`, `_` or `.`";
-            return Err(ChangeError::Invalid(why.to_owned()));
-        }
-        let is_sendable = |token: &SecretString| {
-            let token = token.expose_secret();
-            (1..=MAX_TOKEN_BYTES).contains(&token.len())
-                && token.bytes().all(|b| b.is_ascii_graphic())
-        };
-        if token.is_some_and(|token| !is_sendable(token)) {
-            let why = format!(
-                "a token must have 1 to {MAX_TOKEN_BYTES} printable ASCII characters, without spaces"
-            );
-            return Err(ChangeError::Invalid(why));
-        }
-        let refused = |error: &dyn std::fmt::Display| ChangeError::Invalid(error.to_string());
-        let url = TargetUrl::parse(url).map_err(|error| refused(&error))?;
-        // A name that does not resolve yet may do so later. Its addresses are also checked on each
-        // connection.
-        let found = client::resolve(&url).await.unwrap_or_default();
-        let checked = found.into_iter().map(address::check);
-        if let Some(Err(error)) = checked.reduce(Result::or) {
-            return Err(refused(&error));
-        }
-        let kv = &self.inner.kv;
-        let ring = self.inner.ring.read().clone();
-        let row = Definition::new(name, &url, token, &ring, kv.now_ms());
-        let mut row = row.map_err(|error| refused(&error))?;
-        row.tenants = AllowedTenants::resolve(kv, tenants).await?;
-        let row = row.encode();
-        for _ in 0..MAX_TRIES {
-            let (known, revision) = self.definition(name).await?;
-            if self.write(name, revision, Some(row.clone())).await? {
-                return Ok(known.is_some());
-            }
-        }
-        Err(too_fast().into())
+        let token = token.map(ExposeSecret::expose_secret);
+        let settings = targets::parse(name, url, token, BTreeMap::new())?;
+        targets::define(self, &settings, tenants).await
     }
 
     /// Fails while rules refer to the target, unless `is_forced`. Their events then wait, as long
@@ -251,7 +218,7 @@ impl Outbound {
             let (known, revision) = self.definition(name).await?;
             // An unreadable definition can still be deleted.
             if known.is_none() && revision == 0 {
-                return Err(not_found(name));
+                return Err(targets::not_found(self, name).await);
             }
             let all = self.rules().await?;
             if let Some(sources) = all.get(name)
@@ -276,54 +243,26 @@ impl Outbound {
 
     /// Sorted by name.
     pub async fn targets(&self) -> Result<Vec<TargetLine>, KvError> {
-        let rows = self.inner.kv.shared_rows(TABLE).await?;
-        if rows.is_empty() {
-            return Ok(Vec::new());
-        }
-        let all = self.rules().await?;
-        let told = progress::all(&self.inner.kv).await?.into_iter();
-        let told = told.filter_map(|(name, progress)| Some((name, progress?.told)));
-        let mut told: BTreeMap<_, _> = told.collect();
-        let line = |(name, row): (Bytes, Bytes)| {
-            let name = String::from_utf8_lossy(&name).into_owned();
-            let definition = Definition::decode(&row);
-            let told = told.remove(&name).unwrap_or_default();
-            let unreadable = || "it cannot be read; define it again".to_owned();
-            let tenants = definition
-                .as_ref()
-                .map(|known| known.tenants.clone())
-                .unwrap_or_default();
-            let blocked =
-                |sources| rules::count(sources) - rules::count(&rules::allowed(sources, &tenants));
-            TargetLine {
-                tenants: tenants.names(),
-                blocked_rules: all.get(&name).map_or(0, blocked),
-                rules: all.get(&name).map_or(0, rules::count),
-                token: definition.as_ref().is_some_and(Definition::has_token),
-                created: rfc3339(definition.as_ref().map_or(0, |known| known.created_ms)),
-                error: match definition {
-                    Some(_) => told.error,
-                    None => Some(unreadable()),
-                },
-                url: definition.map(|known| known.url).unwrap_or_default(),
-                waiting_since: told.behind_since_ms.map(rfc3339),
-                gaps: told.gaps,
-                last_gap: told.gap_ms.map(rfc3339),
-                name,
-            }
-        };
-        Ok(rows.into_iter().map(line).collect())
+        let targets = targets::list(self).await?;
+        Ok(targets.into_iter().map(|target| target.line).collect())
+    }
+
+    fn sender(&self, name: &str, definition: &Definition) -> Result<Sender, SendError> {
+        let ring = self.inner.ring.read().clone();
+        Sender::new(
+            definition.settings(name, &ring)?,
+            self.inner.brokers.get().copied(),
+        )
     }
 
     /// Sends S3's test event, once.
     pub async fn test(&self, name: &str) -> Result<(), TestError> {
         let (known, _) = self.definition(name).await.map_err(ChangeError::Kv)?;
-        let known = known.ok_or_else(|| not_found(name))?;
-        let ring = self.inner.ring.read().clone();
-        let post = known.post(name, &ring)?;
-        let time = rfc3339(self.inner.kv.now_ms());
-        let body = json!({ "Service": "minikv", "Event": "s3:TestEvent", "Time": time });
-        Ok(post.send(&body.to_string().into()).await?)
+        let Some(known) = known else {
+            return Err(targets::not_found(self, name).await.into());
+        };
+        let sender = self.sender(name, &known)?;
+        Ok(sender.send_test(self.inner.kv.now_ms()).await?)
     }
 }
 
@@ -333,12 +272,6 @@ pub enum TestError {
     Target(#[from] ChangeError),
     #[error("the target did not accept the test event: {0}")]
     NotTaken(#[from] SendError),
-}
-
-fn not_found(name: &str) -> ChangeError {
-    ChangeError::NotFound(format!(
-        "there is no target {name}; list targets with minikv target ls, or create one with minikv target add"
-    ))
 }
 
 fn too_fast() -> KvError {

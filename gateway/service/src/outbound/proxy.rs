@@ -2,6 +2,9 @@
 //!
 //! Always true: an error never contains the value of a variable, which may hold a password.
 //!
+//! hyper-util's matcher is not used: it connects directly if a variable is invalid, and does not
+//! support ports in `NO_PROXY`.
+//!
 //! Elsewhere: connecting through the proxy (`client`).
 
 use std::net::IpAddr;

@@ -3,11 +3,12 @@
 //! Always true: `now` returns every rule that was acknowledged before it was called. Calling it
 //! after reading changes therefore never skips a change that a rule matches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minikv_base::ids::{BucketId, TenantId};
 use minikv_cluster::kv::{Bucket, FeedToken, KeyChange, Kv, KvError, SharedTable, Versioning};
+use minikv_model::object::minio_event;
 use minikv_model::object::notification::{self, NotificationRule};
 use minikv_model::object::s3_event::EventName;
 use tokio::sync::Mutex;
@@ -96,6 +97,31 @@ pub fn rule_of<'a>(
     let matching = source.rules.iter().filter(|rule| rule.wants(event, change));
     let rule = matching.min_by_key(|rule| rule.name_of(event) != event)?;
     Some((source, rule, rule.name_of(event)))
+}
+
+/// Like `rule_of`, for a target with MinIO's format.
+pub fn minio_rule_of<'a>(
+    sources: &'a SubscribedBuckets,
+    change: &KeyChange,
+) -> Option<(&'a SubscribedBucket, &'a NotificationRule, EventName)> {
+    let event = EventName::of(change)?;
+    let source = sources.get(&change.bucket)?;
+    let rule = source
+        .rules
+        .iter()
+        .find(|rule| minio_event::wants(rule, event, change))?;
+    Some((source, rule, event))
+}
+
+/// The event types that rules select, but that minikv never sends.
+pub fn unsent_events(sources: &SubscribedBuckets) -> Vec<String> {
+    let rules = sources.values().flat_map(|source| &source.rules);
+    let events: BTreeSet<_> = rules.flat_map(|rule| &rule.events).collect();
+    events
+        .into_iter()
+        .filter(|event| minio_event::is_unsent(event))
+        .cloned()
+        .collect()
 }
 
 /// A cache of the most recently read rules.

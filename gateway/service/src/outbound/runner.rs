@@ -22,9 +22,9 @@ use minikv_cluster::kv::{KvError, SharedTable};
 use super::Outbound;
 use super::definition::Definition;
 use super::delivery_queue::DeliveryQueue;
+use super::notifier::Notifier;
 use super::progress::{self, DeliveryProgress};
 use super::rules::{self, SubscribedBuckets};
-use super::webhook::Webhook;
 
 /// The maximum delay before a change made on another node is noticed. Nothing is lost, because each
 /// rule records its start position.
@@ -130,13 +130,12 @@ impl Outbound {
             token: kept.token.later(&rules::beginning(sources)),
             told: kept.told,
         };
-        let ring = self.inner.ring.read().clone();
         let Some(definition) = Definition::decode(&row) else {
             // `minikv target ls` reports this.
             return Ok(None);
         };
-        let post = match definition.post(name, &ring) {
-            Ok(post) => post,
+        let sender = match self.sender(name, &definition) {
+            Ok(sender) => sender,
             Err(error) => {
                 let error = error.to_string();
                 if progress.told.error.as_ref() != Some(&error) {
@@ -147,10 +146,10 @@ impl Outbound {
                 return Ok(None);
             }
         };
-        let webhook = Webhook::new(
+        let notifier = Notifier::new(
             name,
-            post,
-            definition.tenants,
+            sender,
+            definition,
             region.clone(),
             self.inner.rules.clone(),
         );
@@ -158,7 +157,7 @@ impl Outbound {
         let lane = Arc::new(DeliveryQueue::new(
             kv.clone(),
             name,
-            Arc::new(webhook),
+            Arc::new(notifier),
             counts,
             at,
         ));

@@ -4,6 +4,8 @@
 //! * an empty list allows every tenant;
 //! * a tenant is identified by its id, so a new tenant with the name of a deleted one inherits nothing.
 
+use std::collections::BTreeMap;
+
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{Kv, TENANT_DESTINATIONS};
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,11 @@ struct AllowedTenant {
 }
 
 impl AllowedTenants {
+    pub(crate) fn new(tenants: BTreeMap<String, TenantId>) -> AllowedTenants {
+        let tenant = |(name, TenantId(id))| AllowedTenant { name, id };
+        AllowedTenants(tenants.into_iter().map(tenant).collect())
+    }
+
     /// Looks up the tenants by name. A restriction requires a minimum cluster version, because
     /// older nodes would ignore it.
     pub async fn resolve(kv: &Kv, names: &[String]) -> Result<AllowedTenants, ChangeError> {
@@ -28,7 +35,7 @@ impl AllowedTenants {
             return Ok(AllowedTenants::default());
         }
         let known = kv.identities(|view| view.tenants()).await?;
-        let mut allowed = Vec::new();
+        let mut allowed = BTreeMap::new();
         for name in names {
             let Some(tenant) = known
                 .iter()
@@ -38,15 +45,10 @@ impl AllowedTenants {
                     "tenant `{name}` does not exist; `minikv tenant ls` lists all tenants"
                 )));
             };
-            allowed.push(AllowedTenant {
-                name: name.clone(),
-                id: tenant.id.0,
-            });
+            allowed.insert(name.clone(), tenant.id);
         }
-        allowed.sort_unstable();
-        allowed.dedup();
         kv.require_version(TENANT_DESTINATIONS).await?;
-        Ok(AllowedTenants(allowed))
+        Ok(AllowedTenants::new(allowed))
     }
 
     pub fn is_unrestricted(&self) -> bool {

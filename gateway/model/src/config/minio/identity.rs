@@ -217,7 +217,7 @@ fn ldap(variables: &Variables<'_>) -> Result<ProviderDefinition, ConfigError> {
 }
 
 /// The certificates in the `CAs` folder of MinIO's certificate directory.
-fn extra_cas(
+pub(super) fn extra_cas(
     environment: &Environment,
     certs_dir: Option<&Path>,
 ) -> Result<Option<String>, ConfigError> {

@@ -19,6 +19,7 @@ mod distributed;
 pub mod drives;
 pub mod files;
 pub mod identity;
+pub mod notify;
 pub mod options;
 pub mod table;
 
@@ -142,6 +143,11 @@ fn without_effect(
             Meaning::Read if name.starts_with("MINIO_IDENTITY_") && is_ours("users") => {
                 let instead =
                     "the config file has [[users]]; add the provider with `minikv idp add`";
+                unused.entry(instead).or_default().push(name);
+            }
+            Meaning::Read if name.starts_with(super::kms::STATIC_KEY) && is_ours("keyring") => {
+                let instead =
+                    "`keyring` takes precedence, unless this key already protects that file";
                 unused.entry(instead).or_default().push(name);
             }
             Meaning::Setting(_) | Meaning::Read | Meaning::Nothing => {}

@@ -15,7 +15,7 @@ pub struct MinioVariable {
 pub enum Meaning {
     /// Holds the value of this setting.
     Setting(&'static str),
-    /// Read by `drives`, `identity`, `options` or `files`.
+    /// Read by `drives`, `identity`, `notify`, `options` or `files`.
     Read,
     /// Irrelevant to the server, and silently ignored.
     Nothing,
@@ -36,15 +36,13 @@ const USERS: Option<&str> = Some("users");
 const KEYRING: Option<&str> = Some("keyring");
 
 const IDENTITY: &str = "minikv supports only OpenID Connect and LDAP as external sources of identity. Unset this variable, or define users under [[users]] in the config file, which makes minikv ignore it";
-const KMS: &str = "minikv reads its master keys from a key ring. Create one with `minikv key add NAME --keyring FILE` and set MINIKV_KEYRING to its path; this variable is then ignored";
+const KMS: &str = "minikv does not support KES or MinIO's KMS server. Unset this variable and use Vault directly (docs/key-management.md), or create a key ring with `minikv key add NAME --keyring FILE` and set MINIKV_KEYRING to its path; this variable is then ignored";
 const NODES: &str = "list the nodes and their drives in MINIO_VOLUMES (http://host{1...4}:9000/mnt/d{1...4}), and unset this variable";
 const SETS: &str = "minikv has no erasure sets. Choose the width of a stripe with `minikv erasure set K+M`, and unset this variable";
 const CLASSES: &str = "all storage classes have the same parity, which MINIO_STORAGE_CLASS_STANDARD sets. Unset this variable";
 const NO_SETTING: &str = "minikv has no such setting";
 const LOGS: &str = "logs go to standard error; configure them with `log` and `log-format`";
 const PLAIN: &str = "minikv's console has no such setting";
-const NO_EVENTS: &str =
-    "minikv sends events only to webhooks; define them with `minikv target add`";
 
 pub const TABLE: &[MinioVariable] = &[
     setting("MINIO_ROOT_USER", "root-access-key"),
@@ -66,6 +64,7 @@ pub const TABLE: &[MinioVariable] = &[
     read("MINIO_ARGS"),
     read("MINIO_VOLUMES"),
     read("MINIO_ENDPOINTS"),
+    read("MINIO_NOTIFY_*"),
     // Used by Bitnami's image.
     read("MINIO_DATA_DIR"),
     read("MINIO_CERTS_DIR"),
@@ -112,14 +111,9 @@ pub const TABLE: &[MinioVariable] = &[
         |value| !is_on(value),
     ),
     // How the data is encrypted.
-    asks(
-        refused(
-            "MINIO_KMS_AUTO_ENCRYPTION",
-            "encryption is configured per bucket (`aws s3api put-bucket-encryption`). Configure it there, and unset this variable",
-            None,
-        ),
-        is_on,
-    ),
+    read("MINIO_KMS_AUTO_ENCRYPTION"),
+    read("MINIO_KMS_SECRET_KEY"),
+    read("MINIO_KMS_SECRET_KEY_FILE"),
     refused("MINIO_KMS_*", KMS, KEYRING),
     refused("MINIO_SSE_*", KMS, KEYRING),
     refused("MINIO_GATEWAY_SSE", KMS, KEYRING),
@@ -134,8 +128,7 @@ pub const TABLE: &[MinioVariable] = &[
         ),
         is_on,
     ),
-    asks(unused("MINIO_NOTIFY_*", NO_EVENTS), is_on),
-    asks(unused("MINIO_LAMBDA_*", NO_EVENTS), is_on),
+    asks(unused("MINIO_LAMBDA_*", NO_SETTING), is_on),
     asks(unused("MINIO_LOGGER_*", LOGS), is_on),
     asks(unused("MINIO_AUDIT_*", LOGS), is_on),
     unused("MINIO_LOG_*", LOGS),

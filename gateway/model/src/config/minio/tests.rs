@@ -109,8 +109,6 @@ fn unsupported_variable_fails_startup_and_is_named() {
             "https://kes:7373",
             "minikv key add",
         ),
-        ("MINIO_KMS_SECRET_KEY_FILE", "/run/kms", "minikv key add"),
-        ("MINIO_KMS_AUTO_ENCRYPTION", "on", "put-bucket-encryption"),
         ("MINIO_IDENTITY_PLUGIN_URL", "https://id", "[[users]]"),
         ("MINIO_IDENTITY_OPENID_VENDOR", "keycloak", "docs/sso.md"),
         ("MINIO_POLICY_PLUGIN_URL", "https://opa", "[[users]]"),
@@ -148,8 +146,8 @@ fn unsupported_variable_fails_startup_and_is_named() {
 fn variables_without_effect_are_warnings() {
     let warnings = with(&[
         ("MINIO_BROWSER_LOGIN_ANIMATION", "on"),
-        ("MINIO_NOTIFY_WEBHOOK_ENABLE_A", "on"),
-        ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_A", "http://hook"),
+        ("MINIO_LOGGER_WEBHOOK_ENABLE_A", "on"),
+        ("MINIO_LOGGER_WEBHOOK_ENDPOINT_A", "http://hook"),
         ("MINIO_VOLUME", "/data"),
         ("MINIO_BUCKET", "of an application"),
     ])
@@ -158,7 +156,7 @@ fn variables_without_effect_are_warnings() {
     assert_eq!(warnings.len(), 4, "{warnings:#?}");
     let has = |words: &str| warnings.iter().any(|line| line.contains(words));
     assert!(has(
-        "MINIO_NOTIFY_WEBHOOK_ENABLE_A, MINIO_NOTIFY_WEBHOOK_ENDPOINT_A"
+        "MINIO_LOGGER_WEBHOOK_ENABLE_A, MINIO_LOGGER_WEBHOOK_ENDPOINT_A"
     ));
     assert!(has("did you mean MINIO_VOLUMES?"));
     assert!(has("console has no such setting"));

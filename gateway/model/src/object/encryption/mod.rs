@@ -19,6 +19,7 @@
 pub mod keys;
 pub mod pieces;
 pub mod ring;
+pub mod stored_ring;
 
 use keys::{CustomerKey, MasterKeyId, Wrapped};
 

@@ -1,23 +1,22 @@
 //! The key ring: named master keys, each with one or more versions.
 //!
-//! ```toml
-//! current = "minikv"           # for SSE-S3, and for SSE-KMS without a key id
-//!
-//! [[keys]]
-//! name = "minikv"
-//! versions = ["base64 of 32 bytes", "base64 of 32 bytes"]      # the last one encrypts, all of them decrypt
-//! ```
 //! Always true:
-//! * a ring has a current key, and every key has a version;
+//! * a ring has a current key, unless that is locked because its KMS is unavailable, and
+//!   every key has a version;
 //! * a rotation adds a version and removes none, so old objects stay readable.
+//!
+//! Elsewhere: the form in which a ring is stored (`stored_ring`).
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::EncryptionError;
 use super::keys::{MasterKey, MasterKeyId};
+use super::stored_ring::{KeyVersion, StoredKey, StoredRing};
+
+/// What a client is told about a locked key. The cause is for operators only.
+pub const LOCKED: &str = "the master key has not been loaded from the key management service (KMS); `minikv status` shows the cause";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamedKey {
@@ -47,6 +46,10 @@ pub struct KeyRing {
     keys: Vec<NamedKey>,
     /// Keys that other nodes might already be encrypting with. This node uses them only to decrypt.
     announced: Vec<MasterKey>,
+    /// The stored form, if a KMS protects it or once did. It also lists the keys that are locked.
+    stored: Option<StoredRing>,
+    /// Takes the place of the current key for credentials, if a KMS protects that.
+    credentials_key: Option<MasterKey>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -65,34 +68,9 @@ pub enum RingError {
     Twice(MasterKeyId),
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct File {
-    current: String,
-    keys: Vec<FileKey>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct FileKey {
-    name: String,
-    versions: Vec<Zeroized>,
-}
-
-/// A key's text, wiped when it is dropped.
-#[derive(Serialize, Deserialize)]
-#[serde(transparent)]
-struct Zeroized(String);
-
-impl Drop for Zeroized {
-    fn drop(&mut self) {
-        zeroize::Zeroize::zeroize(&mut self.0);
-    }
-}
-
 /// Whether `name` is a valid key name. Key material in base64 ends with `=`, so it is never a valid
 /// name.
-fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     (1..=64).contains(&name.len()) && name.chars().all(fits)
 }
@@ -107,61 +85,39 @@ impl KeyRing {
         Ok(ring)
     }
 
-    /// Parses the file.
+    /// Parses a file that no KMS protects.
     pub fn parse(text: &str) -> Result<KeyRing, RingError> {
-        // Errors reach the log and `minikv status`, so they quote nothing that could be a key.
-        let file: File = toml::from_str(text).map_err(|cause: toml::de::Error| {
-            let at = cause.span().map_or(0, |span| span.start);
-            let line = text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
-            RingError::Form(format!(
-                "line {line} has a syntax error, or a wrong or missing field"
-            ))
-        })?;
-        if !is_name(&file.current) || !file.keys.iter().all(|key| is_name(&key.name)) {
-            let rule = "`current` and each `name` must be 1 to 64 letters, digits, `-`, `_` or `.`";
-            return Err(RingError::Form(rule.to_owned()));
+        let stored = StoredRing::parse(text)?;
+        if let Some(kms) = &stored.kms {
+            return Err(RingError::Form(format!("it is protected by {kms}")));
         }
-        let mut ring = KeyRing {
-            current: file.current,
-            ..KeyRing::default()
-        };
-        let mut ids = BTreeSet::new();
-        for key in &file.keys {
-            let mut versions = key.versions.iter().map(|text| MasterKey::parse(&text.0));
-            let wrong = || RingError::Versions(key.name.clone());
-            ring.add(&key.name, versions.next().flatten().ok_or_else(wrong)?)?;
-            for version in versions {
-                ring.rotate(&key.name, version.ok_or_else(wrong)?)?;
-            }
-        }
-        for id in ring.keys.iter().flat_map(NamedKey::ids) {
-            if !ids.insert(id) {
-                return Err(RingError::Twice(id));
-            }
-        }
-        match ring.named(&ring.current) {
-            Some(_) => Ok(ring),
-            None => Err(RingError::Absent(ring.current)),
-        }
+        Ok(KeyRing {
+            stored: None,
+            ..KeyRing::unlock(&stored, &BTreeMap::new())
+        })
     }
 
-    /// The text of the file.
+    /// The text of a file with these keys in plain text.
     pub fn text(&self) -> Zeroizing<String> {
-        let key = |key: &NamedKey| FileKey {
+        self.in_plain_text().text()
+    }
+
+    fn in_plain_text(&self) -> StoredRing {
+        let key = |key: &NamedKey| StoredKey {
             name: key.name.clone(),
             versions: key
                 .versions
                 .iter()
-                .map(|version| Zeroized(version.text().to_string()))
+                .cloned()
+                .map(KeyVersion::Plain)
                 .collect(),
         };
-        let file = File {
+        StoredRing {
             current: self.current.clone(),
+            generation: 0,
+            kms: None,
             keys: self.keys.iter().map(key).collect(),
-        };
-        Zeroizing::new(
-            toml::to_string(&file).expect("strings and string lists always serialize to TOML"),
-        )
+        }
     }
 
     /// Adds a key, for requests that name it.
@@ -216,18 +172,14 @@ impl KeyRing {
     /// Returns this ring, extended to decrypt what `newer` encrypts.
     pub fn opening(&self, newer: &KeyRing) -> KeyRing {
         let versions = newer.keys.iter().flat_map(|key| &key.versions);
-        let new = versions.filter(|version| self.master(version.id()).is_none());
+        let new = versions
+            .chain(&newer.announced)
+            .filter(|version| self.master(version.id()).is_none());
         KeyRing {
-            announced: new.cloned().collect(),
+            announced: self.announced.iter().chain(new).cloned().collect(),
+            stored: newer.stored.clone().or_else(|| self.stored.clone()),
             ..self.clone()
         }
-    }
-
-    /// A key version of `other` with which this ring cannot decrypt.
-    #[doc(hidden)]
-    pub fn first_missing(&self, other: &KeyRing) -> Option<MasterKeyId> {
-        let mut ids = other.keys.iter().flat_map(NamedKey::ids);
-        ids.find(|id| self.master(*id).is_none())
     }
 
     /// The name of the current key.
@@ -255,17 +207,10 @@ impl KeyRing {
         let Some(asked) = asked.filter(|asked| !asked.is_empty()) else {
             return self.current();
         };
-        let resource = match asked.strip_prefix("arn:") {
-            Some(arn) => arn.rsplit(':').next().unwrap_or(arn),
-            None => asked,
-        };
-        let name = resource
-            .strip_prefix("alias/")
-            .or_else(|| resource.strip_prefix("key/"))
-            .unwrap_or(resource);
-        self.named(name).ok_or_else(|| EncryptionError::NoSuchKey {
-            name: asked.to_owned(),
-        })
+        self.named(key_name(asked))
+            .ok_or_else(|| EncryptionError::NoSuchKey {
+                name: asked.to_owned(),
+            })
     }
 
     /// The key that a record names.
@@ -273,6 +218,96 @@ impl KeyRing {
         let versions = self.keys.iter().flat_map(|key| &key.versions);
         let mut versions = versions.chain(&self.announced);
         versions.find(|version| version.id() == id)
+    }
+}
+
+/// The name in an SSE-KMS key ID.
+fn key_name(id: &str) -> &str {
+    let resource = match id.strip_prefix("arn:") {
+        Some(arn) => arn.rsplit(':').next().unwrap_or(arn),
+        None => id,
+    };
+    resource
+        .strip_prefix("alias/")
+        .or_else(|| resource.strip_prefix("key/"))
+        .unwrap_or(resource)
+}
+
+#[doc(hidden)]
+impl KeyRing {
+    /// The keys of `stored` that are in plain text or in `loaded`. A key whose newest version is
+    /// locked only decrypts, as does a loaded key that is no longer stored.
+    pub fn unlock(stored: &StoredRing, loaded: &BTreeMap<MasterKeyId, MasterKey>) -> KeyRing {
+        let mut available = loaded.clone();
+        for version in stored.versions() {
+            if let KeyVersion::Plain(key) = version {
+                available.insert(key.id(), key.clone());
+            }
+        }
+        let current = stored
+            .named(&stored.current)
+            .and_then(|key| key.versions.last()?.protected());
+        let credentials_key = current.map(|current| match available.get(&current.id) {
+            Some(master) => master.credentials_key(),
+            None => current.credentials_key.clone(),
+        });
+        let mut keys = Vec::new();
+        for StoredKey { name, versions } in &stored.keys {
+            if versions
+                .last()
+                .is_some_and(|newest| available.contains_key(&newest.id()))
+            {
+                let ids = versions.iter().map(KeyVersion::id);
+                keys.push(NamedKey {
+                    name: name.clone(),
+                    versions: ids.filter_map(|id| available.remove(&id)).collect(),
+                });
+            }
+        }
+        KeyRing {
+            current: stored.current.clone(),
+            keys,
+            announced: available.into_values().collect(),
+            stored: (stored.generation > 0).then(|| stored.clone()),
+            credentials_key,
+        }
+    }
+
+    /// The form in which the ring may leave this process.
+    pub fn stored(&self) -> StoredRing {
+        self.stored.clone().unwrap_or_else(|| self.in_plain_text())
+    }
+
+    /// Whether the key that `error` reports as missing exists, but has not been decrypted.
+    pub fn is_locked(&self, error: &EncryptionError) -> bool {
+        let protected = self.stored.as_ref().filter(|stored| stored.kms.is_some());
+        protected.is_some_and(|stored| match error {
+            EncryptionError::NoRing => true,
+            EncryptionError::NoSuchKey { name } => stored.named(key_name(name)).is_some(),
+            EncryptionError::MasterMissing { id, .. } => stored.version(*id).is_some(),
+            _ => false,
+        })
+    }
+
+    /// The key for new stored secrets and sessions. It is never locked.
+    pub fn current_for_credentials(&self) -> Result<&MasterKey, EncryptionError> {
+        match &self.credentials_key {
+            Some(key) => Ok(key),
+            None => Ok(self.current()?.newest()),
+        }
+    }
+
+    /// The master key or credentials key that a stored secret or a session names.
+    pub fn for_credentials(&self, id: MasterKeyId) -> Option<MasterKey> {
+        let derived = || {
+            self.master(id.counterpart())
+                .map(MasterKey::credentials_key)
+        };
+        let stored = || {
+            let version = self.stored.as_ref()?.version(id.counterpart())?;
+            Some(version.protected()?.credentials_key.clone())
+        };
+        self.master(id).cloned().or_else(derived).or_else(stored)
     }
 }
 

@@ -21,6 +21,7 @@ pub enum ItemKind {
     User,
     Key,
     Bucket,
+    Target,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -55,7 +56,7 @@ fn without_nulls(value: Value) -> Value {
 }
 
 impl AppliedChange {
-    pub(super) fn new(kind: ItemKind, name: &str, tenant: Option<&str>) -> AppliedChange {
+    pub fn new(kind: ItemKind, name: &str, tenant: Option<&str>) -> AppliedChange {
         AppliedChange {
             kind,
             name: name.to_owned(),
@@ -90,6 +91,7 @@ impl AppliedChange {
             ItemKind::User => "user",
             ItemKind::Key => "access key",
             ItemKind::Bucket => "bucket",
+            ItemKind::Target => "target",
         };
         match &self.tenant {
             Some(tenant) if *tenant != TenantName::default().0 => {
@@ -112,6 +114,7 @@ impl AppliedChange {
             ItemKind::User => affected.user = name,
             ItemKind::Key => affected.access_key = name,
             ItemKind::Bucket => bucket = name,
+            ItemKind::Target => affected.target = name,
         }
         let event_name = if self.created {
             "ApplyCreate"

@@ -7,7 +7,7 @@
 //! ```
 //! Always true:
 //! * nothing changes unless the whole document is valid;
-//! * no tenant, policy, group, user, key or bucket is deleted;
+//! * no tenant, policy, group, user, key, bucket or target is deleted;
 //! * a user, key or bucket is created in one entry with its settings, so a crash cannot leave it
 //!   without its restrictions. Only a quota, rate limits and a default retention follow separately.
 
@@ -17,6 +17,7 @@ mod export;
 mod identities;
 mod plan;
 mod snapshot;
+mod targets;
 
 pub use diff::{AppliedChange, FieldChange, ItemKind};
 pub use export::export_state;
@@ -157,6 +158,9 @@ async fn run(kv: &Kv, step: &Step) -> Result<bool, KvError> {
                 Ok(Ok((change, is_current)))
             };
             return kv.change_identity(&plan).await;
+        }
+        Write::Target(old, new) => {
+            return targets::store(kv, &step.change.name, old.as_ref(), new).await;
         }
         Write::Tenant(id, rates) => {
             kv.set_tenant_rates(*id, *rates).await?;

@@ -15,6 +15,7 @@ use super::export::describe_tenant;
 use super::snapshot::{Snapshot, is_reserved};
 use crate::declared::{DeclaredQuota, DeclaredRateLimits, DeclaredState, DeclaredTenant};
 use crate::ops::OpContext;
+use crate::outbound::definition::Definition;
 use crate::store::{Bucket, KvError, Limit, TenantId};
 use crate::tenancy::identity::change::{ChangeError, bad_name};
 use crate::tenancy::identity::rows;
@@ -35,6 +36,8 @@ pub(super) enum Write {
     /// Only the quota and the rate limits change.
     Tenant(TenantId, TenantRates),
     Bucket(Bucket),
+    /// The row that was read, and its replacement.
+    Target(Option<Bytes>, Definition),
     Row {
         tenant: TenantId,
         /// The rows that were read to plan this one.
@@ -93,6 +96,13 @@ impl<'a> Planner<'a> {
                 change(ItemKind::Tenant, &one.name, None),
                 one,
                 Self::plan_tenant,
+            )?;
+        }
+        for one in &state.targets {
+            self.item(
+                change(ItemKind::Target, &one.name, None),
+                one,
+                Self::plan_target,
             )?;
         }
         for one in &state.buckets {

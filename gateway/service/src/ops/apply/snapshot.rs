@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use minikv_cluster::kv::{ClusterVersion, Kv, Tenant, TenantRates};
+use minikv_cluster::kv::{ClusterVersion, Kv, SharedTable, Tenant, TenantRates};
 use minikv_model::config::users::DEMO_TENANT;
 
 use crate::store::{Bucket, KvError, Limit, TenantId};
@@ -18,6 +18,8 @@ pub(super) struct Snapshot {
     pub buckets: BTreeMap<String, (Bucket, Limit)>,
     /// Identity rows, by key.
     pub rows: BTreeMap<Bytes, Bytes>,
+    /// The rows of notification targets, by full name.
+    pub targets: BTreeMap<String, Bytes>,
     pub version: ClusterVersion,
 }
 
@@ -53,7 +55,11 @@ impl Snapshot {
             let limit = of_buckets.get(&bucket.id).copied().unwrap_or_default();
             (bucket.name.clone(), (bucket, limit))
         });
+        let targets = kv.shared_rows(SharedTable::Targets).await?.into_iter();
         Ok(Snapshot {
+            targets: targets
+                .map(|(name, row)| (String::from_utf8_lossy(&name).into_owned(), row))
+                .collect(),
             tenants: tenants.collect(),
             rates: kv.tenant_rates().await?,
             buckets: buckets.collect(),

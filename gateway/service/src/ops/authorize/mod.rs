@@ -31,6 +31,7 @@ use minikv_model::auth::permit::{Action, BucketRules};
 use minikv_model::auth::policy::Policy;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
 use minikv_model::auth::request_buckets::LoggedBucket;
+use minikv_model::auth::request_import::RequestImport;
 use minikv_model::object::acl::ObjectAcl;
 use minikv_model::object::bucket_settings::ObjectSettings;
 use minikv_model::object::compression::Codec;
@@ -510,6 +511,10 @@ impl<'a> ResolvedBucket<'a> {
     /// every object while ACLs are disabled.
     pub fn effective_owner<T>(&self, recorded: Option<T>) -> Option<T> {
         recorded.filter(|_| self.rules.has_acls())
+    }
+
+    pub fn import(&self) -> &RequestImport {
+        self.caller.import()
     }
 
     /// The bucket's access rules.

@@ -12,7 +12,8 @@ use super::{FULL_PAGE, PointInTime, read_page};
 use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::list_objects::text;
 use crate::ops::version::listed_record_of;
-use crate::ops::{OpContext, OpError, VersionName};
+use crate::ops::version_name::client_id;
+use crate::ops::{OpContext, OpError};
 use crate::store::ListRequest;
 
 /// Smaller than a full page, because each folder takes another listing.
@@ -53,7 +54,7 @@ pub fn browse_past<'a>(
         for version in page.keys.iter().filter_map(|history| history.object_then()) {
             objects.push(PastObject {
                 key: text(&version.key),
-                version_id: VersionName::of(version.id, version.is_null).to_string(),
+                version_id: client_id(version),
                 size: listed_record_of(&bucket, version)?.size(version.new.size),
                 modified: dates::rfc3339(version.modified_ms),
             });

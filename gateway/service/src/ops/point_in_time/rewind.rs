@@ -32,7 +32,8 @@ use crate::ops::authorize::ResolvedBucket;
 use crate::ops::list_objects::text;
 use crate::ops::new_object::{self, NewObjectSpec};
 use crate::ops::version::{acl_of, record_of, tags_of};
-use crate::ops::{OpContext, OpError, VersionName};
+use crate::ops::version_name::client_id;
+use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, Conditions, Lock, NewVersion, Version, VersionSelector, Versioning};
 
 const PARALLEL_KEYS: usize = 64;
@@ -101,7 +102,13 @@ pub fn rewind<'a>(
         let caller = PointInTime::caller(caller).writing_by(WriteMethod::Copy);
         let (bucket, listing) = request.open(ctx, &caller, None).await?;
         let started_ms = ctx.now_ms();
-        check(&bucket, request.at_ms, started_ms).map_err(OpError::Request)?;
+        let imported_from = if request.at_ms < bucket.created_ms {
+            let start = listing.store().kv().history_start(bucket.id).await;
+            start.map_err(|error| OpError::kv(error, &bucket.name, ""))?
+        } else {
+            None
+        };
+        check(&bucket, imported_from, request.at_ms, started_ms).map_err(OpError::Request)?;
         // The new versions must be newer than `started_ms`.
         clock::sleep(Duration::from_millis(2)).await;
         let page = read_page(&listing, request.listing(FULL_PAGE), request.at_ms).await?;
@@ -136,15 +143,27 @@ pub fn rewind<'a>(
     })
 }
 
-fn check(bucket: &Bucket, to_ms: u64, now_ms: u64) -> Result<(), String> {
+fn check(
+    bucket: &Bucket,
+    imported_from: Option<u64>,
+    to_ms: u64,
+    now_ms: u64,
+) -> Result<(), String> {
     if bucket.versioning != Versioning::Enabled {
         return Err(format!(
             "versioning must be enabled to restore {} to an earlier time",
             bucket.name
         ));
     }
-    // Listings round the creation time down to the second.
-    if to_ms / 1_000 < bucket.created_ms / 1_000 {
+    if let Some(start_ms) = imported_from.filter(|start_ms| *start_ms < bucket.created_ms) {
+        if to_ms < start_ms {
+            return Err(format!(
+                "the bucket's imported history begins at {}; choose a later time",
+                dates::rfc3339(start_ms)
+            ));
+        }
+    } else if to_ms / 1_000 < bucket.created_ms / 1_000 {
+        // Listings round the creation time down to the second.
         return Err(format!(
             "the bucket was created at {}; choose a later time",
             dates::rfc3339(bucket.created_ms)
@@ -240,7 +259,7 @@ impl Rewinder<'_> {
         {
             return Ok(None);
         }
-        let version_id = Some(VersionName::of(old.id, old.is_null).to_string());
+        let version_id = Some(client_id(old));
         let source = bucket
             .clone()
             .overriding([("versionId", version_id.clone())]);

@@ -24,7 +24,8 @@ use super::link::ReplicationLink;
 use super::report::{Report, Resync};
 use super::send::{Cause, VersionToReplicate};
 use super::worker::hides;
-use crate::ops::{OpError, VersionName, authorize};
+use crate::ops::version_name::client_id;
+use crate::ops::{OpError, authorize};
 use crate::outbound::store::StoreError;
 use crate::store::{ListItem, ListPoint, ListRequest, Version};
 
@@ -49,7 +50,7 @@ pub struct LocalVersion {
 impl LocalVersion {
     fn of(version: &Version) -> LocalVersion {
         LocalVersion {
-            name: VersionName::of(version.id, version.is_null).to_string(),
+            name: client_id(version),
             revision: version.revision(),
             is_marker: version.is_delete_marker,
         }

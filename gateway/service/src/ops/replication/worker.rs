@@ -20,7 +20,8 @@ use super::failure::ReplicateError;
 use super::link::ReplicationLink;
 use super::report::{FailedVersion, Report};
 use super::send::{Cause, VersionToReplicate};
-use crate::ops::{GetObject, VersionName, VersionRef, get_object_tagging, head_object};
+use crate::ops::version_name::client_id_in;
+use crate::ops::{GetObject, VersionRef, get_object_tagging, head_object};
 use crate::outbound::client::SendError;
 use crate::outbound::copy::{legal_hold_xml, retention_xml, tagging_xml};
 use crate::outbound::delivery_queue::Receiver;
@@ -118,7 +119,7 @@ impl Receiver for ReplicationLink {
         if error.most_tries().is_none_or(|most| tried < most) {
             return Err(error.into());
         }
-        let version = VersionName::of(change.version, change.is_null).to_string();
+        let version = client_id_in(change);
         self.give_up(&key, version, &error).await?;
         self.tries.lock().remove(&place);
         Ok(())
@@ -150,7 +151,7 @@ impl ReplicationLink {
 
     /// Replicates one change. Returns whether anything was sent.
     async fn carry(&self, change: &KeyChange, key: &str) -> Result<bool, ReplicateError> {
-        let version = VersionName::of(change.version, change.is_null).to_string();
+        let version = client_id_in(change);
         let source = VersionToReplicate {
             key,
             version: &version,

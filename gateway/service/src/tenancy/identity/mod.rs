@@ -62,7 +62,7 @@ use minikv_model::auth::authenticate::AuthError;
 use minikv_model::auth::member::{AttachedPolicy, DirectoryUser};
 use minikv_model::auth::policy::{Dialect, Policy, builtin};
 use minikv_model::auth::principal::Principal;
-use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::encryption::ring::{KeyRing, LOCKED};
 use parking_lot::RwLock;
 use permissions::{Permissions, StoredUser};
 use rows::ALL_TENANTS;
@@ -244,6 +244,9 @@ impl Identities {
             return Ok(None);
         };
         let known = self.keys.get(access_key);
+        if found.key.secret.is_locked(&self.ring.read()) {
+            return Err(KvError::Unavailable(LOCKED.to_owned()));
+        }
         let key = self.to_key(access_key, found, known.as_deref());
         let key = key.map_err(KvError::Damaged)?;
         let key = Arc::new(key);

@@ -40,6 +40,8 @@ pub const ALL_TENANTS: TenantId = TenantId(0);
 pub const ROOT_USER: &str = "(root)";
 /// The start of a sign-in session's access key. No other access key contains a tilde.
 pub const SESSION_PREFIX: &str = "sso~";
+/// Access keys, sign-in sessions and identity providers.
+pub(crate) const KINDS_WITH_SECRETS: [u8; 3] = [b'k', SESSION_ROWS, b'i'];
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

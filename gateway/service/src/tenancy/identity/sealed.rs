@@ -3,11 +3,14 @@
 //! ```text
 //!   master key of the ring ──wraps──> data key ──encrypts──> secret         both bound to the access key
 //! ```
+//! If a KMS protects the master key, its credentials key takes its place.
+//!
 //! Always true: a secret that was sealed for one access key cannot be opened for another. An
 //! attacker who can write rows therefore cannot give their own key the secret of another key.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
 use minikv_base::env::random;
 use minikv_model::object::encryption::EncryptionError;
 use minikv_model::object::encryption::keys::{DataKey, GuardKey, MasterKeyId, Wrapped};
@@ -16,6 +19,7 @@ use minikv_model::object::etag::{hex, unhex};
 use ring::aead::{Aad, Nonce};
 use secrecy::{ExposeSecret, SecretString};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use zeroize::Zeroizing;
 
 /// See the module documentation.
@@ -28,6 +32,10 @@ pub struct Sealed {
     key: String,
     /// The secret, in base64.
     secret: String,
+    /// Lets the credentials key in `master` unwrap a `key` that its master key wrapped. Requires
+    /// cluster version 16.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    delegation: Option<String>,
 }
 
 /// Why a secret cannot be decrypted.
@@ -58,7 +66,7 @@ impl Sealed {
         secret: &SecretString,
         ring: &KeyRing,
     ) -> Result<Sealed, SealError> {
-        let master = ring.current()?.newest();
+        let master = ring.current_for_credentials()?;
         let mut bytes = Zeroizing::new([0; 32]);
         random::fill(bytes.as_mut_slice());
         let data_key = DataKey::of_random(bytes);
@@ -76,6 +84,7 @@ impl Sealed {
             master: master.id().to_string(),
             key: BASE64.encode(wrapped.as_bytes()),
             secret: BASE64.encode(text),
+            delegation: None,
         })
     }
 
@@ -88,12 +97,16 @@ impl Sealed {
         let damaged = || SealError::Damaged(access_key.to_owned());
         let id = unhex::<8>(&self.master).ok_or_else(damaged)?;
         let master = ring
-            .master(MasterKeyId(id))
+            .for_credentials(MasterKeyId(id))
             .ok_or_else(|| SealError::NoMaster(hex(&id), access_key.to_owned()))?;
         let binding = binding(access_key);
-        let wrapped = BASE64.decode(&self.key).ok();
-        let wrapped = wrapped.and_then(|bytes| Wrapped::of_bytes(&bytes));
-        let data_key = GuardKey::Master(master).unwrap(&wrapped.ok_or_else(damaged)?, &binding);
+        let wrapped = parse_wrapped(&self.key).ok_or_else(damaged)?;
+        let data_key = match self.delegation.as_deref().map(parse_wrapped) {
+            None => GuardKey::Master(&master).unwrap(&wrapped, &binding),
+            Some(delegation) => {
+                master.unwrap_delegated(&delegation.ok_or_else(damaged)?, &wrapped, &binding)
+            }
+        };
         let data_key = data_key.map_err(|_| damaged())?;
         let mut sealed = Zeroizing::new(BASE64.decode(&self.secret).map_err(|_| damaged())?);
         let opened = data_key
@@ -103,6 +116,51 @@ impl Sealed {
         let text = std::str::from_utf8(opened).map_err(|_| damaged())?;
         Ok(SecretString::from(text))
     }
+
+    /// Whether the secret needs a master key that the KMS has not decrypted.
+    pub(crate) fn is_locked(&self, ring: &KeyRing) -> bool {
+        unhex(&self.master).map(MasterKeyId).is_some_and(|id| {
+            ring.master(id).is_none()
+                && ring.is_locked(&EncryptionError::MasterMissing { id, name: None })
+        })
+    }
+
+    /// The same secret with the same ID, for the credentials key. `None` if it depends on no master
+    /// key of this ring.
+    fn delegated(&self, ring: &KeyRing) -> Option<Sealed> {
+        let master = ring.master(MasterKeyId(unhex(&self.master)?))?;
+        let mut salt = [0; 32];
+        random::fill(&mut salt);
+        let delegation = master.delegate(&parse_wrapped(&self.key)?, &salt);
+        Some(Sealed {
+            master: master.credentials_key().id().to_string(),
+            delegation: Some(BASE64.encode(delegation.as_bytes())),
+            ..self.clone()
+        })
+    }
+}
+
+fn parse_wrapped(text: &str) -> Option<Wrapped> {
+    Wrapped::of_bytes(&BASE64.decode(text).ok()?)
+}
+
+/// Delegates every secret in a JSON row to its credentials key, and keeps all other bytes. `None` if
+/// nothing changes.
+pub(crate) fn delegate_row(row: &[u8], ring: &KeyRing) -> Option<Bytes> {
+    let mut text = str::from_utf8(row).ok()?.to_owned();
+    let mut values: Vec<Value> = vec![serde_json::from_str(&text).ok()?];
+    while let Some(value) = values.pop() {
+        if value.is_object()
+            && let Ok(old) = Sealed::deserialize(&value)
+            && let Some(new) = old.delegated(ring)
+        {
+            let [old, new] = [old, new].map(|sealed| serde_json::to_string(&sealed).ok());
+            text = text.replace(&old?, &new?);
+        } else if let Value::Object(fields) = value {
+            values.extend(fields.into_values());
+        }
+    }
+    (text.as_bytes() != row).then(|| text.into())
 }
 
 #[cfg(test)]
@@ -130,6 +188,29 @@ mod tests {
         assert!(matches!(failed("ALICE", 2), SealError::NoMaster(..)));
         let again = Sealed::new("ALICE", &secret, &ring(1)).unwrap();
         assert_ne!(again.id(), sealed.id());
+    }
+
+    #[test]
+    fn delegated_secret_keeps_its_id_and_its_binding() {
+        let old = Sealed::new("ALICE", &"s".into(), &ring(1)).unwrap();
+        let row = serde_json::to_string(&old).unwrap();
+        let row = format!(r#"{{"z":1,"a":{{"token":{row}}}}}"#);
+        assert_eq!(delegate_row(row.as_bytes(), &ring(2)), None);
+        let row = delegate_row(row.as_bytes(), &ring(1)).unwrap();
+        assert!(row.starts_with(br#"{"z":1,"#));
+        assert_eq!(delegate_row(&row, &ring(1)), None);
+        let row: Value = serde_json::from_slice(&row).unwrap();
+        let new = Sealed::deserialize(&row["a"]["token"]).unwrap();
+        assert_eq!(new.id(), old.id());
+        assert_eq!(new.open("ALICE", &ring(1)).unwrap().expose_secret(), "s");
+        assert!(new.open("BOB", &ring(1)).is_err());
+    }
+
+    #[test]
+    fn delegated_secret_format_is_stable() {
+        let sealed: Sealed =
+            serde_json::from_str(include_str!("golden/delegated-secret.json")).unwrap();
+        assert_eq!(sealed.open("ALICE", &ring(1)).unwrap().expose_secret(), "s");
     }
 
     #[test]

@@ -67,9 +67,9 @@ impl Identities {
             of_console: false,
         };
         let ring = self.ring.read().clone();
-        let master = ring.current();
+        let master = ring.current_for_credentials();
         let master = master.map_err(|error| KvError::Unavailable(error.to_string()))?;
-        Ok(session::make(&parent, master.newest(), &session)?)
+        Ok(session::make(&parent, master, &session)?)
     }
 
     /// The key of a session, by its token.

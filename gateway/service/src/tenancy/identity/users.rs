@@ -52,7 +52,7 @@ impl Identities {
     }
 
     pub async fn delete_tenant(&self, by: Rights<'_>, name: &str) -> Result<(), ChangeError> {
-        let plan = |view: &IdentityView<'_>| -> Planned<()> {
+        let plan = |view: &IdentityView<'_>| -> Planned<TenantId> {
             if !by.all_tenants {
                 return Ok(Err(only_own_tenant()));
             }
@@ -86,9 +86,14 @@ impl Identities {
                     "tenant {name} still has an identity provider; delete it first: minikv idp delete {provider}"
                 );
             }
-            Ok(Ok((IdentityChange::DeleteTenant(tenant.id), ())))
+            Ok(Ok((IdentityChange::DeleteTenant(tenant.id), tenant.id)))
         };
-        self.change(&plan).await
+        let deleted = self.change(&plan).await?;
+        // A row that remains has no effect, because tenant IDs are not reused.
+        if let Err(error) = self.kv.set_tenant_rates(deleted, Default::default()).await {
+            tracing::warn!(%error, tenant = name, "could not remove the rate limits of a deleted tenant");
+        }
+        Ok(())
     }
 
     pub async fn create_user(&self, by: Rights<'_>, new: NewUser<'_>) -> Result<(), ChangeError> {

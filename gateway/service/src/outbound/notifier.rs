@@ -1,4 +1,4 @@
-//! Delivers S3 events to a webhook, as selected by bucket rules.
+//! Delivers S3 events to a webhook or a broker, as selected by bucket rules.
 //!
 //! Always true: an event is sent only for a rule that exists at that moment. Nothing more is sent
 //! after the rule or its bucket is deleted.
@@ -6,43 +6,26 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue};
 use minikv_cluster::kv::{ChangeFilter, KeyChange, KvError};
-use minikv_model::object::s3_event::S3Event;
+use minikv_model::object::minio_event;
+use minikv_model::object::notification::NotificationRule;
+use minikv_model::object::s3_event::{EventName, KeyForm, S3Event};
 use parking_lot::RwLock;
-use secrecy::{ExposeSecret, SecretString};
 
-use super::client::{OutboundClient, SendError};
+use super::broker::EventMessage;
+use super::client::SendError;
+use super::definition::Definition;
 use super::delivery_queue::Receiver;
-use super::rules::{NotificationRulesCache, SubscribedBuckets, allowed, rule_of};
+use super::rules::{
+    NotificationRulesCache, SubscribedBucket, SubscribedBuckets, allowed, minio_rule_of, rule_of,
+};
+use super::sender::Sender;
 use super::tenants::AllowedTenants;
 
-/// Posts JSON to a target, with its token.
-pub struct Post {
-    pub client: OutboundClient,
-    pub token: Option<SecretString>,
-}
-
-impl Post {
-    pub async fn send(&self, body: &Bytes) -> Result<(), SendError> {
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        if let Some(token) = &self.token {
-            let value = format!("Bearer {}", token.expose_secret());
-            let value = HeaderValue::from_str(&value);
-            let mut value = value.map_err(|cause| SendError::Request(cause.into()))?;
-            value.set_sensitive(true);
-            headers.insert(AUTHORIZATION, value);
-        }
-        self.client.post(&headers, body).await.map(drop)
-    }
-}
-
-pub struct Webhook {
+pub(super) struct Notifier {
     target: String,
-    post: Post,
+    sender: Sender,
+    has_minio_format: bool,
     tenants: AllowedTenants,
     region: Arc<str>,
     rules: Arc<NotificationRulesCache>,
@@ -50,33 +33,46 @@ pub struct Webhook {
     sources: RwLock<Arc<SubscribedBuckets>>,
 }
 
-impl Webhook {
+impl Notifier {
     pub fn new(
         target: &str,
-        post: Post,
-        tenants: AllowedTenants,
+        sender: Sender,
+        definition: Definition,
         region: Arc<str>,
         rules: Arc<NotificationRulesCache>,
-    ) -> Webhook {
-        Webhook {
+    ) -> Notifier {
+        Notifier {
             target: target.to_owned(),
-            post,
-            tenants,
+            sender,
+            has_minio_format: definition.has_minio_format(),
+            tenants: definition.tenants,
             region,
             rules,
             sources: RwLock::default(),
         }
     }
+
+    fn rule_of<'a>(
+        &self,
+        sources: &'a SubscribedBuckets,
+        change: &KeyChange,
+    ) -> Option<(&'a SubscribedBucket, &'a NotificationRule, EventName)> {
+        if self.has_minio_format {
+            minio_rule_of(sources, change)
+        } else {
+            rule_of(sources, change)
+        }
+    }
 }
 
 #[async_trait]
-impl Receiver for Webhook {
+impl Receiver for Notifier {
     async fn refresh(&self) -> Result<bool, KvError> {
         let rules = self.rules.now().await?;
         let none = SubscribedBuckets::new();
         let tenants = self.rules.tenants_of(&self.target).await?;
         if tenants.is_some_and(|tenants| tenants != self.tenants) {
-            // The runner will replace this webhook. Until then, events are neither sent nor
+            // The runner will replace this notifier. Until then, events are neither sent nor
             // skipped.
             return Err(KvError::Unavailable(
                 "the target's allowed tenants have changed".to_owned(),
@@ -104,12 +100,12 @@ impl Receiver for Webhook {
     }
 
     fn wants(&self, change: &KeyChange) -> bool {
-        rule_of(&self.sources.read(), change).is_some()
+        self.rule_of(&self.sources.read(), change).is_some()
     }
 
     async fn take(&self, change: &KeyChange) -> Result<(), SendError> {
         let sources = self.sources.read().clone();
-        let Some((source, rule, name)) = rule_of(&sources, change) else {
+        let Some((source, rule, name)) = self.rule_of(&sources, change) else {
             return Ok(());
         };
         let version = match change.is_null {
@@ -127,6 +123,17 @@ impl Receiver for Webhook {
             version: (source.has_versions || !change.is_null).then_some(&*version),
             rule: &rule.id,
         };
-        self.post.send(&event.delivery().to_string().into()).await
+        let (event, record) = if self.has_minio_format {
+            (minio_event::minio_name(name), minio_event::record(&event))
+        } else {
+            (name.as_str(), event.record(KeyForm::Escaped))
+        };
+        let message = EventMessage {
+            event,
+            bucket: source.name.clone(),
+            key: format!("{}/{}", source.name, String::from_utf8_lossy(&change.key)),
+            records: vec![record],
+        };
+        self.sender.send(&message).await
     }
 }

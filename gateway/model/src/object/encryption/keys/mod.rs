@@ -11,6 +11,8 @@
 //! * keys are wiped from memory on drop, and never printed. (`ring` does not wipe the round keys
 //!   that it derives.)
 
+mod protection;
+
 use std::fmt;
 
 use base64::Engine;
@@ -29,6 +31,7 @@ use crate::object::etag::hex;
 pub type KeySalt = [u8; 32];
 
 const WRAPPED: usize = 32 + 32 + 16;
+const WRAP_PURPOSE: &[u8] = b"minikv wrap 1";
 
 /// Decryption with this key failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -241,7 +244,7 @@ impl GuardKey<'_> {
     }
 
     fn wrapping(&self, salt: &KeySalt) -> LessSafeKey {
-        self.secret().derive(salt, &[b"minikv wrap 1"])
+        self.secret().derive(salt, &[WRAP_PURPOSE])
     }
 
     /// Wraps a data key. `salt`: random, used once.
@@ -263,18 +266,7 @@ impl GuardKey<'_> {
     pub fn unwrap(&self, wrapped: &Wrapped, binding: &[u8]) -> Result<DataKey, KeyError> {
         let mut salt = [0; 32];
         salt.copy_from_slice(&wrapped.0[..32]);
-        let mut sealed = [0; WRAPPED - 32];
-        sealed.copy_from_slice(&wrapped.0[32..]);
-        let opened =
-            self.wrapping(&salt)
-                .open_in_place(zero(), Aad::from(binding), &mut sealed[..]);
-        let key = opened
-            .ok()
-            .and_then(|bytes| Secret::of_slice(bytes))
-            .map(DataKey)
-            .ok_or(KeyError);
-        sealed.zeroize();
-        key
+        wrapped.open(&self.wrapping(&salt), binding)
     }
 }
 
@@ -293,6 +285,19 @@ impl fmt::Debug for Wrapped {
 }
 
 impl Wrapped {
+    fn open(&self, wrapping: &LessSafeKey, binding: &[u8]) -> Result<DataKey, KeyError> {
+        let mut sealed = [0; WRAPPED - 32];
+        sealed.copy_from_slice(&self.0[32..]);
+        let opened = wrapping.open_in_place(zero(), Aad::from(binding), &mut sealed[..]);
+        let key = opened
+            .ok()
+            .and_then(|bytes| Secret::of_slice(bytes))
+            .map(DataKey)
+            .ok_or(KeyError);
+        sealed.zeroize();
+        key
+    }
+
     /// Its 80 bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

@@ -1,0 +1,1 @@
+"""Tests of key management with a real Vault."""

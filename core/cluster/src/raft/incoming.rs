@@ -1,0 +1,142 @@
+//! Handles openraft's messages from other members.
+//!
+//! Always true: a heartbeat does not wait for the disk. It checks that this member follows the leader,
+//! and that its log reaches an entry that it acknowledged earlier. Later entries might not be durable
+//! yet. (By default, openraft would respond only after their fsync. Reads wait for a round of
+//! heartbeats, so they would be as slow as writes.)
+
+use std::pin::pin;
+
+use futures::future::{Either, select};
+use minikv_proto::peer::{self, ask, reply};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+
+use super::RaftError;
+use super::handle::RaftHandle;
+use super::log::RaftLog;
+use super::pace::LeaderLatency;
+use super::runtime::paced;
+use super::state_machine::received_snapshot;
+use super::types::Types;
+use super::wire::{
+    append_in, appended_out, transfer_in, vote_in, vote_out, vote_request_in, voted_out,
+};
+use crate::replica::snapshot_receiver::ReceivedSnapshot;
+
+impl RaftHandle {
+    /// Handles an openraft message from another member. Returns `None` for any other kind of
+    /// message.
+    pub async fn answer_peer(&self, what: ask::What) -> Option<Result<reply::What, RaftError>> {
+        match what {
+            _ if self.has_lost_entries() => Some(Err(RaftError::LostEntries)),
+            ask::What::Append(append) => Some(self.append(append).await),
+            ask::What::Vote(vote) => Some(self.vote(vote).await),
+            ask::What::PreVote(vote) => Some(self.pre_vote(vote).await),
+            ask::What::Transfer(transfer) => Some(self.transfer(transfer).await),
+            _ => None,
+        }
+    }
+
+    async fn append(&self, append: peer::Append) -> Result<reply::What, RaftError> {
+        let latency = LeaderLatency {
+            fsync_ms: append.fsync_ms,
+            round_trip_ms: append.round_trip_ms,
+        };
+        let was_acknowledged = append.previous_acknowledged;
+        let request = append_in(append)?;
+        if let Some(among) = &self.among {
+            among
+                .sleep
+                .on_append(&request.vote, !request.entries.is_empty());
+            among.pace.follow(latency);
+        }
+        let response = match &self.among {
+            Some(among) if request.entries.is_empty() && !among.log.is_settled() => {
+                self.heartbeat(&among.log, request).await?
+            }
+            _ => self.raft().append_entries(request).await?,
+        };
+        if was_acknowledged && response == AppendEntriesResponse::Conflict {
+            self.note_lost_entries();
+        }
+        Ok(appended_out(response, self.fsync_ms(), self.is_disk_full()))
+    }
+
+    /// See the file header.
+    async fn heartbeat(
+        &self,
+        log: &RaftLog,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<Types>, RaftError> {
+        let (vote, previous) = (request.vote, request.prev_log_id);
+        let appended = pin!(self.raft().append_entries(request));
+        // openraft handles its queue in order, so this call returns after it has processed the
+        // leader's message.
+        let vote_then = pin!(self.raft().with_raft_state(|state| *state.vote_ref()));
+        match select(appended, vote_then).await {
+            Either::Left((appended, _)) => Ok(appended?),
+            Either::Right((vote_then, appended)) => {
+                if vote_then? == vote && log.has_durably(&vote, previous.as_ref()) {
+                    return Ok(AppendEntriesResponse::Success);
+                }
+                Ok(appended.await?)
+            }
+        }
+    }
+
+    /// How long fsyncs take here.
+    fn fsync_ms(&self) -> u32 {
+        let among = self.among.as_ref();
+        among.map_or(0, |among| among.pace.own_ms())
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        let among = self.among.as_ref();
+        among.is_some_and(|among| !among.log.of_node().room().above_soft_mark())
+    }
+
+    async fn vote(&self, vote: peer::Vote) -> Result<reply::What, RaftError> {
+        self.wake();
+        let response = self.raft().vote(vote_request_in(vote)?).await?;
+        Ok(voted_out(response, self.fsync_ms()))
+    }
+
+    async fn pre_vote(&self, vote: peer::Vote) -> Result<reply::What, RaftError> {
+        // A sleeping follower's lease does not expire.
+        self.wake_if_needed();
+        let response = self.raft().pre_vote(vote_request_in(vote)?).await?;
+        Ok(voted_out(response, self.fsync_ms()))
+    }
+
+    async fn transfer(&self, transfer: peer::Transfer) -> Result<reply::What, RaftError> {
+        let request = transfer_in(transfer)?;
+        let _awake = self.keep_awake();
+        // Use the member's slowed clock, because the call waits for the disk for up to the length
+        // of an election.
+        let slowdown = self.among.as_ref().map(|among| among.pace.slowdown.clone());
+        let accepted = paced(slowdown, self.raft().handle_transfer_leader(request)).await?;
+        accepted.map_err(Box::new)?;
+        Ok(reply::What::Transferred(peer::Transferred {}))
+    }
+
+    /// Has openraft install a snapshot of the leader with this vote, and returns the vote that this member then has.
+    ///
+    /// Returns `NewerVote` if this member has voted for another leader, in which case nothing was
+    /// installed. This must be an error: a sender that has since adopted the newer vote would treat
+    /// a normal response as a success, and rely on rows that this member does not have.
+    pub async fn install(
+        &self,
+        vote: peer::RaftVote,
+        received: ReceivedSnapshot,
+    ) -> Result<peer::RaftVote, RaftError> {
+        let from = vote_in(Some(vote))?;
+        let snapshot = received_snapshot(received)?;
+        let _awake = self.keep_awake();
+        let installed = self.raft().install_full_snapshot(from, snapshot).await?;
+        let now = installed.vote;
+        if now != from {
+            return Err(RaftError::NewerVote { from, now });
+        }
+        Ok(vote_out(&now))
+    }
+}

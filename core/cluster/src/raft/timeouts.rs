@@ -1,0 +1,11 @@
+//! Raft's timeouts on fast disks and networks. `pace` extends them on slow ones.
+
+use std::time::Duration;
+
+/// Each member picks a random timeout, up to 1.5 times as long.
+pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
+
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(150);
+/// A follower grants no vote for this long after a heartbeat. openraft uses the longest election
+/// timeout. Reads never rely on the lease.
+pub(super) const LEADER_LEASE: Duration = Duration::from_millis(600);

@@ -1,0 +1,178 @@
+//! Publishes to a NATS subject.
+//!
+//! JetStream acknowledges a message once it is stored. Core NATS has no acknowledgement, and the
+//! library's `flush` only writes to the socket, so this client subscribes to the subject and waits for
+//! its own message. If it may not subscribe, it subscribes again after the message: the server responds
+//! in order, so a second rejection with no other error before it shows that the message was accepted.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use async_nats::{Client, ConnectOptions, Event, RequestErrorKind, ServerAddr};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::{Either, ready, select};
+use minikv_service::outbound::broker::{BrokerConnection, BrokerError, BrokerTarget, EventMessage};
+use serde_json::Value;
+use tokio::sync::{Mutex, broadcast};
+
+use crate::{CLIENT_NAME, CLOSED, Connected};
+
+/// Gives up on an unreachable server in time to try the next one.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Errors that the server reports, and lost connections.
+type Failures = broadcast::Receiver<String>;
+
+pub async fn connect(target: &BrokerTarget) -> Connected {
+    let (sender, failures) = broadcast::channel(64);
+    let options = options(target)?.event_callback(move |event| {
+        // Sending fails only after the connection was dropped.
+        match event {
+            Event::ServerError(error) => _ = sender.send(error.to_string()),
+            Event::Disconnected | Event::Closed => _ = sender.send(CLOSED.to_owned()),
+            _ => {}
+        }
+        ready(())
+    });
+    let servers = target.checked_servers().await?;
+    let servers: Vec<ServerAddr> = servers
+        .iter()
+        .map(|server| server.parse())
+        .collect::<Result<_, _>>()?;
+    let client = options.connect(servers).await?;
+    let subject = target.settings.value("subject").to_owned();
+    if target.settings.is_on("jetstream") {
+        return Ok(Box::new(JetStream {
+            client,
+            subject,
+            failures,
+        }));
+    }
+    Ok(Box::new(CoreNats {
+        client,
+        subject,
+        failures: Mutex::new(Some(failures)),
+    }))
+}
+
+fn options(target: &BrokerTarget) -> Result<ConnectOptions, BrokerError> {
+    let settings = &target.settings;
+    let mut options = ConnectOptions::new()
+        .name(CLIENT_NAME)
+        .connection_timeout(CONNECT_TIMEOUT)
+        .request_timeout(None)
+        .ignore_discovered_servers()
+        // The lowest limit; 0 means no limit.
+        .max_reconnects(1);
+    if let Some(tls) = &target.tls {
+        options = options
+            .require_tls(true)
+            .tls_client_config(tls.config().as_ref().clone());
+    }
+    if settings.is_on("tls-first") {
+        options = options.tls_first();
+    }
+    if let Some(username) = settings.get("username") {
+        options =
+            options.user_and_password(username.to_owned(), settings.value("password").to_owned());
+    }
+    if let Some(token) = settings.get("token") {
+        options = options.token(token.to_owned());
+    }
+    if let Some(seed) = settings.get("nkey-seed") {
+        options = options.nkey(seed.to_owned());
+    }
+    if let Some(credentials) = settings.get("credentials") {
+        options = options.credentials(&format!("{credentials}\n"))?;
+    }
+    Ok(options)
+}
+
+struct JetStream {
+    client: Client,
+    subject: String,
+    failures: Failures,
+}
+
+#[async_trait]
+impl BrokerConnection for JetStream {
+    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError> {
+        let mut failures = self.failures.resubscribe();
+        let request = self
+            .client
+            .request(self.subject.clone(), message.body().into());
+        match select(pin!(request), pin!(failures.recv())).await {
+            Either::Left((Err(error), _)) if error.kind() == RequestErrorKind::NoResponders => {
+                Err(format!(
+                    "no JetStream stream stores the subject {}; create one",
+                    self.subject
+                )
+                .into())
+            }
+            Either::Left((reply, _)) => check_stored(&reply?.payload),
+            Either::Right((failure, _)) => Err(failure.as_deref().unwrap_or(CLOSED).into()),
+        }
+    }
+}
+
+fn check_stored(reply: &[u8]) -> Result<(), BrokerError> {
+    match serde_json::from_slice::<Value>(reply) {
+        Ok(reply) if !reply["error"].is_null() => Err(format!(
+            "JetStream rejected the event: {}",
+            reply["error"]["description"]
+        )
+        .into()),
+        Ok(reply) if reply["stream"].is_string() && reply["seq"].is_u64() => Ok(()),
+        _ => Err("a subscriber other than JetStream replied to the event".into()),
+    }
+}
+
+struct CoreNats {
+    client: Client,
+    subject: String,
+    /// An error does not identify its message, so one is sent at a time. `None` after a failure.
+    failures: Mutex<Option<Failures>>,
+}
+
+impl CoreNats {
+    async fn publish_alone(&self, body: Bytes, failures: &mut Failures) -> Result<(), BrokerError> {
+        let mut echoes = self.client.subscribe(self.subject.clone()).await?;
+        self.client
+            .publish(self.subject.clone(), body.clone())
+            .await?;
+        let mut was_rejected = false;
+        loop {
+            let failure = match select(pin!(failures.recv()), echoes.next()).await {
+                Either::Left((failure, _)) => failure.map_err(|_| CLOSED)?,
+                Either::Right((Some(echo), _)) if echo.payload == body => return Ok(()),
+                Either::Right((Some(_), _)) => continue,
+                Either::Right((None, _)) => return Err(CLOSED.into()),
+            };
+            if !failure
+                .to_lowercase()
+                .contains("permissions violation for subscription")
+            {
+                return Err(failure.into());
+            }
+            if was_rejected {
+                return Ok(());
+            }
+            was_rejected = true;
+            echoes = self.client.subscribe(self.subject.clone()).await?;
+        }
+    }
+}
+
+#[async_trait]
+impl BrokerConnection for CoreNats {
+    async fn publish(&self, message: &EventMessage) -> Result<(), BrokerError> {
+        let mut turn = self.failures.lock().await;
+        let mut failures = turn.take().ok_or("an earlier event was not accepted")?;
+        self.publish_alone(message.body().into(), &mut failures)
+            .await?;
+        *turn = Some(failures);
+        Ok(())
+    }
+}

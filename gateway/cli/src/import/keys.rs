@@ -1,0 +1,290 @@
+//! Copies the missing versions of a key, oldest first, and retries after a failure.
+//!
+//! Always true: each attempt plans from a new listing, so a lost response causes no duplicate.
+
+use http::Method;
+use minikv_service::outbound::retry::Transient;
+
+use super::history::HistoryPlan;
+use super::listing::{BucketListing, Key, Version, VersionLookup};
+use super::plan::{self, ByDate, Dated, ImportPlan};
+use super::refresh::Refresh;
+use super::report::{Report, add};
+use super::transfer::{Copied, Current, Transfer, at_source, is_transient};
+use super::{ImportArgs, headers};
+use crate::client::{CliClient, ClientCall};
+use crate::exit::{Exit, Failure};
+
+/// Maximum attempts for a key that another client keeps writing.
+const MAX_CONFLICTS: u32 = 4;
+
+/// Where the copying of a key resumes.
+struct Resume {
+    /// The index of the first version to copy, counted from the oldest.
+    first: usize,
+    /// How many of the versions before it the destination has.
+    present: usize,
+}
+
+/// Copies the keys of one bucket.
+pub struct OneBucket<'a> {
+    pub transfer: Transfer<'a>,
+    pub here: BucketListing<'a>,
+    pub report: &'a Report,
+    pub args: &'a ImportArgs,
+}
+
+impl OneBucket<'_> {
+    /// A returned error ends the whole import. Errors that affect only this key are added to the
+    /// report.
+    pub async fn copy(&self, key: Key, mut here: Vec<Version>) -> Result<(), Failure> {
+        add(&self.report.listed, key.versions.len() as u64);
+        let (mut backoff, mut conflicts, mut counted) = (self.transfer.source.backoff(), 0, None);
+        loop {
+            let before = counted;
+            let failure = match self.try_copy(&key, &here, &mut counted).await {
+                Ok(()) => break,
+                Err(failure) => failure,
+            };
+            // Reset the backoff for each version.
+            if counted != before {
+                backoff = self.transfer.source.backoff();
+            }
+            let is_conflict = failure.exit == Exit::Precondition;
+            conflicts += u32::from(is_conflict);
+            let conflict =
+                (is_conflict && conflicts < MAX_CONFLICTS).then_some(Transient::Interrupted);
+            match failure.retry.or(conflict) {
+                Some(cause) if backoff.retry(cause).await => {}
+                _ if is_transient(&failure) && !self.do_both_answer().await => return Err(failure),
+                _ => {
+                    self.report.failure(&key.name, failure);
+                    break;
+                }
+            }
+            // The last write may have succeeded even though its response was lost.
+            let mut again = self.here.clone();
+            again.prefix = &key.name;
+            here = VersionLookup::new(again).versions(&key.name).await?;
+        }
+        self.report.show_progress();
+        Ok(())
+    }
+
+    /// Whether both servers respond. If so, the problem is specific to this object.
+    async fn do_both_answer(&self) -> bool {
+        let Transfer {
+            source,
+            here,
+            from,
+            into,
+            ..
+        } = &self.transfer;
+        for (client, bucket) in [(source, from), (here, into)] {
+            let call = ClientCall::new(Method::HEAD).bucket(bucket);
+            let answer = client.send(call).await;
+            if answer.is_err_and(|failure| is_transient(&failure)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// `counted` is the number of versions, from the oldest, that are already in the report. They
+    /// are not retried.
+    async fn try_copy(
+        &self,
+        key: &Key,
+        here: &[Version],
+        counted: &mut Option<usize>,
+    ) -> Result<(), Failure> {
+        let report = self.report;
+        let all = key.versions.len();
+        let resume = if self.args.preserve {
+            self.compare_by_id(key, here, counted.is_none()).await?
+        } else {
+            self.compare_by_content(key, here, counted.is_none())
+                .await?
+        };
+        let Some(Resume { first, present }) = resume else {
+            return Ok(());
+        };
+        match *counted {
+            None => {
+                add(&report.present, present as u64);
+                // These older versions expired or were deleted at the destination, or were rejected
+                // in an earlier import. They cannot be inserted before newer versions.
+                add(&report.older_missing, (first - present) as u64);
+            }
+            // These versions were written by the previous attempt, whose response was lost.
+            Some(counted) => add(&report.copied, first.saturating_sub(counted) as u64),
+        }
+        let first = first.max(counted.unwrap_or_default());
+        *counted = Some(first);
+        let mut current = match here.first().filter(|newest| !newest.is_marker) {
+            None => Current::Nothing,
+            Some(newest) => Current::Object {
+                etag: newest.etag.clone(),
+            },
+        };
+        for version in key.versions.iter().rev().skip(first) {
+            if self.args.dry_run {
+                add(&report.copied, 1);
+                add(&report.bytes, version.size);
+                continue;
+            }
+            match self.transfer.copy(&key.name, version, &current).await {
+                Ok(Copied::Gone) => add(&report.gone, 1),
+                Ok(Copied::Marker) => {
+                    add(&report.copied, 1);
+                    current = Current::Nothing;
+                }
+                Ok(Copied::Object { etag, bytes }) => {
+                    add(&report.copied, 1);
+                    add(&report.bytes, bytes);
+                    current = Current::Object { etag };
+                }
+                Err(failure) if is_transient(&failure) || failure.exit == Exit::Precondition => {
+                    return Err(failure);
+                }
+                // A smaller, later version might fit, and this one could then never be inserted.
+                Err(failure) if failure.code.as_deref() == Some("QuotaExceeded") => {
+                    return Err(failure);
+                }
+                // Report the failure and continue, because the later versions are still worth
+                // copying.
+                Err(mut failure) if all > 1 => {
+                    failure.what = format!("version {}: {}", version.id, failure.what);
+                    report.failure(&key.name, failure);
+                }
+                Err(failure) => return Err(failure),
+            }
+            *counted = counted.map(|counted| counted + 1);
+        }
+        Ok(())
+    }
+
+    fn refresh(&self) -> Refresh<'_> {
+        Refresh {
+            transfer: &self.transfer,
+            report: self.report,
+            is_dry_run: self.args.dry_run,
+            overwrites: self.args.overwrite,
+        }
+    }
+
+    /// Updates the versions that were already copied. `None` if the key was reported as kept.
+    async fn compare_by_id(
+        &self,
+        key: &Key,
+        here: &[Version],
+        is_first_attempt: bool,
+    ) -> Result<Option<Resume>, Failure> {
+        let plan = HistoryPlan::new(&key.versions, here);
+        if plan.has_conflict && !self.args.overwrite {
+            self.report.kept(&key.name);
+            return Ok(None);
+        }
+        if is_first_attempt {
+            let objects = plan
+                .pairs
+                .iter()
+                .copied()
+                .filter(|(version, _)| !version.is_marker);
+            self.refresh().in_place(&key.name, here, objects).await?;
+            if let Some(newest) = here.first().filter(|_| plan.is_stale) {
+                let text = format!(
+                    "the newest version of {}, {}, has been deleted at the source",
+                    key.name, newest.id
+                );
+                self.report.advise(
+                    &text,
+                    "delete that version at the destination too; an import deletes nothing",
+                );
+            }
+        }
+        Ok(Some(Resume {
+            first: plan.first,
+            present: plan.pairs.len(),
+        }))
+    }
+
+    /// Like `compare_by_id`, for copies with new IDs.
+    async fn compare_by_content(
+        &self,
+        key: &Key,
+        here: &[Version],
+        is_first_attempt: bool,
+    ) -> Result<Option<Resume>, Failure> {
+        let Some(present) = self.missing(key, here).await? else {
+            return Ok(None);
+        };
+        let refresh = self.refresh();
+        let first = refresh.newest(key, here, present).await?;
+        if is_first_attempt {
+            refresh.older(key, here, first, first < present).await?;
+        }
+        Ok(Some(Resume {
+            first,
+            present: first.min(here.len()),
+        }))
+    }
+
+    /// The index of the first version to copy, counted from the oldest. `None` if the key was
+    /// reported as kept and stays unchanged.
+    async fn missing(&self, key: &Key, here: &[Version]) -> Result<Option<usize>, Failure> {
+        let all = key.versions.len();
+        let found = match plan::plan(&key.versions, here) {
+            ImportPlan::Complete => return Ok(Some(all)),
+            ImportPlan::CopyFrom(first) => return Ok(Some(first)),
+            ImportPlan::Ask { found } => found,
+        };
+        let newest = (
+            self.dated(
+                self.transfer.source,
+                self.transfer.from,
+                &key.name,
+                key.versions.first(),
+            ),
+            self.dated(
+                self.transfer.here,
+                self.transfer.into,
+                &key.name,
+                here.first(),
+            ),
+        );
+        let newest = (newest.0.await.map_err(at_source)?, newest.1.await?);
+        let first = match plan::by_date(&key.versions, here, found, newest) {
+            ByDate::Complete => all,
+            ByDate::CopyFrom(first) => first,
+            ByDate::Keep if self.args.overwrite => found.min(all - 1),
+            ByDate::Keep => {
+                self.report.kept(&key.name);
+                return Ok(None);
+            }
+        };
+        Ok(Some(first))
+    }
+
+    async fn dated(
+        &self,
+        client: &CliClient,
+        bucket: &str,
+        key: &str,
+        version: Option<&Version>,
+    ) -> Result<Dated, Failure> {
+        let Some(version) = version.filter(|version| !version.is_marker) else {
+            return Ok(Dated::default());
+        };
+        let mut call = ClientCall::new(Method::HEAD).bucket(bucket).key(key);
+        if !version.id.is_empty() {
+            call = call.query("versionId", &version.id);
+        }
+        match client.send(call).await {
+            Ok((answer, _)) => Ok(headers::dated(&answer)),
+            // It was deleted after it was listed.
+            Err(failure) if failure.exit == Exit::NotFound => Ok(Dated::default()),
+            Err(failure) => Err(failure),
+        }
+    }
+}

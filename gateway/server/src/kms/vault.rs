@@ -1,0 +1,346 @@
+//! A client for the transit engine of Vault or OpenBao, with its login.
+//!
+//! Always true:
+//! * every request ends within `TIMEOUT`, and no redirect is followed;
+//! * errors contain no token, credential or key.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use minikv_base::env::clock::{self, Instant};
+use minikv_model::config::kms::{
+    VAULT_ADDR, VAULT_CACERT, VaultAuth, VaultCredential, VaultSettings, invalid,
+};
+use minikv_model::config::{ConfigError, text_file};
+use minikv_model::object::encryption::keys::MasterKey;
+use minikv_model::object::encryption::stored_ring::TransitKey;
+use minikv_model::object::text::Syntax;
+use minikv_service::outbound::address::TargetUrl;
+use minikv_service::outbound::client::{Connector, OutboundClient, SendError, whole};
+use minikv_service::outbound::retry::{RetryPolicy, Transient};
+use minikv_service::outbound::trust::Trusted;
+use secrecy::{ExposeSecret, SecretString};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+
+/// For one request, including its retries.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+const MAX_MESSAGE_CHARS: usize = 300;
+
+#[derive(Debug, thiserror::Error)]
+pub enum VaultError {
+    #[error("cannot reach Vault: {0}")]
+    Unreachable(SendError),
+    #[error("Vault responded to {path} with {status}: {message}")]
+    Rejected {
+        path: String,
+        status: StatusCode,
+        message: String,
+    },
+    #[error("Vault's response has no valid {0}; check {VAULT_ADDR}")]
+    Response(&'static str),
+    #[error("cannot read the Vault credential in {0}: {1}")]
+    Credential(PathBuf, io::Error),
+    #[error("Vault has no transit key {0}; for a new key ring, create it: vault write -f {0}")]
+    NoKey(String),
+}
+
+impl VaultError {
+    fn has_status(&self, expected: StatusCode) -> bool {
+        matches!(self, VaultError::Rejected { status, .. } if *status == expected)
+    }
+
+    /// Whether Vault might still decrypt another ciphertext.
+    pub(super) fn concerns_one_key(&self) -> bool {
+        matches!(self, VaultError::Rejected { path, status: StatusCode::BAD_REQUEST, .. } if !path.starts_with("auth/"))
+    }
+
+    fn transient(&self) -> Option<Transient> {
+        match self {
+            VaultError::Unreachable(SendError::Broken(_)) => Some(Transient::Interrupted),
+            // A standby that has not seen the token yet.
+            _ if self.has_status(StatusCode::PRECONDITION_FAILED) => Some(Transient::Interrupted),
+            VaultError::Rejected { status, .. } => Transient::of_response(*status, "", None),
+            _ => None,
+        }
+    }
+}
+
+pub(super) struct Vault {
+    settings: VaultSettings,
+    client: OutboundClient,
+    session: Mutex<Option<Session>>,
+}
+
+struct Session {
+    token: SecretString,
+    /// `None` if the token cannot be renewed.
+    renew_at: Option<Instant>,
+}
+
+impl Vault {
+    pub fn new(settings: VaultSettings) -> Result<Vault, ConfigError> {
+        let url = TargetUrl::parse(&settings.address)
+            .map_err(|error| invalid(VAULT_ADDR, error.to_string()))?;
+        let is_local = url.host() == "localhost"
+            || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        if !url.is_https() && !is_local {
+            tracing::warn!(
+                "{VAULT_ADDR} does not use https, so master keys cross the network in plain text"
+            );
+        }
+        let trusted = match &settings.ca_cert {
+            None => Trusted::system(),
+            Some(path) => text_file::read(path, Syntax::Plain)
+                .map_err(|cause| format!("cannot read {}: {cause}", path.display()))
+                .and_then(|pem| Trusted::of_pem(&pem, VAULT_CACERT))
+                .map_err(|why| invalid(VAULT_CACERT, why))?,
+        };
+        Ok(Vault {
+            settings,
+            client: OutboundClient::with(url, Connector::trusting(trusted)),
+            session: Mutex::default(),
+        })
+    }
+
+    pub async fn encrypt(
+        &self,
+        transit: &TransitKey,
+        key: &MasterKey,
+    ) -> Result<String, VaultError> {
+        // With a broad policy, `encrypt` would create a missing key.
+        let path = transit_path(transit, "keys");
+        match self.call(&path, None).await {
+            Err(error) if matches!(&error, VaultError::Rejected { path: failed, status: StatusCode::NOT_FOUND, .. } if *failed == path) =>
+            {
+                return Err(VaultError::NoKey(path));
+            }
+            found => found?,
+        };
+        let body = json!({ "plaintext": *key.text() });
+        let response = self
+            .call(&transit_path(transit, "encrypt"), Some(&body))
+            .await?;
+        let ciphertext = response["data"]["ciphertext"].as_str();
+        ciphertext
+            .map(str::to_owned)
+            .ok_or(VaultError::Response("ciphertext"))
+    }
+
+    pub async fn decrypt(
+        &self,
+        transit: &TransitKey,
+        ciphertext: &str,
+    ) -> Result<MasterKey, VaultError> {
+        let body = json!({ "ciphertext": ciphertext });
+        let response = self
+            .call(&transit_path(transit, "decrypt"), Some(&body))
+            .await?;
+        let key = response["data"]["plaintext"].as_str();
+        key.and_then(MasterKey::parse)
+            .ok_or(VaultError::Response("plaintext"))
+    }
+
+    /// Renews the token if half of its lifetime has passed. A failure is only logged: if the token
+    /// expires and no login replaces it, the next request reports that.
+    pub async fn renew_token(&self) {
+        let mut session = self.session.lock().await;
+        let is_due = |session: &&mut Session| session.renew_at.is_some_and(|at| at <= clock::now());
+        let Some(session) = session.as_mut().filter(is_due) else {
+            return;
+        };
+        let renewed = self
+            .send(
+                "auth/token/renew-self",
+                Some(&json!({})),
+                Some(&session.token),
+            )
+            .await;
+        session.renew_at = match renewed {
+            Ok(response) => renewal_time(&response),
+            Err(error) => {
+                tracing::debug!(%error, "the Vault token was not renewed");
+                let is_final = error.has_status(StatusCode::BAD_REQUEST)
+                    || error.has_status(StatusCode::FORBIDDEN);
+                (!is_final).then(|| clock::now() + super::RETRY_INTERVAL)
+            }
+        };
+    }
+
+    /// Sends a request with a token. Logs in first if there is none, or if Vault rejects it.
+    async fn call(&self, path: &str, body: Option<&Value>) -> Result<Value, VaultError> {
+        let mut session = self.session.lock().await;
+        if let Some(Session { token, .. }) = &*session {
+            match self.send(path, body, Some(token)).await {
+                Err(error) if error.has_status(StatusCode::FORBIDDEN) => {
+                    // If only the policy is wrong, each login would leave another token in Vault.
+                    let logs_in = !matches!(self.settings.auth, VaultAuth::Token(_));
+                    if logs_in
+                        && self
+                            .send("auth/token/lookup-self", None, Some(token))
+                            .await
+                            .is_ok()
+                    {
+                        return Err(error);
+                    }
+                }
+                result => return result,
+            }
+        }
+        let session = session.insert(self.log_in().await?);
+        self.send(path, body, Some(&session.token)).await
+    }
+
+    async fn log_in(&self) -> Result<Session, VaultError> {
+        let (mount, body) = match &self.settings.auth {
+            VaultAuth::Token(token) => {
+                // The first renewal reveals the token's lifetime.
+                return Ok(Session {
+                    token: read(token)?,
+                    renew_at: Some(clock::now()),
+                });
+            }
+            VaultAuth::AppRole {
+                mount,
+                role_id,
+                secret_id,
+            } => {
+                let (role, secret) = (read(role_id)?, read(secret_id)?);
+                (
+                    mount,
+                    json!({ "role_id": role.expose_secret(), "secret_id": secret.expose_secret() }),
+                )
+            }
+            VaultAuth::Kubernetes { mount, role, token } => (
+                mount,
+                json!({ "role": role, "jwt": read(token)?.expose_secret() }),
+            ),
+        };
+        let response = self
+            .send(&format!("auth/{mount}/login"), Some(&body), None)
+            .await?;
+        let token = response["auth"]["client_token"].as_str();
+        Ok(Session {
+            token: token.ok_or(VaultError::Response("token"))?.into(),
+            renew_at: renewal_time(&response),
+        })
+    }
+
+    /// A POST, or without a body a GET.
+    async fn send(
+        &self,
+        path: &str,
+        body: Option<&Value>,
+        token: Option<&SecretString>,
+    ) -> Result<Value, VaultError> {
+        let attempts = async {
+            let mut backoff = RetryPolicy::INTERACTIVE.backoff();
+            loop {
+                let error = match self.exchange(path, body, token).await {
+                    Ok((status, bytes)) if status.is_success() => {
+                        return serde_json::from_slice(&bytes)
+                            .map_err(|_| VaultError::Response("JSON"));
+                    }
+                    Ok((status, bytes)) => VaultError::Rejected {
+                        path: path.to_owned(),
+                        status,
+                        message: error_message(&bytes, body),
+                    },
+                    Err(error) => VaultError::Unreachable(error),
+                };
+                match error.transient() {
+                    Some(cause) if backoff.retry(cause).await => {}
+                    _ => return Err(error),
+                }
+            }
+        };
+        let result = clock::timeout(TIMEOUT, attempts).await;
+        result.map_err(|_| VaultError::Unreachable(SendError::Stalled(TIMEOUT)))?
+    }
+
+    async fn exchange(
+        &self,
+        path: &str,
+        body: Option<&Value>,
+        token: Option<&SecretString>,
+    ) -> Result<(StatusCode, Bytes), SendError> {
+        let prefix = self.client.url().path().trim_end_matches('/');
+        let mut request = Request::builder()
+            .method(body.map_or(Method::GET, |_| Method::POST))
+            .uri(format!("{prefix}/v1/{path}"))
+            .header("content-type", "application/json")
+            .header("x-vault-request", "true");
+        if let Some(token) = token {
+            request = request.header("x-vault-token", token.expose_secret());
+        }
+        if let Some(namespace) = &self.settings.namespace {
+            request = request.header("x-vault-namespace", namespace);
+        }
+        let body = whole(body.map(Value::to_string).unwrap_or_default().into());
+        let mut request = request.body(body).map_err(SendError::Request)?;
+        self.client.identify(request.headers_mut())?;
+        let (head, body) = self.client.send(request).await?.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
+        let body = body.map_err(|cause| SendError::Broken(cause.to_string()))?;
+        Ok((head.status, body.to_bytes()))
+    }
+}
+
+fn transit_path(key: &TransitKey, action: &str) -> String {
+    format!("{}/{action}/{}", key.mount, key.name)
+}
+
+fn read(credential: &VaultCredential) -> Result<SecretString, VaultError> {
+    match credential {
+        VaultCredential::Value(value) => Ok(value.clone()),
+        VaultCredential::File(path) => text_file::read(path, Syntax::Plain)
+            .map(|text| text.trim().into())
+            .map_err(|cause| VaultError::Credential(path.clone(), cause)),
+    }
+}
+
+fn renewal_time(response: &Value) -> Option<Instant> {
+    let auth = &response["auth"];
+    let seconds = auth["lease_duration"].as_u64()?.min(24 * 3600);
+    (auth["renewable"] == true && seconds > 0)
+        .then(|| clock::now() + Duration::from_secs(seconds) / 2)
+}
+
+/// Vault's message on one line, without any secret that it repeats from the request.
+fn error_message(response: &[u8], request: Option<&Value>) -> String {
+    let response: Value = serde_json::from_slice(response).unwrap_or_default();
+    let mut message = response["errors"][0]
+        .as_str()
+        .unwrap_or("no details")
+        .to_owned();
+    for field in ["plaintext", "role_id", "secret_id", "jwt"] {
+        let secret = request.and_then(|request| request[field].as_str());
+        if let Some(secret) = secret.filter(|secret| !secret.is_empty()) {
+            message = message.replace(secret, "***");
+        }
+    }
+    let line = message.split_whitespace().collect::<Vec<_>>().join(" ");
+    line.chars()
+        .filter(|c| !c.is_control())
+        .take(MAX_MESSAGE_CHARS)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_message_omits_the_secrets_of_the_request() {
+        let response = br#"{"errors":["1 error:\n\t* invalid secret_id canary\n"]}"#;
+        let message = error_message(response, Some(&json!({ "secret_id": "canary" })));
+        assert_eq!(message, "1 error: * invalid secret_id ***");
+        assert_eq!(error_message(b"<html>", None), "no details");
+    }
+}

@@ -1,0 +1,169 @@
+//! `minikv import --preserve`. `compat-tests/history.py` tests it with MinIO.
+
+use http::Method;
+
+use crate::groups::{assert_audited, cli, rejected};
+use crate::import::relay::{Action, Relay};
+use crate::import::world::{Store, answers};
+use crate::process::text;
+
+const ARGS: [&str; 3] = ["--preserve", "--bucket", "box"];
+const IMPORT: &str = "x-amz-minikv-import";
+const ID: &str = "3f1e7c52-9d0b-4a6e-8c11-5b2f0d9a7e44";
+
+async fn history(store: &Store) -> Vec<String> {
+    let list = store.xml("box?versions").await;
+    let fields = [
+        "Key",
+        "VersionId",
+        "IsLatest",
+        "LastModified",
+        "ETag",
+        "Size",
+    ];
+    let lines = list
+        .children
+        .iter()
+        .filter(|line| !line.text_of("Key").is_empty());
+    lines
+        .map(|line| fields.map(|name| line.text_of(name)).join(" "))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn preserved_history_survives_lost_responses_and_can_be_restored() {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    source.versioned_bucket("box").await;
+    source
+        .put("box/a", &[(IMPORT, "id=null&time=1500000000000")], "2017")
+        .await;
+    source
+        .put(
+            "box/a",
+            &[(IMPORT, &format!("id={ID}&time=1600000000000"))],
+            "2020",
+        )
+        .await;
+    source.upload("box/a", &[(1, 100)]).await;
+    source.send(Method::DELETE, "box/a", &[], "").await;
+    source
+        .put("box/b", &[("x-amz-server-side-encryption", "aws:kms")], "b")
+        .await;
+
+    let through = |relay: Relay| {
+        let mut import = here.import_command(&source.url(), source.keys(), &ARGS);
+        let (access, secret) = here.keys();
+        import.args([
+            "--endpoint",
+            &relay.url(),
+            "--access-key",
+            &access,
+            "--secret-key",
+            &secret,
+        ]);
+        import
+            .env("MINIKV_OUTBOUND_ATTEMPTS", "10")
+            .output()
+            .unwrap()
+    };
+    let to_old_server = through(Relay::start(&here.server.s3, |_| Action::Hide(IMPORT)));
+    assert!(text(&to_old_server.stderr).contains("does not support --preserve"));
+    assert!(here.head("box").await.is_none());
+    let lossy = Relay::start(&here.server.s3, |head| {
+        if head.contains("&time=") {
+            Action::LoseResponse
+        } else {
+            Action::Forward
+        }
+    });
+    assert_eq!(answers(&through(lossy))[0]["copied"], 5);
+    assert_eq!(history(&here).await, history(&source).await);
+    assert_eq!(here.import(&source, &ARGS)[0]["present"], 5);
+
+    let dir = here.dir.path();
+    assert_audited(dir, "--action ImportObject --json", ID);
+    assert_audited(dir, "--action ImportDeleteMarker", "box");
+    rejected(
+        dir,
+        "bucket rewind box --to 2016-01-01T00:00:00Z --yes",
+        "history begins at 2017",
+    );
+    cli(dir, "bucket rewind box --to 2021-01-01T00:00:00Z --yes");
+    let (head, body) = here.get("box/a").await;
+    assert!(body == "2020" && head["x-amz-version-id"] != ID);
+    assert!(here.head("box/b").await.is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tags_set_here_survive_a_second_import_with_or_without_preserve() {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    let tags = |value| {
+        format!("<Tagging><TagSet><Tag><Key>k</Key><Value>{value}</Value></Tag></TagSet></Tagging>")
+    };
+    for (bucket, flags) in [("plain", &[][..]), ("preserved", &["--preserve"])] {
+        let args = [flags, &["--bucket", bucket]].concat();
+        let path = |key| format!("{bucket}/{key}?tagging");
+        let keys = ["follows", "replaced", "removed"];
+        source.put(bucket, &[], "").await;
+        for key in keys {
+            source
+                .put(
+                    &format!("{bucket}/{key}"),
+                    &[("x-amz-tagging", "k=first")],
+                    "x",
+                )
+                .await;
+        }
+        here.import(&source, &args);
+        here.put(&path("replaced"), &[], &tags("here")).await;
+        here.send(Method::DELETE, &path("removed"), &[], "").await;
+        for value in ["second", "third"] {
+            for key in keys {
+                source.put(&path(key), &[], &tags(value)).await;
+            }
+            assert_eq!(here.try_import(&source, &args).status.code(), Some(5));
+            assert!(text(&here.get(&path("follows")).await.1).contains(value));
+            assert!(text(&here.get(&path("replaced")).await.1).contains("here"));
+            assert!(!text(&here.get(&path("removed")).await.1).contains("<Tag>"));
+        }
+        assert_eq!(
+            here.import(&source, &[&args[..], &["--overwrite"]].concat())[0]["updated"],
+            2
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn preserve_warns_of_versions_that_would_expire_at_once() {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    source.versioned_bucket("box").await;
+    here.versioned_bucket("box").await;
+    for (key, tags) in [
+        ("box/due", "k=v"),
+        ("box/untagged", ""),
+        ("box/versions", ""),
+    ] {
+        for number in 1..=if key == "box/versions" { 3 } else { 1 } {
+            let old = format!("id={ID}{number}&time=1600000000000");
+            source
+                .put(key, &[(IMPORT, &old), ("x-amz-tagging", tags)], "x")
+                .await;
+        }
+    }
+    source
+        .put("box/young", &[("x-amz-tagging", "k=v")], "x")
+        .await;
+    let warnings =
+        || here.import(&source, &[&ARGS[..], &["--dry-run"]].concat())[0]["warnings"].to_string();
+    assert_eq!(warnings(), "[]");
+    let rules = "<LifecycleConfiguration>\
+        <Rule><Status>Enabled</Status><Filter><Tag><Key>k</Key><Value>v</Value></Tag></Filter><Expiration><Days>30</Days></Expiration></Rule>\
+        <Rule><Status>Enabled</Status><Filter/><NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays>\
+        <NewerNoncurrentVersions>1</NewerNoncurrentVersions></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+    here.put("box?lifecycle", &[], rules).await;
+    let warned = warnings();
+    assert!(
+        warned.contains("expire 2 versions at once, such as due"),
+        "{warned}"
+    );
+}

@@ -1,0 +1,85 @@
+//! MinIO's static key and auto-encryption, with a real server.
+//!
+//! Elsewhere: Vault, clusters and drives (`compat-tests/kms`).
+
+use std::fs;
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+use crate::process::{Server, fails, http, minikv, ok, text};
+
+const VARIABLE: &str = "MINIO_KMS_SECRET_KEY";
+const KEY: &str = "app-key:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
+const OTHER_KEY: &str = "app-key:AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
+const AUTO: (&str, &str) = ("MINIO_KMS_AUTO_ENCRYPTION", "on");
+
+fn key_command(dir: &Path, command: &str, variables: &[(&str, &str)]) -> Result<(), String> {
+    let output = minikv(dir, &["key", command])
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap();
+    output
+        .status
+        .success()
+        .then_some(())
+        .ok_or_else(|| text(&output.stderr))
+}
+
+#[test]
+fn wrong_static_key_locks_only_encrypted_objects() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let ring = || fs::read_to_string(dir.join("minikv-data/keyring.toml")).unwrap();
+    fs::write(dir.join("body"), "content").unwrap();
+    fs::write(dir.join("key"), format!("\u{feff}{KEY}\r\n")).unwrap();
+    let server = Server::spawn(dir, &[], &[("MINIO_KMS_SECRET_KEY_FILE", "./key"), AUTO]).unwrap();
+    ok(dir, &["put", "demo/encrypted", "body"]);
+    ok(dir, &["user", "create", "bob", "--policy", "readwrite"]);
+    let key = ok(dir, &["access-key", "create", "--user", "bob", "--json"]);
+    let key: serde_json::Value = serde_json::from_str(&key).unwrap();
+    let access = format!("--access-key={}", key["access_key"].as_str().unwrap());
+    let secret = format!("--secret-key={}", key["secret_key"].as_str().unwrap());
+    let batch = br#"{"do": [{"put": "demo/a", "value": "1"}, {"put": "demo/b", "value": "2"}]}"#;
+    let basic = format!(
+        "{}:{}",
+        key["access_key"].as_str().unwrap(),
+        key["secret_key"].as_str().unwrap()
+    );
+    let basic = format!("Basic {}", BASE64_STANDARD.encode(basic));
+    let response = http(
+        &server.http,
+        "POST",
+        "/kv/v1/_batch",
+        &[("authorization", &basic)],
+        batch,
+    );
+    assert_eq!(response.0, 200, "{response:?}");
+    drop(server);
+
+    let before = ring();
+    let server = Server::spawn(dir, &[], &[(VARIABLE, OTHER_KEY)]).unwrap();
+    for object in ["demo/encrypted", "demo/a"] {
+        let error = fails(dir, &["get", object]).1;
+        assert!(error.contains("key management service"), "{error}");
+    }
+    ok(dir, &["put", "demo/plain", "body", &access, &secret]);
+    for command in ["rotate", "protect", "unprotect"] {
+        let error = key_command(dir, command, &[(VARIABLE, OTHER_KEY)]).unwrap_err();
+        assert!(error.contains(VARIABLE), "{error}");
+    }
+    assert_eq!(ring(), before);
+    drop(server);
+
+    let both = [
+        (VARIABLE, OTHER_KEY),
+        ("MINIKV_KMS_PREVIOUS_SECRET_KEY", KEY),
+    ];
+    key_command(dir, "protect", &both).unwrap();
+    key_command(dir, "unprotect", &both[..1]).unwrap();
+    let _server = Server::spawn(dir, &[], &[]).unwrap();
+    assert_eq!(
+        ok(dir, &["get", "demo/encrypted", &access, &secret]),
+        "content"
+    );
+}
