@@ -146,6 +146,12 @@ step_keycloak() {
   PATH=$cache/keycloak-$version/bin:$PATH python3 compat-tests/sso_recipes.py "$minikv" keycloak
 }
 
+step vault full 30 release
+step_vault() {
+  [ -x "$cache/vault/bin/vault" ] || micromamba create -y -q -p "$cache/vault" -c conda-forge vault=2.0.1 >/dev/null
+  PATH=$cache/vault/bin:$PATH PYTHONPATH=compat-tests with_clients python -m kms.run "$minikv"
+}
+
 step samba full 30 release
 step_samba() {
   apt_install samba samba-ad-provision samba-dsdb-modules samba-vfs-modules winbind
@@ -161,12 +167,18 @@ step_packages() {
   rm -r "$packages"
 }
 
+step release-files full 30 release
+step_release_files() { packaging/rehearse.sh "$minikv"; }
+
 # Unlike `containers`, this fails on a machine that cannot run them.
 step kubernetes full 30 release
 step_kubernetes() {
   docker/check.sh --must "$minikv"
   packaging/helm/run.sh --must "$minikv"
 }
+
+step minio-setups full 30 release
+step_minio_setups() { docker/check.sh --minio-setups --must "$minikv"; }
 
 step macos full 30
 step_macos() { .ci/platforms macos; }
@@ -188,8 +200,21 @@ step_minio_migration() {
   MINIKV_IMAGE=minikv with_clients docker/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/migration.py" "$minikv"
 }
 
+step minio-history full 30 more-tools
+step_minio_history() {
+  with_clients python compat-tests/history.py "$minikv"
+  with_clients python compat-tests/history.py "$minikv" --cluster
+}
+
 step minio-permissions full 30 more-tools
 step_minio_permissions() { PYTHONPATH=compat-tests with_clients python -m permissions.run "$minikv"; }
+
+step brokers full 30 more-tools
+step_brokers() {
+  apt_install mosquitto nats-server rabbitmq-server redis-server
+  command -v mvn >/dev/null || apt_install maven
+  compat-tests/brokers/run.sh "$minikv"
+}
 
 step authorization-cost full 30 simulator
 step_authorization_cost() { bench/regress.sh --users "$release/minikv"; }

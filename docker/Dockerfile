@@ -7,6 +7,11 @@
 # To build the same image from an existing static binary, in a second and without Rust:
 #
 #   docker/files.sh BINARY DIR && docker build -f docker/Dockerfile --target packed -t minikv DIR
+#
+# The variant with a shell and curl, for compose files that were written for MinIO (docs/compose.md):
+#
+#   docker build -f docker/Dockerfile --target shell -t minikv:shell .
+#   docker/files.sh BINARY DIR && docker/shell-files.sh DIR && docker build -f docker/Dockerfile --target packed-shell -t minikv:shell DIR
 
 FROM scratch AS settings
 USER 65532:65532
@@ -25,6 +30,16 @@ COPY root /
 # A new volume inherits the owner and mode of /data from here. For a host directory, set them yourself: chown 65532:65532 DIR
 COPY --chown=65532:65532 owned /
 
+FROM settings AS shell-settings
+# As in MinIO's image. Docker creates a missing host directory for root, and no other user could write to it.
+USER 0:0
+# Compose files bring their own, and may put the data and ports where `minikv health` does not look.
+HEALTHCHECK NONE
+
+FROM shell-settings AS packed-shell
+COPY shell /
+COPY root /
+
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -32,6 +47,14 @@ COPY . .
 RUN cargo rustc --profile dist --locked -p minikv --bin minikv -- -C target-feature=+crt-static \
     && docker/files.sh target/dist/minikv /image
 
+FROM build AS build-shell
+RUN docker/shell-files.sh /image
+
+FROM shell-settings AS shell
+COPY --from=build-shell /image/shell /
+COPY --from=build /image/root /
+
+# The last stage is the default.
 FROM settings
 COPY --from=build /image/root /
 COPY --from=build --chown=65532:65532 /image/owned /

@@ -2,19 +2,8 @@
 # Tests typical uses of the image against the Docker engine that engine.sh started. Run by check.sh.
 set -Eeuo pipefail
 here=$(realpath "$(dirname "$0")")
-passed=0
-now() { date +%s%N; }
-since() { echo $((($(now) - $1) / 1000000)); }
-say() { echo "ok: $1"; passed=$((passed + 1)); }
-fail() { echo "FAILED: $1" >&2; return 1; }
-ended() {
-  echo "FAILED at line $1: $2" >&2
-  for container in $(docker ps -aq); do
-    docker inspect -f '== {{.Name}}: {{.State.Status}}, exit code {{.State.ExitCode}}' "$container"
-    docker logs --tail 15 "$container"
-  done >&2 2>&1 || true
-}
-trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
+# shellcheck source=docker/check-functions.sh
+source "$here/check-functions.sh"
 
 size=$(docker image inspect -f '{{.Size}}' minikv)
 packed=$(docker save minikv | gzip -1 | wc -c)
@@ -24,32 +13,7 @@ say "the image is $((size / 1000000)) MB, $((packed / 1000000)) MB to download"
 export AWS_CONFIG_FILE=$PWD/none AWS_SHARED_CREDENTIALS_FILE=$PWD/none AWS_EC2_METADATA_DISABLED=true
 head -c 3000000 /dev/urandom >file
 s3() { aws s3 "$@" --only-show-errors; }
-# Retries a command for up to a minute.
-soon() {
-  local started
-  started=$(now)
-  until "$@" 2>soon.log; do [ "$(since "$started")" -lt 60000 ] || { cat soon.log >&2; return 1; }; sleep 0.1; done
-}
 same_file() { rm -f back; s3 cp "s3://$1/file" back; cmp file back; }
-state() { docker inspect -f "{{.$2}}" "$1"; }
-# Selects the Compose project for the following steps: project NAME FILE...
-project() {
-  compose=(docker-compose -p "$1")
-  for file in "${@:2}"; do compose+=(-f "$here/$file"); done
-}
-up() { "${compose[@]}" up -d "$@" >up.log 2>&1 || { cat up.log >&2; return 1; }; }
-# Stops all containers with SIGTERM. Each must exit cleanly and promptly.
-stop() {
-  local started id
-  started=$(now)
-  "${compose[@]}" stop >/dev/null 2>&1
-  took=$(since "$started")
-  for id in $("${compose[@]}" ps -aq); do
-    [ "$(state "$id" State.ExitCode)" = 0 ] || fail "$(state "$id" Name): exit code $(state "$id" State.ExitCode)"
-  done
-  [ "$took" -lt 15000 ] || fail "shutdown took $took ms"
-}
-down() { "${compose[@]}" down -v >/dev/null 2>&1; }
 
 project app compose.yaml compose.app.yaml
 export APP_SECRET_KEY=secret-of-the-app

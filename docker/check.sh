@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Starts the image built from a static minikv, and each compose file, as a user would: docker/check.sh [--must] BINARY
+# Starts the image built from a static minikv, and each compose file, as a user would: docker/check.sh [--minio-setups] [--must] BINARY
 # Run as root. See engine.sh for --must and the requirements, and check-inside.sh for the tests.
+# --minio-setups runs the tests of the image with a shell instead (minio-setups/check.sh).
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci
@@ -12,6 +13,11 @@ needs() { echo "docker/check.sh needs $1" >&2; exit 1; }
 command -v aws >/dev/null || needs "the AWS CLI; compat-tests/install.sh installs it"
 command -v docker-compose >/dev/null || micromamba create -y -q -p "$tools" -c conda-forge docker-compose >/dev/null ||
   needs "docker-compose 2"
+if [ "$1" = --minio-setups ]; then
+  PATH=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}/bin:$PATH
+  command -v mc >/dev/null || needs "MinIO's client; compat-tests/install.sh installs it"
+  exec "$here/engine.sh" "${@:2}" "$here/minio-setups/check.sh"
+fi
 # For compose.observability.yaml. Debian's package would start a service, so it is only unpacked.
 if ! command -v prometheus >/dev/null; then
   package=$(mktemp -d)

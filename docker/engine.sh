@@ -3,6 +3,7 @@
 #
 # Run as root. The engine and the script have their own network, processes, mounts and control groups, and leave nothing
 # behind. The script starts in an empty directory with DOCKER_HOST set, and can reach container ports on 127.0.0.1.
+# IMAGE_FILES names the directory that the image was built from.
 # If no engine works on this machine, prints what is missing and exits successfully, or fails if --must is given.
 #
 # Elsewhere: the image (Dockerfile, files.sh), the tests that use it (check.sh, packaging/helm/run.sh).
@@ -25,6 +26,7 @@ if [ "$1" = --inside ]; then
   docker build -q -f "$here/Dockerfile" --target packed -t minikv "$work/image" >"$work/build.log" 2>&1 ||
     { cat "$work/build.log" >&2; exit 1; }
   docker run --rm minikv --version >"$work/run.log" 2>&1 || not_here "$work/run.log"
+  export IMAGE_FILES=$work/image
   mkdir "$work/script"
   cd "$work/script"
   code=0

@@ -3,9 +3,13 @@
 #
 # The image contains nothing else, so every system file that minikv needs is added here. For name resolution, Docker provides
 # /etc/hosts and /etc/resolv.conf.
+#
+# To test with a debug build, set ALLOW_DYNAMIC=1, which adds its shared libraries.
 set -eu
 here=$(dirname "$0")
-if readelf -lW "$1" | grep -q INTERP; then
+if [ "${ALLOW_DYNAMIC:-}" = 1 ]; then
+    for library in $(ldd "$1" | grep -oE '/[^ ]+'); do install -D "$library" "$2/root$library"; done
+elif readelf -lW "$1" | grep -q INTERP; then
     echo "$1 needs shared libraries, but the image has none. Build it with:" >&2
     echo "  cargo rustc --release --locked -p minikv --bin minikv -- -C target-feature=+crt-static" >&2
     exit 1

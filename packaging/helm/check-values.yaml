@@ -21,3 +21,4 @@ metrics: { serviceMonitor: true }
 nodeSelector: { disk: ssd }
 tolerations: [{ key: storage, operator: Exists }]
 podAnnotations: { a: b }
+kms: { existingSecret: vault, caSecret: vault-ca, serviceAccount: minikv }

@@ -32,6 +32,15 @@ tls:
   # Whether that Secret also contains the CA, as `ca.crt`.
   hasCa: false
 
+# Protects the master keys. See docs/key-management.md.
+kms:
+  # A Secret whose entries become variables: MINIKV_VAULT_* or MINIO_KMS_*.
+  existingSecret: ""
+  # A Secret with Vault's CA, as `ca.crt`.
+  caSecret: ""
+  # An existing service account, whose token is mounted for Vault's Kubernetes login.
+  serviceAccount: ""
+
 # Buckets that each node creates at startup if they do not exist.
 buckets: []
 

@@ -2,6 +2,7 @@
 {{- $domain := printf "%s-nodes.%s.svc" $name .Release.Namespace }}
 {{- /* `helm upgrade --reuse-values` from an earlier chart has no `drives`. */}}
 {{- $drives := int (.Values.drives | default dict).count }}
+{{- $kms := .Values.kms | default dict }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -23,7 +24,10 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ not (empty $kms.serviceAccount) }}
+      {{- with $kms.serviceAccount }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       enableServiceLinks: false
       # On SIGTERM, a node transfers its leaderships and finishes in-flight requests.
       terminationGracePeriodSeconds: 45
@@ -90,6 +94,13 @@ spec:
             {{- if .Values.metrics.serviceMonitor }}
             - { name: MINIKV_PUBLIC_METRICS, value: "true" }
             {{- end }}
+            {{- if $kms.caSecret }}
+            - { name: MINIKV_VAULT_CACERT, value: /vault-ca/ca.crt }
+            {{- end }}
+          {{- with $kms.existingSecret }}
+          envFrom:
+            - secretRef: { name: {{ . | quote }} }
+          {{- end }}
           ports:
             - { name: s3, containerPort: 9000 }
             - { name: http, containerPort: 9001 }
@@ -120,6 +131,9 @@ spec:
             {{- if .Values.tls.existingSecret }}
             - { name: tls, mountPath: /tls, readOnly: true }
             {{- end }}
+            {{- if $kms.caSecret }}
+            - { name: vault-ca, mountPath: /vault-ca, readOnly: true }
+            {{- end }}
       volumes:
         - name: config
           secret: { secretName: {{ $name }}-config }
@@ -130,6 +144,10 @@ spec:
         {{- if .Values.tls.existingSecret }}
         - name: tls
           secret: { secretName: {{ .Values.tls.existingSecret }} }
+        {{- end }}
+        {{- with $kms.caSecret }}
+        - name: vault-ca
+          secret: { secretName: {{ . | quote }} }
         {{- end }}
   volumeClaimTemplates:
     - metadata:
