@@ -27,6 +27,7 @@
 pub mod block;
 pub mod block_cache;
 pub mod budget;
+mod cached_skip;
 #[cfg(test)]
 mod conformance;
 pub mod damage;

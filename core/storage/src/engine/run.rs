@@ -71,8 +71,8 @@ pub struct Run {
     copies: RwLock<Vec<Option<Arc<dyn File>>>>,
     /// `Err` if the SSTable is entirely unreadable.
     root: Result<Root, BadBlock>,
-    cache: Arc<BlockCache>,
-    file: FileId,
+    pub(super) cache: Arc<BlockCache>,
+    pub(super) file: FileId,
     damage_list: Arc<DamageList>,
 }
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::EngineError;
 use super::block::BlockKind;
 use super::row_block::RowsCursor;
 use super::run::Run;
+use super::{EngineError, cached_skip};
 
 pub struct RunCursor {
     run: Arc<Run>,
@@ -18,6 +18,8 @@ pub struct RunCursor {
     index: RowsCursor,
     data: RowsCursor,
     keep: bool,
+    /// `data` holds only the current row (`cached_skip`), and `index` is not positioned.
+    is_on_cached_row: bool,
 }
 
 impl RunCursor {
@@ -30,12 +32,14 @@ impl RunCursor {
             index: RowsCursor::empty(),
             data: RowsCursor::empty(),
             keep,
+            is_on_cached_row: false,
         }
     }
 
     /// Moves to the first key not less than `key`.
     pub fn seek(&mut self, key: &[u8]) -> Result<(), EngineError> {
         self.data.enter_nothing();
+        self.is_on_cached_row = false;
         if *key > *self.run.meta().max {
             return Ok(());
         }
@@ -53,20 +57,25 @@ impl RunCursor {
     }
 
     /// Like `seek`, but the cursor must be on a row less than `key`. Usually stays within the same
-    /// data or index block.
+    /// data block.
     pub fn skip_to(&mut self, key: &[u8]) -> Result<(), EngineError> {
         // An index entry's key is at least every key of its block, and less than every key of the
         // next.
-        if !self.index.on_row() || *key > *self.index.key() {
-            if self.run.root()?.find(key) != self.part {
-                return self.seek(key);
-            }
-            if !self.index.seek(key).map_err(|bad| self.run.bad(bad))? {
-                self.data.enter_nothing();
-                return Ok(());
-            }
-            self.enter_data()?;
+        if !self.is_on_cached_row && self.index.on_row() && *key <= *self.index.key() {
+            return self.seek_in_block(key);
         }
+        if cached_skip::find(&self.run, key, &mut self.data).map_err(|bad| self.run.bad(bad))? {
+            self.is_on_cached_row = true;
+            return Ok(());
+        }
+        self.seek(key)?;
+        if self.keep {
+            cached_skip::insert(&self.run, key, &self.data).map_err(|bad| self.run.bad(bad))?;
+        }
+        Ok(())
+    }
+
+    fn seek_in_block(&mut self, key: &[u8]) -> Result<(), EngineError> {
         match self.data.seek(key).map_err(|bad| self.run.bad(bad))? {
             true => Ok(()),
             false => self.next_block(),
@@ -74,6 +83,10 @@ impl RunCursor {
     }
 
     pub fn advance(&mut self) -> Result<(), EngineError> {
+        if self.is_on_cached_row {
+            let key = self.key().to_vec();
+            self.seek(&key)?;
+        }
         if !self.data.advance().map_err(|bad| self.run.bad(bad))? {
             return self.next_block();
         }

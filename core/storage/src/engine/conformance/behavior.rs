@@ -8,6 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::engine::incoming::IncomingCheckpoint;
+use crate::engine::skip_scan::SkipScan;
 use crate::engine::{block, digest};
 
 /// A row may be in the memtable, in a frozen memtable or in any SSTable. The newest change wins,
@@ -567,7 +568,39 @@ fn engine_is_a_sorted_map_with_checkpoints<S: EngineUnderTest>() {
     });
 }
 
+/// The second and third scans find their skips in the cache. Some of them land on a tombstone, and
+/// some are followed by more rows.
+fn repeated_skips_return_the_same_rows_as_seeks<S: EngineUnderTest>() {
+    sim::run(1, async {
+        let engine: S = open(&new_disk(), false).await;
+        let key = |folder: usize, n: usize| format!("{folder:02}/{n:03}{}", "x".repeat(200));
+        for (folder, n) in (0..12).flat_map(|folder| (0..100).map(move |n| (folder, n))) {
+            put(&engine, &key(folder, n), &n.to_string());
+        }
+        engine.checkpoint(None).await.unwrap();
+        for (folder, n) in (0..6).flat_map(|half| (0..90).map(move |n| (2 * half, n))) {
+            let deleted = batch(&[(key(folder, n).as_bytes(), None)], "");
+            engine.write(deleted).unwrap();
+        }
+        engine.checkpoint(None).await.unwrap();
+        let (view, model) = (engine.view(), all(&engine));
+        for rows_per_folder in [1, 1, 3] {
+            let mut scan = SkipScan::new(&*view, b"", b"");
+            for folder in 0..=12 {
+                let from = format!("{folder:02}/").into_bytes();
+                scan.skip_to(&from);
+                for (key, row) in model.range(from..).take(rows_per_folder) {
+                    let found = scan.next().unwrap().unwrap();
+                    assert_eq!((&found.0[..], &found.1[..]), (&key[..], &row[..]));
+                }
+            }
+            assert!(scan.next().is_none());
+        }
+    });
+}
+
 on_every_engine![
+    repeated_skips_return_the_same_rows_as_seeks,
     newest_change_wins_across_all_layers,
     batch_is_applied_in_order,
     batch_is_visible_whole_or_not_at_all,
