@@ -121,6 +121,7 @@ impl GroupListing {
             max: request.max,
             versions: request.versions,
             decisions: decisions.collect(),
+            confirmed: None,
         }
     }
 

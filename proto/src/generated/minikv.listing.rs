@@ -38,6 +38,19 @@ pub struct PageRequest {
     /// The transactions whose state the sender has read.
     #[prost(message, repeated, tag = "11")]
     pub decisions: ::prost::alloc::vec::Vec<Decision>,
+    /// Set if the sender has already confirmed the read.
+    #[prost(message, optional, tag = "12")]
+    pub confirmed: ::core::option::Option<ReadPosition>,
+}
+/// A commit index of this leader and term, which a majority confirmed after the listing began.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadPosition {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub leader: u64,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Decision {

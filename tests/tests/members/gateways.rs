@@ -8,11 +8,12 @@ use minikv_core::env::disk::MemoryDisk;
 use minikv_core::env::sim::{Scope, Sim, SimNet};
 use minikv_core::env::{Env, clock};
 use minikv_core::ids::NodeId;
-use minikv_core::kv::{AccountId, KvError, Limit, NewContent, NewPart, Refusal};
-use minikv_core::node::{Cluster, GatewayTokens, Joining, Node, NodeOptions};
+use minikv_core::kv::{AccountId, KvError, Limit, ListRequest, NewContent, NewPart, Refusal};
+use minikv_core::node::{Cluster, ClusterVersion, GatewayTokens, Joining, Node, NodeOptions};
 use minikv_tests::cluster::drives::small_packs;
 use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS};
 use minikv_tests::cluster::objects::{content, put_bytes};
+use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 
 use crate::members::world::{VALUES, World, get, key_of, until};
 
@@ -127,6 +128,45 @@ fn gateway_serves_all_data_while_any_one_node_is_offline() {
         drop(gateway);
         clock::sleep(Duration::from_secs(10)).await;
         assert!(world.node(2).gateways().is_empty());
+    });
+}
+
+/// The gateway confirms the read, so a replica that lags must notice that by itself.
+#[test]
+#[ignore = "slow"]
+fn listing_through_a_lagging_replica_has_the_acknowledged_keys() {
+    Sim::new(33).run(async {
+        let world = ThreeNodes::start(33).await;
+        for node in 1..=3 {
+            let valid = [1].into();
+            world
+                .node(node)
+                .set_gateway_tokens(GatewayTokens { valid, next: 2 });
+        }
+        while world.node(1).cluster_version() < ClusterVersion::NEWEST {
+            world.node(1).upgrade_cluster().await.unwrap();
+            clock::sleep(Duration::from_millis(100)).await;
+        }
+        let gateway = Gateway::join(&world.net, 1).await;
+        until("the gateway serves", || gateway.node.ready().is_ok()).await;
+        for count in 1..=30 {
+            let lagging = 1 + count % 3;
+            world.slow_fsyncs(lagging, Duration::from_millis(200));
+            world
+                .put(1 + lagging % 3, &format!("key-{count}"), SMALL)
+                .await;
+            let (kv, bucket) = (gateway.node.kv(), world.bucket.clone());
+            let request = ListRequest {
+                max: 100,
+                ..ListRequest::default()
+            };
+            let page = gateway
+                .scope
+                .enter(async move { kv.list(&bucket, request).await });
+            assert_eq!(page.await.unwrap().unwrap().items.len() as u64, count);
+            world.slow_fsyncs(lagging, Duration::from_millis(1));
+            clock::sleep(Duration::from_millis(500)).await;
+        }
     });
 }
 

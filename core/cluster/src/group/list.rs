@@ -16,7 +16,7 @@ use minikv_base::env::{clock, host, task};
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::KvError;
 use minikv_proto::control::{request, response};
-use minikv_proto::listing::{Page, PageRequest};
+use minikv_proto::listing::{Page, PageRequest, ReadPosition};
 use minikv_state::cluster_version::KEY_INDEX;
 use minikv_state::list_page::{GroupListing, shorten};
 use minikv_storage::engine::{View, unreadable};
@@ -30,6 +30,9 @@ use super::remote::{ANSWER_TIMEOUT, ReadSource};
 const MAX_PAGE_BYTES: usize = 256 << 10;
 /// How long a listing waits for its turn before it is rejected.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// In a cluster of up to this many nodes, the listing node confirms all groups, with one message to
+/// each node. In a larger one, few groups would share a message, so each replica confirms its own.
+const MAX_NODES_SHARING_CONFIRMATION: usize = 7;
 
 /// Limits the listings of one node.
 pub(crate) struct ListingTurns {
@@ -99,7 +102,14 @@ impl Group {
         others: &OtherNodes,
         listing: &GroupListing,
     ) -> Result<Page, KvError> {
-        let (peers, request) = (self.require_peers()?, listing.to_wire(self.id));
+        let (peers, mut request) = (self.require_peers()?, listing.to_wire(self.id));
+        if self.is_remote() && others.node_count() <= MAX_NODES_SHARING_CONFIRMATION {
+            request.confirmed = self.read_position().await.map(|position| ReadPosition {
+                term: position.term,
+                leader: position.leader,
+                index: position.index,
+            });
+        }
         let page = self.ask_any_replica(others, |node| {
             let request = request::What::List(request.clone());
             let response = peers.control(node, request, ANSWER_TIMEOUT);
@@ -115,12 +125,23 @@ impl Group {
         Ok(page)
     }
 
+    /// The vote is compared too, because a recovery from quorum loss can reuse an index.
+    async fn has_applied(&self, position: ReadPosition) -> bool {
+        let vote = self.local_term().await.and_then(|term| term.vote);
+        vote.is_some_and(|vote| (vote.term, vote.node) == (position.term, position.leader))
+            && self.replica.applied() >= position.index
+    }
+
     /// Serves a node that cannot use a replica of its own.
     #[doc(hidden)]
     pub async fn list_for_peer(&self, request: PageRequest) -> Result<Page, KvError> {
         self.replica.store.repair_budget.note_request();
+        let view = match request.confirmed {
+            Some(position) if self.has_applied(position).await => self.replica.view(),
+            _ => self.read().await?,
+        };
         let listing = GroupListing::from_wire(request).map_err(|error| self.unavailable(error))?;
-        let mut page = self.list_here(self.read().await?, &listing).await?;
+        let mut page = self.list_here(view, &listing).await?;
         shorten(&mut page, MAX_PAGE_BYTES);
         page.applied = self.replica.applied();
         Ok(page)

@@ -92,6 +92,10 @@ impl OtherNodes {
         self.cluster_cache.version()
     }
 
+    pub(super) fn node_count(&self) -> usize {
+        self.cluster_cache.with(|known| known.present().count())
+    }
+
     /// Nodes that may have replicas of the group, starting with those on which it should be placed.
     pub fn nodes(&self, group: GroupId) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.cluster_cache.with(|known| {

@@ -28,6 +28,8 @@ const MAX_READS: usize = 8;
 /// Extra items requested from each group beyond its even share, in standard deviations of that
 /// share. With this margin, 90% of pages need only one round.
 const EXTRA_DEVIATIONS: f64 = 2.5;
+/// The same on a single node, where another round takes no messages and costs less than unused items.
+const EXTRA_DEVIATIONS_LOCAL: f64 = 0.5;
 /// Items per request to a remote group that sends only rows, when prefixes are rolled up. Each seek
 /// past a large prefix then takes a request, and the number of requests per read is limited.
 const MAX_ROLLED_UP_REMOTE: usize = 32;
@@ -72,13 +74,18 @@ impl Kv {
             let mut merge = Merge::new(groups.len(), from, max, request.versions);
             let is_slow_to_seek =
                 !request.delimiter.is_empty() && self.cluster_version() < KEY_INDEX;
+            let deviations = if groups.iter().all(|group| group.others().is_none()) {
+                EXTRA_DEVIATIONS_LOCAL
+            } else {
+                EXTRA_DEVIATIONS
+            };
             let mut received = 0;
             loop {
                 let asks = match merge.step() {
                     MergeStep::Page(page) => return Ok(Some(page)),
                     MergeStep::Ask(asks) => asks,
                 };
-                let share = share_of(max - merge.item_count(), groups.len());
+                let share = share_of(max - merge.item_count(), groups.len(), deviations);
                 // A prefix appears in many groups, so each must supply more than its share.
                 let share = share * (received / merge.item_count().max(1)).clamp(1, groups.len());
                 let mut pages = Vec::with_capacity(asks.len());
@@ -161,9 +168,9 @@ impl Kv {
 
 /// The number of items to request from each group to get `max` in total. Keys are hashed across the
 /// groups, so the standard deviation of a group's share is about the square root of the even share.
-fn share_of(max: usize, groups: usize) -> usize {
+fn share_of(max: usize, groups: usize, deviations: f64) -> usize {
     let even = max as f64 / groups as f64;
-    (even + EXTRA_DEVIATIONS * even.sqrt()).ceil() as usize + 1
+    (even + deviations * even.sqrt()).ceil() as usize + 1
 }
 
 /// The first `max` items across all pages. The result stops at the end of any truncated page,
