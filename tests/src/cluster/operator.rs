@@ -13,6 +13,7 @@ use std::time::Duration;
 use minikv_core::env::clock;
 use minikv_core::node::{ClusterError, ClusterNode, MemberRole, Node, NodeState};
 
+use super::drive_audit::restore_if_all_failed;
 use super::nodes::Nodes;
 use super::trace::{Trace, now};
 use crate::rng::Rng;
@@ -107,6 +108,9 @@ impl Operator {
             }
         } else if let Some(draining) = with(NodeState::Draining).first() {
             self.remove(through, *draining, false).await;
+            if !further && self.nodes.drives_per_node() > 0 {
+                self.restore_failed_drives(&active).await;
+            }
         } else if active.len() > self.target {
             let node = active[rng.below(active.len() as u64) as usize];
             let drained = self.ask(
@@ -121,6 +125,19 @@ impl Operator {
         }
         let present = all.iter().filter(|node| node.state != NodeState::Gone);
         is_known.then(|| present.map(|node| node.id).collect())
+    }
+
+    async fn restore_failed_drives(&self, nodes: &[u64]) {
+        for node in nodes {
+            let restored = self.ask(*node, |running| async move {
+                restore_if_all_failed(&running).await
+            });
+            let restored = restored.await;
+            if !matches!(restored, Some(Ok(false))) {
+                self.trace
+                    .say(format!("restore the drives of node {node}: {restored:?}"));
+            }
+        }
     }
 
     async fn remove(&self, through: u64, node: u64, forced: bool) {

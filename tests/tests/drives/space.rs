@@ -5,8 +5,8 @@ use std::time::Duration;
 use minikv_core::drives::{DriveCondition, SchemeChoice};
 use minikv_core::env::clock;
 use minikv_sim::{MountHealth, run};
-use minikv_tests::cluster::drive_audit::{flush, heal_without_lost_drives};
-use minikv_tests::cluster::drives::{leave_free, path};
+use minikv_tests::cluster::drive_audit::{flush, heal_without_lost_drives, restore_if_all_failed};
+use minikv_tests::cluster::drives::{empty_drive, leave_free, path};
 use minikv_tests::cluster::nodes::fixed_limits;
 use minikv_tests::cluster::objects;
 use minikv_tests::cluster::three_nodes::{LARGE, ThreeNodes};
@@ -175,5 +175,38 @@ fn cleanly_removed_node_leaves_no_trace_in_the_status() {
         let conditions = status.drives.iter().map(|drive| drive.condition);
         assert!(conditions.eq([DriveCondition::Online; 3]), "{status:#?}");
         assert_eq!((status.node_tolerance, status.warnings.len()), (1, 0));
+    });
+}
+
+/// The fragments would have to share two nodes, and so would not survive the loss of one.
+#[test]
+#[ignore = "slow"]
+fn drain_waits_until_a_remaining_node_has_a_drive_again() {
+    run(7, async {
+        let cluster = packed_cluster(4, 2).await;
+        let nodes = &cluster.nodes;
+        let scheme = SchemeChoice::Fixed("2+1".parse().unwrap());
+        let set = nodes.command(1, move |node| async move {
+            node.drives().set_scheme(scheme).await
+        });
+        set.await.unwrap().unwrap();
+        for drive in 0..2 {
+            nodes.drives(2, |drives| drives.swap(drive, empty_drive(drive as u64)));
+        }
+        heal_without_lost_drives(nodes, 1).await.unwrap();
+        let removed = nodes.command(2, |node| async move {
+            node.drain(4).await.unwrap();
+            clock::sleep(Duration::from_secs(120)).await;
+            let error = node.remove(4, false).await.unwrap_err().to_string();
+            assert!(error.contains("still holds fragments"), "{error}");
+            let overview = node.erasure_overview().await.unwrap();
+            assert!(overview.obstacle.is_some(), "{:#?}", overview.status);
+
+            assert!(restore_if_all_failed(&node).await.unwrap());
+            clock::sleep(Duration::from_secs(60)).await;
+            node.remove(4, false).await
+        });
+        removed.await.unwrap().unwrap();
+        assert_eq!(cluster.get(1, "a").await, objects::content(LARGE));
     });
 }
