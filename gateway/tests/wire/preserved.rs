@@ -5,6 +5,7 @@ use minikv::auth::canonical::encode;
 use minikv::auth::principal::Principal;
 use minikv::ops::{WatchObjects, watch_objects};
 use minikv::tenancy::bucket::BucketRef;
+use minikv_base::types::preserved::alias_of;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event};
 
 use crate::wire::world::World;
@@ -237,5 +238,101 @@ async fn invalid_request_for_a_preserved_version_changes_nothing() {
         .await
         .refused(412, "PreconditionFailed");
     assert_eq!(world.get("/bucket/k").send().await.text(), "local");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deny_on_a_version_id_covers_every_id_of_that_version() {
+    let world = World::start().await;
+    world
+        .put("/bucket")
+        .with("x-amz-bucket-object-lock-enabled", "true")
+        .send()
+        .await;
+    let mut denied = vec![IDS[1].to_owned(), alias_of(IDS[1]).to_string()];
+    world
+        .put("/bucket/k")
+        .with(IMPORT, keeping(IDS[0]))
+        .send()
+        .await;
+    for id in ["null", IDS[1]] {
+        world
+            .put("/bucket/k")
+            .with(IMPORT, keeping(id))
+            .send()
+            .await;
+        let page = world.get("/bucket?versions&max-keys=1").send().await;
+        denied.push(page.one("NextVersionIdMarker"));
+    }
+    let policy = serde_json::json!({"Statement": {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:*",
+        "Resource": "arn:aws:s3:::bucket/*",
+        "Condition": {"StringEquals": {"s3:VersionId": ["null", IDS[1]]}},
+    }});
+    let stored = world
+        .put("/bucket?policy")
+        .body(policy.to_string())
+        .send()
+        .await;
+    assert!(stored.status < 300, "{}", stored.text());
+
+    let calls = |id: &str| {
+        let uri = format!("/bucket/k?versionId={id}");
+        [
+            world.get(&uri),
+            world.put("/bucket/copy").with("x-amz-copy-source", &uri),
+            world.put(&format!("{uri}&tagging")).body(TAGS),
+            world
+                .put(&format!("{uri}&legal-hold"))
+                .body("<LegalHold><Status>OFF</Status></LegalHold>"),
+            world.delete(&uri),
+        ]
+    };
+    for id in &denied {
+        for call in calls(id) {
+            call.send().await.refused(403, "AccessDenied");
+        }
+        let list =
+            format!("<Delete><Object><Key>k</Key><VersionId>{id}</VersionId></Object></Delete>");
+        let reply = world.post("/bucket?delete").body(list).send().await;
+        assert_eq!(reply.all("Code"), ["AccessDenied"]);
+    }
+    for call in calls(IDS[0]) {
+        let reply = call.send().await;
+        assert!(reply.status < 300, "{}", reply.text());
+    }
+    let left = world.get("/bucket?versions&prefix=k").send().await;
+    assert_eq!(left.all("VersionId"), [IDS[1], "null"]);
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listing_after_a_deleted_id_of_another_shard_fails_instead_of_skipping_versions() {
+    let world = World::with_bucket().await;
+    world.versioning("Enabled").await;
+    let [older, newer] = ["a1", "b2"].map(|digits| digits.repeat(16));
+    for id in [&older, &newer] {
+        world
+            .put("/bucket/k")
+            .with(IMPORT, keeping(id))
+            .send()
+            .await;
+    }
+    let page = world.get("/bucket?versions&max-keys=1").send().await;
+    let after = |id: &str| {
+        world.get(&format!(
+            "/bucket?versions&key-marker=k&version-id-marker={id}"
+        ))
+    };
+    let delete = |id: &str| world.delete(&format!("/bucket/k?versionId={id}"));
+
+    delete(&newer).send().await;
+    after(&newer).send().await.refused(400, "InvalidArgument");
+    let rest = after(&page.one("NextVersionIdMarker")).send().await;
+    assert_eq!(rest.all("VersionId"), [older.as_str()]);
+    delete(&older).send().await;
+    assert_eq!(after(&older).send().await.status, 200);
     world.stop().await;
 }

@@ -74,6 +74,15 @@ pub(super) fn delete_one<'a>(
         } = target;
         let which = VersionName::select(version.as_deref())?;
         let key = ObjectKey::new(key)?;
+        if bucket.depends_on_listed_id(&which) {
+            let found = Box::pin(store.version(bucket, key.as_str().as_bytes(), &which)).await;
+            let found = found.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+            if let Some(found) = found {
+                bucket
+                    .with_id_of(&found)
+                    .open(actions, Some(key.as_str()))?;
+            }
+        }
         let named = which != VersionSelector::Current;
         if let Some(batch) = batch.filter(|_| !named && conditions == Conditions::default()) {
             let marker = Box::pin(batch.delete(store.kv(), bucket, key.to_bytes())).await;

@@ -2,11 +2,13 @@
 //! object is its own version `null`.
 
 use bytes::Bytes;
+use minikv_base::ids::VShard;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::request_import::ImportFacts;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 
+use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::list_details::{ListedDetails, details_of};
 use crate::ops::list_objects::{page_size, text};
 use crate::ops::version::listed_record_of;
@@ -112,22 +114,9 @@ pub async fn list_versions_with_imports(
             "A version-id marker cannot be specified without a key marker.",
         ));
     }
-    let after_version = match VersionName::select(version_marker)? {
-        VersionSelector::Current => None,
-        // The core resumes a listing after an internal ID, so `null` and preserved IDs must be
-        // looked up.
-        which => {
-            let store = bucket.store();
-            let found = store.version(&bucket, key_marker.as_bytes(), &which).await;
-            match found.map_err(|error| OpError::kv(error, &bucket.name, &key_marker))? {
-                Some(version) => Some(version.id),
-                None if which == VersionSelector::Null => None,
-                None => Some(version_marker.and_then(VersionId::parse).ok_or_else(|| {
-                    let message = "The key has no version with this ID. Use the NextVersionIdMarker of the previous page.";
-                    OpError::argument("version-id-marker", message)
-                })?),
-            }
-        }
+    let after_version = match version_marker {
+        Some(marker) => resolve_marker(&bucket, &key_marker, marker).await?,
+        None => None,
     };
     let scan = ListRequest {
         prefix: request.prefix.into(),
@@ -176,4 +165,33 @@ pub async fn list_versions_with_imports(
     }
     reply.next = last.filter(|_| scanned.next.is_some());
     Ok((reply, imports))
+}
+
+/// The internal ID after which the listing resumes. `None` resumes after the whole key.
+async fn resolve_marker(
+    bucket: &AuthorizedBucket<'_>,
+    key: &str,
+    marker: &str,
+) -> Result<Option<VersionId>, OpError> {
+    let look_up = |which: VersionSelector| async move {
+        let found = bucket.store().version(bucket, key.as_bytes(), &which).await;
+        found.map_err(|error| OpError::kv(error, &bucket.name, key))
+    };
+    let which = VersionName::select(Some(marker))?;
+    let found = look_up(which.clone()).await?.map(|version| version.id);
+    if found.is_some() || which == VersionSelector::Null {
+        return Ok(found);
+    }
+    if let Some(id) = VersionId::parse(marker) {
+        // Only an ID of the key's own shard still has a position after its version is deleted.
+        if id.open(VShard::of(bucket.id, key.as_bytes())).is_some() {
+            return Ok(Some(id));
+        }
+        if look_up(VersionSelector::Current).await?.is_none() {
+            return Ok(None);
+        }
+    }
+    let message =
+        "The key has no version with this ID. Use the NextVersionIdMarker of the previous page.";
+    Err(OpError::argument("version-id-marker", message))
 }

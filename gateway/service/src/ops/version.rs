@@ -50,6 +50,7 @@ pub(super) struct VersionAccess<'a> {
     pub which: VersionSelector,
     /// `?versionId=` as given in the request.
     asked: Option<&'a str>,
+    actions: Actions,
 }
 
 /// The action for the newest version, and the action for a version selected by ID.
@@ -96,6 +97,7 @@ impl<'a> VersionAccess<'a> {
             key: ObjectKey::new(named.key)?,
             which,
             asked: named.version,
+            actions,
         })
     }
 
@@ -122,6 +124,11 @@ impl<'a> VersionAccess<'a> {
         }
         bucket.settle(key, found.as_ref())?;
         if let Some(version) = &found {
+            if bucket.depends_on_listed_id(&self.which) {
+                bucket
+                    .with_id_of(version)
+                    .permit_version(self.actions, key, version)?;
+            }
             bucket.import().note(version);
         }
         match found {
@@ -162,12 +169,13 @@ impl<'a> VersionAccess<'a> {
         })
     }
 
-    /// Selects the version to change. If authorization depends on its tags, this is exactly the
-    /// version that was authorized.
+    /// Selects the version to change. If authorization depends on its tags or ID, this is exactly
+    /// the version that was authorized.
     pub async fn to_change(&self) -> Result<VersionSelector, OpError> {
-        match self.bucket.is_undecided() {
-            true => Ok(VersionSelector::Id(self.look_up_itself().await?.id)),
-            false => Ok(self.which.clone()),
+        if self.bucket.is_undecided() || self.bucket.depends_on_listed_id(&self.which) {
+            Ok(VersionSelector::Id(self.look_up_itself().await?.id))
+        } else {
+            Ok(self.which.clone())
         }
     }
 

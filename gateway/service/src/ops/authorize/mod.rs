@@ -18,6 +18,7 @@ mod missing_key;
 mod rules;
 mod service;
 mod upload;
+mod version_id;
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -305,14 +306,14 @@ impl<'a> ResolvedBucket<'a> {
             || (self.rules.has_acls() && actions.iter().any(acl::asks_object))
     }
 
-    /// Authorizes an action on a version returned by a listing.
+    /// Authorizes actions on a version that was already listed or looked up.
     pub fn permit_version(
         &self,
-        action: Action,
+        actions: impl Into<Actions>,
         key: &str,
         version: &Version,
     ) -> Result<(), OpError> {
-        let actions = action.into();
+        let actions = actions.into();
         let facts = match self.asks_version(actions) {
             true => self.facts_of(Some(version))?,
             false => VersionAccessFacts::default(),
