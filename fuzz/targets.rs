@@ -45,13 +45,14 @@ use minikv::s3::request_body::{Leftover, client_body};
 use minikv::s3::{header_rules, host::Hosts, inputs, request_xml};
 use minikv::store::payload::PayloadSource;
 use minikv_core::ids::{UploadId, VersionId};
+use minikv_model::object::import::ImportRequest;
 use s3s::dto;
 use s3s::xml::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A target: its name, which is also its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
-pub const TARGETS: [Target; 27] = [
+pub const TARGETS: [Target; 28] = [
     ("access_policy", access_policy),
     ("answers", answers),
     ("aws_chunked", aws_chunked),
@@ -65,6 +66,7 @@ pub const TARGETS: [Target; 27] = [
     ("form_signature", form_signature),
     ("fragment_name", fragment_name),
     ("fragment_trailer", fragment_trailer),
+    ("import_header", import_header),
     ("inputs", empty_and_repeated),
     ("metadata", user_metadata),
     ("minio_body", minio_body),
@@ -763,6 +765,20 @@ pub fn copy_source(data: &[u8]) {
     if let Ok(source) = SourceName::parse(text(data)) {
         assert!(!source.key.is_empty() && !source.bucket.contains('/'));
         assert_eq!(SourceName::parse(&source.text()).unwrap(), source);
+    }
+}
+
+/// `x-amz-minikv-import`.
+pub fn import_header(data: &[u8]) {
+    let Ok(request) = ImportRequest::parse(text(data)) else {
+        return;
+    };
+    assert_eq!(ImportRequest::parse(&request.to_string()).unwrap(), request);
+    if let ImportRequest::Preserve(preserved) = request {
+        assert!(VersionName::select(preserved.id.as_deref()).is_ok());
+        for value in preserved.id.iter().chain(&preserved.etag) {
+            assert!(HeaderValue::from_str(value).is_ok() && !value.contains(['"', '<', '&']));
+        }
     }
 }
 
