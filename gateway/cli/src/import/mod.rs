@@ -12,9 +12,10 @@
 //!   `--overwrite` is given.
 //!
 //! Elsewhere: which versions are missing (`plan`, `history`), how they are copied and checked (`keys`, `transfer`, `parts`),
-//! changes under the same ETag (`refresh`), buckets (`settings`), users (`iam`).
+//! changes under the same ETag (`refresh`), buckets (`bucket`, `settings`), users (`iam`).
 
 mod attributes;
+mod bucket;
 mod changes;
 mod headers;
 mod history;
@@ -37,6 +38,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use attributes::{Attribute, SourceAttributes};
+use bucket::Prepared;
 use clap::Args;
 use futures::stream::{self, TryStreamExt};
 use http::Method;
@@ -45,7 +47,7 @@ use keys::OneBucket;
 use listing::{BucketListing, VersionLookup};
 use minikv_model::config::Environment;
 use report::{NotCopied, Report};
-use settings::{Buckets, Prepared};
+use settings::Buckets;
 use source::{Servers, SourceArgs};
 use tokio::sync::Semaphore;
 use transfer::{Transfer, at_source, expect, is_transient};
