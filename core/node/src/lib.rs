@@ -101,7 +101,7 @@ mod upkeep_drives_tests;
 mod write_batch_tests;
 
 pub use background::ScrubCounts;
-pub use boot::identity::{StoredNode, stored_node};
+pub use boot::identity::{StoredNode, stored_node, stored_version};
 pub use boot::new_directory;
 pub use cluster::{
     ClusterError, ClusterNode, DiskOverview, GroupOverview, Handover, Move, NodeOverview, Overview,

@@ -3,16 +3,19 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use minikv_base::env::disk::RealDisk;
 use minikv_model::config::kms::{STATIC_KEY, VAULT_ADDR};
 use minikv_model::config::{Environment, home, sources};
 use minikv_model::object::encryption::ring::RingError;
 use minikv_model::object::encryption::stored_ring::{StoredKey, StoredRing};
+use minikv_node::{StartError, stored_node, stored_version};
 use minikv_server::data_dir::{Access, DataDir};
 use minikv_server::keyring::{self, KeyringError};
 use minikv_server::kms::Kms;
 use minikv_server::kms::change::{RingChange, RingChangeError};
+use minikv_state::cluster_version::EXTERNAL_KMS;
 
-use super::exit::{Exit, Failure};
+use super::exit::{Exit, Failure, chain};
 use super::output::Output;
 
 #[derive(Args, Debug)]
@@ -105,6 +108,29 @@ impl KeyringArgs {
             .map_err(|error| failed(error.into()))
     }
 
+    /// An older cluster would not use a protected ring, and this node could no longer be rolled back.
+    /// A node without peers raises its version itself.
+    fn require_kms_support(&self, environment: &Environment) -> Result<(), Failure> {
+        if self.named(environment)?.is_some() {
+            return Ok(());
+        }
+        let dir = sources::data_dir(self.data_dir.as_deref(), environment)?;
+        let dir = minikv_server::data_dir::locate(&dir)?;
+        let unreadable = |error: StartError| Failure::new(Exit::Failure, chain(&error));
+        if let Some(version) = stored_version(&RealDisk, &dir).map_err(unreadable)?
+            && version < EXTERNAL_KMS
+            && let Some(node) = stored_node(&RealDisk, &dir).map_err(unreadable)?
+            && node.has_peers
+        {
+            let what = format!(
+                "the key ring was not changed: a KMS needs cluster version {EXTERNAL_KMS}, and this cluster has version {version}"
+            );
+            return Err(Failure::new(Exit::Failure, what)
+                .fix("upgrade every node, and then run `minikv cluster upgrade`"));
+        }
+        Ok(())
+    }
+
     fn kms(&self, environment: &Environment) -> Result<Kms, Failure> {
         Ok(Kms::new(environment, self.named(environment)?.as_deref())?)
     }
@@ -150,6 +176,7 @@ pub async fn run(args: KeyArgs, output: Output) -> Result<(), Failure> {
                     "set {VAULT_ADDR} as for the server, or {STATIC_KEY} for a key ring in the data directory"
                 ))
             })?;
+            place.require_kms_support(environment)?;
             (place, RingChange::Protect(Some(key)))
         }
     };

@@ -185,6 +185,18 @@ pub fn stored_node(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredNode>, St
     }))
 }
 
+/// The cluster version that a build must support to open a data directory. An upgrade raises it on
+/// every node before it takes effect. `None` without a readable identity.
+pub fn stored_version(disk: &dyn Disk, dir: &Path) -> Result<Option<ClusterVersion>, StartError> {
+    let found = MirroredFile::new(dir, "identity", MAGIC).read(disk);
+    Ok(match found.map_err(StartError::io("read identity", dir))? {
+        MirroredRead::Intact { bodies, .. } => {
+            bodies.iter().map(|body| ClusterVersion(body.format)).max()
+        }
+        MirroredRead::Absent | MirroredRead::Damaged(_) => None,
+    })
+}
+
 /// Merges copies that differ only in format, keeping the newer one, and returns whether there were
 /// any. Such copies mean that a crash occurred before the format of the second was raised.
 fn of_newest_format(mut bodies: Vec<Body>) -> (Vec<Body>, bool) {
