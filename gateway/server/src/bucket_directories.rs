@@ -84,6 +84,11 @@ impl BucketDirectories {
     }
 }
 
+/// Whether an entry of `dir` stands for a bucket, which may have been deleted since.
+pub(crate) fn is_bucket_directory(dir: &DiskPath, entry: &DirEntry) -> bool {
+    new_directory::is_empty_directory(&*dir.disk, entry) && bucket_name(dir, entry).is_ok()
+}
+
 fn bucket_name(dir: &DiskPath, entry: &DirEntry) -> Result<String, Obstacle> {
     if new_directory::is_reserved(entry) {
         return Err(Obstacle::Reserved);

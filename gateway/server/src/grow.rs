@@ -14,6 +14,7 @@ use minikv_base::env::disk::{Disk, RealDisk};
 use minikv_model::config::{Config, Engine, LoadedConfig, ServerRole};
 use minikv_storage::mirror::{MirrorError, UNFINISHED_MIRROR, convert_to_mirror};
 
+use super::bucket_directories::is_bucket_directory;
 use super::cluster::membership::given;
 use super::drives::{self, DriveSurvey};
 use super::error::ServeError;
@@ -127,18 +128,16 @@ fn obstacle_in_store(dir: &Path) -> io::Result<Option<String>> {
         dir.metadata()?.dev(),
         dir.join(UNFINISHED_MIRROR).join("data"),
     );
-    for entry in dir.read_dir()? {
-        let entry = entry?;
-        let (name, metadata) = (
-            entry.file_name().to_string_lossy().into_owned(),
-            entry.metadata()?,
-        );
+    for entry in RealDisk.list(dir)? {
+        let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
+        let metadata = entry.path.symlink_metadata()?;
         let has_twin = |dir: &Path| dir.join(format!("{name}.twin")).exists();
         let is_own = OWN_ENTRIES.contains(&&*name)
             || name.ends_with(".twin")
             || name.ends_with(".new")
             || has_twin(dir)
-            || has_twin(&moved);
+            || has_twin(&moved)
+            || is_bucket_directory(&dir.into(), &entry);
         if !is_own {
             return Ok(Some(format!(
                 "it contains {name:?}, which is not part of a data directory\n  fix: if minikv did not create it, or it is `sled` or `rocksdb`, move it to \

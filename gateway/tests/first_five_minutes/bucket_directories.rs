@@ -116,3 +116,21 @@ fn bucket_directory_does_not_make_a_damaged_store_look_new() {
         fs::remove_dir(path).unwrap();
     }
 }
+
+#[test]
+fn store_with_bucket_directories_grows_into_a_mirror() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    for name in ["d1/chunks", "d2"] {
+        fs::create_dir_all(dir.join(name)).unwrap();
+    }
+    assert_eq!(start(dir, &["d1"]).stop().0, Some(0));
+    let foreign = dir.join("d1/chunks/notes");
+    fs::write(&foreign, "").unwrap();
+    let error = Server::spawn(dir, &["d1", "d2"], &[]).err().unwrap();
+    assert!(error.contains("cannot grow"), "{error}");
+
+    fs::remove_file(foreign).unwrap();
+    let _server = start(dir, &["d1", "d2"]);
+    assert!(ok(dir, &["bucket", "ls", "--data-dir", "d1,d2"]).contains("chunks"));
+}
