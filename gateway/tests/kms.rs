@@ -4,9 +4,12 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+use crate::notify::receiver::Receiver;
+use crate::process::signed::Key;
 use crate::process::{Server, fails, http, minikv, ok, text};
 
 const VARIABLE: &str = "MINIO_KMS_SECRET_KEY";
@@ -82,4 +85,54 @@ fn wrong_static_key_locks_only_encrypted_objects() {
         ok(dir, &["get", "demo/encrypted", &access, &secret]),
         "content"
     );
+}
+
+/// Sends the events of a new bucket `photos` to a target that has a secret.
+fn subscribe(dir: &Path, server: &Server) -> Receiver {
+    let receiver = Receiver::start();
+    fs::write(dir.join("token"), "canary").unwrap();
+    fs::write(dir.join("body"), "content").unwrap();
+    let url = format!("--url={}", receiver.url());
+    ok(dir, &["target", "add", "hooks", &url, "--token-file=token"]);
+    ok(dir, &["bucket", "create", "photos"]);
+    let rules = b"<NotificationConfiguration><QueueConfiguration>\
+        <Queue>arn:minio:sqs::hooks:webhook</Queue><Event>s3:ObjectCreated:*</Event>\
+        </QueueConfiguration></NotificationConfiguration>";
+    let response = Key::of_root(dir).send(&server.s3, "s3", "PUT", "/photos?notification", rules);
+    assert_eq!(response.0, 200, "{response:?}");
+    receiver
+}
+
+#[test]
+fn events_are_delivered_while_the_master_keys_are_locked() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::spawn(dir, &[], &[(VARIABLE, KEY)]).unwrap();
+    let receiver = subscribe(dir, &server);
+    drop(server);
+
+    let _server = Server::spawn(dir, &[], &[]).unwrap();
+    ok(dir, &["put", "photos/a", "body"]);
+    receiver.expect(&["ObjectCreated:Put a"]);
+    assert!(receiver.sent()[0].head.contains("Bearer canary"));
+}
+
+#[test]
+fn target_with_a_locked_secret_resumes_when_the_key_is_loaded() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    let server = Server::spawn(dir, &[], &[]).unwrap();
+    let receiver = subscribe(dir, &server);
+    drop(server);
+
+    // No server has had the KMS since the move, so the secret still needs its master key.
+    key_command(dir, "protect", &[(VARIABLE, KEY)]).unwrap();
+    let _server = Server::spawn(dir, &[], &[]).unwrap();
+    ok(dir, &["put", "photos/a", "body"]);
+    let error = fails(dir, &["target", "test", "hooks"]).1;
+    assert!(error.contains("key management service"), "{error}");
+    // Recording the target's error causes one more attempt, which must not find the key.
+    std::thread::sleep(Duration::from_secs(3));
+    key_command(dir, "unprotect", &[(VARIABLE, KEY)]).unwrap();
+    receiver.expect(&["ObjectCreated:Put a"]);
 }

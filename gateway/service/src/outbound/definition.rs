@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use minikv_cluster::kv::{ClusterVersion, TENANT_DESTINATIONS};
 use minikv_model::config::targets::{TargetOptions, TargetSettings, is_secret};
-use minikv_model::object::encryption::ring::KeyRing;
+use minikv_model::object::encryption::ring::{KeyRing, LOCKED};
 use minikv_model::object::target_kind::TargetKind;
 use minikv_state::cluster_version::BROKER_TARGETS;
 use secrecy::ExposeSecret;
@@ -155,6 +155,12 @@ impl Definition {
 
     /// Decrypts the secrets.
     pub fn settings(&self, name: &str, ring: &KeyRing) -> Result<TargetSettings, SendError> {
+        let mut secrets = self.secrets.values().chain(&self.token);
+        if secrets.any(|secret| secret.is_locked(ring)) {
+            return Err(SendError::Token(format!(
+                "its secrets cannot be decrypted yet: {LOCKED}"
+            )));
+        }
         let mut options = self.options.clone();
         for option in self.secret_names() {
             let secret = self.secret(name, &option, ring).ok_or_else(|| {

@@ -51,7 +51,13 @@ impl Outbound {
         Box::pin(async move {
             let (mut lanes, mut seen) = (Lanes::new(), None);
             let job = self.inner.kv.jobs().register("notifications");
+            let mut seen_ring = self.inner.ring.read().clone();
             while !self.inner.is_stopping.load(Ordering::Acquire) {
+                // A new key ring may decrypt the secrets of a target that could not be started.
+                let ring = self.inner.ring.read().clone();
+                if !Arc::ptr_eq(&ring, &seen_ring) {
+                    (seen, seen_ring) = (None, ring);
+                }
                 let arranged = match self.inner.kv.led_directory() {
                     None => {
                         self.end(&mut lanes, |_, _| false);
