@@ -2,9 +2,10 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
+use minikv_tests::Poller;
 use process::{Server, fails, ok, run, text};
 use serde_json::{Value, json};
 use signed::Key;
@@ -55,14 +56,13 @@ fn records(dir: &Path, args: &[&str]) -> Vec<Value> {
 
 /// Records reach the store about a second after the response.
 fn wait_for(dir: &Path, args: &[&str]) -> Vec<Value> {
-    let began = Instant::now();
-    loop {
-        let found = records(dir, args);
-        if !found.is_empty() || began.elapsed() > Duration::from_secs(30) {
-            return found;
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    let found = Poller::within_secs(30)
+        .every_ms(200)
+        .try_until_blocking(|| {
+            let found = records(dir, args);
+            (!found.is_empty()).then_some(found).ok_or_else(String::new)
+        });
+    found.unwrap_or_default()
 }
 
 /// A team wants to know who deleted a missing file. Bob had tried earlier and was denied.

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
+use minikv_tests::Poller;
 use minikv_tests::load::{self, LoadHistory};
 use minikv_tests::s3::S3;
 use minikv_tests::server::{self, Server, Setup, disk_usage};
@@ -138,21 +139,23 @@ async fn wait_until_small(known: &LoadHistory, setup: &Setup, scale: &Scale) -> 
     let live = known.live_bytes();
     let allowed = live * 3 / 2 + 4 * (scale.segment.unwrap_or(256) << 20);
     let began = Instant::now();
-    loop {
-        let used = disk_usage(&setup.data_dir).unwrap();
-        let state = format!(
-            "{} MiB on disk for {} MiB of live data ({} allowed), {:.1?} after the last write",
-            used >> 20,
-            live >> 20,
-            allowed >> 20,
-            began.elapsed()
-        );
-        if used <= allowed {
-            return state;
-        }
-        assert!(began.elapsed() < scale.timeout, "{state}");
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
+    Poller::within(scale.timeout)
+        .every_ms(250)
+        .until("the space is reclaimed", || {
+            let used = disk_usage(&setup.data_dir).unwrap();
+            let state = format!(
+                "{} MiB on disk for {} MiB of live data ({} allowed), {:.1?} after the last write",
+                used >> 20,
+                live >> 20,
+                allowed >> 20,
+                began.elapsed()
+            );
+            if used <= allowed {
+                return Ok(state);
+            }
+            Err(state)
+        })
+        .await
 }
 
 /// Kills in the middle of compaction lose nothing, and the space is freed in the end.

@@ -2,8 +2,8 @@
 //! walks through its pages.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
+use minikv_tests::Poller;
 use process::{Server, http_whole, ok};
 use serde_json::{Value, json};
 use signed::Key;
@@ -376,17 +376,20 @@ fn user_rotates_their_own_key() {
 /// Waits for `needle` to appear in the trail. Records reach the store about a second after the
 /// response.
 fn trail(home: &TempDir, search: &[&str], needle: &str) -> String {
-    let began = Instant::now();
-    loop {
-        let found = ok(
-            home.path(),
-            &[&["audit", "search", "--json"], search].concat(),
-        );
-        if found.contains(needle) || began.elapsed() > Duration::from_secs(30) {
-            return found;
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    Poller::within_secs(30).every_ms(200).until_blocking(
+        &format!("the trail contains {needle}"),
+        || {
+            let found = ok(
+                home.path(),
+                &[&["audit", "search", "--json"], search].concat(),
+            );
+            if found.contains(needle) {
+                Ok(found)
+            } else {
+                Err(found)
+            }
+        },
+    )
 }
 
 #[test]

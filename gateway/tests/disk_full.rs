@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use http::StatusCode;
+use minikv_tests::Poller;
 use minikv_tests::load::{BUCKET, LoadHistory};
 use minikv_tests::rerun::{self, NOT_POSSIBLE};
 use minikv_tests::s3::{S3, S3Attempt};
@@ -141,23 +142,22 @@ async fn delete_half(known: &LoadHistory, s3: &S3) -> u64 {
 
 async fn accepted_again(known: &LoadHistory, s3: &S3, size: u64) -> Duration {
     let began = Instant::now();
-    loop {
-        let answer: S3Attempt = known.put(s3, "again", size).await.unwrap();
-        if answer.ok().is_some() {
-            return began.elapsed();
-        }
-        assert_eq!(
-            answer.status(),
-            Some(StatusCode::INSUFFICIENT_STORAGE),
-            "{}",
-            answer.tell()
-        );
-        assert!(
-            began.elapsed() < RECOVERY_TIMEOUT,
-            "still full {RECOVERY_TIMEOUT:?} after half was deleted"
-        );
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    Poller::within(RECOVERY_TIMEOUT)
+        .every_ms(200)
+        .until_async("writes are accepted again", || async {
+            let answer: S3Attempt = known.put(s3, "again", size).await.unwrap();
+            if answer.ok().is_some() {
+                return Ok(began.elapsed());
+            }
+            assert_eq!(
+                answer.status(),
+                Some(StatusCode::INSUFFICIENT_STORAGE),
+                "{}",
+                answer.tell()
+            );
+            Err(answer.tell())
+        })
+        .await
 }
 
 async fn still_up(server: &Server) {

@@ -10,6 +10,7 @@ use minikv::auth::policy::builtin;
 use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
 use minikv::http::actions::Permission;
 use minikv::http::routes::ROUTES;
+use minikv_tests::Poller;
 use process::{Server, fails, ok, run, text};
 use serde_json::Value;
 
@@ -410,14 +411,11 @@ fn tenant_admin_sees_usage_quotas_and_trail_of_its_own_tenant() {
     );
 
     // Records reach the store about a second after the response.
-    let began = std::time::Instant::now();
-    while !ok(dir, &["audit", "search", "--key", "b"]).contains("DeleteObject") {
-        assert!(
-            began.elapsed().as_secs() < 30,
-            "no record of the last change"
-        );
-        std::thread::sleep(std::time::Duration::from_millis(200));
-    }
+    Poller::within_secs(30)
+        .every_ms(200)
+        .until_blocking("the last change is recorded", || {
+            ok(dir, &["audit", "search", "--key", "b"]).contains("DeleteObject")
+        });
     let (code, trail) = said(acme, &["audit", "search"]);
     assert_eq!(code, 0, "{trail}");
     assert!(
@@ -613,7 +611,6 @@ fn killed_server_leaves_no_partial_changes() {
         }
         let key = new_key(dir, &["--user", "alice"]);
         server.child.kill().unwrap();
-        let _ = server.child.wait();
         let server = Server::start(dir, &[]);
         assert!(key.may(dir, &["user", "ls"]), "an acknowledged key exists");
         ended.push(key);

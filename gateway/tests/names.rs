@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
 use minikv::http::routes::ROUTES;
+use minikv_tests::Poller;
 use process::{Server, http, ok, run, text};
 use serde_json::Value;
 
@@ -164,14 +165,10 @@ fn signed(server: &Server, dir: &Path, method: &str, path: &str) -> (u16, String
 fn wait_for_audit_records(server: &Server, dir: &Path) {
     let denied = ["delete", "demo/a", "--access-key", "a", "--secret-key", "b"];
     assert_eq!(run(dir, &denied).status.code(), Some(4));
-    for _ in 0..600 {
+    Poller::within_secs(180).until_blocking("the audit trail has records", || {
         let (_, report) = signed(server, dir, "GET", "/admin/v1/audit/verify");
-        if !serde_json::from_str::<Value>(&report).unwrap()["since"].is_null() {
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
-    panic!("the audit trail is still empty");
+        !serde_json::from_str::<Value>(&report).unwrap()["since"].is_null()
+    });
 }
 
 /// Whether a request path matches a route's pattern.
@@ -526,24 +523,17 @@ fn ask_of_damage(dir: &Path, answers: &mut Answers) {
 /// The audit trail cannot be written while a group is out of service, because its writer first lists all groups.
 fn wait_for_failing_job(dir: &Path, name: &str) {
     let line = format!("WARNS  background job {name} has been failing");
-    for _ in 0..600 {
-        if ok(dir, &["status"]).contains(&line) {
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
-    panic!("{name} is not reported:\n{}", ok(dir, &["status"]));
+    Poller::within_secs(180).until_blocking(&format!("{name} is reported"), || {
+        let status = ok(dir, &["status"]);
+        status.contains(&line).then_some(()).ok_or(status)
+    });
 }
 
 fn wait_for_snapshot(dir: &Path) {
-    for _ in 0..600 {
+    Poller::within_secs(180).until_blocking("a snapshot is taken", || {
         let status = ok(dir, &["erasure", "status", "--json"]);
-        if !serde_json::from_str::<Value>(&status).unwrap()["snapshots"]["time_ms"].is_null() {
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
-    panic!("no snapshot was taken");
+        !serde_json::from_str::<Value>(&status).unwrap()["snapshots"]["time_ms"].is_null()
+    });
 }
 
 /// The commands print a node's responses.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -17,6 +17,7 @@ use minikv::auth::canonical::encode;
 use minikv::auth::signature_v2::{self, V2Signature};
 use minikv::auth::signature_v4::{Signer, UNSIGNED_PAYLOAD};
 use minikv::object::etag::hex;
+use minikv_tests::Poller;
 use process::{Server, http_whole, ok, run, text};
 use serde_json::{Value, json};
 
@@ -522,12 +523,9 @@ fn collect_texts(value: &toml::Value, texts: &mut Vec<String>) {
 
 /// Records reach the trail about a second after the response.
 fn wait_for_refusals(dir: &Path) {
-    let began = Instant::now();
-    while ok(dir, &["audit", "search", "--outcome", "refused", "--json"]).is_empty() {
-        assert!(
-            began.elapsed() < Duration::from_secs(30),
-            "no denied request is in the trail"
-        );
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    Poller::within_secs(30)
+        .every_ms(200)
+        .until_blocking("a denied request is in the trail", || {
+            !ok(dir, &["audit", "search", "--outcome", "refused", "--json"]).is_empty()
+        });
 }

@@ -1,6 +1,8 @@
 //! https, as operators and commands see it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use minikv_tests::Poller;
 
 use process::{Server, fails, http, ok};
 
@@ -54,15 +56,10 @@ fn replaced_certificate_is_used_without_a_restart() {
     std::fs::write(dir.join("hello.txt"), "hello\n").unwrap();
     ok(dir, &["put", "hello", "hello.txt"]);
     write_pair(dir, "second.example");
-    let began = Instant::now();
     // Commands trust the new certificate already, and fail until the server uses it.
-    while !process::run(dir, &["get", "hello"]).status.success() {
-        assert!(
-            began.elapsed() < Duration::from_secs(20),
-            "the new certificate was never used"
-        );
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    Poller::within_secs(20).until_blocking("the new certificate is used", || {
+        process::run(dir, &["get", "hello"]).status.success()
+    });
     std::fs::write(dir.join("key.pem"), "rubbish").unwrap();
     std::thread::sleep(Duration::from_secs(3));
     ok(dir, &["get", "hello"]);

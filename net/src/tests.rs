@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 use http_body_util::Full;
+use minikv_sim::Poller;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::body::Body;
@@ -13,6 +14,7 @@ use tonic::body::Body;
 use super::*;
 use crate::wire::Frame;
 
+const POLL: Poller = Poller::within(LIMIT).every_ms(10);
 const CLUSTER: u128 = 0x0123_4567;
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -109,15 +111,6 @@ async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     done.unwrap_or_else(|_| panic!("took too long: {what}"))
 }
 
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let wait = async {
-        while !is_so() {
-            clock::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    within(what, wait).await;
-}
-
 /// Sends as the core does: waits for capacity, and retries after a failed connection attempt.
 async fn send(from: &Node, to: u64, lane: TrafficClass, message: Bytes) {
     let sending = async {
@@ -158,7 +151,7 @@ fn link(of: &Node, to: u64) -> PeerLink {
 /// The error reported when `to` is unreachable.
 async fn refused(from: &Node, to: u64) -> String {
     let mut error = None;
-    until("an error", || {
+    POLL.until("an error", || {
         let _ = from
             .network
             .send(to, TrafficClass::Log, Bytes::from_static(b"?"));
@@ -167,7 +160,8 @@ async fn refused(from: &Node, to: u64) -> String {
     })
     .await;
     // Each traffic class closes its own connection.
-    until("no connection", || !link(from, to).connected).await;
+    POLL.until("no connection", || !link(from, to).connected)
+        .await;
     error.unwrap()
 }
 
@@ -205,7 +199,8 @@ async fn messages_of_any_length_arrive_whole_both_ways() {
         .network
         .send(2, TrafficClass::Bulk, bytes(MAX_MESSAGE + 1));
     assert_eq!(too_long, Err(NotSent::TooLong));
-    until("clocks", || link(&one, 2).clock_difference_ms.is_some()).await;
+    POLL.until("clocks", || link(&one, 2).clock_difference_ms.is_some())
+        .await;
     let difference = link(&one, 2).clock_difference_ms.unwrap();
     assert!(
         difference.abs() < 1_000,
@@ -256,7 +251,7 @@ async fn full_queue_gets_extra_connections_that_end_with_the_main_one() {
 
     // Nothing is read, so the queue fills up again after each connection.
     let mut sent = Vec::new();
-    until("extra connections", || {
+    POLL.until("extra connections", || {
         let frame = Bytes::from(vec![sent.len() as u8; 1 << 20]);
         match one.network.send(2, TrafficClass::Bulk, frame) {
             Ok(()) => sent.push(sent.len() as u8),
@@ -275,7 +270,7 @@ async fn full_queue_gets_extra_connections_that_end_with_the_main_one() {
     assert_eq!(arrived, sent);
 
     queue(&one, 2).connection().unwrap().kill();
-    until("their end", || extra() == [0, 0]).await;
+    POLL.until("their end", || extra() == [0, 0]).await;
     passes(&one, (2, &two), TrafficClass::Bulk, "again").await;
 }
 
@@ -304,7 +299,7 @@ async fn simultaneous_dials_keep_one_connection_and_lose_nothing() {
         let peers = node.network.shared.peers.read();
         TrafficClass::ALL.map(|lane| peers[&peer].queue(lane).connections())
     };
-    until("one connection for each lane", || {
+    POLL.until("one connection for each lane", || {
         connections(&one, 2) == [1; 3] && connections(&two, 1) == [1; 3]
     })
     .await;
@@ -348,7 +343,7 @@ async fn error_names_the_node_and_the_cause() {
     let address = closed.local_addr().unwrap().to_string();
     drop(closed);
     one.network.know(vec![at(&address)]);
-    until("another error", || {
+    POLL.until("another error", || {
         let _ = one.network.send(2, TrafficClass::Log, Bytes::new());
         let error = link(&one, 2).error.unwrap_or_default();
         error.contains(&address) && error.contains("cannot be reached")
@@ -391,7 +386,7 @@ async fn expired_certificate_is_accepted_only_for_a_known_key() {
     // A different key for this node ID is rejected, and its connection is closed.
     known.key = Bytes::from_static(&[7; 32]);
     one.network.know(vec![known]);
-    until("a refusal", || {
+    POLL.until("a refusal", || {
         let _ = one
             .network
             .send(2, TrafficClass::Log, Bytes::from_static(b"?"));
@@ -435,14 +430,16 @@ async fn peer_that_restarts_on_another_port_is_reachable_again() {
     send(&one, 2, TrafficClass::Log, Bytes::from_static(b"before")).await;
     received(&two).await;
     two.network.stop().await;
-    until("a closed connection", || !link(&one, 2).connected).await;
+    POLL.until("a closed connection", || !link(&one, 2).connected)
+        .await;
     let two = cluster.start(2).await;
     two.network.know(vec![cluster.known(1, &one)]);
     passes(&two, (1, &one), TrafficClass::Urgent, "I moved").await;
     passes(&one, (2, &two), TrafficClass::Urgent, "heard").await;
     // The peer restarts again. This time, its new address is supplied.
     two.network.stop().await;
-    until("a closed connection", || !link(&one, 2).connected).await;
+    POLL.until("a closed connection", || !link(&one, 2).connected)
+        .await;
     let two = cluster.start(2).await;
     one.network.know(vec![cluster.known(2, &two)]);
     passes(&one, (2, &two), TrafficClass::Bulk, "found").await;
@@ -511,7 +508,7 @@ async fn disconnected_nodes_communicate_through_a_relay() {
     let bulk = one.network.send(3, TrafficClass::Bulk, bytes(1));
     assert_eq!(bulk, Err(NotSent::NotConnected));
     three.network.stop().await;
-    until("relaying to the stopped node ends", || {
+    POLL.until("relaying to the stopped node ends", || {
         one.network.send(3, TrafficClass::Log, bytes(1)) == Err(NotSent::NotConnected)
     })
     .await;
@@ -567,7 +564,7 @@ async fn cut_cable_is_detected_within_seconds_on_both_sides() {
     )
     .await;
     received(&two).await;
-    until("all connections", || {
+    POLL.until("all connections", || {
         link(&one, 2).connected && link(&two, 1).connected
     })
     .await;
@@ -580,7 +577,8 @@ async fn cut_cable_is_detected_within_seconds_on_both_sides() {
         send(from, to, TrafficClass::Urgent, Bytes::from_static(b"lost")).await;
     }
     let lost_all = |from: &Node, to| from.network.shared.peer_or_new(to).missing().len() == 3;
-    until("silence", || lost_all(&one, 2) && lost_all(&two, 1)).await;
+    POLL.until("silence", || lost_all(&one, 2) && lost_all(&two, 1))
+        .await;
     let noticed = start.elapsed();
     assert!(noticed < Duration::from_secs(5), "{noticed:?}");
 }
@@ -716,7 +714,7 @@ async fn portless_peer_gets_responses_and_is_forgotten_after_it_leaves() {
     passes(&visitor, (1, &one), TrafficClass::Log, "question").await;
     passes(&one, (2, &visitor), TrafficClass::Log, "answer").await;
     visitor.network.stop().await;
-    until("the visitor is forgotten", || {
+    POLL.until("the visitor is forgotten", || {
         one.network.links().is_empty()
     })
     .await;
@@ -736,7 +734,7 @@ async fn peer_not_listed_in_the_directory_cannot_relay() {
         ..cluster.known(3, &three)
     }]);
     let shared = &one.network.shared;
-    until("the visitor says whom it reaches", || {
+    POLL.until("the visitor says whom it reaches", || {
         shared.peer_or_new(2).reaches(3)
     })
     .await;

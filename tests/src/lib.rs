@@ -8,8 +8,8 @@
 //!                             on_disk and damaged (flipped bits), hard_disks (their timing)
 //!   a simulated cluster       cluster (nodes, network, clients, faults), invariants (what must hold)
 //!   tests of the tests        planted (bugs that can be switched on), planted_edits, planted_check (whether one was caught)
-//!   real processes            server (starts and kills them), s3 (talks to them), load (keeps the history),
-//!                             rerun (tests that need their own namespaces)
+//!   real processes            server_process (starts and kills them), server (configures them), s3 (talks to them),
+//!                             load (keeps the history), rerun (tests that need their own namespaces)
 //!   rng                       random choices by a seed
 //! ```
 
@@ -39,10 +39,13 @@ pub mod rerun;
 pub mod rng;
 pub mod s3;
 pub mod server;
+pub mod server_process;
 pub mod sign;
 pub mod steps;
 pub mod usage_check;
 pub mod world;
+
+pub use minikv_sim::Poller;
 
 /// Enables a planted bug for the rest of the process.
 #[cfg(feature = "planted")]

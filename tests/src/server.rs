@@ -1,16 +1,18 @@
 //! A minikv process on a real directory that a test starts, kills and stops.
 //!
 //! Always true: the process does not outlive the `Server`.
+//!
+//! Elsewhere: control of the process (`server_process`).
 
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::s3::S3;
+use crate::server_process::ServerProcess;
 
 const ACCESS_KEY: &str = "testroot";
 const SECRET_KEY: &str = "a-secret-of-these-tests";
@@ -25,7 +27,7 @@ pub struct Setup {
 }
 
 pub struct Server {
-    child: Child,
+    child: ServerProcess,
     binary: PathBuf,
     s3_addr: SocketAddr,
     http_addr: SocketAddr,
@@ -62,46 +64,33 @@ impl Setup {
     pub async fn start_under(&self, runner: &[String]) -> Result<Server, String> {
         let began = Instant::now();
         let mut child = self.spawn(runner)?;
-        let stdout = child.stdout.take().ok_or("no stdout")?;
-        let line = tokio::task::spawn_blocking(move || {
-            let mut line = String::new();
-            BufReader::new(stdout).read_line(&mut line).map(|_| line)
+        let waiting = tokio::task::spawn_blocking(move || {
+            (child.wait_until_ready(Duration::from_secs(60)), child)
         });
-        let line = tokio::time::timeout(Duration::from_secs(60), line).await;
-        let ready = match line {
-            Ok(Ok(Ok(line))) => serde_json::from_str::<serde_json::Value>(&line).ok(),
-            _ => None,
+        let (ready, mut child) = waiting.await.map_err(|error| error.to_string())?;
+        let Ok(ready) = ready else {
+            let status = child.kill().map_err(|error| error.to_string())?;
+            let log = std::fs::read_to_string(self.log()).unwrap_or_default();
+            let last: Vec<&str> = log.lines().rev().take(5).collect();
+            return Err(format!(
+                "minikv did not become ready ({status}): {}",
+                last.join(" | ")
+            ));
         };
-        let addr = |name: &str| {
-            let url = ready.as_ref()?.get(name)?.as_str()?;
-            url.strip_prefix("http://")?.parse::<SocketAddr>().ok()
+        let parse = |addr: &str| {
+            addr.parse::<SocketAddr>()
+                .map_err(|error| format!("{addr}: {error}"))
         };
-        match (addr("s3"), addr("http")) {
-            (Some(s3_addr), Some(http_addr)) => {
-                let ready_after = began.elapsed();
-                let binary = self.binary.clone();
-                Ok(Server {
-                    child,
-                    binary,
-                    s3_addr,
-                    http_addr,
-                    ready_after,
-                })
-            }
-            _ => {
-                let _ = child.kill();
-                let status = child.wait().map_err(|error| error.to_string())?;
-                let log = std::fs::read_to_string(self.log()).unwrap_or_default();
-                let last: Vec<&str> = log.lines().rev().take(5).collect();
-                Err(format!(
-                    "minikv did not become ready ({status}): {}",
-                    last.join(" | ")
-                ))
-            }
-        }
+        Ok(Server {
+            child,
+            binary: self.binary.clone(),
+            s3_addr: parse(&ready.s3)?,
+            http_addr: parse(&ready.http)?,
+            ready_after: began.elapsed(),
+        })
     }
 
-    fn spawn(&self, runner: &[String]) -> Result<Child, String> {
+    fn spawn(&self, runner: &[String]) -> Result<ServerProcess, String> {
         let log = std::fs::OpenOptions::new()
             .create(true)
             .append(true)
@@ -109,7 +98,8 @@ impl Setup {
         let log = log.map_err(|error| format!("{}: {error}", self.log().display()))?;
         let mut line: Vec<&OsStr> = runner.iter().map(OsStr::new).collect();
         line.push(self.binary.as_os_str());
-        Command::new(line[0])
+        let mut command = Command::new(line[0]);
+        command
             .args(&line[1..])
             .args(["server", "--json"])
             .env("MINIKV_DATA_DIR", &self.data_dir)
@@ -117,11 +107,8 @@ impl Setup {
             .env("MINIKV_HTTP_ADDR", "127.0.0.1:0")
             .env("MINIKV_ROOT_ACCESS_KEY", ACCESS_KEY)
             .env("MINIKV_ROOT_SECRET_KEY", SECRET_KEY)
-            .envs(self.settings.iter().cloned())
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
+            .envs(self.settings.iter().cloned());
+        ServerProcess::spawn(&mut command, log)
             .map_err(|error| format!("{}: {error}", self.binary.display()))
     }
 
@@ -145,9 +132,8 @@ impl Server {
     }
 
     /// SIGKILL, and waits until the process is gone.
-    pub fn kill(mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    pub fn kill(self) {
+        drop(self);
     }
 
     pub fn pid(&self) -> u32 {
@@ -161,24 +147,12 @@ impl Server {
 
     /// Sends a signal. STOP pauses the process, and CONT resumes it.
     pub fn signal(&self, name: &str) -> Result<(), String> {
-        let (signal, pid) = (format!("-{name}"), self.child.id().to_string());
-        let sent = Command::new("kill").args([&signal, &pid]).status();
-        match sent {
-            Ok(status) if status.success() => Ok(()),
-            other => Err(format!("kill {signal} {pid}: {other:?}")),
-        }
+        self.child.signal(name)
     }
 
     /// Waits until the process has ended.
     pub async fn ended(mut self, within: Duration) -> Result<ExitStatus, String> {
-        let began = Instant::now();
-        while began.elapsed() < within {
-            if let Some(status) = self.child.try_wait().map_err(|error| error.to_string())? {
-                return Ok(status);
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        Err(format!("still running after {within:?}"))
+        self.child.wait_within(within).await
     }
 
     /// An unsigned GET on the HTTP port: status and body.
@@ -227,13 +201,6 @@ impl Server {
             .parse::<u64>()
             .ok()
             .map(|kib| kib * 1024)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -17,13 +17,14 @@ use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::snapshot_receiver;
 use minikv_cluster::store::search::Completeness;
 use minikv_proto::peer;
-use minikv_sim::{Scope, SimDisk, SimNet, run};
+use minikv_sim::{Poller, Scope, SimDisk, SimNet, run};
 use minikv_storage::log::{LogEntry, LogId, LogItem};
 
 use super::storage::Storage;
 use super::tests::{get, make_bucket, put};
 use super::{Cluster, Founders, Limits, Node, NodeOptions};
 
+const POLL: Poller = Poller::within_secs(60).every_ms(20);
 const GROUP: GroupId = GroupId(1);
 /// The term of entries that only one node has.
 const LOST_TERM: u64 = 5;
@@ -72,7 +73,7 @@ async fn three_nodes(seed: u64) -> Vec<Arc<Node>> {
     for this in 1..=3 {
         nodes.push(start_founder(this, &disk(seed + this), &net).await);
     }
-    until("the cluster is founded", || {
+    POLL.until("the cluster is founded", || {
         nodes.iter().all(|node| node.ready().is_ok())
     })
     .await;
@@ -81,14 +82,6 @@ async fn three_nodes(seed: u64) -> Vec<Arc<Node>> {
 
 fn group(node: &Node) -> Arc<Group> {
     node.router.groups.get(GROUP).unwrap()
-}
-
-async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = clock::now() + Duration::from_secs(60);
-    while !is_so() {
-        assert!(clock::now() < deadline, "not within a minute: {what}");
-        clock::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 fn items(node: &Node) -> BTreeSet<LogItem> {
@@ -114,7 +107,7 @@ async fn rows_read_to_repair(count: usize) -> u64 {
         put(&kv, &bucket, key, Bytes::from(vec![n as u8; len])).await;
     }
     let node = &nodes[2];
-    until("every node has everything", || {
+    POLL.until("every node has everything", || {
         let all = items(node);
         all.len() >= count && nodes.iter().all(|other| items(other) == all)
     })
@@ -194,7 +187,7 @@ fn rejected_snapshot_leaves_no_files() {
             clock::sleep(Duration::from_micros(50)).await;
         };
         assert!(was_there, "it was received: {failed}");
-        until("its files are gone", || !is_there()).await;
+        POLL.until("its files are gone", || !is_there()).await;
         assert_eq!(get(&kv, &bucket, "key").await, "value");
     });
 }
@@ -290,7 +283,8 @@ fn start_searches_the_rows_unless_a_clean_shutdown_found_the_copy_complete() {
         for (key, len) in [("inline", 100), ("chunks", 5000)] {
             put(&first.kv(), &bucket, key, Bytes::from(vec![1; len])).await;
         }
-        until("it has both", || items(&third) == items(&first)).await;
+        POLL.until("it has both", || items(&third) == items(&first))
+            .await;
         // Whether it shuts down cleanly, and whether it lacks items at that time.
         for (is_clean, lacks) in [(true, false), (true, false), (false, true), (true, true)] {
             if lacks {

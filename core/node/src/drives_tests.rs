@@ -11,7 +11,7 @@ use bytes::Bytes;
 use minikv_base::env::clock;
 use minikv_base::types::{Bucket, Conditions, VersionSelector};
 use minikv_drives::{DriveCondition, ErasureStatus, FlushMark, SchemeChoice};
-use minikv_sim::{SimMounts, run};
+use minikv_sim::{Poller, SimMounts, run};
 
 use super::cluster_tests::Nodes;
 use super::tests::{get, make_bucket, put};
@@ -66,18 +66,18 @@ pub(super) async fn wait_for(
     node: &Node,
     is_reached: impl Fn(&ErasureStatus) -> bool,
 ) -> ErasureStatus {
-    let deadline = clock::now() + Duration::from_secs(90);
-    loop {
-        let status = node.drives().status().await.unwrap();
-        if is_reached(&status) {
-            return status;
-        }
-        assert!(
-            clock::now() < deadline,
-            "{status:#?}\n{:#?}",
-            node.status().await.jobs
-        );
-        clock::sleep(Duration::from_secs(1)).await;
+    let reached = Poller::within_secs(90)
+        .every_ms(1000)
+        .try_until_async(|| async {
+            let status = node.drives().status().await.unwrap();
+            if is_reached(&status) {
+                return Ok(status);
+            }
+            Err(format!("{status:#?}"))
+        });
+    match reached.await {
+        Ok(status) => status,
+        Err(status) => panic!("{status}\n{:#?}", node.status().await.jobs),
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_base::env::{Env, clock};
 use minikv_base::types::Bucket;
-use minikv_sim::{PowerCut, Scope, SimDisk, SimNet, run};
+use minikv_sim::{Poller, PowerCut, Scope, SimDisk, SimNet, run};
 
 use super::tests::{get, make_bucket, put};
 use super::{
@@ -89,11 +89,14 @@ impl World {
     }
 
     async fn until_ready(&self, node: u64) {
-        let deadline = clock::now() + TIMEOUT;
-        while let Err(why) = self.node(node).ready() {
-            assert!(clock::now() < deadline, "node {node}: {why}");
-            clock::sleep(Duration::from_millis(50)).await;
-        }
+        Poller::within(TIMEOUT)
+            .every_ms(50)
+            .until("the node is ready", || {
+                self.node(node)
+                    .ready()
+                    .map_err(|why| format!("node {node}: {why}"))
+            })
+            .await;
     }
 
     /// Acts as an operator who reviews the recovery plan and confirms it.
@@ -123,32 +126,32 @@ impl World {
     }
 
     async fn until_refused(&self, node: u64) {
-        let deadline = clock::now() + TIMEOUT;
-        loop {
-            if let Some(why) = self.node(node).refused() {
-                assert!(
-                    why.contains("was given up") && why.contains("--join"),
-                    "{why}"
-                );
-                return;
-            }
-            assert!(clock::now() < deadline, "node {node} was not rejected");
-            clock::sleep(Duration::from_millis(50)).await;
-        }
+        let why = Poller::within(TIMEOUT)
+            .every_ms(50)
+            .until("the node is rejected", || {
+                self.node(node)
+                    .refused()
+                    .ok_or_else(|| format!("node {node} was not rejected"))
+            })
+            .await;
+        assert!(
+            why.contains("was given up") && why.contains("--join"),
+            "{why}"
+        );
     }
 
     /// Waits until exactly these nodes are the members of every group.
     async fn until_all_lie_on(&self, nodes: &[u64]) {
-        let deadline = clock::now() + TIMEOUT;
-        loop {
-            let voters = self.node(nodes[0]).settled_voters();
-            if voters.len() == 3 && voters.values().all(|voters| voters == nodes) {
-                return;
-            }
-            let waiting = self.node(nodes[0]).waiting_changes();
-            assert!(clock::now() < deadline, "{voters:?} {waiting:?}");
-            clock::sleep(Duration::from_millis(100)).await;
-        }
+        Poller::within(TIMEOUT)
+            .until("the groups have moved", || {
+                let voters = self.node(nodes[0]).settled_voters();
+                if voters.len() == 3 && voters.values().all(|voters| voters == nodes) {
+                    return Ok(());
+                }
+                let waiting = self.node(nodes[0]).waiting_changes();
+                Err(format!("{voters:?} {waiting:?}"))
+            })
+            .await;
     }
 }
 

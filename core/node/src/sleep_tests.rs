@@ -6,7 +6,7 @@ use std::time::Duration;
 use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::{Bucket, Conditions, NewContent, NewVersion};
-use minikv_sim::{NetworkConditions, run};
+use minikv_sim::{NetworkConditions, Poller, run};
 
 use super::cluster_tests::Nodes;
 use super::tests::{get, keys, make_bucket, new, put};
@@ -47,13 +47,13 @@ fn cut_to_1(nodes: &Nodes) {
 /// The time until nodes 2 and 3 lead all groups.
 async fn failover(nodes: &Nodes) -> Duration {
     let began = clock::now();
-    while !GROUPS
-        .iter()
-        .all(|group| (2..=3).any(|node| nodes.raft(node, *group).status().leads))
-    {
-        assert!(began.elapsed() < 20 * SECOND, "no leader was elected");
-        clock::sleep(Duration::from_millis(5)).await;
-    }
+    let has_leader = |group| (2..=3).any(|node| nodes.raft(node, group).status().leads);
+    Poller::within_secs(20)
+        .every_ms(5)
+        .until("every group has a leader", || {
+            GROUPS.into_iter().all(has_leader)
+        })
+        .await;
     began.elapsed()
 }
 

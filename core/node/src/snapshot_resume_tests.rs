@@ -4,15 +4,13 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use minikv_base::env::clock;
 use minikv_base::ids::GroupId;
 use minikv_base::types::Bucket;
 use minikv_cluster::replica::Replica;
 use minikv_proto::peer::{self, ask, message::Content};
-use minikv_sim::{Delivery, run};
+use minikv_sim::{Delivery, Poller, run};
 use parking_lot::Mutex;
 use prost::Message;
 
@@ -20,6 +18,7 @@ use super::NodeOptions;
 use super::cluster_tests::Nodes;
 use super::tests::{get, make_bucket, put};
 
+const POLL: Poller = Poller::within_secs(8).every_ms(5);
 const GROUP: GroupId = GroupId(1);
 
 struct Transfer {
@@ -32,17 +31,6 @@ struct Transfer {
 
 fn value(number: usize) -> Bytes {
     vec![number as u8; 1000].into()
-}
-
-async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let began = clock::now();
-    while !is_so() {
-        assert!(
-            began.elapsed() < Duration::from_secs(8),
-            "timed out: {what}"
-        );
-        clock::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 impl Transfer {
@@ -82,7 +70,7 @@ impl Transfer {
             }
         });
         transfer.nodes.net.clear_cuts();
-        until("the transfer begins", || {
+        POLL.until("the transfer begins", || {
             !transfer.sources.lock().is_empty()
         })
         .await;
@@ -113,7 +101,7 @@ impl Transfer {
             put(&kv, &self.bucket, &number.to_string(), value(number)).await;
         }
         self.written += count;
-        until("node 2 has all writes", || {
+        POLL.until("node 2 has all writes", || {
             self.replica(2).applied() == self.replica(1).applied()
         })
         .await;
@@ -124,7 +112,7 @@ impl Transfer {
 
     /// Checks that node 3 catches up, and returns the nodes that it fetched rows from.
     async fn finish(self) -> Vec<u64> {
-        until("node 3 catches up", || {
+        POLL.until("node 3 catches up", || {
             self.replica(3).applied_and_digest() == self.replica(2).applied_and_digest()
         })
         .await;

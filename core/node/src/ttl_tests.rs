@@ -11,7 +11,7 @@ use minikv_base::types::{
     Bucket, Conditions, KvError, NewContent, NewVersion, Refusal, Revision, VersionSelector,
 };
 use minikv_cluster::kv::Kv;
-use minikv_sim::{run, set_wall_offset_ms};
+use minikv_sim::{Poller, run, set_wall_offset_ms};
 
 use super::cluster_tests::Nodes;
 use super::tests::{make_bucket, new};
@@ -47,10 +47,12 @@ async fn is_there(kv: &Kv, bucket: &Bucket, key: &str) -> bool {
 
 /// How long after `since` the key expired.
 async fn gone_after(kv: &Kv, bucket: &Bucket, key: &str, since: Instant) -> Duration {
-    while is_there(kv, bucket, key).await {
-        assert!(since.elapsed() < 600 * SECOND, "{key} stays");
-        clock::sleep(Duration::from_millis(10)).await;
-    }
+    Poller::within(since + 600 * SECOND - clock::now())
+        .every_ms(10)
+        .until_async(&format!("{key} has expired"), || async {
+            !is_there(kv, bucket, key).await
+        })
+        .await;
     since.elapsed()
 }
 

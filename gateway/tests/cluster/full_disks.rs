@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
+use minikv_tests::Poller;
 use minikv_tests::load::LoadHistory;
 use minikv_tests::s3::S3Attempt;
 
@@ -43,19 +44,20 @@ async fn until(
     request: impl AsyncFn() -> S3Attempt,
 ) -> Duration {
     let began = Instant::now();
-    loop {
-        let answer = request().await;
-        let status = answer
-            .status()
-            .unwrap_or_else(|| panic!("{}", answer.tell()));
-        if status == wanted {
-            return began.elapsed();
-        }
-        let may_come = status == StatusCode::SERVICE_UNAVAILABLE || before.contains(&status);
-        let is_early = began.elapsed() < Duration::from_secs(30);
-        assert!(may_come && is_early, "not {wanted}: {}", answer.tell());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    Poller::within_secs(30)
+        .until_async(&format!("the status is {wanted}"), || async {
+            let answer = request().await;
+            let status = answer
+                .status()
+                .unwrap_or_else(|| panic!("{}", answer.tell()));
+            if status == wanted {
+                return Ok(began.elapsed());
+            }
+            let may_come = status == StatusCode::SERVICE_UNAVAILABLE || before.contains(&status);
+            assert!(may_come, "not {wanted}: {}", answer.tell());
+            Err(answer.tell())
+        })
+        .await
 }
 
 /// The leader's disk fills up.

@@ -1,8 +1,9 @@
 //! `--role gateway`: a stateless process that serves S3 for all data.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use minikv_tests::Poller;
 use minikv_tests::load::LoadHistory;
 use minikv_tests::server::{Server, Setup};
 
@@ -48,14 +49,12 @@ fn gateways(server: &Server) -> usize {
 }
 
 async fn wait_for_gateways(server: &Server, count: usize) {
-    let began = Instant::now();
-    while gateways(server) != count {
-        assert!(
-            began.elapsed() < Duration::from_secs(30),
-            "{count} gateways were expected"
-        );
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    Poller::within_secs(30)
+        .every_ms(500)
+        .until(&format!("there are {count} gateways"), || {
+            gateways(server) == count
+        })
+        .await;
 }
 
 /// A gateway runs next to the application. Nodes fail, and the gateway may restart at any time.

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use minikv_tests::Poller;
 use minikv_tests::load::LoadHistory;
 use minikv_tests::server::free_port;
 
@@ -52,18 +53,17 @@ async fn single_store_becomes_a_cluster_with_one_restart() {
 }
 
 async fn wait_for_copies(server: &minikv_tests::server::Server) {
-    for _ in 0..300 {
-        let status = server.command(&["cluster", "status"]).unwrap();
-        let groups = status["groups"].as_array().unwrap();
-        let is_whole = |group: &serde_json::Value| {
-            group["settled"] == true && group["placed"].as_array().unwrap().len() == 3
-        };
-        if groups.iter().all(is_whole) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    panic!("the data is not replicated to three nodes");
+    Poller::within_secs(180)
+        .every_ms(200)
+        .until("the data is replicated to three nodes", || {
+            let status = server.command(&["cluster", "status"]).unwrap();
+            let groups = status["groups"].as_array().unwrap();
+            let is_whole = |group: &serde_json::Value| {
+                group["settled"] == true && group["placed"].as_array().unwrap().len() == 3
+            };
+            groups.iter().all(is_whole)
+        })
+        .await;
 }
 
 /// The error output of a `minikv server` that fails to start.

@@ -1,9 +1,8 @@
 //! Event notifications in a cluster, where one node delivers for all.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use http::Method;
+use minikv_tests::Poller;
 use minikv_tests::server::Server;
 
 use super::gateway_role::{gateway, gateway_invitation};
@@ -12,16 +11,13 @@ use super::world::Cluster;
 
 /// Retries a PUT until it gets 200, as clients do, because the leader may have just been killed.
 async fn put(server: &Server, path: &str, body: &str) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        let body = Bytes::copy_from_slice(body.as_bytes());
-        let answer = server.s3().send(Method::PUT, path, body).await;
-        if answer.ok().is_some() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{path}: {}", answer.tell());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    Poller::within_secs(30)
+        .until_async(&format!("PUT {path} succeeds"), || async {
+            let body = Bytes::copy_from_slice(body.as_bytes());
+            let answer = server.s3().send(Method::PUT, path, body).await;
+            answer.ok().map(|_| ()).ok_or_else(|| answer.tell())
+        })
+        .await;
 }
 
 /// The node that leads group 0.

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use minikv_core::skipped;
+use minikv_tests::Poller;
 use minikv_tests::load::BUCKET;
 
 use super::is_full;
@@ -80,11 +81,14 @@ async fn usual_put_and_get(cluster: &Cluster) -> [Duration; 2] {
 
 /// Time until the bucket can be listed, which needs a leader in every group.
 async fn until_listed(cluster: &Cluster, since: Instant) -> Duration {
-    while let Err(answer) = cluster.any().s3().list(BUCKET).await {
-        let is_early = since.elapsed() < Duration::from_secs(60);
-        assert!(is_early, "{}", answer.tell());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let left = Duration::from_secs(60).saturating_sub(since.elapsed());
+    Poller::within(left)
+        .every_ms(20)
+        .until_async("the bucket can be listed", || async {
+            let listed = cluster.any().s3().list(BUCKET).await;
+            listed.map_err(|answer| answer.tell())
+        })
+        .await;
     since.elapsed()
 }
 

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use minikv_core::skipped;
+use minikv_tests::Poller;
 
 use super::is_full;
 use super::world::{Cluster, set, setup};
+
+const POLL: Poller = Poller::within_secs(120).every_ms(10);
 
 /// Together more than the log that a group retains.
 const OBJECTS: usize = 9_000;
@@ -34,17 +36,6 @@ fn of_group(cluster: &Cluster, node: usize, field: &str) -> u64 {
     cluster.server(node).status().unwrap()["groups"][1][field]
         .as_u64()
         .unwrap()
-}
-
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(
-            began.elapsed() < Duration::from_secs(120),
-            "timed out: {what}"
-        );
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,9 +68,10 @@ async fn snapshot_transfer_continues_after_a_leader_change() {
 
     cluster.restart(2).await;
     let incoming = cluster.setups[2].data_dir.join("incoming/g1");
-    until("the rows arrive", || !received_files(&incoming).is_empty()).await;
+    POLL.until("the rows arrive", || !received_files(&incoming).is_empty())
+        .await;
     cluster.server(leader).signal("STOP").unwrap();
-    until("another node campaigns", || {
+    POLL.until("another node campaigns", || {
         of_group(&cluster, successor, "term") > term
     })
     .await;
@@ -89,7 +81,7 @@ async fn snapshot_transfer_continues_after_a_leader_change() {
         "the transfer ended too early"
     );
     cluster.server(leader).signal("CONT").unwrap();
-    until("the node catches up", || {
+    POLL.until("the node catches up", || {
         assert!(
             received_files(&incoming).is_subset(&first),
             "the transfer started over"

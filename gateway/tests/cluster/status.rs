@@ -1,8 +1,7 @@
 //! `cluster status` and `doctor` on real processes, from nodes that host only some groups and from a gateway.
 
-use std::time::{Duration, Instant};
-
 use minikv_core::node::ClusterVersion;
+use minikv_tests::Poller;
 use minikv_tests::server::Server;
 use serde_json::{Value, json};
 
@@ -14,15 +13,13 @@ pub(super) async fn status_when(
     what: &str,
     holds: impl Fn(&Value) -> bool,
 ) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    loop {
-        let status = server.command(&["cluster", "status"]);
-        match status {
-            Ok(status) if holds(&status) => return status,
-            _ => assert!(Instant::now() < deadline, "{what}: {status:#?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    Poller::within_secs(90)
+        .every_ms(200)
+        .until(what, || match server.command(&["cluster", "status"]) {
+            Ok(status) if holds(&status) => Ok(status),
+            other => Err(format!("{other:#?}")),
+        })
+        .await
 }
 
 pub(super) fn all(list: &Value, holds: impl Fn(&Value) -> bool) -> bool {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use minikv_tests::Poller;
 use minikv_tests::load::LoadHistory;
 use minikv_tests::server::{self, Server, Setup, free_port};
 
@@ -111,19 +112,18 @@ impl Cluster {
     /// Waits until every node has applied the same entries and lacks no copy. Returns how long that took.
     pub async fn equal(&self) -> Duration {
         let began = Instant::now();
-        loop {
-            let running = self.servers.iter().flatten();
-            let seen: Vec<_> = running.map(applied_and_missing).collect();
-            let is_whole = |one| matches!(one, &Ok((_, 0))) && *one == seen[0];
-            if seen.iter().all(is_whole) {
-                return began.elapsed();
-            }
-            assert!(
-                began.elapsed() < Duration::from_secs(60),
-                "the nodes do not become equal: {seen:?}"
-            );
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+        Poller::within_secs(60)
+            .every_ms(200)
+            .until("the nodes are equal", || {
+                let running = self.servers.iter().flatten();
+                let seen: Vec<_> = running.map(applied_and_missing).collect();
+                let is_whole = |one| matches!(one, &Ok((_, 0))) && *one == seen[0];
+                if seen.iter().all(is_whole) {
+                    return Ok(began.elapsed());
+                }
+                Err(format!("{seen:?}"))
+            })
+            .await
     }
 
     /// Waits until every group has three voters, so that any node may die.
@@ -133,22 +133,20 @@ impl Cluster {
 
     /// Waits until every group has this many voters.
     pub async fn has_copies(&self, copies: usize) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        loop {
-            let status = self.status();
-            let groups = status["groups"].as_array().unwrap();
-            let is_whole = |group: &serde_json::Value| {
-                group["settled"] == true && group["placed"].as_array().unwrap().len() == copies
-            };
-            if !groups.is_empty() && groups.iter().all(is_whole) {
-                return;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "groups are still moving: {status:#}"
-            );
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+        Poller::within_secs(60)
+            .every_ms(200)
+            .until("no group is moving", || {
+                let status = self.status();
+                let groups = status["groups"].as_array().unwrap();
+                let is_whole = |group: &serde_json::Value| {
+                    group["settled"] == true && group["placed"].as_array().unwrap().len() == copies
+                };
+                if !groups.is_empty() && groups.iter().all(is_whole) {
+                    return Ok(());
+                }
+                Err(format!("{status:#}"))
+            })
+            .await;
     }
 }
 
@@ -188,14 +186,11 @@ pub async fn fill(server: &Server, known: &LoadHistory, from: u32) {
 /// Reads everything through this node. Retries after a 503, as clients do, because an election may
 /// be in progress.
 pub async fn verify(known: &LoadHistory, server: &Server) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        match known.verify(&server.s3()).await {
-            Ok(_) => return,
-            Err(why) if why.contains(": 503 ") && Instant::now() < deadline => {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
-            Err(why) => panic!("{why}"),
-        }
-    }
+    Poller::within_secs(30)
+        .every_ms(200)
+        .until_async("every object is readable", || async {
+            let verified = known.verify(&server.s3()).await;
+            verified.inspect_err(|why| assert!(why.contains(": 503 "), "{why}"))
+        })
+        .await;
 }

@@ -1,13 +1,15 @@
 //! The `drive` and `erasure` commands, and what `status`, `doctor` and the metrics say about drives.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
+use minikv_tests::Poller;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::process::signed::Key;
 use crate::process::{Server, fails, http, ok, run, text};
+
+const POLL: Poller = Poller::within_secs(120).every_ms(200);
 
 /// A single node whose drives are the directories `d1`, `d2` and so on.
 struct Store {
@@ -24,14 +26,6 @@ fn content(key: &str, len: usize) -> Vec<u8> {
 
 fn json_of(dir: &Path, args: &[&str]) -> Value {
     serde_json::from_str(&ok(dir, &[args, &["--json"]].concat())).unwrap()
-}
-
-fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !is_true() {
-        assert!(Instant::now() < deadline, "timed out: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
 }
 
 #[track_caller]
@@ -107,7 +101,7 @@ impl Store {
     }
 
     fn wait_for_states(&self, states: &[&str]) {
-        wait_until(&states.join(", "), || self.states() == states);
+        POLL.until_blocking(&states.join(", "), || self.states() == states);
     }
 
     fn erasure(&self) -> Value {
@@ -308,7 +302,7 @@ fn only_root_changes_drives_and_changes_are_audited() {
     assert_eq!(store.json(&["drive", "purge", "--yes"])["purged"], true);
     let root = Key::of_root(store.dir()).access_key;
     let trail = || store.ok(&["audit", "search", "--user", &root]);
-    wait_until("the purge is audited", || trail().contains("/drives/purge"));
+    POLL.until_blocking("the purge is audited", || trail().contains("/drives/purge"));
     let added = store.dir().canonicalize().unwrap().join("d2");
     assert_has(
         &trail(),
@@ -364,7 +358,7 @@ fn losing_too_many_drives_fails_only_the_packed_object_until_they_return() {
     store.assert_readable("inline", 100);
     assert_has(&store.ok(&["ls", "demo/"]), &["packed"]);
     let unreadable = format!("\nminikv_erasure_unreadable_bytes {}\n", Store::LARGE);
-    wait_until("the metrics show it", || {
+    POLL.until_blocking("the metrics show it", || {
         store.metrics().contains(&unreadable)
     });
     assert_has(
@@ -442,7 +436,7 @@ fn any_node_changes_the_drives_of_another_and_a_gateway_lists_them() {
     ok(&first, &[&["drive", "flush"][..], &via_second].concat());
 
     let status = || json_of(&first, &[&["erasure", "status"][..], &via_gateway].concat());
-    wait_until("the gateway reaches both nodes", || {
+    POLL.until_blocking("the gateway reaches both nodes", || {
         let status = status();
         (0..2).all(|at| status["drives"][at]["node_up"] == true)
     });

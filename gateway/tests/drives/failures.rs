@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use minikv_tests::Poller;
 use minikv_tests::load::LoadHistory;
 use serde_json::Value;
 
@@ -62,14 +63,12 @@ fn wait_for(
     status: impl Fn() -> Result<Value, String>,
     is_reached: impl Fn(&Value) -> bool,
 ) -> Value {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    loop {
-        match status() {
-            Ok(status) if is_reached(&status) => return status,
-            other => assert!(Instant::now() < deadline, "{other:#?}"),
-        }
-        std::thread::sleep(Duration::from_millis(300));
-    }
+    Poller::within_secs(120)
+        .every_ms(300)
+        .until_blocking("the status is as expected", || match status() {
+            Ok(status) if is_reached(&status) => Ok(status),
+            other => Err(format!("{other:#?}")),
+        })
 }
 
 fn drives(status: &Value) -> impl Iterator<Item = &Value> {

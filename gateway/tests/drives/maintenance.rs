@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
+use minikv_tests::Poller;
 use serde_json::Value;
 
 use super::starts::{SIX, refusal, start, wipe};
@@ -243,16 +244,13 @@ async fn cluster_recover_reports_unreadable_objects_before_it_acts() {
         home.path(),
         cluster.setups[0].data_dir.display().to_string(),
     );
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while cluster
-        .any()
-        .command(&["erasure", "status"])
-        .unwrap_or_default()["scheme"]
-        != "2+1"
-    {
-        assert!(Instant::now() < deadline, "the drives were not registered");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    Poller::within_secs(60)
+        .every_ms(200)
+        .until("the drives are registered", || {
+            let status = cluster.any().command(&["erasure", "status"]);
+            status.unwrap_or_default()["scheme"] == "2+1"
+        })
+        .await;
     ok(dir, &with(&["bucket", "create", "docs"], &data_dir));
     std::fs::write(dir.join("file"), content(300_000)).unwrap();
     ok(dir, &with(&["put", "docs/large", "file"], &data_dir));

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use minikv::serve::credentials;
+use minikv_tests::Poller;
 use minikv_tests::server::free_port;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -174,14 +175,11 @@ impl Cluster {
     fn balance(&self, other: Option<&Path>) {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         for home in self.homes().chain(other) {
-            while !is_settled(home) {
-                assert!(
-                    Instant::now() < deadline,
-                    "{}",
-                    ok(home, &["cluster", "status"])
-                );
-                std::thread::sleep(Duration::from_millis(500));
-            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            let settled = Poller::within(left)
+                .every_ms(500)
+                .try_until_blocking(|| is_settled(home));
+            assert!(settled.is_ok(), "{}", ok(home, &["cluster", "status"]));
         }
         ok(self.nodes[0].1.path(), &["rebalance", "--yes"]);
     }

@@ -1,4 +1,6 @@
 //! A real minikv process in its own directory, and helpers to talk to it.
+//!
+//! Elsewhere: control of the process (`minikv_tests::server_process`).
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -13,11 +15,13 @@ pub mod golden;
 pub mod metrics;
 pub mod signed;
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
+
+use minikv_tests::server_process::ServerProcess;
 
 /// A command of the binary under test, without the settings of this machine's user.
 pub fn minikv(dir: &Path, args: &[&str]) -> Command {
@@ -98,7 +102,7 @@ pub fn text(bytes: &[u8]) -> String {
 
 /// A server; killed when dropped.
 pub struct Server {
-    pub child: Child,
+    pub child: ServerProcess,
     /// Host and port of the S3 port.
     pub s3: String,
     /// Host and port of the HTTP port.
@@ -154,46 +158,26 @@ impl Server {
             }
         }
         let log = std::fs::File::create(dir.join("server.log")).unwrap();
-        let mut child = command
-            .args(args)
-            .envs(variables.iter().copied())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap())
-            .read_line(&mut line)
-            .unwrap();
-        let Ok(ready) = serde_json::from_str::<serde_json::Value>(&line) else {
-            let code = child.wait().unwrap();
-            let said = std::fs::read_to_string(dir.join("server.log")).unwrap_or_default();
-            return Err(format!("{code}: {line}{said}"));
-        };
-        let address = |name: &str| {
-            ready[name]
-                .as_str()
-                .unwrap()
-                .split_once("://")
-                .unwrap()
-                .1
-                .to_owned()
-        };
-        Ok(Server {
-            child,
-            s3: address("s3"),
-            http: address("http"),
-            ready,
-        })
+        command.args(args).envs(variables.iter().copied());
+        let mut child = ServerProcess::spawn(&mut command, log).unwrap();
+        match child.wait_until_ready(Duration::MAX) {
+            Ok(ready) => Ok(Server {
+                child,
+                s3: ready.s3,
+                http: ready.http,
+                ready: ready.json,
+            }),
+            Err(line) => {
+                let code = child.wait().unwrap();
+                let said = std::fs::read_to_string(dir.join("server.log")).unwrap_or_default();
+                Err(format!("{code}: {line}{said}"))
+            }
+        }
     }
 
     /// Sends the named signal.
     pub fn signal(&self, name: &str) {
-        let sent = Command::new("kill")
-            .args(["-s", name, &self.child.id().to_string()])
-            .status()
-            .unwrap();
-        assert!(sent.success());
+        self.child.signal(name).unwrap();
     }
 
     /// Sends SIGTERM, and returns the exit code and how long the exit took.
@@ -206,13 +190,6 @@ impl Server {
     pub fn end(mut self) -> (Option<i32>, Duration) {
         let began = Instant::now();
         (self.child.wait().unwrap().code(), began.elapsed())
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

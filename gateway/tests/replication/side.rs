@@ -1,9 +1,10 @@
 //! One of two stores: a server that can be killed and comes back at the same address.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use minikv::auth::signature_v4::Signer;
 use minikv::outbound::xml::{Element, url_decoded};
+use minikv_tests::Poller;
 use minikv_tests::server::free_port;
 use tempfile::TempDir;
 
@@ -15,17 +16,8 @@ const FEW_ATTEMPTS: (&str, &str) = ("MINIKV_OUTBOUND_ATTEMPTS", "3");
 
 /// Retries until `look` succeeds, or panics with its last result after two minutes. A site that was
 /// offline is retried once a minute.
-pub fn until<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
-    let end = Instant::now() + Duration::from_secs(120);
-    loop {
-        match look() {
-            Ok(found) => return found,
-            Err(found) if Instant::now() > end => {
-                panic!("timed out after two minutes waiting until {what}; found {found}")
-            }
-            Err(_) => std::thread::sleep(Duration::from_millis(100)),
-        }
-    }
+pub fn until<T>(what: &str, look: impl FnMut() -> Result<T, String>) -> T {
+    Poller::within_secs(120).until_blocking(what, look)
 }
 
 pub struct Side {

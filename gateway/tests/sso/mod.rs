@@ -7,11 +7,12 @@ mod issuer;
 mod ldap;
 mod web_identity;
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use minikv::auth::canonical::encode;
 use minikv::auth::signature_v4::{EMPTY_SHA256, Signer};
 use minikv::outbound::xml::Element;
+use minikv_tests::Poller;
 
 use crate::process::{Server, http};
 
@@ -23,15 +24,10 @@ fn now() -> u64 {
 }
 
 #[track_caller]
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(
-            began.elapsed() < Duration::from_secs(90),
-            "timed out: {what}"
-        );
-        std::thread::sleep(Duration::from_millis(250));
-    }
+pub fn eventually(what: &str, holds: impl FnMut() -> bool) {
+    Poller::within_secs(90)
+        .every_ms(250)
+        .until_blocking(what, holds);
 }
 
 /// An access key, its secret and a session token.

@@ -6,8 +6,9 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use minikv_tests::Poller;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -97,19 +98,19 @@ impl Collector {
 
     /// Waits for a matching span, and returns it with its children.
     pub fn wait(&self, fits: impl Fn(&Span) -> bool) -> (Span, Vec<Span>) {
-        let began = Instant::now();
-        loop {
-            let spans = self.spans();
-            if let Some(found) = spans.iter().find(|span| fits(span)) {
-                let children = spans
-                    .iter()
-                    .filter(|span| span.parent_span_id == found.span_id);
-                return (found.clone(), children.cloned().collect());
-            }
-            let names: Vec<&str> = spans.iter().map(|span| &*span.name).collect();
-            assert!(began.elapsed() < Duration::from_secs(30), "{names:?}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        Poller::within_secs(30)
+            .every_ms(20)
+            .until_blocking("a matching span arrives", || {
+                let spans = self.spans();
+                if let Some(found) = spans.iter().find(|span| fits(span)) {
+                    let children = spans
+                        .iter()
+                        .filter(|span| span.parent_span_id == found.span_id);
+                    return Ok((found.clone(), children.cloned().collect()));
+                }
+                let names: Vec<&str> = spans.iter().map(|span| &*span.name).collect();
+                Err(format!("{names:?}"))
+            })
     }
 }
 

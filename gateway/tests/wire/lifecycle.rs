@@ -5,9 +5,11 @@ use std::time::Duration;
 use minikv::auth::principal::Principal;
 use minikv::object::dates;
 use minikv_core::env::clock;
+use minikv_tests::Poller;
 
 use crate::wire::world::{Reply, World, noise};
 
+const POLL: Poller = Poller::within_secs(60);
 const DAY: Duration = Duration::from_secs(1);
 
 fn document(rules: &str) -> String {
@@ -33,17 +35,6 @@ async fn put(world: &World, rules: &str) -> Reply {
 async fn set(world: &World, rules: &str) {
     let reply = put(world, rules).await;
     assert_eq!(reply.status, 200, "{}", reply.text());
-}
-
-/// Waits until the condition holds.
-async fn until<F: Future<Output = bool>>(what: &str, is_so: impl Fn() -> F) {
-    for _ in 0..300 {
-        if is_so().await {
-            return;
-        }
-        clock::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("timed out waiting until: {what}");
 }
 
 async fn keys(world: &World) -> Vec<String> {
@@ -416,7 +407,7 @@ async fn objects_expire_by_prefix_tag_and_size() {
         "sealed-edge",
         "tiny/b",
     ];
-    until("matching objects have expired", || async {
+    POLL.until_async("matching objects have expired", || async {
         keys(&world).await == kept
     })
     .await;
@@ -433,9 +424,10 @@ async fn past_date_expires_objects_until_the_rule_is_deleted() {
     world.store("/bucket/k", "v").await;
     let passed = "<Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>";
     set(&world, &rule("passed", "", passed)).await;
-    until("it is gone", || async { keys(&world).await.is_empty() }).await;
+    POLL.until_async("it is gone", || async { keys(&world).await.is_empty() })
+        .await;
     world.store("/bucket/new", "v").await;
-    until("the object written later has expired too", || async {
+    POLL.until_async("the object written later has expired too", || async {
         keys(&world).await.is_empty()
     })
     .await;
@@ -479,19 +471,19 @@ async fn versions_and_delete_markers_expire_in_sequence() {
         ),
     ];
     set(&world, &rules.concat()).await;
-    until("a marker hides it", || async {
+    POLL.until_async("a marker hides it", || async {
         versions(&world, "hidden").await == ["DeleteMarker", "Version"]
     })
     .await;
-    until("the current and two noncurrent versions remain", || async {
+    POLL.until_async("the current and two noncurrent versions remain", || async {
         versions(&world, "many").await.len() == 3
     })
     .await;
-    until("the lone marker is gone", || async {
+    POLL.until_async("the lone marker is gone", || async {
         versions(&world, "marked").await.is_empty()
     })
     .await;
-    until("all versions and markers are deleted", || async {
+    POLL.until_async("all versions and markers are deleted", || async {
         versions(&world, "whole/").await.is_empty()
     })
     .await;
@@ -523,7 +515,7 @@ async fn incomplete_upload_is_aborted() {
     assert_eq!(part.body(noise(100_000)).send().await.status, 200);
     let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
     set(&world, &rule("abort", "<Prefix>old/</Prefix>", abort)).await;
-    until("it is aborted", || async {
+    POLL.until_async("it is aborted", || async {
         world.get("/bucket?uploads").send().await.all("UploadId") == [kept.as_str()]
     })
     .await;

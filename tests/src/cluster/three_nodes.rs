@@ -11,6 +11,7 @@ use minikv_core::ids::VShard;
 use minikv_core::kv::{Bucket, CreateBucket, Kv, KvError, VersionSelector, Versioning};
 use minikv_core::node::{Limits, Node};
 
+use crate::Poller;
 use crate::client::TENANT;
 use crate::cluster::nodes::{DATA_GROUPS, Nodes, fixed_limits, usual_latency};
 use crate::cluster::objects::{content, put_bytes};
@@ -160,32 +161,25 @@ impl ThreeNodes {
     }
 
     pub async fn until(&self, what: &str, within: Duration, is_so: impl Fn() -> bool) {
-        let deadline = clock::now() + within;
-        while !is_so() {
-            assert!(
-                clock::now() < deadline,
-                "timed out after {within:?} waiting until: {what}"
-            );
-            clock::sleep(Duration::from_millis(100)).await;
-        }
+        Poller::within(within).until(what, is_so).await;
     }
 
     /// Waits until every disk holds exactly the data that rows refer to.
     pub async fn settle(&self, within: Duration) {
-        let mut left = within.as_secs();
-        loop {
-            let loose = |node| match self.node(node).unsettled_storage(&[]) {
-                Ok(loose) => loose,
-                Err(error) => vec![error.to_string()],
-            };
-            let loose: Vec<String> = (1..=3).flat_map(loose).collect();
-            if loose.is_empty() {
-                return;
-            }
-            assert!(left > 0, "after {within:?}: {loose:?}");
-            left -= 1;
-            clock::sleep(Duration::from_secs(1)).await;
-        }
+        Poller::within(within)
+            .every_ms(1000)
+            .until("storage has settled", || {
+                let loose = |node| match self.node(node).unsettled_storage(&[]) {
+                    Ok(loose) => loose,
+                    Err(error) => vec![error.to_string()],
+                };
+                let loose: Vec<String> = (1..=3).flat_map(loose).collect();
+                if loose.is_empty() {
+                    return Ok(());
+                }
+                Err(format!("{loose:?}"))
+            })
+            .await;
     }
 
     /// Contents that fail verification on a node's disk.

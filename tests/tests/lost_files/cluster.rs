@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use minikv_core::env::clock;
 use minikv_core::env::sim::{Fault, OpKind, PowerCut, Sim, SimDisk};
+use minikv_tests::Poller;
 use minikv_tests::cluster::objects::content;
 use minikv_tests::cluster::three_nodes::{LARGE, SMALL, ThreeNodes};
 use minikv_tests::lost_files::{Loss, all_losses, lose, used_segments};
@@ -46,16 +47,17 @@ async fn wait_until_ready(world: &ThreeNodes, node: u64) {
 /// Node 2 has every object on its own disk, and reports no damage.
 async fn assert_node_2_is_repaired(world: &ThreeNodes) {
     wait_until_ready(world, 2).await;
-    let deadline = clock::now() + TIMEOUT;
-    loop {
-        let mut left = world.node(2).status().await.damage;
-        left.append(&mut world.damaged(2).await);
-        if left.is_empty() {
-            return;
-        }
-        assert!(clock::now() < deadline, "{left:?}");
-        clock::sleep(Duration::from_secs(2)).await;
-    }
+    Poller::within(TIMEOUT)
+        .every_ms(2000)
+        .until_async("node 2 is repaired", || async {
+            let mut left = world.node(2).status().await.damage;
+            left.append(&mut world.damaged(2).await);
+            if left.is_empty() {
+                return Ok(());
+            }
+            Err(format!("{left:?}"))
+        })
+        .await;
 }
 
 /// Only nodes 1 and 2 have the newest writes. Node 2 then loses a file and connects to node 3

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use minikv_core::env::clock;
 use minikv_core::env::sim::Sim;
+use minikv_tests::Poller;
 
 use crate::members::world::{CHANGE_TIMEOUT, VALUES, World, until};
+
+const FAST_POLL: Poller = Poller::within(CHANGE_TIMEOUT).every(Duration::from_micros(200));
 
 /// Node `old` is cut off before node `back` leaves the group, and still counts on its vote. Node
 /// `back` rejoins with an empty log. The two must not elect a leader, because neither has the
@@ -58,7 +61,7 @@ fn member_that_rejoins_empty_does_not_elect_a_stale_candidate() {
             })
             .await
             .unwrap();
-        until_soon("it is added again", has).await;
+        FAST_POLL.until("it is added again", has).await;
         // It only reaches the old candidate.
         world.net.clear_cuts();
         cut([back, old], [stays, spare]);
@@ -101,12 +104,14 @@ fn founder_that_rejoins_empty_does_not_lead_alone() {
             })
             .await
             .unwrap();
-        until_soon("it is added again", has).await;
+        FAST_POLL.until("it is added again", has).await;
         let copy = |node: u64| {
             let mut copies = world.node(node).replicas().into_iter();
             copies.find(|copy| copy.group.0 == 1).unwrap()
         };
-        until_soon("it has some of the log", || copy(1).applied > 0).await;
+        FAST_POLL
+            .until("it has some of the log", || copy(1).applied > 0)
+            .await;
         assert!(copy(1).applied < copy(2).applied, "it has all of it");
         for other in 2..=4 {
             world.net.cut(1, other);
@@ -119,18 +124,6 @@ fn founder_that_rejoins_empty_does_not_lead_alone() {
         world.all_is_there(&[1, 2, 3], VALUES).await;
         world.all_is_there(&[1, 2, 3], 1_000..2_200).await;
     });
-}
-
-/// `until`, with a shorter interval.
-async fn until_soon(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = clock::now() + CHANGE_TIMEOUT;
-    while !is_so() {
-        assert!(
-            clock::now() < deadline,
-            "not within {CHANGE_TIMEOUT:?}: {what}"
-        );
-        clock::sleep(Duration::from_micros(200)).await;
-    }
 }
 
 /// All founders are removed, and all other nodes restart. They still find each other, because they remember more nodes than the founders.

@@ -12,6 +12,7 @@ use minikv_core::env::{Env, clock};
 use minikv_core::kv::{Bucket, CreateBucket, Versioning};
 use minikv_core::node::{Cluster, Founders, Joining, Limits, Node, NodeOptions, Overview};
 use minikv_proto::peer::{self, ask, message::Content};
+use minikv_tests::Poller;
 use minikv_tests::client::TENANT;
 use minikv_tests::cluster::drives::{NodeDrives, small_packs};
 use minikv_tests::cluster::nodes::{CLUSTER, usual_latency};
@@ -127,14 +128,16 @@ impl LargeCluster {
     /// Waits until no group is moving and `holds`, and returns how long that took.
     async fn settle(&self, holds: impl Fn(&Overview) -> bool) -> Duration {
         let began = clock::now();
-        loop {
-            let seen = self.overview().await;
-            if seen.groups.iter().all(|group| group.settled) && holds(&seen) {
-                return began.elapsed();
-            }
-            assert!(began.elapsed() < 600 * SECOND, "{:#?}", seen.groups);
-            clock::sleep(2 * SECOND).await;
-        }
+        Poller::within_secs(600)
+            .every_ms(2000)
+            .until_async("the groups have settled", || async {
+                let seen = self.overview().await;
+                if seen.groups.iter().all(|group| group.settled) && holds(&seen) {
+                    return Ok(began.elapsed());
+                }
+                Err(format!("{:#?}", seen.groups))
+            })
+            .await
     }
 
     async fn traffic(&self, during: impl Future) -> Traffic {

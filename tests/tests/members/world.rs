@@ -14,6 +14,7 @@ use minikv_core::kv::{
     Versioning,
 };
 use minikv_core::node::{ClusterError, MemberRole, Node, NodeState};
+use minikv_tests::Poller;
 use minikv_tests::client::TENANT;
 use minikv_tests::cluster::nodes::Nodes;
 use minikv_tests::cluster::objects::{content, put_bytes};
@@ -139,18 +140,19 @@ impl World {
 
     /// Waits until the disks of these nodes hold exactly the data that rows refer to.
     pub async fn settle(&self, nodes: &[u64]) {
-        let mut loose = Vec::new();
-        for _ in 0..180 {
-            loose = nodes
-                .iter()
-                .flat_map(|node| self.node(*node).unsettled_storage(&[]).unwrap())
-                .collect();
-            if loose.is_empty() {
-                return;
-            }
-            clock::sleep(Duration::from_secs(1)).await;
-        }
-        panic!("storage did not settle: {loose:?}");
+        Poller::within_secs(180)
+            .every_ms(1000)
+            .until("storage has settled", || {
+                let loose: Vec<_> = nodes
+                    .iter()
+                    .flat_map(|node| self.node(*node).unsettled_storage(&[]).unwrap())
+                    .collect();
+                if loose.is_empty() {
+                    return Ok(());
+                }
+                Err(format!("{loose:?}"))
+            })
+            .await;
     }
 
     /// Whether exactly these nodes are the members of every group, according to their own replicas.
@@ -175,16 +177,14 @@ impl World {
     }
 
     pub async fn until_all_lie_on(&self, nodes: &[u64]) {
-        let deadline = clock::now() + CHANGE_TIMEOUT;
-        while !self.all_lie_on(nodes) {
-            if clock::now() > deadline {
-                panic!(
-                    "groups did not settle on {nodes:?}: {:?}",
-                    self.all_members()
-                );
-            }
-            clock::sleep(Duration::from_millis(100)).await;
-        }
+        let settled = Poller::within(CHANGE_TIMEOUT)
+            .try_until_async(|| async { self.all_lie_on(nodes) })
+            .await;
+        assert!(
+            settled.is_ok(),
+            "groups did not settle on {nodes:?}: {:?}",
+            self.all_members()
+        );
     }
 
     pub async fn change<T, F>(&self, through: u64, change: impl FnOnce(Arc<Node>) -> F) -> T
@@ -218,23 +218,17 @@ impl World {
 
     /// Waits until the node is active in the cluster.
     pub async fn until_active(&self, node: u64) {
-        let deadline = clock::now() + CHANGE_TIMEOUT;
-        loop {
-            let active = self
-                .change(1, move |running| async move {
+        Poller::within(CHANGE_TIMEOUT)
+            .until_async(&format!("node {node} has joined"), || {
+                self.change(1, move |running| async move {
                     let nodes = running.cluster().await.unwrap_or_default();
                     let active = |one: &&minikv_core::node::ClusterNode| {
                         one.id == node && one.state == NodeState::Active
                     };
                     nodes.iter().any(|one| active(&one))
                 })
-                .await;
-            if active {
-                return;
-            }
-            assert!(clock::now() < deadline, "node {node} did not join");
-            clock::sleep(Duration::from_millis(100)).await;
-        }
+            })
+            .await;
     }
 }
 
@@ -275,12 +269,8 @@ pub async fn get(kv: &Kv, bucket: &Bucket, key: &[u8]) -> Result<Bytes, KvError>
 }
 
 pub async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = clock::now() + CHANGE_TIMEOUT;
-    while !is_so() {
-        assert!(
-            clock::now() < deadline,
-            "not within {CHANGE_TIMEOUT:?}: {what}"
-        );
-        clock::sleep(Duration::from_millis(50)).await;
-    }
+    Poller::within(CHANGE_TIMEOUT)
+        .every_ms(50)
+        .until(what, is_so)
+        .await;
 }
