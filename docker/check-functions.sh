@@ -15,12 +15,8 @@ ended() {
 }
 trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
 
-# Retries a command for up to a minute.
-soon() {
-  local started
-  started=$(now)
-  until "$@" 2>soon.log; do [ "$(since "$started")" -lt 60000 ] || { cat soon.log >&2; return 1; }; sleep 0.1; done
-}
+# shellcheck source=docker/soon.sh
+source "$compose_files/soon.sh"
 state() { docker inspect -f "{{.$2}}" "$1"; }
 # Selects the Compose project for the following steps: project NAME FILE...
 project() {

@@ -20,12 +20,9 @@ ended() {
   } >&2 || true
 }
 trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
-# Retries a command for up to two minutes.
-soon() {
-  local started
-  started=$(now)
-  until "$@" >soon.out 2>&1; do [ $(($(now) - started)) -lt 120 ] || { cat soon.out >&2; return 1; }; sleep 0.3; done
-}
+# shellcheck source=docker/soon.sh
+source "$here/../../docker/soon.sh"
+SOON_SECONDS=120 SOON_INTERVAL=0.3
 run() { "$@" >"$(basename "$1").log" 2>&1 & }
 
 # The kubelet and its plugins write to system directories, so mount empty ones over them. The kubelet also changes the kernel's
@@ -73,7 +70,7 @@ printf 'FROM scratch\nCOPY pause /\nENTRYPOINT ["/pause"]\n' | docker build -q -
 version=$(sed -n 's/^appVersion: *"\?\([^"]*\)"\?$/\1/p' "$here/minikv/Chart.yaml")
 docker tag minikv "minikv:$version"
 docker save minikv-pause:1 "minikv:$version" >images.tar
-soon ctr --address containerd.sock --namespace k8s.io images import images.tar
+soon ctr --address containerd.sock --namespace k8s.io images import images.tar >soon-output.log
 
 openssl genrsa -out accounts.key 2048 2>/dev/null
 echo 'token,admin,admin,system:masters' >tokens
@@ -89,7 +86,7 @@ run kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $add
   --service-cluster-ip-range 10.97.0.0/24 --authorization-mode AlwaysAllow --token-auth-file tokens \
   --service-account-issuer https://kubernetes.default.svc --service-account-key-file accounts.key \
   --service-account-signing-key-file accounts.key --kubelet-preferred-address-types InternalIP
-soon kubectl get --raw /readyz
+soon kubectl get --raw /readyz >soon-output.log
 run kube-controller-manager --kubeconfig kubeconfig --service-account-private-key-file accounts.key --leader-elect=false
 run kube-scheduler --kubeconfig kubeconfig --leader-elect=false
 run kube-proxy --kubeconfig kubeconfig --hostname-override node --conntrack-max-per-core 0 --cluster-cidr 10.98.0.0/24
@@ -109,7 +106,7 @@ clusterDomain: cluster.local
 clusterDNS: [$address]
 END
 run kubelet --config kubelet.yaml --kubeconfig kubeconfig --hostname-override node --node-ip $address
-soon kubectl wait --for condition=Ready node/node --timeout 1s
+soon kubectl wait --for condition=Ready node/node --timeout 1s >soon-output.log
 say "a Kubernetes $(kubectl version -o json | sed -n 's/.*"gitVersion": "\(.*\)".*/\1/p' | tail -1) runs"
 
 kubectl create namespace objects >/dev/null
