@@ -145,7 +145,7 @@ step_wear() {
     printf 'skipped: %s: cannot mount a tmpfs\n' "deletes on a full disk" "a start on a full disk"
   fi
   rmdir "$probe"
-  with_clients python compat-tests/cases/wear.py "$minikv" "${cases[@]}"
+  PYTHONPATH=compat-tests with_clients python compat-tests/cases/wear.py "$minikv" "${cases[@]}"
   compat-tests/cases/lost-segment.sh "$minikv"
   echo "1 passed, 0 failed"
 }
