@@ -15,13 +15,16 @@ import sys
 import tempfile
 import threading
 import time
-import urllib.request
 from collections.abc import Callable
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+# Not set by soak.sh, because other benchmarks import this module.
+sys.path.append(str(Path(__file__).resolve().parents[1] / "compat-tests"))
+
+from harness import poll, responds
 from kv import ACCESS, SECRET, TICKS
 from soak_load import (
     BUCKET,
@@ -45,11 +48,9 @@ SEGMENT_FILL = 0.8
 
 
 def until(what: str, holds: Callable[[], bool], interval: float = 0.01) -> None:
-    deadline = time.monotonic() + 180
-    while not holds():
-        if time.monotonic() > deadline:
-            raise SoakError(f"timed out waiting until {what}")
-        time.sleep(interval)
+    """Raises SoakError, on which callers print the server logs."""
+    if not poll(holds, 180, interval):
+        raise SoakError(f"timed out waiting until {what}")
 
 
 class Node:
@@ -73,11 +74,7 @@ class Node:
         return Path(f"/proc/{self.process.pid}")
 
     def is_ready(self) -> bool:
-        try:
-            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://127.0.0.1:{self.port + 1}/readyz", timeout=5):
-                return True
-        except OSError:
-            return False
+        return responds(f"http://127.0.0.1:{self.port + 1}/readyz")
 
     def wait_until_ready(self) -> None:
         until(f"{self.data.name} is ready", lambda: self.proc().exists() and self.is_ready())

@@ -4,4 +4,4 @@ set -euo pipefail
 cd "$(dirname "$0")"
 
 cases/run.sh "$1"
-python3 cases/commands.py "$1"
+PYTHONPATH=$PWD python3 cases/commands.py "$1"

@@ -80,10 +80,10 @@ class Server:
             self.process.kill()
             self.process.wait()
 
-    def stop(self) -> None:
+    def stop(self, seconds: float = 300) -> None:
         assert self.process
         self.process.terminate()
-        assert self.process.wait(300) == 0, f"{self.name} did not shut down cleanly: {self.log.read_text()[-500:]}"
+        assert self.process.wait(seconds) == 0, f"{self.name} did not shut down cleanly: {self.log.read_text()[-500:]}"
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         line = [self.binary, *arguments, "--http-endpoint", f"http://{self.http}"]

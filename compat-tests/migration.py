@@ -15,7 +15,7 @@ import tempfile
 import threading
 import time
 import urllib.request
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from hashlib import sha1
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -25,6 +25,7 @@ from xml.etree import ElementTree
 from botocore.exceptions import ClientError
 
 import boto3
+from harness import responds, until
 
 ROOT = ("root-user", "root-password-4711")
 IMAGE = os.environ.get("MINIKV_IMAGE")
@@ -84,11 +85,8 @@ def start(stack, command, variables):
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     server = stack.enter_context(subprocess.Popen([*command, "--quiet", "--address", address], env={**os.environ, **variables}))
     stack.callback(server.kill)
-    for _ in range(600):
-        with suppress(OSError), urllib.request.urlopen(f"http://{address}/minio/health/cluster"):
-            return f"http://{address}"
-        time.sleep(0.1)
-    sys.exit(f"{command} did not start")
+    until(f"{command} is ready", lambda: responds(f"http://{address}/minio/health/cluster"), 60, 0.1)
+    return f"http://{address}"
 
 
 def mc(url, key, line):

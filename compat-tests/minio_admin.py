@@ -28,7 +28,9 @@ def allowing(action):
     return {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": [action], "Resource": ["arn:aws:s3:::*"]}]}
 
 
-class Server:
+class Endpoint:
+    """The clients of a server that is started with MinIO's command line."""
+
     def __init__(self, stack, binary, directory, variables):
         self.url = start(stack, [binary, "server", directory, "--console-address", "127.0.0.1:0"], VARIABLES | variables)
         self.root = self.client(MinioAdmin, StaticProvider(*ROOT))
@@ -186,13 +188,13 @@ def directory_users(server):
 
 
 def main(stack, binary):
-    server = Server(stack, binary, "local", {})
+    server = Endpoint(stack, binary, "local", {})
     users_and_groups(server)
     service_accounts(server)
     usage(server, b"minikv" in run(binary, "--version"))
     built_in_names(server)
     removal(server.root)
-    directory_users(Server(stack, binary, "directory", start_directory(stack)))
+    directory_users(Endpoint(stack, binary, "directory", start_directory(stack)))
 
 
 if __name__ == "__main__":

@@ -1,12 +1,10 @@
 """Server access logs, as boto3 enables them and log analyzers read them. Uses its own server, because a shutdown flushes buffered records."""
 
-import json
 import os
 import re
-import signal
-import subprocess
 import urllib.error
 import urllib.request
+from pathlib import Path
 
 import botocore
 import botocore.config
@@ -14,8 +12,11 @@ from botocore.exceptions import ClientError
 
 import boto3
 import recording
+from harness import Server, free_ports, until
 
-STORE = os.path.join(os.environ["WORK"], "logged-store")
+STORE = Path(os.environ["WORK"]) / "logged-store"
+ROOT = {"MINIKV_ROOT_ACCESS_KEY": os.environ["AWS_ACCESS_KEY_ID"], "MINIKV_ROOT_SECRET_KEY": os.environ["AWS_SECRET_ACCESS_KEY"]}
+SHUTDOWN_SECONDS = 60
 # Amazon's regular expression and column names for Athena.
 ATHENA = re.compile(
     r'([^ ]*) ([^ ]*) \[(.*?)\] ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ("[^"]*"|-) (-|[0-9]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ([^ ]*) ("[^"]*"|-) ([^ ]*)'
@@ -29,34 +30,30 @@ COLUMNS = [
 FORGED = 'curl" 200 - "\\ owner photos [24/Dec/2026:10:00:00 +0000] 1.2.3.4'
 
 
-class Server:
+class LoggedServer(Server):
     """Runs until `stop`, and again after the next `start`, with the same buckets."""
 
     def start(self) -> None:
         tls = ["--tls", "auto"] if os.environ["SCHEME"] == "https" else []
-        ports = ["--s3-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0"]
-        environment = os.environ | {"MINIKV_ROOT_ACCESS_KEY": os.environ["AWS_ACCESS_KEY_ID"], "MINIKV_ROOT_SECRET_KEY": os.environ["AWS_SECRET_ACCESS_KEY"]}
-        command = [os.environ["MINIKV_BIN"], "server", "--json", "--data-dir", STORE, *ports, *tls]
-        self.process = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-        endpoint = json.loads(self.process.stdout.readline())["s3"]
+        # The readiness probe does not support TLS, so wait for the startup message in a new log.
+        self.log.unlink(missing_ok=True)
+        self.spawn(os.environ["MINIKV_BIN"], "--data-dir", str(STORE), *tls)
+        until("the server is ready", lambda: not self.is_running() or "ready in" in self.log.read_text(), interval=0.05)
+        assert self.is_running(), self.log.read_text()
         if tls:
             os.environ["AWS_CA_BUNDLE"] = os.environ["SSL_CERT_FILE"] = os.path.join(STORE, "tls", "ca.pem")
         config = botocore.config.Config(signature_version="s3v4", s3={"addressing_style": "path"})
-        self.s3 = boto3.client("s3", endpoint_url=endpoint, config=config)
-
-    def stop(self) -> None:
-        self.process.send_signal(signal.SIGTERM)
-        assert self.process.wait(60) == 0
+        self.client = boto3.client("s3", endpoint_url=f"{os.environ['SCHEME']}://{self.s3}", config=config)
 
     def written(self, bucket: str, prefix: str = "") -> dict[str, str]:
         """Returns the log objects that exist after a shutdown."""
-        self.stop()
+        self.stop(SHUTDOWN_SECONDS)
         self.start()
-        listed = self.s3.list_objects_v2(Bucket=bucket, Prefix=prefix).get("Contents", [])
-        return {item["Key"]: self.s3.get_object(Bucket=bucket, Key=item["Key"])["Body"].read().decode("ascii") for item in listed}
+        listed = self.client.list_objects_v2(Bucket=bucket, Prefix=prefix).get("Contents", [])
+        return {item["Key"]: self.client.get_object(Bucket=bucket, Key=item["Key"])["Body"].read().decode("ascii") for item in listed}
 
 
-server = Server()
+server = LoggedServer(STORE.parent, STORE.name, free_ports(), os.environ | ROOT)
 
 
 def code_of(call, **arguments) -> str:
@@ -69,7 +66,7 @@ def code_of(call, **arguments) -> str:
 
 def log_into(source: str, target: str, prefix: str = "", **more) -> None:
     enabled = {"TargetBucket": target, "TargetPrefix": prefix, **more}
-    server.s3.put_bucket_logging(Bucket=source, BucketLoggingStatus={"LoggingEnabled": enabled})
+    server.client.put_bucket_logging(Bucket=source, BucketLoggingStatus={"LoggingEnabled": enabled})
 
 
 def fetch(url: str, **headers: str) -> int:
@@ -86,7 +83,7 @@ def rows(objects: dict[str, str]) -> list[dict[str, str]]:
 
 def a_bucket_is_logged_into_one_that_is_there():
     server.start()
-    s3 = server.s3
+    s3 = server.client
     for bucket in ["photos", "logs"]:
         s3.create_bucket(Bucket=bucket)
     missing = {"LoggingEnabled": {"TargetBucket": "missing", "TargetPrefix": ""}}
@@ -103,7 +100,7 @@ def a_bucket_is_logged_into_one_that_is_there():
 
 
 def every_request_is_a_line_that_log_analysers_read():
-    s3 = server.s3
+    s3 = server.client
     log_into("photos", "logs", "photos/")
     s3.put_object(Bucket="photos", Key="a b.txt", Body=b"hello")
     assert s3.get_object(Bucket="photos", Key="a b.txt", Range="bytes=1-2")["Body"].read() == b"el"
@@ -131,7 +128,7 @@ def every_request_is_a_line_that_log_analysers_read():
 
 
 def no_client_writes_a_line_and_no_secret_is_in_one():
-    s3 = server.s3
+    s3 = server.client
     s3.delete_objects(Bucket="logs", Delete={"Objects": [{"Key": item["Key"]} for item in s3.list_objects_v2(Bucket="logs")["Contents"]]})
     s3.put_object(Bucket="photos", Key="x", Body=b"x")
     url = s3.generate_presigned_url("get_object", Params={"Bucket": "photos", "Key": "x"})
@@ -152,22 +149,22 @@ def no_client_writes_a_line_and_no_secret_is_in_one():
 
 
 def a_bucket_may_keep_its_own_log_and_encrypts_it_as_the_rest():
-    s3 = server.s3
+    s3 = server.client
     s3.create_bucket(Bucket="own")
     rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
     s3.put_bucket_encryption(Bucket="own", ServerSideEncryptionConfiguration={"Rules": [rule]})
     log_into("own", "own", TargetObjectKeyFormat={"PartitionedPrefix": {"PartitionDateSource": "EventTime"}})
     s3.put_object(Bucket="own", Key="x", Body=b"x")
-    server.stop()
+    server.stop(SHUTDOWN_SECONDS)
     server.start()
-    keys = [item["Key"] for item in server.s3.list_objects_v2(Bucket="own")["Contents"]]
+    keys = [item["Key"] for item in server.client.list_objects_v2(Bucket="own")["Contents"]]
     assert len(keys) == 2 and re.fullmatch(r"000000000001/us-east-1/own/\d{4}/\d\d/\d\d/\d{4}-\d\d-\d\d-00-00-00-[0-9A-F]{16}", keys[0]), keys
-    assert server.s3.head_object(Bucket="own", Key=keys[0])["ServerSideEncryption"] == "AES256"
-    server.s3.put_bucket_logging(Bucket="own", BucketLoggingStatus={})
+    assert server.client.head_object(Bucket="own", Key=keys[0])["ServerSideEncryption"] == "AES256"
+    server.client.put_bucket_logging(Bucket="own", BucketLoggingStatus={})
     # Writing a log is not itself logged: after two more shutdowns, only the requests from this run have been added.
     before = len(server.written("own"))
     assert before == 3 and len(server.written("own")) == 3
-    server.stop()
+    server.stop(SHUTDOWN_SECONDS)
 
 
 PROMISES = [
@@ -176,5 +173,4 @@ PROMISES = [
 ]  # fmt: skip
 
 recording.run("boto3", boto3.__version__, PROMISES)
-if server.process.poll() is None:
-    server.process.kill()
+server.kill()

@@ -3,11 +3,7 @@
 import json
 import os
 import pathlib
-import socket
 import subprocess
-import time
-import urllib.error
-import urllib.request
 
 import botocore
 import botocore.config
@@ -15,6 +11,7 @@ from botocore.exceptions import ClientError
 
 import boto3
 import recording
+from harness import Server, free_ports, until
 
 BUCKET = "photos"
 STORE = pathlib.Path(os.environ["WORK"]) / "acls"
@@ -24,19 +21,13 @@ EVERYBODY = "http://acs.amazonaws.com/groups/global/AllUsers"
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "MINIKV_", "ENDPOINT"))}
 
 
-def free_port() -> int:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return found.getsockname()[1]
-
-
 def minikv(*arguments: str) -> dict:
     said = subprocess.run([MINIKV, *arguments, "--data-dir", STORE, "--json"], env=ENVIRONMENT, check=True, capture_output=True, text=True).stdout
     return json.loads(said)
 
 
 def client(**arguments):
-    return boto3.client("s3", endpoint_url=f"http://127.0.0.1:{S3}", region_name="us-east-1", **arguments)
+    return boto3.client("s3", endpoint_url=f"http://{server.s3}", region_name="us-east-1", **arguments)
 
 
 def user_of(tenant: str):
@@ -125,18 +116,12 @@ PROMISES = [
     an_acl_comes_back_as_it_was_put, what_cannot_be_granted_is_refused,
 ]
 
-S3, HTTP, RPC = free_port(), free_port(), free_port()
-ports = ["--s3-addr", f"127.0.0.1:{S3}", "--http-addr", f"127.0.0.1:{HTTP}", "--rpc-addr", f"127.0.0.1:{RPC}"]
-with subprocess.Popen([MINIKV, "server", "--data-dir", STORE, *ports], env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
-    try:
-        for _ in range(100):
-            try:
-                urllib.request.urlopen(f"http://127.0.0.1:{HTTP}/readyz")
-                break
-            except urllib.error.URLError:
-                time.sleep(0.1)
-        owner, stranger = user_of("studio"), user_of("press")
-        anonymous = client(config=botocore.config.Config(signature_version=botocore.UNSIGNED))
-        recording.run("boto3", boto3.__version__, PROMISES)
-    finally:
-        server.terminate()
+server = Server(STORE.parent, STORE.name, free_ports(), ENVIRONMENT)
+server.spawn(MINIKV, "--data-dir", str(STORE))
+try:
+    until("the server is ready", server.is_ready, 10, 0.1)
+    owner, stranger = user_of("studio"), user_of("press")
+    anonymous = client(config=botocore.config.Config(signature_version=botocore.UNSIGNED))
+    recording.run("boto3", boto3.__version__, PROMISES)
+finally:
+    server.stop()

@@ -6,12 +6,12 @@ import os
 import pathlib
 import socket
 import subprocess
-import time
 
 import requests
 
 import boto3
 import recording
+from harness import poll, responds
 
 BUCKET = os.environ["BUCKET"]
 WORK = pathlib.Path(os.environ["WORK"])
@@ -89,12 +89,7 @@ version = subprocess.run(["registry", "--version"], check=True, capture_output=T
 with open(WORK / "registry.log", "wb") as log:
     registry = subprocess.Popen(["registry", "serve", config], stdout=log, stderr=log)
 try:
-    for _ in range(100):
-        try:
-            requests.get(f"http://{address}/v2/", timeout=5)
-            break
-        except requests.ConnectionError:
-            time.sleep(0.1)
+    poll(lambda: responds(f"http://{address}/v2/"), 10, 0.1)
     recording.run("docker-registry", version, [
         an_image_is_pushed, it_is_pulled_by_links_into_the_bucket, images_are_listed, a_removed_image_gives_its_room_back,
     ])

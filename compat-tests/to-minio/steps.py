@@ -5,11 +5,11 @@ import json
 import os
 import subprocess
 import sys
-import time
 
 from botocore.config import Config
 
 import boto3
+from harness import poll
 
 MIB = 1 << 20
 BUCKET = os.environ["BUCKET"]
@@ -71,13 +71,15 @@ def write():
 
 def wait_until_nothing_waits():
     command = [os.environ["MINIKV_BIN"], "replication", "status", "--json", "--data-dir", os.environ["STORE"]]
-    deadline = time.monotonic() + 90
-    while True:
+    status = None
+
+    def is_drained():
+        nonlocal status
         status = json.loads(subprocess.check_output(command))
-        assert status["failed"] == 0 and time.monotonic() < deadline, status
-        if status["waiting"] == 0:
-            return
-        time.sleep(0.5)
+        assert status["failed"] == 0, status
+        return status["waiting"] == 0
+
+    assert poll(is_drained, 90, 0.5), status
 
 
 def versions(client, bucket):
