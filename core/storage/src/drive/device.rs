@@ -165,7 +165,13 @@ impl Drive {
     /// drive that cannot be written is still read.
     pub async fn attach(&self, current: Label) -> Result<(), DriveError> {
         let (id, state) = (DriveId(current.drive), self.state.clone());
-        self.state.health.lock().id = Some(id);
+        {
+            let mut health = self.state.health.lock();
+            // A replacement at the same path does not inherit the errors of the failed drive.
+            if health.id.replace(id).is_some_and(|previous| previous != id) {
+                health.errors = 0;
+            }
+        }
         let was_offline = self.online_id().is_none();
         let open = async move {
             state.close_files();

@@ -28,6 +28,28 @@ async fn read_block(drive: &Drive, name: FragmentName, block: u64) -> Result<Vec
 }
 
 #[test]
+fn errors_stay_with_their_drive_and_not_with_its_path() {
+    minikv_sim::run(1, async {
+        let (machine, disk, drive) = drive_with_a_fragment().await;
+        disk.flip_bit(on_disk(name(0)), 600, 3).unwrap();
+        read_block(&drive, name(0), 1).await.unwrap_err();
+        drive.attach(label()).await.unwrap();
+        assert_eq!(drive.health().errors, 1);
+
+        drive.detach("it is being replaced".to_owned());
+        machine.unmount(Path::new(MOUNT)).unwrap();
+        machine.mount(Path::new(MOUNT), SimDisk::new(2)).unwrap();
+        let replacement = Label {
+            drive: 9,
+            ..label()
+        };
+        drive.format(replacement.clone()).await.unwrap();
+        drive.attach(replacement).await.unwrap();
+        assert_eq!(drive.health().errors, 0);
+    });
+}
+
+#[test]
 fn corrupt_block_is_never_returned_and_its_file_becomes_suspect() {
     minikv_sim::run(1, async {
         let (_, disk, drive) = drive_with_a_fragment().await;
