@@ -171,7 +171,7 @@ pub(crate) async fn open_stored(
         }
         require_first_start(data_dir, named)?;
         if replace(&file, None, &first_ring(&file, kms).await?)? {
-            tracing::info!(path = %file.display(), "created a key ring for server-side encryption; keep a copy of it in a separate location");
+            tracing::info!(path = %file.real_path().display(), "created a key ring for server-side encryption; keep a copy of it in a separate location");
         }
     }
 }
@@ -292,7 +292,7 @@ pub(crate) async fn follow(file: DiskPath, ops: OpContext, kms: Arc<Kms>) {
     loop {
         let ring = kms.unlock(&stored).await;
         if ring != *ops.ring() {
-            tracing::info!(path = %file.display(), "using the changed key ring");
+            tracing::info!(path = %file.real_path().display(), "using the changed key ring");
             ops.replace_ring(ring);
         }
         tokio::time::sleep(CHECK_INTERVAL).await;

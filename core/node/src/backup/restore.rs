@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_base::env::disk::{DirLock, Disk, File, Open};
+use minikv_base::env::disk::{DirLock, Disk, DiskPath, File, Open};
 use minikv_base::env::{Env, task};
 use minikv_base::ids::GroupId;
 use minikv_cluster::group::Group;
@@ -119,7 +119,7 @@ impl Claim {
             Err(_) if files_in(&*disk, dir)?.is_empty() => disk.open(&marker, Open::CreateNew)?,
             _ => {
                 footprint.remove(&*disk, Some(lock)).await;
-                return Err(RestoreError::NotEmpty(dir.to_owned()));
+                return Err(RestoreError::NotEmpty(DiskPath::new(disk, dir).real_path()));
             }
         };
         let dir = dir.to_owned();
