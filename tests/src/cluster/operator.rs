@@ -23,6 +23,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_NODES: u64 = 12;
 /// Timeout for the final changes, which run without faults.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
+/// Drives that are still offline this long after the faults have ended will not return.
+const RESTORE_DRIVES_AFTER: Duration = Duration::from_secs(40);
 
 #[derive(Clone)]
 pub struct Operator {
@@ -44,6 +46,7 @@ impl Operator {
     /// Finishes all changes. Returns when the cluster has the planned number of nodes, with all groups on them.
     pub async fn finish(&self, rng: &mut Rng) -> Result<(), String> {
         let deadline = now() + FINISH_TIMEOUT.as_nanos() as u64;
+        let restore_at = now() + RESTORE_DRIVES_AFTER.as_nanos() as u64;
         loop {
             let present = self.step(rng, false).await;
             if let Some(present) = &present
@@ -51,6 +54,9 @@ impl Operator {
                 && self.all_lie_among(present)
             {
                 return Ok(());
+            }
+            if now() > restore_at && self.nodes.drives_per_node() > 0 {
+                self.restore_failed_drives().await;
             }
             if now() > deadline {
                 let members: Vec<_> = (1..=self.nodes.count())
@@ -108,9 +114,6 @@ impl Operator {
             }
         } else if let Some(draining) = with(NodeState::Draining).first() {
             self.remove(through, *draining, false).await;
-            if !further && self.nodes.drives_per_node() > 0 {
-                self.restore_failed_drives(&active).await;
-            }
         } else if active.len() > self.target {
             let node = active[rng.below(active.len() as u64) as usize];
             let drained = self.ask(
@@ -127,9 +130,9 @@ impl Operator {
         is_known.then(|| present.map(|node| node.id).collect())
     }
 
-    async fn restore_failed_drives(&self, nodes: &[u64]) {
-        for node in nodes {
-            let restored = self.ask(*node, |running| async move {
+    async fn restore_failed_drives(&self) {
+        for node in self.nodes.intact() {
+            let restored = self.ask(node, |running| async move {
                 restore_if_all_failed(&running).await
             });
             let restored = restored.await;
