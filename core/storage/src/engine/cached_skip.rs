@@ -1,10 +1,15 @@
-//! Caches where a skip in an SSTable lands.
+//! Caches where the skips of a scan land in an SSTable.
 //!
-//! A listing of large folders needs one row from each of many blocks. Caching only that row saves
-//! the search, and takes a small fraction of the block's memory. An entry is a block of two rows:
-//! the key that was sought, and the first row after it.
+//! A listing of large folders needs one row from each of many blocks. Caching only those rows saves
+//! the searches, and takes a small fraction of the blocks' memory. An entry is a block of consecutive
+//! skips, and is found by its first key:
 //!
+//! ```text
+//!   sought key, the first row after it, next sought key, the first row after it, ...
+//! ```
 //! Always true: an entry never becomes stale, because SSTables are immutable.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -16,33 +21,65 @@ use super::run::Run;
 
 /// Longer rows are not cached. Those of the key index are much shorter.
 const MAX_ROW_LEN: usize = 16;
+const ENTRY_BYTES: usize = 1024;
 
 /// The entry's key in the cache. No block has such an offset, and users do not know the seed.
 fn cache_key(run: &Run, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, run.meta().crc64) | 1 << 63
 }
 
-/// Moves `cursor` to the first row after `key`, if that is cached. Otherwise returns false, and the
-/// cursor's position is unspecified.
-pub(super) fn find(run: &Run, key: &[u8], cursor: &mut RowsCursor) -> Result<bool, BadBlock> {
+/// A cursor on the first row after `key`, if an entry begins with that skip.
+pub(super) fn find(run: &Run, key: &[u8]) -> Result<Option<RowsCursor>, BadBlock> {
     let Some(CachedBlock::Rows(rows)) = run.cache.get(run.file, cache_key(run, key)) else {
-        return Ok(false);
+        return Ok(None);
     };
-    cursor.enter(rows);
-    Ok(cursor.advance()? && cursor.key() == key && cursor.advance()?)
+    let mut entry = rows.cursor();
+    Ok(follow(&mut entry, key)?.then_some(entry))
 }
 
-/// Records that a seek of `key` has moved `cursor` to its current row.
-pub(super) fn insert(run: &Run, key: &[u8], cursor: &RowsCursor) -> Result<(), BadBlock> {
-    let is_short = || cursor.row().is_none_or(|row| row.len() <= MAX_ROW_LEN);
-    if cursor.on_row() && cursor.key() != key && is_short() {
-        let mut rows = RowsBuilder::default();
-        rows.add(key, None);
-        rows.add(cursor.key(), cursor.row());
-        // A copy, because the builder's buffer has spare capacity that the cache would not count.
-        let rows = RowBlock::parse(Bytes::copy_from_slice(&rows.finish()))?;
-        let entry = CachedBlock::Rows(rows);
-        run.cache.put(run.file, cache_key(run, key), entry);
+/// Moves to the row of the entry's next skip, if that sought `key`. Otherwise returns false, and the
+/// cursor must not be used again.
+pub(super) fn follow(entry: &mut RowsCursor, key: &[u8]) -> Result<bool, BadBlock> {
+    Ok(entry.advance()? && entry.key() == key && entry.advance()?)
+}
+
+/// Builds an entry, and caches it when dropped.
+pub(super) struct SkipRecorder {
+    run: Arc<Run>,
+    cache_key: u64,
+    rows: RowsBuilder,
+}
+
+impl SkipRecorder {
+    /// Records that a seek of `key` has moved `cursor` to its current row.
+    pub(super) fn add(open: &mut Option<Self>, run: &Arc<Run>, key: &[u8], cursor: &RowsCursor) {
+        let is_long = || cursor.row().is_some_and(|row| row.len() > MAX_ROW_LEN);
+        if !cursor.on_row() || cursor.key() == key || is_long() {
+            *open = None;
+            return;
+        }
+        open.take_if(|recorder| {
+            recorder.rows.len() >= ENTRY_BYTES || key <= recorder.rows.last_key()
+        });
+        let recorder = open.get_or_insert_with(|| SkipRecorder {
+            run: run.clone(),
+            cache_key: cache_key(run, key),
+            rows: RowsBuilder::default(),
+        });
+        recorder.rows.add(key, None);
+        recorder.rows.add(cursor.key(), cursor.row());
     }
-    Ok(())
+}
+
+impl Drop for SkipRecorder {
+    fn drop(&mut self) {
+        // A copy, because the builder's buffer has spare capacity that the cache would not count.
+        match RowBlock::parse(Bytes::copy_from_slice(&self.rows.finish())) {
+            Ok(rows) => self
+                .run
+                .cache
+                .put(self.run.file, self.cache_key, CachedBlock::Rows(rows)),
+            Err(BadBlock(cause)) => tracing::error!(cause, "cannot cache the skips of a scan"),
+        }
+    }
 }

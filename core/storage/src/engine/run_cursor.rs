@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::EngineError;
 use super::block::BlockKind;
+use super::cached_skip::{self, SkipRecorder};
 use super::row_block::RowsCursor;
 use super::run::Run;
-use super::{EngineError, cached_skip};
 
 pub struct RunCursor {
     run: Arc<Run>,
@@ -18,8 +19,10 @@ pub struct RunCursor {
     index: RowsCursor,
     data: RowsCursor,
     keep: bool,
-    /// `data` holds only the current row (`cached_skip`), and `index` is not positioned.
+    /// `data` is in an entry of `cached_skip`, and `index` is not positioned.
     is_on_cached_row: bool,
+    /// Recording begins with the first skip that leaves its block.
+    recorder: Option<SkipRecorder>,
 }
 
 impl RunCursor {
@@ -33,6 +36,7 @@ impl RunCursor {
             data: RowsCursor::empty(),
             keep,
             is_on_cached_row: false,
+            recorder: None,
         }
     }
 
@@ -59,18 +63,28 @@ impl RunCursor {
     /// Like `seek`, but the cursor must be on a row less than `key`. Usually stays within the same
     /// data block.
     pub fn skip_to(&mut self, key: &[u8]) -> Result<(), EngineError> {
-        // An index entry's key is at least every key of its block, and less than every key of the
-        // next.
-        if !self.is_on_cached_row && self.index.on_row() && *key <= *self.index.key() {
-            return self.seek_in_block(key);
-        }
-        if cached_skip::find(&self.run, key, &mut self.data).map_err(|bad| self.run.bad(bad))? {
-            self.is_on_cached_row = true;
+        let bad = |bad| self.run.bad(bad);
+        if self.is_on_cached_row && cached_skip::follow(&mut self.data, key).map_err(bad)? {
             return Ok(());
         }
-        self.seek(key)?;
+        // An index entry's key is at least every key of its block, and less than every key of the
+        // next.
+        let is_in_block =
+            !self.is_on_cached_row && self.index.on_row() && *key <= *self.index.key();
+        if is_in_block && self.recorder.is_none() {
+            return self.seek_in_block(key);
+        }
+        if let Some(entry) = cached_skip::find(&self.run, key).map_err(bad)? {
+            (self.data, self.is_on_cached_row, self.recorder) = (entry, true, None);
+            return Ok(());
+        }
+        if is_in_block {
+            self.seek_in_block(key)?;
+        } else {
+            self.seek(key)?;
+        }
         if self.keep {
-            cached_skip::insert(&self.run, key, &self.data).map_err(|bad| self.run.bad(bad))?;
+            SkipRecorder::add(&mut self.recorder, &self.run, key, &self.data);
         }
         Ok(())
     }

@@ -568,7 +568,7 @@ fn engine_is_a_sorted_map_with_checkpoints<S: EngineUnderTest>() {
     });
 }
 
-/// The second and third scans find their skips in the cache. Some of them land on a tombstone, and
+/// Later scans find their skips in the cache. Some of them land on a tombstone, and
 /// some are followed by more rows.
 fn repeated_skips_return_the_same_rows_as_seeks<S: EngineUnderTest>() {
     sim::run(1, async {
@@ -584,9 +584,9 @@ fn repeated_skips_return_the_same_rows_as_seeks<S: EngineUnderTest>() {
         }
         engine.checkpoint(None).await.unwrap();
         let (view, model) = (engine.view(), all(&engine));
-        for rows_per_folder in [1, 1, 3] {
+        for (rows_per_folder, step) in [(1, 1), (1, 1), (3, 1), (1, 2), (1, 3), (1, 1)] {
             let mut scan = SkipScan::new(&*view, b"", b"");
-            for folder in 0..=12 {
+            for folder in (0..=12).step_by(step) {
                 let from = format!("{folder:02}/").into_bytes();
                 scan.skip_to(&from);
                 for (key, row) in model.range(from..).take(rows_per_folder) {
