@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+use crate::import::world::Store;
 use crate::notify::receiver::Receiver;
 use crate::process::signed::Key;
 use crate::process::{Server, fails, http, minikv, ok, text};
@@ -135,4 +136,29 @@ fn target_with_a_locked_secret_resumes_when_the_key_is_loaded() {
     std::thread::sleep(Duration::from_secs(3));
     key_command(dir, "unprotect", &[(VARIABLE, KEY)]).unwrap();
     receiver.expect(&["ObjectCreated:Put a"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_stops_at_once_while_the_master_keys_are_locked() {
+    let source = Store::start(&[]);
+    let encrypted = [("x-amz-server-side-encryption", "AES256")];
+    source.put("demo/a", &encrypted, "content").await;
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    drop(Server::spawn(dir, &[], &[(VARIABLE, KEY)]).unwrap());
+    let _server = Server::spawn(dir, &[], &[(VARIABLE, OTHER_KEY)]).unwrap();
+    let (access, secret) = source.keys();
+    let keys = [
+        format!("--from-access-key={access}"),
+        format!("--from-secret-key={secret}"),
+    ];
+    let error = fails(
+        dir,
+        &["import", "--from", &source.url(), &keys[0], &keys[1]],
+    )
+    .1;
+    assert!(
+        error.contains("key management service") && !error.contains("not copied"),
+        "{error}"
+    );
 }

@@ -1,9 +1,11 @@
 //! `minikv import --preserve`. `compat-tests/history.py` tests it with MinIO.
 
+use std::process::Output;
+
 use http::Method;
 
 use crate::groups::{assert_audited, cli, rejected};
-use crate::import::relay::{Action, Relay};
+use crate::import::relay::{Action, Relay, fail};
 use crate::import::world::{Store, answers};
 use crate::process::text;
 
@@ -30,6 +32,24 @@ async fn history(store: &Store) -> Vec<String> {
         .collect()
 }
 
+/// The relay is in front of the destination.
+fn import_through(relay: Relay, source: &Store, here: &Store) -> Output {
+    let mut import = here.import_command(&source.url(), source.keys(), &ARGS);
+    let (access, secret) = here.keys();
+    import.args([
+        "--endpoint",
+        &relay.url(),
+        "--access-key",
+        &access,
+        "--secret-key",
+        &secret,
+    ]);
+    import
+        .env("MINIKV_OUTBOUND_ATTEMPTS", "10")
+        .output()
+        .unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn preserved_history_survives_lost_responses_and_can_be_restored() {
     let (source, here) = (Store::start(&[]), Store::start(&[]));
@@ -50,22 +70,7 @@ async fn preserved_history_survives_lost_responses_and_can_be_restored() {
         .put("box/b", &[("x-amz-server-side-encryption", "aws:kms")], "b")
         .await;
 
-    let through = |relay: Relay| {
-        let mut import = here.import_command(&source.url(), source.keys(), &ARGS);
-        let (access, secret) = here.keys();
-        import.args([
-            "--endpoint",
-            &relay.url(),
-            "--access-key",
-            &access,
-            "--secret-key",
-            &secret,
-        ]);
-        import
-            .env("MINIKV_OUTBOUND_ATTEMPTS", "10")
-            .output()
-            .unwrap()
-    };
+    let through = |relay| import_through(relay, &source, &here);
     let to_old_server = through(Relay::start(&here.server.s3, |_| Action::Hide(IMPORT)));
     assert!(text(&to_old_server.stderr).contains("does not support --preserve"));
     assert!(here.head("box").await.is_none());
@@ -166,4 +171,43 @@ async fn preserve_warns_of_versions_that_would_expire_at_once() {
         warned.contains("expire 2 versions at once, such as due"),
         "{warned}"
     );
+}
+
+/// Such a destination still accepts the delete marker that follows the version.
+#[tokio::test(flavor = "multi_thread")]
+async fn version_that_the_destination_cannot_take_yet_is_copied_by_the_next_run() {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    source.versioned_bucket("box").await;
+    for (status, code) in [
+        (507, "InsufficientStorage"),
+        (403, "QuotaExceeded"),
+        (403, "AccessDenied"),
+    ] {
+        source.put("box/a", &[], code).await;
+        source.send(Method::DELETE, "box/a", &[], "").await;
+        let relay = Relay::start(&here.server.s3, move |head| {
+            if head.starts_with("PUT /box/a") {
+                fail(status, code)
+            } else {
+                Action::Forward
+            }
+        });
+        assert!(!import_through(relay, &source, &here).status.success());
+        assert_eq!(here.import(&source, &ARGS)[0]["copied"], 2, "{code}");
+        assert_eq!(history(&here).await, history(&source).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gap_in_the_history_causes_a_warning() {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    source.versioned_bucket("box").await;
+    let old = format!("id={ID}&time=1600000000000");
+    source.put("box/a", &[(IMPORT, &old)], "old").await;
+    source.put("box/a", &[], "new").await;
+    here.import(&source, &ARGS);
+    here.send(Method::DELETE, &format!("box/a?versionId={ID}"), &[], "")
+        .await;
+    let warnings = here.import(&source, &ARGS)[0]["warnings"].to_string();
+    assert!(warnings.contains("lacks older versions"), "{warnings}");
 }

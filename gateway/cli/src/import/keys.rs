@@ -3,6 +3,7 @@
 //! Always true: each attempt plans from a new listing, so a lost response causes no duplicate.
 
 use http::Method;
+use minikv_model::object::encryption::ring::LOCKED;
 use minikv_service::outbound::retry::Transient;
 
 use super::history::HistoryPlan;
@@ -10,7 +11,7 @@ use super::listing::{BucketListing, Key, Version, VersionLookup};
 use super::plan::{self, ByDate, Dated, ImportPlan};
 use super::refresh::Refresh;
 use super::report::{Report, add};
-use super::transfer::{Copied, Current, Transfer, at_source, is_transient};
+use super::transfer::{Copied, Current, Transfer, at_source, is_from_source, is_transient};
 use super::{ImportArgs, headers};
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
@@ -44,6 +45,11 @@ impl OneBucket<'_> {
             let before = counted;
             let failure = match self.try_copy(&key, &here, &mut counted).await {
                 Ok(()) => break,
+                Err(failure) if blocks_all_keys(&failure) => {
+                    let fix =
+                        "resolve this, and run the same command again to copy what is missing";
+                    return Err(failure.fix(fix));
+                }
                 Err(failure) => failure,
             };
             // Reset the backoff for each version.
@@ -114,7 +120,7 @@ impl OneBucket<'_> {
                 add(&report.present, present as u64);
                 // These older versions expired or were deleted at the destination, or were rejected
                 // in an earlier import. They cannot be inserted before newer versions.
-                add(&report.older_missing, (first - present) as u64);
+                report.note_older_missing(&key.name, (first - present) as u64);
             }
             // These versions were written by the previous attempt, whose response was lost.
             Some(counted) => add(&report.copied, first.saturating_sub(counted) as u64),
@@ -147,10 +153,9 @@ impl OneBucket<'_> {
                 Err(failure) if is_transient(&failure) || failure.exit == Exit::Precondition => {
                     return Err(failure);
                 }
-                // A smaller, later version might fit, and this one could then never be inserted.
-                Err(failure) if failure.code.as_deref() == Some("QuotaExceeded") => {
-                    return Err(failure);
-                }
+                // A later version or delete marker might succeed, and this one could then never be
+                // inserted.
+                Err(failure) if is_due_to_destination(&failure) => return Err(failure),
                 // Report the failure and continue, because the later versions are still worth
                 // copying.
                 Err(mut failure) if all > 1 => {
@@ -287,4 +292,19 @@ impl OneBucket<'_> {
             Err(failure) => Err(failure),
         }
     }
+}
+
+/// Whether the destination is full, or cannot use its encryption keys.
+fn blocks_all_keys(failure: &Failure) -> bool {
+    let code = failure.code.as_deref().unwrap_or_default();
+    // Locked keys have no code of their own.
+    let is_locked = code == "ServiceUnavailable" && failure.what.contains(LOCKED);
+    !is_from_source(failure) && (code == "InsufficientStorage" || is_locked)
+}
+
+/// Whether the same version can be copied once the destination has space or allows it.
+fn is_due_to_destination(failure: &Failure) -> bool {
+    let is_denied =
+        failure.exit == Exit::Denied || failure.code.as_deref() == Some("QuotaExceeded");
+    blocks_all_keys(failure) || (is_denied && !is_from_source(failure))
 }

@@ -192,7 +192,7 @@ impl Import<'_> {
         if let Some(iam) = &mut iam {
             iam.quotas(self.source, &buckets).await?;
         }
-        match left.failure() {
+        match left.failure(self.args.preserve) {
             None => iam.map_or(Ok(()), IamImport::finish),
             Some(failure) => Err(Failure {
                 exit: refused.unwrap_or(failure.exit),

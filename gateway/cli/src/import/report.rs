@@ -32,7 +32,7 @@ pub struct Report {
     /// The subset of `present` whose tags, retention or legal hold were updated.
     pub updated: Cell<u64>,
     /// Missing versions that are older than those at the destination.
-    pub older_missing: Cell<u64>,
+    older_missing: Cell<u64>,
     /// Deleted at the source after they were listed.
     pub gone: Cell<u64>,
     /// Indexed by `Attribute`: the number of versions for which the source denied access, and the
@@ -80,7 +80,7 @@ impl NotCopied {
     }
 
     /// The final error of an import that did not copy everything.
-    pub fn failure(&self) -> Option<Failure> {
+    pub fn failure(&self, preserves: bool) -> Option<Failure> {
         let (settings, kept) = (self.settings.get(), self.kept.get());
         let all = settings + kept + self.failed.get() + self.denied.get();
         if all == 0 {
@@ -103,6 +103,10 @@ impl NotCopied {
             (
                 self.denied.get(),
                 "grant the missing permissions at the source, and run the same command again",
+            ),
+            (
+                if preserves { kept } else { 0 },
+                "if a versioned bucket was imported without --preserve before, use --into NAME: --overwrite would store those versions twice",
             ),
             (
                 kept,
@@ -202,6 +206,17 @@ impl Report {
         } else {
             self.warning(&format!("{name} not copied: {why}"));
         }
+    }
+
+    /// Counts versions that can no longer be inserted, and warns of the first key that has any.
+    pub fn note_older_missing(&self, key: &str, count: u64) {
+        if count > 0 && self.older_missing.get() == 0 {
+            self.advise(
+                &format!("the destination lacks older versions of some keys, such as {key}"),
+                "unless they expired or were deleted there, import into a new bucket with --into NAME before you retire the source",
+            );
+        }
+        add(&self.older_missing, count);
     }
 
     /// Counts a version whose attribute the source's access key may not read.

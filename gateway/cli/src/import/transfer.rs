@@ -346,8 +346,15 @@ pub fn is_transient(failure: &Failure) -> bool {
 
 /// Attributes a failure to the source.
 pub fn at_source(mut failure: Failure) -> Failure {
-    failure.what = format!("the source: {}", failure.what);
+    failure.what = format!("{FROM_SOURCE}{}", failure.what);
     failure
+}
+
+const FROM_SOURCE: &str = "the source: ";
+
+/// Whether the failure has passed through `at_source`.
+pub fn is_from_source(failure: &Failure) -> bool {
+    failure.what.starts_with(FROM_SOURCE)
 }
 
 /// Checks the root element, because some web servers respond to every request with an HTML page.
