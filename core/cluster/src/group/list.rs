@@ -130,6 +130,7 @@ impl Group {
         let vote = self.local_term().await.and_then(|term| term.vote);
         vote.is_some_and(|vote| (vote.term, vote.node) == (position.term, position.leader))
             && self.replica.applied() >= position.index
+            && !self.log.is_stalled()
     }
 
     /// Serves a node that cannot use a replica of its own.
