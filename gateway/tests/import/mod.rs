@@ -9,4 +9,4 @@ mod network;
 mod preserve;
 pub mod relay;
 mod unusual_sources;
-mod world;
+pub mod world;

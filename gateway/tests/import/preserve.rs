@@ -211,3 +211,26 @@ async fn gap_in_the_history_causes_a_warning() {
     let warnings = here.import(&source, &ARGS)[0]["warnings"].to_string();
     assert!(warnings.contains("lacks older versions"), "{warnings}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listed_version_that_the_source_cannot_find_fails_the_import() {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    source.versioned_bucket("box").await;
+    source.put("box/a", &[], "content").await;
+    let relay = Relay::start(&source.server.s3, |head| {
+        if head.starts_with("GET /box/a") {
+            fail(404, "NoSuchVersion")
+        } else {
+            Action::Forward
+        }
+    });
+    let output = here
+        .import_command(&relay.url(), source.keys(), &ARGS)
+        .output()
+        .unwrap();
+    let error = text(&output.stderr);
+    assert!(
+        !output.status.success() && error.contains("returns 404"),
+        "{error}"
+    );
+}

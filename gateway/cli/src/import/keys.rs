@@ -30,6 +30,7 @@ struct Resume {
 /// Copies the keys of one bucket.
 pub struct OneBucket<'a> {
     pub transfer: Transfer<'a>,
+    pub source: BucketListing<'a>,
     pub here: BucketListing<'a>,
     pub report: &'a Report,
     pub args: &'a ImportArgs,
@@ -139,7 +140,7 @@ impl OneBucket<'_> {
                 add(&report.bytes, version.size);
                 continue;
             }
-            match self.transfer.copy(&key.name, version, &current).await {
+            match self.copy_version(&key.name, version, &current).await {
                 Ok(Copied::Gone) => add(&report.gone, 1),
                 Ok(Copied::Marker) => {
                     add(&report.copied, 1);
@@ -155,7 +156,7 @@ impl OneBucket<'_> {
                 }
                 // A later version or delete marker might succeed, and this one could then never be
                 // inserted.
-                Err(failure) if is_due_to_destination(&failure) => return Err(failure),
+                Err(failure) if may_succeed_later(&failure) => return Err(failure),
                 // Report the failure and continue, because the later versions are still worth
                 // copying.
                 Err(mut failure) if all > 1 => {
@@ -167,6 +168,30 @@ impl OneBucket<'_> {
             *counted = counted.map(|counted| counted + 1);
         }
         Ok(())
+    }
+
+    /// A version counts as deleted only if the source no longer lists it. A 404 can also come from a
+    /// proxy, or from a source that has lost the data.
+    async fn copy_version(
+        &self,
+        key: &str,
+        version: &Version,
+        current: &Current,
+    ) -> Result<Copied, Failure> {
+        let copied = self.transfer.copy(key, version, current).await?;
+        if let Copied::Gone = copied {
+            let mut source = self.source.clone();
+            source.prefix = key;
+            let listed = VersionLookup::new(source)
+                .versions(key)
+                .await
+                .map_err(at_source)?;
+            if listed.contains(version) {
+                let what = "it lists this version, but returns 404 for it";
+                return Err(at_source(Failure::new(Exit::Failure, what)));
+            }
+        }
+        Ok(copied)
     }
 
     fn refresh(&self) -> Refresh<'_> {
@@ -295,16 +320,16 @@ impl OneBucket<'_> {
 }
 
 /// Whether the destination is full, or cannot use its encryption keys.
-fn blocks_all_keys(failure: &Failure) -> bool {
+pub fn blocks_all_keys(failure: &Failure) -> bool {
     let code = failure.code.as_deref().unwrap_or_default();
     // Locked keys have no code of their own.
     let is_locked = code == "ServiceUnavailable" && failure.what.contains(LOCKED);
     !is_from_source(failure) && (code == "InsufficientStorage" || is_locked)
 }
 
-/// Whether the same version can be copied once the destination has space or allows it.
-fn is_due_to_destination(failure: &Failure) -> bool {
+/// Whether the same version can be copied once there is space or permission.
+fn may_succeed_later(failure: &Failure) -> bool {
     let is_denied =
         failure.exit == Exit::Denied || failure.code.as_deref() == Some("QuotaExceeded");
-    blocks_all_keys(failure) || (is_denied && !is_from_source(failure))
+    blocks_all_keys(failure) || is_denied
 }

@@ -179,7 +179,11 @@ impl Import<'_> {
             match self.bucket(bucket, into, &report).await {
                 Ok(()) => {}
                 // The next bucket would fail in the same way.
-                Err(failure) if is_transient(&failure) || buckets.len() == 1 => {
+                Err(failure)
+                    if is_transient(&failure)
+                        || keys::blocks_all_keys(&failure)
+                        || buckets.len() == 1 =>
+                {
                     return Err(failure);
                 }
                 Err(failure) => {
@@ -276,6 +280,7 @@ impl Import<'_> {
                 attributes: SourceAttributes::new(self.source, report, prepared.may_have_lock),
                 preserves: buckets.preserves,
             },
+            source: source.clone(),
             here: here.clone(),
             report,
             args: self.args,
