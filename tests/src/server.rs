@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use crate::s3::S3;
 use crate::server_process::ServerProcess;
 
-const ACCESS_KEY: &str = "testroot";
-const SECRET_KEY: &str = "a-secret-of-these-tests";
+pub const ACCESS_KEY: &str = "testroot";
+pub const SECRET_KEY: &str = "a-secret-of-these-tests";
 
 #[derive(Clone, Debug)]
 pub struct Setup {

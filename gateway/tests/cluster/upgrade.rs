@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use minikv_base::env::Env;
+use minikv_core::kv::Credentials;
 use minikv_core::node::{ClusterVersion, Node, NodeOptions};
+use minikv_tests::server::{ACCESS_KEY, SECRET_KEY};
 
 use super::load::{GOES_ON, Load};
 use super::world::{Cluster, invitation, set, setup};
@@ -82,6 +84,10 @@ async fn key_protect_is_rejected_until_the_cluster_is_upgraded() {
     let [first, mut second] = ["first", "second"].map(|name| setup(home.path().join(name)));
     let mut options = NodeOptions::new(&first.data_dir);
     options.max_initial_version = Some(ClusterVersion(15));
+    options.root = Some(Credentials {
+        access_key: ACCESS_KEY.to_owned(),
+        secret_key: SECRET_KEY.to_owned(),
+    });
     let node = Node::start(Env::real(), options).await.unwrap();
     node.shutdown(Duration::from_secs(30)).await;
     drop(node);
