@@ -73,7 +73,7 @@ step_lint() {
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh,minio-setups/check.sh} packaging/{check-release,publish,rehearse,release}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
   with_clients mypy --cache-dir /dev/null --strict compat-tests/{make_data,manual,metrics,recording,report,sso_recipes}.py packaging/helm/check.py \
-    bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load}.py
+    bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load,tables}.py
   with_clients mypy --cache-dir /dev/null --strict compat-tests/kms compat-tests/permissions compat-tests/accidents bench/{listings,overload}.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
   with_clients mypy --cache-dir /dev/null --strict compat-tests/history.py

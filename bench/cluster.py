@@ -89,17 +89,17 @@ def start_minio(binary: str, stack: ExitStack, home: Path) -> Store:
     return Store([f"http://{address}" for address in addresses], pids)
 
 
-def start_garage(binary: str, stack: ExitStack, home: Path) -> Store:
+def start_garage(binary: str, stack: ExitStack, home: Path, hosts: list[str] = HOSTS) -> Store:
     def garage(node: int, *arguments: str) -> str:
         command = [binary, "-c", f"{home}/{node}.toml", *arguments]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
 
     secret, pids = secrets.token_hex(32), []
-    for node, host in enumerate(HOSTS):
+    for node, host in enumerate(hosts):
         (home / f"{node}.toml").write_text(f"""
             metadata_dir = "{home}/meta-{node}"
             data_dir = "{home}/data-{node}"
-            replication_factor = 3
+            replication_factor = {len(hosts)}
             rpc_bind_addr = "{host}:3901"
             rpc_public_addr = "{host}:3901"
             rpc_secret = "{secret}"
@@ -108,17 +108,17 @@ def start_garage(binary: str, stack: ExitStack, home: Path) -> Store:
         """)
         pids.append(spawn(stack, [binary, "-c", f"{home}/{node}.toml", "server"], home / f"log-{node}"))
     time.sleep(3)
-    for node in range(3):
+    for node in range(len(hosts)):
         name = garage(node, "node", "id", "--quiet")
         if node > 0:
             garage(0, "node", "connect", name)
         garage(0, "layout", "assign", name[:16], f"--zone=zone-{node}", "--capacity=100G")
     garage(0, "layout", "apply", "--version=1")
-    for host in HOSTS:
+    for host in hosts:
         until("Garage is ready", partial(responds, f"http://{host}:3903/health"), 0.5)
     garage(0, "key", "import", "--yes", ACCESS, SECRET)
     garage(0, "key", "allow", "--create-bucket", ACCESS)
-    return Store([f"http://{host}:3900" for host in HOSTS], pids)
+    return Store([f"http://{host}:3900" for host in hosts], pids)
 
 
 def row(name: str, store: Store, seconds: int, settle: float) -> list[str]:

@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """Compares key-value throughput on three nodes with etcd's, over gRPC and in the same run.
 
   bench/keys.py NAME=BINARY...      for example: bench/keys.py minikv=target/release/minikv etcd=/usr/bin/etcd

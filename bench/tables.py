@@ -1,0 +1,91 @@
+"""Prints the main tables of docs/performance.md, and the machine that they were measured on.
+
+Run `cargo build --release -p minikv -p s3load` first. minikv is compared with those of `minio`, `garage`, `versitygw` and `etcd`
+that are in PATH. Needs root for loop devices, the grpcio package, 15 GiB of temporary space, and an otherwise idle machine.
+"""
+
+import argparse
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+from cluster import ACCESS, SECRET, Store, responds, spawn, start_garage
+from compare import RELEASE, free_port
+from soak import until
+
+MINIKV = str(RELEASE / "minikv")
+PEERS = {name: path for name in ("minio", "garage", "versitygw", "etcd") if (path := shutil.which(name))}
+
+
+def run(script: str, *arguments: str) -> None:
+    subprocess.run([Path(__file__).with_name(script), *arguments], check=True)
+
+
+def peer_options(*names: str) -> list[str]:
+    return [f"--{name}={PEERS[name]}" for name in names if name in PEERS]
+
+
+def start_peer(name: str, stack: ExitStack, home: Path) -> Store:
+    """Starts one node with one directory."""
+    if name == "garage":
+        return start_garage(PEERS[name], stack, home, ["127.0.0.1"])
+    address, data = f"127.0.0.1:{free_port()}", home / "data"
+    data.mkdir()
+    if name == "minio":
+        health, options = "/minio/health/cluster", ["server", f"--address={address}", f"--console-address=127.0.0.1:{free_port()}"]
+    else:
+        health, options = "/health", [f"--port={address}", f"--access={ACCESS}", f"--secret={SECRET}", "--health=/health", "--quiet", "posix"]
+    pid = spawn(stack, [PEERS[name], *options, str(data)], home / "log")
+    until(f"{name} is ready", partial(responds, f"http://{address}{health}"))
+    return Store([f"http://{address}"], [pid])
+
+
+def operations() -> None:
+    servers = [f"minikv={MINIKV}"]
+    with ExitStack() as stack:
+        for name in (name for name in PEERS if name != "etcd"):
+            home = stack.enter_context(tempfile.TemporaryDirectory(prefix=f"minikv-{name}.", dir=os.environ.get("MINIKV_BENCH_DIR")))
+            store = start_peer(name, stack, Path(home))
+            servers.append(f"{name}={store.urls[0]},{store.pids[0]},{ACCESS},{SECRET}")
+        run("compare.sh", *servers, "--rounds=1")
+
+
+SECTIONS: dict[str, Callable[[], None]] = {
+    "operations": operations,
+    "large-objects": partial(run, "drives.sh", *peer_options("minio"), "--gib=4", "writes"),
+    "small-objects": partial(run, "drives.sh", *peer_options("minio"), "--gib=1", "cpu"),
+    "cluster": partial(run, "cluster.sh", *peer_options("minio", "garage"), "--settle=15", "3"),
+    "keys": partial(run, "keys.py", f"minikv={MINIKV}", *(option.removeprefix("--") for option in peer_options("etcd")), "--settle=15"),
+    "listings": partial(run, "listings.sh", MINIKV, *peer_options("minio"), "--keys=10000000"),
+    "compression": partial(run, "compression.sh", "2"),
+    "backups": partial(run, "backup.sh", "1"),
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("bench/tables.sh", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", action="append", choices=SECTIONS, help="print only this table; may be repeated")
+    names = parser.parse_args().only or SECTIONS
+    models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [os.uname().machine]
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    print(f"{os.cpu_count()} cores of {models[0]}, {memory_gib:.0f} GiB of memory; peers: {', '.join(PEERS) or 'none'}")
+    failed = []
+    for name in names:
+        print(f"\n## {name}\n", flush=True)
+        try:
+            SECTIONS[name]()
+        except subprocess.CalledProcessError:
+            failed.append(name)
+    if failed:
+        sys.exit(f"failed: {', '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main()
