@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_core::env::disk::MemoryDisk;
-use minikv_core::env::sim::{Scope, Sim, SimNet};
+use minikv_core::env::sim::{Latency, Scope, Sim, SimNet};
 use minikv_core::env::{Env, clock};
 use minikv_core::ids::NodeId;
-use minikv_core::kv::{AccountId, KvError, Limit, ListRequest, NewContent, NewPart, Refusal};
+use minikv_core::kv::{
+    AccountId, Conditions, KvError, Limit, ListRequest, NewContent, NewPart, Refusal,
+};
 use minikv_core::node::{Cluster, ClusterVersion, GatewayTokens, Joining, Node, NodeOptions};
 use minikv_tests::cluster::drives::small_packs;
-use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS};
+use minikv_tests::cluster::nodes::{CLUSTER, DATA_GROUPS, usual_latency};
 use minikv_tests::cluster::objects::{content, put_bytes};
 use minikv_tests::cluster::three_nodes::{SMALL, ThreeNodes};
 
@@ -168,6 +170,42 @@ fn listing_through_a_lagging_replica_has_the_acknowledged_keys() {
             clock::sleep(Duration::from_millis(500)).await;
         }
     });
+}
+
+#[test]
+fn frame_that_times_out_causes_slow_down_unless_the_nodes_are_down() {
+    for are_down in [false, true] {
+        Sim::new(34).run(async move {
+            let world = World::start(34, 3).await;
+            (1..=3).for_each(|node| allow(&world, node, &[1]));
+            let gateway = Gateway::start(&world, 1).await;
+            until("the gateway serves", || gateway.node.ready().is_ok()).await;
+            let (kv, conditions) = (gateway.node.kv(), Conditions::default());
+            let stage = kv.open_stage(&world.bucket, key_of(1), Some(12_000), &conditions);
+            let mut stage = stage.await.unwrap();
+            let minute = Duration::from_secs(60);
+            for node in [2, 3] {
+                if are_down {
+                    world.nodes.crash(node, None);
+                } else {
+                    world.nodes.set_latency(
+                        node,
+                        Latency {
+                            sync: (minute, minute),
+                            ..usual_latency()
+                        },
+                    );
+                }
+            }
+            clock::sleep(Duration::from_secs(1)).await;
+            let written = async {
+                stage.write(Bytes::from(vec![1; 12_000])).await?;
+                stage.finish().await.map(drop)
+            };
+            let error = written.await.unwrap_err();
+            assert_eq!(matches!(error, KvError::SlowDown(_)), !are_down, "{error}");
+        });
+    }
 }
 
 /// The token has leaked. Its gateways are instructed to stop, and those with another token keep

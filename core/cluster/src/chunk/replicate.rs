@@ -280,9 +280,13 @@ fn not_in_time(group: &Group, node: NodeId) -> WriteFrameError {
     KvError::Unavailable(why).into()
 }
 
+/// Whether the node is busy rather than down. Its short messages do not wait behind frames.
 fn is_responding(group: &Group, node: NodeId) -> bool {
-    let laggards = &group.pressure.laggards;
-    node == group.replica.node || laggards.has_answered_within(node, COPY_TIMEOUT)
+    let silence = group
+        .peers
+        .as_ref()
+        .and_then(|peers| peers.since_last_contact(node));
+    node == group.replica.node || silence.is_some_and(|silence| silence < COPY_TIMEOUT)
 }
 
 /// Stores a frame on another replica and returns that replica's life. Retries until `COPY_TIMEOUT`.

@@ -96,15 +96,6 @@ impl Laggards {
         known.members.entry(node).or_default().answered_at = Some(clock::now());
     }
 
-    /// Whether the node has responded to a frame within this time, so that it is busy rather than down.
-    pub(crate) fn has_answered_within(&self, node: NodeId, time: Duration) -> bool {
-        let known = self.0.lock();
-        is_within(
-            time,
-            known.members.get(&node).and_then(|one| one.answered_at),
-        )
-    }
-
     /// Whether it is time for `note_missing`.
     pub(crate) fn is_look_due(&self, group: GroupId) -> bool {
         let mut known = self.0.lock();

@@ -59,6 +59,11 @@ pub trait Peers: Send + Sync + 'static {
     /// The recently measured round trip to a node.
     fn round_trip(&self, node: NodeId) -> Option<Duration>;
 
+    /// The time since any message arrived from a node.
+    fn since_last_contact(&self, _node: NodeId) -> Option<Duration> {
+        None
+    }
+
     /// Sends a request to the replica of `group` on node `to`. For object data, the timeout starts
     /// again whenever the node answers an earlier request of the same kind.
     fn ask(

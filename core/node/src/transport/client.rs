@@ -63,6 +63,10 @@ impl Peers for TransportPeers {
             .is_some_and(|member| self.0.may_take_part(&member))
     }
 
+    fn since_last_contact(&self, node: NodeId) -> Option<Duration> {
+        self.0.last_contact.lock().get(&node).map(|at| at.elapsed())
+    }
+
     fn round_trip(&self, node: NodeId) -> Option<Duration> {
         self.0.round_trips.get(node)
     }

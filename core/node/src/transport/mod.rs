@@ -95,6 +95,8 @@ pub(super) struct Inner {
     windows: Windows,
     handlers: HandlerBudget,
     round_trips: RoundTrips,
+    /// When each node's last message arrived, even if that was a late response.
+    last_contact: Mutex<BTreeMap<NodeId, Instant>>,
     heard: Mutex<ProposalDedup>,
     /// The replicas that serve requests on this node; `None` until the groups are open.
     pub(super) groups: RwLock<Option<Arc<Registry>>>,
@@ -126,6 +128,7 @@ impl Transport {
             windows: Windows::default(),
             handlers: HandlerBudget::default(),
             round_trips: RoundTrips::default(),
+            last_contact: Mutex::default(),
             heard: Mutex::default(),
             groups: RwLock::new(None),
             service: RwLock::new(None),
@@ -316,6 +319,9 @@ impl Inner {
         if message.cluster != self.cluster || message.from != from.0 {
             tracing::warn!(from = from.0, "dropped a message from another cluster");
             return;
+        }
+        if !from.is_gateway() {
+            self.last_contact.lock().insert(from, clock::now());
         }
         match message.content {
             // Boot requests are still served: that is how an older boot learns that it is outdated.
