@@ -43,7 +43,7 @@ put --size 1KiB --count $((gib * 100000)) --concurrency 64
 timed "initial backup" backup "$dir/vault"
 timed "backup with no changes" backup "$dir/vault"
 put --size 1KiB --count $((gib * 1000))
-timed "backup with 1% more small objects" backup "$dir/vault"
+timed "backup with 1 percent more small objects" backup "$dir/vault"
 timed "verify" backup "$dir/vault" --verify
 timed "restore" restore "$dir/vault" --data-dir "$dir/restored"
 pauses "one node"
