@@ -234,3 +234,57 @@ async fn listed_version_that_the_source_cannot_find_fails_the_import() {
         "{error}"
     );
 }
+
+/// Imports a key with two versions, of which the source rejects the older one. Returns the error
+/// output and the number of versions that were copied.
+async fn import_with_rejected_version(response: Action, flags: &[&str]) -> (String, usize) {
+    let (source, here) = (Store::start(&[]), Store::start(&[]));
+    source.versioned_bucket("box").await;
+    // With a multipart ETag, the copy starts with a HEAD, whose response has no error code.
+    let old = format!("id={ID}&time=1600000000000&etag={}-2", "a".repeat(32));
+    source.put("box/a", &[(IMPORT, &old)], "old").await;
+    source.put("box/a", &[], "new").await;
+    let relay = Relay::start(&source.server.s3, move |head| {
+        if head.contains(ID) {
+            response.clone()
+        } else {
+            Action::Forward
+        }
+    });
+    let output = here
+        .import_command(&relay.url(), source.keys(), &[&ARGS, flags].concat())
+        .output()
+        .unwrap();
+    let error = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{error}");
+    assert!(
+        relay
+            .heads()
+            .iter()
+            .any(|head| head.starts_with("HEAD /box/a"))
+    );
+    (error, history(&here).await.len())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archived_version_does_not_hold_back_later_versions() {
+    let (error, copied) = import_with_rejected_version(fail(403, "InvalidObjectState"), &[]).await;
+    assert!(copied == 1 && error.contains(ID), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn denied_version_is_skipped_only_on_request() {
+    let denied = fail(403, "AccessDenied");
+    let (error, copied) = import_with_rejected_version(denied.clone(), &[]).await;
+    assert!(copied == 0 && error.contains("--skip-denied"), "{error}");
+    let (error, copied) = import_with_rejected_version(denied, &["--skip-denied"]).await;
+    assert!(copied == 1 && error.contains(ID), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_credentials_leave_no_gap() {
+    for response in [fail(403, "InvalidAccessKeyId"), fail(400, "ExpiredToken")] {
+        let (error, copied) = import_with_rejected_version(response, &["--skip-denied"]).await;
+        assert_eq!(copied, 0, "{error}");
+    }
+}

@@ -154,9 +154,14 @@ impl OneBucket<'_> {
                 Err(failure) if is_transient(&failure) || failure.exit == Exit::Precondition => {
                     return Err(failure);
                 }
+                Err(failure) if is_denied_by_source(&failure) && !self.args.skip_denied => {
+                    return Err(note_waiting_versions(failure, key, version));
+                }
                 // A later version or delete marker might succeed, and this one could then never be
                 // inserted.
-                Err(failure) if may_succeed_later(&failure) => return Err(failure),
+                Err(failure) if may_succeed_later(&failure) && !is_denied_by_source(&failure) => {
+                    return Err(failure);
+                }
                 // Report the failure and continue, because the later versions are still worth
                 // copying.
                 Err(mut failure) if all > 1 => {
@@ -327,9 +332,27 @@ pub fn blocks_all_keys(failure: &Failure) -> bool {
     !is_from_source(failure) && (code == "InsufficientStorage" || is_locked)
 }
 
-/// Whether the same version can be copied once there is space or permission.
+/// Whether the same version can be copied once there is space, permission or a valid access key.
 fn may_succeed_later(failure: &Failure) -> bool {
-    let is_denied =
-        failure.exit == Exit::Denied || failure.code.as_deref() == Some("QuotaExceeded");
-    blocks_all_keys(failure) || is_denied
+    match failure.code.as_deref() {
+        // S3 responds with 403 for an archived version, and with 400 for an expired session.
+        Some("InvalidObjectState") => false,
+        Some("QuotaExceeded" | "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => true,
+        _ => blocks_all_keys(failure) || failure.exit == Exit::Denied,
+    }
+}
+
+/// Whether the source accepts the access key, but not for this version.
+fn is_denied_by_source(failure: &Failure) -> bool {
+    is_from_source(failure) && failure.code.as_deref() == Some("AccessDenied")
+}
+
+fn note_waiting_versions(mut failure: Failure, key: &Key, denied: &Version) -> Failure {
+    if key.versions.first() != Some(denied) {
+        failure.what = format!(
+            "{}; version {} and all later ones were not copied: grant access to it, or use --skip-denied to omit it permanently",
+            failure.what, denied.id
+        );
+    }
+    failure
 }

@@ -101,6 +101,9 @@ pub struct ImportArgs {
     /// Also overwrite users, groups, policies, access keys and quotas that differ from MinIO's
     #[arg(long, requires = "iam")]
     overwrite_iam: bool,
+    /// Skip versions to which the source denies access; a later import cannot add them
+    #[arg(long)]
+    skip_denied: bool,
     /// Number of objects and parts to copy concurrently
     #[arg(long, value_name = "COUNT", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1024))]
     parallel: u16,

@@ -24,7 +24,7 @@ use minikv_service::outbound::xml::escaped;
 use super::headers;
 use super::transfer::{
     BAD_DIGEST, Copied, CopyAttempt, Current, EtagStrategy, ImportedVersion, SourceObjectInfo,
-    Transfer, at_source, conditions, etag_of, expect, length,
+    Transfer, at_source, conditions, etag_of, expect, is_transient, length,
 };
 use crate::client::ClientCall;
 use crate::client::body::CallBody;
@@ -115,6 +115,12 @@ impl Transfer<'_> {
         let head = match self.source.send(call).await {
             Err(failure) if failure.exit == Exit::NotFound => {
                 return Ok(CopyAttempt::Copied(Copied::Gone));
+            }
+            // The response to HEAD does not name the cause, which decides whether later versions wait.
+            Err(failure) if failure.code.is_none() && !is_transient(&failure) => {
+                let probe = self.read(Method::GET, place).header("range", "bytes=0-0");
+                let named = self.source.stream(probe).await.err();
+                return Err(at_source(named.unwrap_or(failure)));
             }
             answer => answer.map_err(at_source)?.0,
         };
