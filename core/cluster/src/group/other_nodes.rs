@@ -17,11 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_proto::peer::{self, ask, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -29,6 +26,7 @@ use tokio::sync::Semaphore;
 use super::Group;
 use super::cluster_cache::ClusterCache;
 use super::confirm::ConfirmHints;
+use super::leader_search::{self, LeaderSearch};
 use super::term_requests::TermRequests;
 use crate::raft::handle::RaftHandle;
 use crate::replica::peers::{PeerError, Peers};
@@ -41,8 +39,6 @@ const LEADER_KNOWN_WITHIN: Duration = Duration::from_millis(1_500);
 /// How often a command that is waiting for the leader's response checks whether the leader has
 /// changed.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(300);
-/// How long to wait for other nodes to report the leader.
-const FIND_TIMEOUT: Duration = Duration::from_millis(500);
 /// Reads of one group that may ask a second node at the same time. Without a limit, slow responses
 /// would multiply the load that makes them slow.
 const MAX_HEDGED_READS: usize = 4;
@@ -63,6 +59,7 @@ pub struct OtherNodes {
     behind: Mutex<Option<(u64, Instant)>>,
     /// The newest entry that a response from another node may reflect.
     seen: AtomicU64,
+    leader_search: LeaderSearch,
     pub(super) confirm_hints: ConfirmHints,
     pub(super) hedges: Semaphore,
 }
@@ -83,6 +80,7 @@ impl OtherNodes {
             only: AtomicBool::new(false),
             behind: Mutex::default(),
             seen: AtomicU64::new(0),
+            leader_search: LeaderSearch::default(),
             confirm_hints: ConfirmHints::new(term_requests),
             hedges: Semaphore::new(MAX_HEDGED_READS),
         }
@@ -288,30 +286,13 @@ impl Group {
         }
     }
 
-    /// Queries all other nodes concurrently for the leader. The response with the latest term wins.
     async fn find_leader(&self, peers: &dyn Peers) -> Option<NodeId> {
         let others = self.others.get()?;
-        let asked = others.nodes(self.id).into_iter().map(|node| {
-            // An empty `Touch` reports nothing as in use, so it is a pure query.
-            let what = ask::What::Touch(peer::Touch::default());
-            let answer = peers.ask(node, self.id, what, FIND_TIMEOUT);
-            async move { (node, answer.await) }
-        });
-        let mut asked: FuturesUnordered<_> = asked.collect();
-        let mut best = None;
-        while let Some((node, answer)) = asked.next().await {
-            let Ok(reply::What::Touched(said)) = answer else {
-                continue;
-            };
-            if said.leader != 0 {
-                best = best.max(Some((said.term, said.leader)));
-            }
-            if said.leader == node.0 && best == Some((said.term, said.leader)) {
-                break;
-            }
-        }
-        let leader = best.map(|(_, leader)| leader)?;
-        others.turn_to(leader);
-        Some(NodeId(leader))
+        let search = async {
+            let leader = leader_search::query(peers, self.id, others.nodes(self.id)).await?;
+            others.turn_to(leader.0);
+            Some(leader)
+        };
+        Box::pin(others.leader_search.share(search)).await
     }
 }
