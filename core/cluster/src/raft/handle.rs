@@ -19,9 +19,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::impls::BasicNode;
 use openraft::metrics::WaitError;
-use openraft::{ChangeMembers, Config, ReadPolicy, ServerState, SnapshotPolicy};
+use openraft::{ChangeMembers, Config, RaftState, ReadPolicy, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use super::RaftError;
 use super::disk_space::MemberDiskSpace;
@@ -383,6 +383,17 @@ impl RaftHandle {
             voters: metrics.membership_config.voter_ids().count(),
             others: metrics.membership_config.nodes().count().saturating_sub(1),
         }
+    }
+
+    /// Like openraft's `with_raft_state`, which logs an error if its caller stops waiting.
+    pub(super) async fn read_state<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&RaftState<Types>) -> T + Send + 'static,
+    ) -> Result<T, RaftError> {
+        let (sender, result) = oneshot::channel();
+        let request = |state: &RaftState<Types>| _ = sender.send(read(state));
+        self.raft.external_request(request).await?;
+        result.await.map_err(|_| Fatal::Stopped.into())
     }
 
     /// The membership after all earlier calls to this member have been processed.

@@ -72,7 +72,7 @@ impl RaftHandle {
         let appended = pin!(self.raft().append_entries(request));
         // openraft handles its queue in order, so this call returns after it has processed the
         // leader's message.
-        let vote_then = pin!(self.raft().with_raft_state(|state| *state.vote_ref()));
+        let vote_then = pin!(self.read_state(|state| *state.vote_ref()));
         match select(appended, vote_then).await {
             Either::Left((appended, _)) => Ok(appended?),
             Either::Right((vote_then, appended)) => {

@@ -73,7 +73,7 @@ impl RaftHandle {
     }
 
     async fn committed_now(&self, vote: RaftVote) -> Option<Committed> {
-        let state = self.raft().with_raft_state(move |state| {
+        let state = self.read_state(move |state| {
             let leads = state.server_state == ServerState::Leader && *state.vote_ref() == vote;
             let committed = state.cluster_committed().max(state.local_committed());
             let voters = voters_out(state.membership_state.effective().get_joint_config());
