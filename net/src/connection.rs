@@ -8,7 +8,7 @@
 //! * a long message is not copied when it is sent: its bytes are handed on as they are;
 //! * a clean shutdown loses nothing: each side finishes what it has started, sends end-of-stream,
 //!   and reads until the peer's end-of-stream;
-//! * if a peer is silent on the urgent connection for three ticks after something was sent to it, all
+//! * if a node is silent on the urgent connection for three ticks after something was sent to it, all
 //!   its connections are closed. An unused connection is pinged only when clocks are compared, so
 //!   that idle traffic stays low in a large cluster.
 
@@ -26,6 +26,7 @@ use futures::task::AtomicWaker;
 use http::HeaderMap;
 use minikv_base::env::clock;
 use minikv_base::env::net::TrafficClass;
+use minikv_base::ids::NodeId;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +43,9 @@ const TICK: Duration = clock::LIVENESS_TICK;
 /// A peer that is silent for this many ticks is considered down. The first silent tick sends a
 /// ping.
 const SILENT_TICKS: u32 = 3;
+/// The same for a gateway, which may only be busy. No node waits for one, and closing its connections
+/// would lose the responses that it has not read yet.
+const GATEWAY_SILENT_TICKS: u32 = 36;
 /// Clocks are compared when a connection opens, and then at this interval.
 const CLOCK_TICKS: u32 = 32;
 
@@ -299,6 +303,15 @@ fn next_tick() -> clock::Sleep {
     })
 }
 
+fn max_silent_ticks(peer: &Peer) -> u32 {
+    // Responses take the relay only once the direct connections are closed.
+    if NodeId(peer.node).is_gateway() && !peer.is_relayed() {
+        GATEWAY_SILENT_TICKS
+    } else {
+        SILENT_TICKS
+    }
+}
+
 async fn receive_and_watch(
     shared: &Shared,
     peer: &Peer,
@@ -321,7 +334,7 @@ async fn receive_and_watch(
             if silent != 1 || is_clock_due || peer.has_sent() {
                 silent += 1;
             }
-            if silent > SILENT_TICKS {
+            if silent > max_silent_ticks(peer) {
                 return End::Silent;
             }
             // The first tick after a message does not count as silence.

@@ -1,7 +1,7 @@
 //! One peer: its address, its three queues, and the state of the link to it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ pub(crate) struct Peer {
     pub node: u64,
     queues: [Arc<Queue>; 3],
     state: Mutex<State>,
+    is_relayed: AtomicBool,
     /// Notified when the address changes, so that the next attempt starts immediately.
     pub has_moved: Notify,
 }
@@ -75,6 +76,7 @@ impl Peer {
             node,
             queues: LIMITS.map(|limit| Arc::new(Queue::new(limit))),
             state: Mutex::default(),
+            is_relayed: AtomicBool::new(false),
             has_moved: Notify::new(),
         }
     }
@@ -102,7 +104,17 @@ impl Peer {
             .any(|queue| queue.has_sent.load(Ordering::Relaxed))
     }
 
+    /// Whether a message from the peer has arrived through a relay since `note_heard`.
+    pub(crate) fn is_relayed(&self) -> bool {
+        self.is_relayed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_relayed(&self) {
+        self.is_relayed.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn note_heard(&self) {
+        self.is_relayed.store(false, Ordering::Relaxed);
         for queue in &self.queues {
             queue.has_sent.store(false, Ordering::Relaxed);
         }

@@ -66,8 +66,12 @@ impl Shared {
     pub(crate) async fn pass_on(&self, between: u64, lane: TrafficClass, passed: Passed) {
         let Passed { from, to, message } = passed;
         if to == self.node {
-            let is_known = self.peers.read().contains_key(&from) && !self.trust.is_removed(from);
-            if is_known && from != self.node && self.trust.is_listed(between) {
+            let sender = self.peers.read().get(&from).cloned();
+            if let Some(sender) = sender.filter(|_| !self.trust.is_removed(from))
+                && from != self.node
+                && self.trust.is_listed(between)
+            {
+                sender.note_relayed();
                 self.inbox.put(lane, from, message).await;
             }
             return;

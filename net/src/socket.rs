@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-/// A connection is closed if the peer's kernel acknowledges nothing for this long. A silent peer is
+/// A connection is closed if the peer's kernel acknowledges nothing for this long. A silent node is
 /// detected sooner (`connection`); this covers a single connection that was dropped along the path.
 const DEAD_AFTER: Duration = Duration::from_secs(8);
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 use http_body_util::Full;
+use minikv_base::ids::NodeId;
 use minikv_sim::Poller;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -581,6 +582,33 @@ async fn cut_cable_is_detected_within_seconds_on_both_sides() {
         .await;
     let noticed = start.elapsed();
     assert!(noticed < Duration::from_secs(5), "{noticed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn silent_gateway_stays_connected_until_it_uses_a_relay() {
+    let (mut cluster, id) = (Cluster::new(), NodeId::of_gateway(1, &[7; 32]).0);
+    cluster.keys.insert(id, NodeKey::generate());
+    let ((one, two), gateway) = (cluster.pair().await, cluster.start(id).await);
+    let is_cut = Arc::new(AtomicBool::new(false));
+    let mut known = cluster.known(1, &one);
+    known.address = cable(one.address.clone(), is_cut.clone()).await;
+    gateway.network.know(vec![known, cluster.known(2, &two)]);
+    passes(&gateway, (1, &one), TrafficClass::Log, "direct").await;
+    passes(&gateway, (2, &two), TrafficClass::Log, "direct").await;
+    passes(&one, (2, &two), TrafficClass::Log, "between nodes").await;
+    let peer = one.network.shared.peer_or_new(id);
+    POLL.until("all connections", || peer.missing().is_empty())
+        .await;
+
+    is_cut.store(true, Ordering::Relaxed);
+    let cut_at = clock::now();
+    send(&one, id, TrafficClass::Log, Bytes::from_static(b"lost")).await;
+    clock::sleep(Duration::from_secs(2)).await;
+    assert!(peer.missing().is_empty());
+    passes(&gateway, (1, &one), TrafficClass::Log, "relayed").await;
+    POLL.until("the connections close", || peer.missing().len() == 3)
+        .await;
+    assert!(cut_at.elapsed() < Duration::from_secs(9));
 }
 
 #[tokio::test(flavor = "multi_thread")]
