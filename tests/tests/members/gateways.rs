@@ -95,6 +95,26 @@ pub fn allow(world: &World, node: u64, valid: &[u32]) {
 
 #[test]
 #[ignore = "slow"]
+fn new_gateway_waits_briefly_for_reachable_nodes_to_accept_it() {
+    Sim::new(30).run(async {
+        let world = World::start(30, 3).await;
+        world.nodes.crash(3, None);
+        allow(&world, 1, &[1]);
+        let gateway = Gateway::start(&world, 1).await;
+        until("the gateway serves", || gateway.node.ready().is_ok()).await;
+        let seconds_waited = async || {
+            let began = clock::now();
+            gateway.node.wait_until_accepted().await;
+            began.elapsed().as_secs()
+        };
+        assert_eq!(seconds_waited().await, 5);
+        allow(&world, 2, &[1]);
+        assert_eq!(seconds_waited().await, 0);
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn gateway_serves_all_data_while_any_one_node_is_offline() {
     Sim::new(31).run(async {
         let world = World::start(31, 3).await;

@@ -179,6 +179,7 @@ pub(crate) async fn for_majority_in(
     };
     let mut read = std::pin::pin!(read);
     if let Ok(root) = tokio::time::timeout(QUIET, &mut read).await {
+        node.wait_until_accepted().await;
         return Ok((ports, root));
     }
     tracing::warn!(
@@ -196,6 +197,7 @@ pub(crate) async fn for_majority_in(
     }
     drop(stop);
     let root = read.await;
+    node.wait_until_accepted().await;
     stopper.stop(Duration::from_secs(1)).await;
     tracing::info!("a majority of the cluster is reachable");
     Ok(([s3, http], root))

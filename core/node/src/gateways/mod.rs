@@ -24,7 +24,7 @@ use std::time::Duration;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::directory::secrets;
-use minikv_cluster::replica::peers::Peers;
+use minikv_cluster::replica::peers::{PeerError, Peers};
 use minikv_proto::drive::ask::What as DriveAsk;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_state::cluster_version::ClusterVersion;
@@ -39,6 +39,8 @@ use super::boot::exchange::{BootExchange, report_exchange};
 const GREET_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Nodes read the list of tokens more often than this.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A gateway that has been silent for this long is considered offline.
 const PRESENT_FOR: Duration = Duration::from_secs(5);
 /// How long a silent gateway is remembered. After this long, none of its messages can still be in
@@ -73,7 +75,7 @@ impl GatewayTokens {
 /// Why a node does not serve a gateway.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum NotServed {
-    /// A retry may succeed shortly.
+    /// A retry may succeed shortly. Gateways recognize it by its text.
     #[error("this node does not know the gateway yet")]
     NotKnownYet,
     #[error(
@@ -99,6 +101,8 @@ pub(crate) struct Gateways {
     /// The gateway tokens, or `None` if they have not been read yet.
     tokens: RwLock<Option<GatewayTokens>>,
     heard: Mutex<BTreeMap<NodeId, LastGreeting>>,
+    /// On a gateway: whether each node's latest response was that it does not know the token yet.
+    is_pending: Mutex<BTreeMap<NodeId, bool>>,
 }
 
 struct LastGreeting {
@@ -195,6 +199,14 @@ impl Gateways {
         let reads = self.heard.lock().get(&from).map(|heard| heard.greet.newest);
         let reads = reads.ok_or(NotServed::NotKnownYet)?;
         self.check(from, ClusterVersion(reads), needed)
+    }
+
+    /// On a gateway: records the outcome of a greeting.
+    fn note_response(&self, node: NodeId, error: Option<&PeerError>) {
+        let mut nodes = self.is_pending.lock();
+        let is_pending = nodes.entry(node).or_default();
+        *is_pending = error
+            .is_some_and(|error| *is_pending || error.why == NotServed::NotKnownYet.to_string());
     }
 
     /// On a gateway: records the gateways that a node has reported.
@@ -306,6 +318,7 @@ pub(super) async fn keep_greeting(
         let answer = peers
             .ask(to, GroupId::DIRECTORY, question, ANSWER_TIMEOUT)
             .await;
+        gateways.note_response(to, answer.as_ref().err());
         let mut pause = RETRY_DELAY;
         match answer {
             Ok(reply::What::Greeted(told)) if !told.refused.is_empty() => {
@@ -344,6 +357,26 @@ impl Node {
         self.host.gateways.present()
     }
 
+    /// On a gateway: waits a few seconds at most until every reachable node has accepted it. One node
+    /// is enough to read rows, but not the fragments of an object.
+    #[doc(hidden)]
+    pub async fn wait_until_accepted(&self) {
+        let is_waiting = || {
+            let nodes: Vec<NodeId> = self
+                .router
+                .cluster_cache
+                .with(|known| known.present().collect());
+            let is_pending = self.host.gateways.is_pending.lock();
+            nodes
+                .iter()
+                .any(|node| is_pending.get(node) != Some(&false))
+        };
+        let began = clock::now();
+        while self.is_gateway() && is_waiting() && began.elapsed() < ACCEPT_TIMEOUT {
+            clock::sleep(RETRY_DELAY).await;
+        }
+    }
+
     /// Sets the valid gateway tokens. No gateway is served before the first call.
     pub fn set_gateway_tokens(&self, tokens: GatewayTokens) {
         let mut known = self.host.gateways.tokens.write();
@@ -359,157 +392,4 @@ impl Node {
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use bytes::Bytes;
-    use minikv_base::types::SharedSecret;
-    use minikv_proto::entry as wire;
-    use minikv_sim::run;
-    use minikv_state::keys;
-
-    use super::*;
-
-    const V1: ClusterVersion = ClusterVersion(1);
-    const V2: ClusterVersion = ClusterVersion(2);
-
-    fn greet(newest: ClusterVersion) -> peer::Greet {
-        peer::Greet {
-            address: "app-1:9000".to_owned(),
-            newest: newest.0,
-        }
-    }
-
-    fn with_tokens(valid: &[u32], next: u32) -> Gateways {
-        let gateways = Gateways::default();
-        let valid = valid.iter().copied().collect();
-        *gateways.tokens.write() = Some(GatewayTokens { valid, next });
-        gateways
-    }
-
-    /// Gateways come and go without deregistering.
-    #[test]
-    fn gateway_is_online_while_it_sends_greetings() {
-        run(1, async {
-            let (gateways, id) = (with_tokens(&[2], 3), NodeId::of_gateway(2, &[7; 32]));
-            let directory = ask::What::Directory(peer::Directory::default());
-            let asks = |needed| gateways.may_ask(id, GroupId(0), &directory, needed);
-            assert_eq!(asks(V1), Err(NotServed::NotKnownYet));
-            gateways.greeted(id, greet(V1), V1).unwrap();
-            assert_eq!(asks(V1), Ok(()));
-            assert_eq!(gateways.present()[0].token, 2);
-            clock::sleep(2 * PRESENT_FOR).await;
-            assert!(gateways.present().is_empty());
-            assert!(gateways.forget_silent().is_empty());
-            clock::sleep(REMEMBERED_FOR).await;
-            assert_eq!(gateways.forget_silent(), [id]);
-        });
-    }
-
-    #[test]
-    fn gateway_with_revoked_token_or_old_build_is_told_to_stop() {
-        run(2, async {
-            let gateways = with_tokens(&[2], 3);
-            let says = |token, reads, needed| {
-                let id = NodeId::of_gateway(token, &[7; 32]);
-                gateways.greeted(id, greet(reads), needed)
-            };
-            assert_eq!(says(1, V1, V1), Err(NotServed::Revoked));
-            assert_eq!(says(3, V1, V1), Err(NotServed::NotKnownYet));
-            assert_eq!(says(2, V2, V1), Ok(()));
-            let (reads, needed) = (V1, V2);
-            let too_old = NotServed::TooOld { reads, needed };
-            assert_eq!(says(2, V1, V2), Err(too_old));
-            let unknown = Gateways::default();
-            let id = NodeId::of_gateway(2, &[7; 32]);
-            let early = unknown.greeted(id, greet(V1), V1);
-            assert_eq!(early, Err(NotServed::NotKnownYet));
-        });
-    }
-
-    /// A leaked gateway token must not grant more than gateway privileges.
-    #[test]
-    fn gateway_cannot_vote_change_the_cluster_or_read_its_ca() {
-        use ask::What;
-        let directory = GroupId::DIRECTORY;
-        let proposes = |body| {
-            let of = wire::Entry {
-                body: Some(body),
-                ..wire::Entry::default()
-            };
-            let entry = entry::encode(of, b"");
-            let propose = peer::Propose {
-                entry,
-                ..peer::Propose::default()
-            };
-            serves_clients(directory, &What::Propose(propose))
-        };
-        assert!(proposes(Body::Put(Default::default())));
-        assert!(proposes(Body::CreateBucket(Default::default())));
-        assert!(proposes(Body::Renew(Default::default())));
-        assert!(proposes(Body::SetLimited(Default::default())));
-        assert!(proposes(Body::Deal(Default::default())));
-        assert!(proposes(Body::Credit(Default::default())));
-        let identities = minikv_state::identity::TABLE;
-        for (table, key, is_served) in [
-            (identities, "session", true),
-            (identities, "x", true),
-            (identities, "user", false),
-            (identities, "key", false),
-            (identities, "", false),
-            (identities - 1, "secret", false),
-        ] {
-            let put = minikv_proto::entry::PutOpaque {
-                table: table.into(),
-                key: key.into(),
-                ..Default::default()
-            };
-            assert_eq!(proposes(Body::PutOpaque(put)), is_served, "{table} {key}");
-        }
-        for body in [
-            Body::JoinNode(Default::default()),
-            Body::SetNodeState(Default::default()),
-            Body::PutOpaque(Default::default()),
-            Body::PutCredential(Default::default()),
-            Body::Admit(Default::default()),
-            Body::FoundCluster(Default::default()),
-        ] {
-            assert!(!proposes(body.clone()), "{body:?}");
-        }
-        for what in [
-            What::Vote(Default::default()),
-            What::Append(Default::default()),
-            What::Host(Default::default()),
-            What::Join(Default::default()),
-            What::Boot(Default::default()),
-            What::Install(Default::default()),
-        ] {
-            assert!(!serves_clients(GroupId(1), &what), "{what:?}");
-        }
-
-        let reads = |gets: &[Bytes], scans: &[keys::KeyRange]| {
-            let scans = scans.iter().map(|range| peer::Scan {
-                from: range.from.clone(),
-                to: range.to.clone(),
-                most: 9,
-            });
-            let rows = peer::Rows {
-                gets: gets.to_vec(),
-                scans: scans.collect(),
-                moment: 0,
-            };
-            serves_clients(directory, &What::Rows(rows))
-        };
-        let secret = |name: &str| keys::opaque(secrets::TABLE, name.as_bytes());
-        assert!(reads(
-            &[secret(SharedSecret::KEYRING)],
-            &[keys::credentials()]
-        ));
-        assert!(!reads(&[secret("authority")], &[]));
-        assert!(!reads(&[], &[keys::opaques(secrets::TABLE)]));
-        let everything = keys::KeyRange {
-            from: Bytes::new(),
-            to: Bytes::new(),
-        };
-        assert!(!reads(&[], &[everything]));
-    }
-}
+mod tests;
