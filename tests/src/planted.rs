@@ -217,7 +217,9 @@ pub static ALL: &[PlantedBug] = &[
     bug("reader-keeps-old-location", "a reader that misses its bytes does not read the extent again", Integration("drives::packs::download_follows_its_data_to_a_new_pack")),
     bug("same-label-used-twice", "two paths with the same label are both used", Integration("drives::identity::clone_of_a_drive_is_rejected")),
     bug("stale-packs-kept", "a pack that a crash left open is never dropped", Integration("drives::packs::power_cut_at_any_step_of_packing_loses_nothing_and_leaves_no_file")),
-    bug("unmounted-drive-formatted", "the empty mount point of a drive is formatted", Integration("drives::identity::unmounted_drive_is_not_formatted_and_returns_with_its_data")),
+    bug("unmounted-drive-formatted", "the empty mount point of a drive is formatted", Integration("drives::identity::unmounted_drive_is_not_formatted_and_returns_with_its_data"))
+        .edit("core/drives/src/local/identify.rs", "one.expected.or(missing.copied())", "None")
+        .edit("core/drives/src/local/open.rs", "«»let formats = ", "return Ok(())"),
     bug("verdict-from-a-lagging-replica", "a drive's files are judged by a replica that has not applied their entries", Integration("drives::cluster::lagging_node_deletes_no_fragment")),
     bug("drive-io-without-deadline", "a request waits forever for a hanging drive", Unit("storage", "drive::tests::reads::hanging_drive_fails_at_its_deadline_and_delays_no_other")),
     bug("existing-fragment-not-fsynced", "a retry acknowledges an existing fragment without an fsync of its directory", Unit("storage", "drive::tests::writes::last_piece_that_is_retried_after_a_kill_is_durable_or_rejected")),

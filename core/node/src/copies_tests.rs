@@ -157,6 +157,8 @@ fn rejected_snapshot_leaves_no_files() {
             .iter()
             .position(|node| group(node).leads())
             .expect("the group has a leader");
+        // A member whose log still grows gives up the snapshot before openraft sees it.
+        clock::sleep(Duration::from_secs(1)).await;
         nodes[leader].checkpoint_now().await.unwrap();
         let offered = group(&nodes[leader]).replica.outgoing_snapshot();
         let old_vote = peer::RaftVote {
@@ -186,7 +188,8 @@ fn rejected_snapshot_leaves_no_files() {
             task::yield_now().await;
             clock::sleep(Duration::from_micros(50)).await;
         };
-        assert!(was_there, "it was received: {failed}");
+        assert!(failed.starts_with("rejected a snapshot"), "{failed}");
+        assert!(was_there, "it was received");
         POLL.until("its files are gone", || !is_there()).await;
         assert_eq!(get(&kv, &bucket, "key").await, "value");
     });

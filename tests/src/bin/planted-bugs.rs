@@ -140,21 +140,16 @@ impl<'a> Runner<'a> {
             }
         }
         let (mut tests, mut programs) = (BTreeMap::new(), BTreeMap::new());
+        // One command, because each set of packages compiles the dependencies with its own features.
+        let mut targets: Vec<&str> = packages.iter().map(String::as_str).collect();
         if !packages.is_empty() {
-            let mut command = vec!["test", "--no-run", "--lib"];
-            command.extend(packages.iter().map(String::as_str));
-            tests = cargo(&command, true)?;
+            targets.push("--lib");
         }
         if integration {
-            let command = [
-                "test",
-                "--no-run",
-                "-p",
-                "minikv-tests",
-                "--test",
-                INTEGRATION,
-            ];
-            tests.extend(cargo(&command, true)?);
+            targets.extend(["--package=minikv-tests", "--test", INTEGRATION]);
+        }
+        if !targets.is_empty() {
+            tests = cargo(&[&["test", "--no-run"], &targets[..]].concat(), true)?;
         }
         if simulation {
             let mut command = vec!["build", "-p", "minikv-tests", "--bin", "simulate"];

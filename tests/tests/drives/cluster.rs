@@ -125,6 +125,8 @@ fn lagging_node_deletes_no_fragment() {
         );
         scrubbed.await.unwrap().unwrap();
         assert!(is_written());
+        let status = nodes.command(lagging, |node| async move { node.drives().status().await });
+        assert_eq!(status.await.unwrap().unwrap().orphan_bytes, 0);
         assert_eq!(compare(nodes, PackDemands::Readable), [""; 0]);
     });
 }

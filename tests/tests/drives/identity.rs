@@ -15,12 +15,12 @@ fn unmounted_drive_is_not_formatted_and_returns_with_its_data() {
         let drive = disks.unmount(path(1)).unwrap();
         let machine = Machine::start(disks, options(3)).await.unwrap();
         let problem = machine.problem(1).await;
-        assert!(problem.contains("minikv drive replace"), "{problem}");
         let files = machine.disks.root().files();
         assert!(
             !files.iter().any(|(file, _)| file.starts_with("/mnt")),
             "{files:?}"
         );
+        assert!(problem.contains("run `minikv drive replace"), "{problem}");
         machine.read_all(0..4).await;
 
         machine.disks.mount(path(1), drive).unwrap();

@@ -64,7 +64,7 @@ pub(super) fn identify(
                 None => PathAction::Attach(label.clone()),
             }
         }
-        (Ok(DriveContents::Empty), _) => match minikv_base::planted!("unmounted-drive-formatted", None, one.expected.or(missing.copied())) {
+        (Ok(DriveContents::Empty), _) => match one.expected.or(missing.copied()) {
             None => PathAction::Format,
             Some(id) if one.expected.is_none() => PathAction::Reject(format!(
                 "{MAY_BE_MOUNT_POINT} of {}, which is missing; mount that drive, or run `minikv drive add {}` if this is a new disk",
