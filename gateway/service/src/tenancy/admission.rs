@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::rates::{Bandwidth, TenantBandwidth};
-use super::shares::{Shares, Turn};
+use super::shares::{RequestSize, Shares, Turn, TurnRequest};
 
 /// How long a request may wait for a slot.
 const QUEUE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -66,15 +66,6 @@ struct TenantQueue {
     /// Held by the first request in the queue.
     head: tokio::sync::Mutex<()>,
     finished: Notify,
-}
-
-/// What a request needs from its tenant's share.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct TurnRequest {
-    pub tenant: TenantId,
-    pub weight: usize,
-    /// How long short requests should take while the server is saturated.
-    pub latency: Duration,
 }
 
 /// The slot of an admitted request. It is released when all clones are dropped.
@@ -159,19 +150,12 @@ impl Inner {
         shares.note_arrival(request.tenant, now);
         let queue = queues.entry(request.tenant).or_default();
         let is_first = queue.waiting.load(Ordering::Relaxed) == 0;
-        let turn =
-            is_first.then(|| shares.start(request.tenant, request.weight, request.latency, now));
+        let turn = is_first.then(|| shares.start(request, now));
         turn.flatten().ok_or_else(|| queue.clone())
     }
 
     fn start(&self, request: TurnRequest) -> Option<Turn> {
-        let shares = &mut self.tenants.lock().shares;
-        shares.start(
-            request.tenant,
-            request.weight,
-            request.latency,
-            clock::now(),
-        )
+        self.tenants.lock().shares.start(request, clock::now())
     }
 
     async fn wait_for_turn(&self, queue: &TenantQueue, request: TurnRequest) -> Option<Turn> {
@@ -270,6 +254,7 @@ impl AdmissionSlot {
                 tenant,
                 weight: 0,
                 latency: Duration::ZERO,
+                size: RequestSize::Other,
             });
         }
         if held.permit.is_none() && held.tenant.is_some() == held.turn.is_some() {
@@ -290,6 +275,9 @@ impl AdmissionSlot {
         held.is_download = limiter.tenants.lock().shares.start_download(tenant);
         if held.is_download {
             limiter.release(&mut held);
+        } else if let Some(turn) = &mut held.turn {
+            // From now on, the client determines how long the turn lasts.
+            turn.late_at = None;
         }
     }
 
@@ -382,6 +370,7 @@ mod tests {
             tenant: TenantId(tenant),
             weight: 1,
             latency: Duration::from_millis(50),
+            size: RequestSize::Other,
         };
         slot.take_turn(request).await.then_some(slot)
     }

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::Method;
+use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use minikv_base::env::clock;
 use minikv_base::ids::TenantId;
@@ -22,13 +23,17 @@ use minikv_cluster::kv::TenantRates;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
 use parking_lot::{Mutex, RwLock};
 
-use super::admission::{AdmissionSlot, TurnRequest};
+use super::admission::AdmissionSlot;
+use super::shares::{RequestSize, TurnRequest};
 
 const SECOND: u64 = 1_000_000_000;
 /// How long a busy tenant's short requests should take beside other tenants, plus their round trips.
 const TARGET_LATENCY: Duration = Duration::from_millis(50);
 /// Less for reads, which mostly need the CPU: another tenant's write waits behind them several times.
 const TARGET_READ_LATENCY: Duration = Duration::from_millis(15);
+/// A small request is late if it takes longer than this and its round trips.
+const LATE_AFTER: Duration = Duration::from_millis(100);
+const MAX_SMALL_UPLOAD: u64 = 64 << 10;
 /// The most round trips between nodes that a small write needs.
 const ROUND_TRIPS: u32 = 4;
 /// A new transfer is rejected if its first bytes would have to wait longer for bandwidth.
@@ -211,10 +216,16 @@ impl Rates {
             Method::GET | Method::HEAD => TARGET_READ_LATENCY,
             _ => TARGET_LATENCY,
         };
+        let size = match request_size(request, cost, LATE_AFTER + ROUND_TRIPS * round_trip) {
+            // It may be late because of its own limit.
+            RequestSize::Small { .. } if bandwidth.is_some() => RequestSize::Other,
+            size => size,
+        };
         let turn = TurnRequest {
             tenant: caller.tenant,
             weight: cost as usize,
             latency: latency + ROUND_TRIPS * round_trip,
+            size,
         };
         if !slot.take_turn(turn).await {
             return Err(RateLimited(Duration::ZERO));
@@ -238,6 +249,29 @@ impl Rates {
     pub(crate) fn set_round_trip(&self, time: Duration) {
         self.round_trip_ns
             .store(time.as_nanos() as u64, Ordering::Relaxed);
+    }
+}
+
+/// A download or a watch counts as small, because its turn ends when its response begins. A PUT without
+/// content does not, because it may be a copy.
+fn request_size(request: &Parts, cost: RequestCost, late_after: Duration) -> RequestSize {
+    let length = || {
+        // Chunked uploads have only the second header.
+        let headers = &request.headers;
+        let value = headers
+            .get(CONTENT_LENGTH)
+            .or_else(|| headers.get("x-amz-decoded-content-length"));
+        value?.to_str().ok()?.parse().ok()
+    };
+    match request.method {
+        _ if cost == RequestCost::ManyKeys => RequestSize::Other,
+        Method::GET | Method::HEAD => RequestSize::Small { late_after },
+        Method::PUT => match length() {
+            None | Some(0) => RequestSize::Other,
+            Some(1..=MAX_SMALL_UPLOAD) => RequestSize::Small { late_after },
+            Some(bytes) => RequestSize::Upload { bytes },
+        },
+        _ => RequestSize::Other,
     }
 }
 
@@ -327,6 +361,35 @@ mod tests {
             assert_eq!(waits, [0, 1, 2]);
             assert_eq!(bandwidth.download.take(1 << 20), Duration::ZERO);
         });
+    }
+
+    #[test]
+    fn size_follows_the_method_and_the_length() {
+        let size = |method, header, bytes: u64, cost| {
+            let request = http::Request::builder()
+                .method(method)
+                .header(header, bytes);
+            let (parts, ()) = request.body(()).expect("it is valid").into_parts();
+            request_size(&parts, cost, LATE_AFTER)
+        };
+        let (length, one) = ("content-length", RequestCost::OneKey);
+        let small = RequestSize::Small {
+            late_after: LATE_AFTER,
+        };
+        assert_eq!(size("GET", length, 0, one), small);
+        assert_eq!(size("PUT", length, 4096, one), small);
+        assert_eq!(size("PUT", length, 0, one), RequestSize::Other);
+        assert_eq!(
+            size("GET", length, 0, RequestCost::ManyKeys),
+            RequestSize::Other
+        );
+        for header in [length, "x-amz-decoded-content-length"] {
+            let bytes = 2 << 20;
+            assert_eq!(
+                size("PUT", header, bytes, one),
+                RequestSize::Upload { bytes }
+            );
+        }
     }
 
     #[test]

@@ -6,6 +6,8 @@
 //!   download slots;
 //! * while another tenant is active, a tenant runs only as many short requests as it finishes within
 //!   the target latency. Its excess then waits in its own queue, instead of in queues that all share;
+//! * an upload weighs more than a small request only while another tenant's small requests are late.
+//!   Otherwise uploads that mostly wait for the network would be held back on an idle server;
 //! * a request stops counting as short after two periods, so long transfers make way for others.
 //!
 //! Elsewhere: waiting (`admission`), limits that an administrator sets (`rates`).
@@ -20,14 +22,43 @@ const HELD_PER_FREE: usize = 7;
 const PERIOD: Duration = Duration::from_millis(500);
 /// A tenant counts as active for this long after a request.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
+/// A tenant counts as delayed for this long after a small request was late.
+const DELAYED_FOR: Duration = Duration::from_secs(5);
+const UPLOAD_BYTES_PER_WEIGHT: u64 = 512 << 10;
+/// Leaves two uploads per core in the smallest window.
+const MAX_UPLOAD_WEIGHT: u64 = 4;
 /// Its requests do not make it active, or any port scanner could slow down the real tenants.
 const ANONYMOUS: TenantId = TenantId(0);
+
+/// What a request needs from its tenant's share.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TurnRequest {
+    pub tenant: TenantId,
+    /// The request's cost, in small requests. With 0, only the slots limit it.
+    pub weight: usize,
+    /// How long short requests should take while the server is saturated.
+    pub latency: Duration,
+    pub size: RequestSize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum RequestSize {
+    /// Its turn lasts longer than `late_after` only on a busy server.
+    Small {
+        late_after: Duration,
+    },
+    Upload {
+        bytes: u64,
+    },
+    Other,
+}
 
 /// A running request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Turn {
     weight: usize,
     period: u64,
+    pub late_at: Option<Instant>,
     /// Whether the tenant's window applied.
     pub is_paced: bool,
 }
@@ -39,10 +70,35 @@ pub(super) struct Shares {
     /// The weight of short requests that a tenant may always run.
     min_window: usize,
     tenants: BTreeMap<TenantId, TenantLoad>,
-    /// The tenant of the latest request, and when it arrived.
+    arrivals: LatestEvents,
+    delays: LatestEvents,
+}
+
+/// Tells each tenant when something last happened to any other tenant.
+#[derive(Default, Debug)]
+struct LatestEvents {
     latest: Option<(TenantId, Instant)>,
-    /// The latest request of any tenant but that one.
+    /// The latest event of any tenant but that one.
     latest_other: Option<Instant>,
+}
+
+impl LatestEvents {
+    fn record(&mut self, tenant: TenantId, now: Instant) {
+        if tenant != ANONYMOUS
+            && let Some((other, at)) = self.latest.replace((tenant, now))
+            && other != tenant
+        {
+            self.latest_other = Some(at);
+        }
+    }
+
+    fn has_other_within(&self, time: Duration, tenant: TenantId, now: Instant) -> bool {
+        let other = match self.latest {
+            Some((other, at)) if other != tenant => Some(at),
+            _ => self.latest_other,
+        };
+        other.is_some_and(|at| now.since(at) < time)
+    }
 }
 
 #[derive(Debug)]
@@ -101,54 +157,55 @@ impl Shares {
             downloads: pool(downloads),
             min_window,
             tenants: BTreeMap::new(),
-            latest: None,
-            latest_other: None,
+            arrivals: LatestEvents::default(),
+            delays: LatestEvents::default(),
         }
     }
 
     pub fn note_arrival(&mut self, tenant: TenantId, now: Instant) {
-        if tenant != ANONYMOUS
-            && let Some((other, at)) = self.latest.replace((tenant, now))
-            && other != tenant
+        self.arrivals.record(tenant, now);
+    }
+
+    fn weight(&self, request: TurnRequest, now: Instant) -> usize {
+        if let RequestSize::Upload { bytes } = request.size
+            && self
+                .delays
+                .has_other_within(DELAYED_FOR, request.tenant, now)
         {
-            self.latest_other = Some(at);
+            return bytes
+                .div_ceil(UPLOAD_BYTES_PER_WEIGHT)
+                .min(MAX_UPLOAD_WEIGHT) as usize;
         }
+        request.weight
     }
 
-    fn is_another_tenant_active(&self, tenant: TenantId, now: Instant) -> bool {
-        let other = match self.latest {
-            Some((other, at)) if other != tenant => Some(at),
-            _ => self.latest_other,
-        };
-        other.is_some_and(|at| now.since(at) < ACTIVE_FOR)
-    }
-
-    /// `weight` is the request's cost, in small requests. With 0, only the slots limit it.
-    pub fn start(
-        &mut self,
-        tenant: TenantId,
-        weight: usize,
-        latency: Duration,
-        now: Instant,
-    ) -> Option<Turn> {
-        let is_paced = weight > 0 && self.is_another_tenant_active(tenant, now);
+    pub fn start(&mut self, request: TurnRequest, now: Instant) -> Option<Turn> {
+        let (tenant, weight) = (request.tenant, self.weight(request, now));
+        let is_paced = weight > 0 && self.arrivals.has_other_within(ACTIVE_FOR, tenant, now);
         let load = self.tenants.entry(tenant).or_default();
         load.advance(now);
-        let window = load.window(latency).max(self.min_window);
+        let window = load.window(request.latency).max(self.min_window);
         let is_full = is_paced && load.running[0] + load.running[1] >= window;
         if is_full || !self.slots.take(&mut load.slots) {
             return None;
         }
         load.running[0] += weight;
-        let period = load.period;
+        let late_at = match request.size {
+            RequestSize::Small { late_after } => Some(now + late_after),
+            _ => None,
+        };
         Some(Turn {
             weight,
-            period,
+            period: load.period,
+            late_at,
             is_paced,
         })
     }
 
     pub fn finish(&mut self, tenant: TenantId, turn: Turn, now: Instant) {
+        if turn.late_at.is_some_and(|at| now > at) {
+            self.delays.record(tenant, now);
+        }
         let load = self.tenants.entry(tenant).or_default();
         load.advance(now);
         self.slots.release(&mut load.slots);
@@ -178,9 +235,51 @@ mod tests {
     const LATENCY: Duration = Duration::from_millis(50);
 
     fn start_all(shares: &mut Shares, tenant: u64, weight: usize) -> Vec<Turn> {
+        start_all_of(shares, tenant, weight, RequestSize::Other)
+    }
+
+    fn start_all_of(
+        shares: &mut Shares,
+        tenant: u64,
+        weight: usize,
+        size: RequestSize,
+    ) -> Vec<Turn> {
         let (tenant, now) = (TenantId(tenant), clock::now());
+        let request = TurnRequest {
+            tenant,
+            weight,
+            latency: LATENCY,
+            size,
+        };
         shares.note_arrival(tenant, now);
-        std::iter::from_fn(|| shares.start(tenant, weight, LATENCY, now)).collect()
+        std::iter::from_fn(|| shares.start(request, now)).collect()
+    }
+
+    #[test]
+    fn uploads_are_held_back_only_while_another_tenant_is_delayed() {
+        sim::run(1, async {
+            let mut shares = Shares::new(512, 0, 32);
+            let mut run = async |tenant, size, time| {
+                let turns = start_all_of(&mut shares, tenant, 1, size);
+                clock::sleep(time).await;
+                for turn in &turns {
+                    shares.finish(TenantId(tenant), *turn, clock::now());
+                }
+                turns.len()
+            };
+            let small = RequestSize::Small {
+                late_after: 2 * LATENCY,
+            };
+            let upload = |mib: u64| RequestSize::Upload { bytes: mib << 20 };
+            run(9, small, LATENCY).await;
+            run(9, RequestSize::Other, PERIOD).await;
+            run(1, small, PERIOD).await;
+            assert_eq!(run(1, upload(2), PERIOD).await, 32);
+            run(9, small, 3 * LATENCY).await;
+            assert_eq!(run(1, upload(1), PERIOD).await, 16);
+            assert_eq!(run(1, upload(64), DELAYED_FOR).await, 8);
+            assert_eq!(run(1, upload(64), PERIOD).await, 32);
+        });
     }
 
     #[test]
