@@ -99,6 +99,9 @@ step_accidents_disks() { accident_tests --full space: drives: mirror:; }
 step accidents-direct full 30 simulator
 step_accidents_direct() { accident_tests --full direct: snapshots:; }
 
+step accidents-overload full 30 simulator
+step_accidents_overload() { accident_tests --full overload:; }
+
 step operator-one-node full 30 simulator
 step_operator_one_node() { operator_test --nodes 1 --minutes 20; }
 step operator-five-nodes full 30 simulator
