@@ -385,7 +385,7 @@ impl RaftHandle {
         }
     }
 
-    /// Like openraft's `with_raft_state`, which logs an error if its caller stops waiting.
+    /// Like openraft's `with_raft_state`, but logs no error if the caller stops waiting.
     pub(super) async fn read_state<T: Send + 'static>(
         &self,
         read: impl FnOnce(&RaftState<Types>) -> T + Send + 'static,

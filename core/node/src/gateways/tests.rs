@@ -1,5 +1,6 @@
 //! Which gateways a node serves, and which of their requests.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 use bytes::Bytes;
 use minikv_base::types::SharedSecret;
 use minikv_proto::entry as wire;

@@ -256,7 +256,7 @@ impl Rates {
 /// content does not, because it may be a copy.
 fn request_size(request: &Parts, cost: RequestCost, late_after: Duration) -> RequestSize {
     let length = || {
-        // Chunked uploads have only the second header.
+        // A chunked upload may have only the second header.
         let headers = &request.headers;
         let value = headers
             .get(CONTENT_LENGTH)
