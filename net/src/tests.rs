@@ -606,6 +606,7 @@ async fn silent_gateway_stays_connected_until_it_uses_a_relay() {
     clock::sleep(Duration::from_secs(2)).await;
     assert!(peer.missing().is_empty());
     passes(&gateway, (1, &one), TrafficClass::Log, "relayed").await;
+    passes(&one, (id, &gateway), TrafficClass::Log, "response").await;
     POLL.until("the connections close", || peer.missing().len() == 3)
         .await;
     assert!(cut_at.elapsed() < Duration::from_secs(9));
