@@ -274,7 +274,7 @@ pub static ALL: &[PlantedBug] = &[
     bug("w3-failed-lease-keeps-pack-open", "a pack accepts runs after a lease without a claim", Unit("state", "tests::appends::lease_that_ends_without_its_claim_closes_the_pack"))
         .edit("core/state/src/packs/appends.rs", "(None, true)", "(None, false)"),
     bug("w4-any-drives-will-do", "a claim does not need every drive", Unit("state", "tests::appends::claim_needs_the_lease_every_drive_and_the_right_end"))
-        .edit("core/state/src/packs/appends.rs", "ack.ok_or(stale.clone())?.1", "ack.map_or(&0, |ack| ack.1)"),
+        .edit("core/state/src/packs/appends.rs", "acknowledged.ok_or(stale.clone())?", "acknowledged.unwrap_or(&0)"),
     bug("w4-run-not-fsynced", "a drive acknowledges a run before its fsync", Unit("storage", "drive::tests::appends::acknowledged_run_survives_a_power_cut_at_any_step_of_the_next"))
         .edit("core/storage/src/drive/append.rs", "file.sync_data().await.map_err(failed)?", "()"),
     bug("w5-failed-drive-fails-upload", "a run is not read back into the log", Integration("drives::direct::upload_survives_m_drives_that_fail_hang_or_fill_up"))

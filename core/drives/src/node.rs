@@ -153,8 +153,8 @@ impl std::ops::Deref for DriveNode {
     }
 }
 
-pub(crate) fn drive_failed(error: DriveError) -> KvError {
-    match error {
+pub(crate) fn drive_failed(error: impl Into<DriveError>) -> KvError {
+    match error.into() {
         DriveError::Damaged(what) => KvError::Damaged(what),
         DriveError::Unavailable(why) => KvError::Unavailable(why),
     }

@@ -20,7 +20,7 @@ use minikv_cluster::group::{Group, keepalive};
 use minikv_cluster::leader::balance;
 use minikv_cluster::repair::completeness;
 use minikv_cluster::replica::SnapshotError;
-use minikv_cluster::replica::peers::PeerError;
+use minikv_cluster::replica::peers::PeerFailure;
 use minikv_drives::DriveManager;
 use minikv_proto::drive;
 use minikv_proto::peer::{self, ask, proposed, reply};
@@ -78,11 +78,7 @@ fn not_sent(error: SnapshotError) -> reply::What {
 
 /// The response to a request type from a newer build.
 pub(super) fn not_known_here(node: NodeId) -> reply::What {
-    failed(format!(
-        "{}: node {} runs an older minikv that does not support this request",
-        PeerError::UNSUPPORTED,
-        node.0
-    ))
+    failed(PeerFailure::Unsupported.to_wire(node))
 }
 
 /// Requests that a removed node may still make, so that it learns of its removal.

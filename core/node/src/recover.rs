@@ -35,7 +35,9 @@ use minikv_cluster::group::{Group, MemberStatus, damaged_log};
 use minikv_cluster::raft::handle::RaftHandle;
 use minikv_cluster::raft::types::{vote_in_unused_term, voters_of};
 use minikv_cluster::replica::AppliedMark;
+use minikv_proto::append::take_lease;
 use minikv_state::apply_result::ApplyResult;
+use minikv_state::command::Command;
 use minikv_state::entry::{self, Body};
 use minikv_state::read;
 use minikv_storage::log::{Ack, EntryPart, IfRecordsLost, LogError, LogItem};
@@ -321,11 +323,13 @@ fn describe(bytes: &bytes::Bytes, directory: Option<&Group>) -> String {
     let Some(body) = frame.entry.body else {
         return "an entry written by a newer version".to_owned();
     };
-    let leased = match &body {
-        Body::PutOpaque(put) => minikv_state::packs::appends::opened_stage(put),
-        _ => None,
+    let body = match Command::decode(&body)
+        .lease()
+        .and_then(|lease| lease.stage.clone())
+    {
+        Some(take_lease::Stage::Open(open)) => Body::OpenStage(open),
+        _ => body,
     };
-    let body = leased.map_or(body, Body::OpenStage);
     let (verb, target) = match &body {
         Body::Put(it) => ("put", &it.target),
         Body::OpenStage(it) => ("start of an upload of", &it.target),

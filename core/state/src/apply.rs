@@ -20,9 +20,8 @@ use minikv_storage::engine::{EngineError, View};
 
 use super::apply_context::{ApplyContext, Stop, unsupported};
 use super::apply_result::{ApplyResult, Done};
+use super::command::Command;
 use super::entry::{Body, Entry};
-use super::key_index;
-use super::packs::{self, appends};
 use super::session::CommandAdmission;
 
 pub const MAX_OPERATIONS: u32 = 1000;
@@ -106,7 +105,7 @@ fn run(applying: &mut ApplyContext, entry: &Entry, body: &Body) -> Result<ApplyR
             CommandAdmission::New(session) => Some((command, session)),
         },
     };
-    let applied = apply_rules(applying, body).and_then(|done| {
+    let applied = apply_rules(applying, Command::decode(body)).and_then(|done| {
         applying.book()?;
         applying.write_changes()?;
         Ok(done)
@@ -127,7 +126,16 @@ fn run(applying: &mut ApplyContext, entry: &Entry, body: &Body) -> Result<ApplyR
     Ok(answer)
 }
 
-fn apply_rules(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
+fn apply_rules(applying: &mut ApplyContext, command: Command<'_>) -> Result<Done, Stop> {
+    match command {
+        Command::Append(command) => applying.change_appendable(*command?),
+        Command::Pack(what) => applying.pack_command(what?),
+        Command::BuildKeyIndex => applying.build_key_index(),
+        Command::Released(body) => apply_released(applying, body),
+    }
+}
+
+fn apply_released(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
     let nothing = |()| Done::Nothing;
     match body {
         Body::FormGroup(form) => applying.form_group(form),
@@ -189,9 +197,6 @@ fn apply_rules(applying: &mut ApplyContext, body: &Body) -> Result<Done, Stop> {
         Body::ChangeBucket(change) => applying.change_bucket(change),
         Body::FactsConfirmed(confirmed) => applying.facts_confirmed(confirmed),
         Body::PutTenant(put) => applying.put_tenant(put),
-        Body::PutOpaque(put) if put.table == appends::TABLE => applying.change_appendable(put),
-        Body::PutOpaque(put) if put.table == packs::COMMAND_TABLE => applying.pack_command(put),
-        Body::PutOpaque(put) if put.table == key_index::BUILD_TABLE => applying.build_key_index(),
         Body::PutOpaque(put) => applying.put_opaque(put),
         Body::PutCredential(put) => applying.put_credential(put),
         Body::PutNode(put) => applying.put_node(put),

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use minikv_base::ids::{BucketId, PayloadId, StageId, UploadId, VShard, VersionId};
 use minikv_base::types::content::{ChunkRun, Malformed};
+use minikv_base::types::preserved::Preserved;
 use minikv_base::types::{Refusal, Written};
 use minikv_proto::entry as wire;
 use minikv_proto::row;
@@ -15,6 +16,7 @@ use minikv_storage::engine::{EngineError, View};
 use super::apply::{Applied, Dropped, GroupContext};
 use super::apply_result::{ApplyResult, TryAgain};
 use super::changes::NewChanges;
+use super::command;
 use super::entry::Entry;
 use super::intent::TxnRef;
 use super::keys;
@@ -76,6 +78,8 @@ pub(super) struct WriteTarget {
     pub lock: Option<WriteTargetLock>,
     /// Who requested the write, for the change feed.
     pub origin: Bytes,
+    /// Set if the write is an import.
+    pub preserved: Option<Result<Box<Preserved>, Malformed>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -276,6 +280,7 @@ impl<'a> ApplyContext<'a> {
                 retention: facts.retention,
             }),
             origin: target.origin.clone(),
+            preserved: command::preserved_by(target),
         })
     }
 

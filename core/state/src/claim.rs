@@ -23,16 +23,16 @@ use std::collections::BTreeSet;
 
 use minikv_base::ids::{BucketId, StageId, VShard};
 use minikv_base::types::Refusal;
-use minikv_base::types::content::{ChunkRun, Holders, Malformed};
+use minikv_base::types::content::{ChunkRun, Copies, Holders, Malformed};
 use minikv_proto::{entry as wire, row};
 
 use super::apply::Dropped;
 use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported};
 use super::apply_result::TryAgain;
+use super::command::Evidence;
 use super::content::of_row;
 use super::keys;
 use super::members::nodes_with_role;
-use super::packs::appends::acknowledgments_of;
 use super::usage::Delta;
 
 /// The maximum size of a chunk, in bytes.
@@ -98,15 +98,15 @@ impl ApplyContext<'_> {
         upload: &[u8],
     ) -> Result<row::Content, Stop> {
         let (id, stage) = self.claimable_stage(place, staged, upload)?;
-        let content = if let Some(acks) = acknowledgments_of(staged) {
-            let run = staged_run(place, id, staged, size)?;
-            self.commit_append(&run, acks)?;
-            content_of(&run)
-        } else {
-            let content = self.claimed_content(place, id, staged, size)?;
-            self.queue_content(place.vshard, Some(&content))?;
-            content
-        };
+        let run = staged_run(place, id, staged, size)?;
+        let content = content_of(&run);
+        match Evidence::from_claim(staged) {
+            Evidence::Drives(files) => self.commit_append(&run, &files)?,
+            Evidence::Replicas(copies) => {
+                self.accept_copies(run, &copies)?;
+                self.queue_content(place.vshard, Some(&content))?;
+            }
+        }
         self.ledger.delete(keys::stage(place.vshard, id))?;
         self.charge(place.bucket, stage_room(&stage, -1))?;
         Ok(content)
@@ -130,8 +130,8 @@ impl ApplyContext<'_> {
         Ok((id, stage))
     }
 
-    /// Turns the chunks of a stage into content, if a quorum holds each of them. Adds the copies
-    /// that members lack to the list of missing copies.
+    /// Turns the chunks of a stage into content for a transaction that is not decided yet. An appended
+    /// run does not qualify, because its claim could not be undone.
     pub fn claimed_content(
         &mut self,
         place: &WriteTarget,
@@ -140,42 +140,50 @@ impl ApplyContext<'_> {
         size: u64,
     ) -> Result<row::Content, Stop> {
         let run = staged_run(place, id, staged, size)?;
+        let Evidence::Replicas(copies) = Evidence::from_claim(staged) else {
+            return Err(TryAgain::StalePlacement.into());
+        };
+        let content = content_of(&run);
+        self.accept_copies(run, &copies)?;
+        Ok(content)
+    }
+
+    /// Accepts a run if a quorum holds each of its chunks. Adds the copies that members lack to the
+    /// list of missing copies.
+    fn accept_copies(&mut self, run: ChunkRun, all_copies: &[Copies]) -> Result<(), Stop> {
         let members = ChunkMembers::of(&self.members()?.members);
-        if staged.copies.len() > MAX_COPY_RUNS {
+        if all_copies.len() > MAX_COPY_RUNS {
             return Err(unsupported("a claim of more than 16 runs of chunks"));
         }
         let mut next = 0;
-        for copies in &staged.copies {
-            let nodes = copies.nodes.iter().copied();
-            let holders: Holders = nodes.zip(copies.lives.iter().copied()).collect();
-            if copies.first != next || copies.count == 0 || !members.has_quorum(&holders) {
+        for copies in all_copies {
+            if copies.first != next || copies.count == 0 || !members.has_quorum(&copies.holders) {
                 return Err(TryAgain::StalePlacement.into());
             }
             next = next
                 .checked_add(copies.count)
                 .ok_or(TryAgain::StalePlacement)?;
-            let have = members.holding(&holders);
+            let have = members.holding(&copies.holders);
             let all = members.all.keys().copied();
             let missing: Vec<u64> = all.filter(|node| !have.contains(node)).collect();
             if !missing.is_empty() {
                 let have = have.into_iter().collect();
                 let item = row::Short {
-                    vshard: u32::from(place.vshard.0),
+                    vshard: u32::from(run.vshard.0),
                     count: copies.count,
                     missing,
                     have,
                     run: Some(run.to_row()),
                 };
-                self.set_missing_copies(id, copies.first, Some(item))?;
+                self.set_missing_copies(run.stage, copies.first, Some(item))?;
             }
         }
         if next != run.count {
             return Err(TryAgain::StalePlacement.into());
         }
-        self.end_lease(place.vshard, id)?;
-        let content = content_of(&run);
+        self.end_lease(run.vshard, run.stage)?;
         self.claimed.push(run);
-        Ok(content)
+        Ok(())
     }
 
     /// Ends a stage without a claim. Its chunks can have no readers, so they skip the free list.

@@ -30,10 +30,10 @@
 use minikv_proto::{entry as wire, row};
 use minikv_storage::engine::{EngineError, View};
 
+use super::command::Command;
 use super::entry::Body;
-use super::packs::{self, appends};
 use super::write_set::decode;
-use super::{group_time, identity, key_index, keys, preserved, read, ttl};
+use super::{group_time, identity, keys, preserved, read, ttl};
 
 /// See the file header.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -87,7 +87,7 @@ pub const WEBSITES: ClusterVersion = ClusterVersion(11);
 pub const TIME_CORRECTIONS: ClusterVersion = ClusterVersion(12);
 /// Appendable packs need this version. So do their claims, which are valid only with a lease.
 pub const DIRECT_WRITES: ClusterVersion = ClusterVersion(13);
-/// The commands of `packs::command` need this version.
+/// `Command::Pack` needs this version.
 pub const PACK_COMMANDS: ClusterVersion = ClusterVersion(14);
 /// The key index needs this version. So do requests for a page of a listing.
 pub const KEY_INDEX: ClusterVersion = ClusterVersion(15);
@@ -102,6 +102,15 @@ pub const EXTERNAL_KMS: ClusterVersion = ClusterVersion(16);
 
 /// The version that a cluster must have before this may be proposed.
 pub fn needed_by(body: &Body) -> ClusterVersion {
+    match Command::decode(body) {
+        Command::Append(_) => DIRECT_WRITES,
+        Command::Pack(_) => PACK_COMMANDS,
+        Command::BuildKeyIndex => KEY_INDEX,
+        Command::Released(body) => needed_by_released(body),
+    }
+}
+
+fn needed_by_released(body: &Body) -> ClusterVersion {
     match body {
         Body::SetLimited(_) | Body::Deal(_) | Body::Credit(_) => DEALS,
         Body::ChangeDrives(_)
@@ -112,9 +121,6 @@ pub fn needed_by(body: &Body) -> ClusterVersion {
         Body::GiveUpNodes(_) => ClusterVersion(2),
         Body::PutOpaque(put) if put.table == u32::from(identity::TABLE) => identity::VERSION,
         Body::PutOpaque(put) if put.table == u32::from(group_time::TABLE) => TIME_CORRECTIONS,
-        Body::PutOpaque(put) if put.table == appends::TABLE => DIRECT_WRITES,
-        Body::PutOpaque(put) if put.table == packs::COMMAND_TABLE => PACK_COMMANDS,
-        Body::PutOpaque(put) if put.table == key_index::BUILD_TABLE => KEY_INDEX,
         Body::PutCredential(put) if put.identity.is_some() => identity::VERSION,
         Body::PutTenant(put) if put.delete.is_some() => identity::VERSION,
         Body::KeepChanges(keep) if keep.record_uncovered => UNCOVERED,

@@ -3,7 +3,6 @@
 use minikv_base::ids::VersionId;
 use minikv_base::types::Deleted;
 use minikv_base::types::content::Malformed;
-use minikv_base::types::preserved::Preserved;
 use minikv_proto::{entry as wire, row};
 
 use super::apply_context::{ApplyContext, Stop, WriteTarget};
@@ -20,7 +19,7 @@ impl ApplyContext<'_> {
             .version
             .as_ref()
             .is_some_and(|version| !version.delete_marker);
-        let marker = if Preserved::is_in(&place.origin) {
+        let marker = if place.preserved.is_some() {
             let mut marker = self.delete_marker(&place, &current)?;
             self.preserve(&place, &current, &mut marker)?;
             self.install(&place, current, marker.clone(), 0)?;

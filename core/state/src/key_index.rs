@@ -14,19 +14,15 @@
 //! Elsewhere: listing from it (`list_index`), proposing the build (`leader::key_index`).
 
 use bytes::Bytes;
-use minikv_proto::entry as wire;
 use minikv_proto::listing::KeyIndex;
 use minikv_storage::engine::{EngineError, View};
 
 use super::apply_context::{ApplyContext, Stop};
 use super::apply_result::Done;
-use super::entry::Body;
 use super::keys::{self, KeyRange};
 use super::read;
 use super::write_set::{damaged, decode};
 
-/// A `PutOpaque` with this table indexes the next keys. No row has such a table.
-pub const BUILD_TABLE: u32 = 258;
 /// Keys that one entry indexes. Part of the format: replicas must agree on it.
 const KEYS_PER_ENTRY: usize = 900;
 
@@ -80,14 +76,6 @@ impl KeyState {
             KeyState::Intent => &[2],
         })
     }
-}
-
-/// The command that indexes the next keys. It does nothing once the index is complete.
-pub fn build_command() -> Body {
-    Body::PutOpaque(wire::PutOpaque {
-        table: BUILD_TABLE,
-        ..wire::PutOpaque::default()
-    })
 }
 
 pub fn is_complete(view: &dyn View) -> Result<bool, EngineError> {

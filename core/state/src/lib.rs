@@ -3,7 +3,7 @@
 //! ```text
 //!   committed entry --> apply(view, entry) --> changed rows + result + payloads and chunks that may be dropped
 //! ```
-//! `apply` lists the kinds of entries; each has its rules in a separate file. `read` and `list_*`
+//! `command` decodes an entry, and `apply` lists its kinds; each has its rules in a separate file. `read` and `list_*`
 //! serve readers; `keys` defines the row keys. Nothing here depends on an engine, only on the trait
 //! `View`.
 
@@ -14,6 +14,7 @@ mod bucket_state;
 mod changes;
 pub mod claim;
 pub mod cluster_version;
+pub mod command;
 mod conditions;
 mod content;
 mod copy;

@@ -186,6 +186,7 @@ impl ApplyContext<'_> {
                 versioning: row::Versioning::Off,
                 lock: None,
                 origin: Bytes::new(),
+                preserved: None,
             };
             let mut current = self.current_row(&place)?;
             if intent_of(&place, &current)?.is_none_or(|txn| txn.id != id) {

@@ -12,7 +12,6 @@
 
 use minikv_base::ids::{BucketId, VShard, VersionId};
 use minikv_base::types::Refusal;
-use minikv_base::types::content::Malformed;
 use minikv_base::types::preserved::Preserved;
 use minikv_proto::{entry as wire, row};
 use minikv_storage::engine::{EngineError, View};
@@ -21,7 +20,7 @@ use super::apply_context::{ApplyContext, Stop, WriteTarget, unsupported};
 use super::entry::Body;
 use super::version::VersionRef;
 use super::write_set::damaged;
-use super::{keys, read};
+use super::{command, keys, read};
 
 /// How far a shard's sequence stays ahead of an ID from another minikv. That store's later IDs,
 /// which a second import brings, then also stay below it.
@@ -34,9 +33,9 @@ pub(super) fn is_written_by(body: &Body) -> bool {
     match body {
         Body::Put(wire::Put { target, .. })
         | Body::Delete(wire::Delete { target, .. })
-        | Body::CompleteUpload(wire::CompleteUpload { target, .. }) => target
-            .as_ref()
-            .is_some_and(|target| Preserved::is_in(&target.origin)),
+        | Body::CompleteUpload(wire::CompleteUpload { target, .. }) => {
+            target.as_ref().and_then(command::preserved_by).is_some()
+        }
         _ => false,
     }
 }
@@ -67,10 +66,10 @@ impl ApplyContext<'_> {
         current: &row::Current,
         version: &mut row::Version,
     ) -> Result<(), Stop> {
-        if !Preserved::is_in(&place.origin) {
+        let Some(preserved) = &place.preserved else {
             return Ok(());
-        }
-        let mut preserved = Preserved::read(&place.origin).ok_or(Malformed("preserved version"))?;
+        };
+        let mut preserved = preserved.clone()?;
         version.null = preserved.id.is_none();
         if place.versioning == row::Versioning::Off && (version.delete_marker || !version.null) {
             return Err(unsupported(

@@ -188,6 +188,7 @@ impl ApplyContext<'_> {
             // No lock settings are needed, because only new objects get a lock.
             lock: None,
             origin: Bytes::new(),
+            preserved: None,
         })
     }
 }

@@ -117,7 +117,8 @@ pub enum NewContent {
 pub struct Staged {
     pub stage: StageId,
     pub run: ChunkRun,
-    /// The nodes that have the chunks, in the order of the chunks, without gaps.
+    /// The nodes that have the chunks, in the order of the chunks, without gaps. For a body that went
+    /// straight to drives, it is opaque: pass it on unchanged.
     pub copies: Vec<Copies>,
 }
 

@@ -23,8 +23,9 @@ use futures::stream::FuturesUnordered;
 use minikv_base::env::task;
 use minikv_base::ids::{StageId, VShard};
 use minikv_base::steps::{self, WaitStep};
-use minikv_base::types::content::{ChunkRun, Copies};
+use minikv_base::types::content::ChunkRun;
 use minikv_base::types::{KvError, Staged};
+use minikv_state::command::Evidence;
 use minikv_storage::log::Stream;
 
 use super::replicate::Replicator;
@@ -232,7 +233,7 @@ impl Stager {
             }
             _ => Vec::new(),
         };
-        Ok(self.finish_with(len, copies))
+        Ok(self.finish_with(len, Evidence::Replicas(copies)))
     }
 
     pub(super) fn run_of(&self, len: u64) -> ChunkRun {
@@ -246,14 +247,14 @@ impl Stager {
         }
     }
 
-    /// Ends a body of `len` bytes that is durable in these places.
-    pub(super) fn finish_with(mut self, len: u64, copies: Vec<Copies>) -> Staged {
+    /// Ends a body of `len` bytes that is durable.
+    pub(super) fn finish_with(mut self, len: u64, evidence: Evidence) -> Staged {
         self.is_open = false;
         self.opened.group.memory.end_writing(self.opened.stage);
         Staged {
             stage: self.opened.stage,
             run: self.run_of(len),
-            copies,
+            copies: evidence.into_copies(),
         }
     }
 

@@ -19,10 +19,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{Stream, TryStreamExt, stream};
 use minikv_base::steps::{self, WaitStep};
-use minikv_base::types::content::Copies;
 use minikv_base::types::{KvError, Refusal, Staged};
 use minikv_proto::append::take_lease;
 use minikv_state::apply_result::ApplyResult;
+use minikv_state::command::{AppendedFiles, Evidence};
 use minikv_state::read::{self, StoredPack};
 use minikv_storage::drive::DriveError;
 
@@ -50,7 +50,7 @@ enum BodyRoute {
     },
     Drives(Box<RunAppender>),
     /// The whole body is durable on the drives.
-    Appended(Vec<Copies>),
+    Appended(AppendedFiles),
 }
 
 pub(crate) struct RoutedStager {
@@ -234,7 +234,7 @@ impl RoutedStager {
                 BodyRoute::Drives(_) if run.len == 0 => self.route = BodyRoute::Log,
                 BodyRoute::Drives(appender) => {
                     match steps::waits(WaitStep::Stage, group, appender.finish(&run)).await {
-                        Ok(copies) => self.route = BodyRoute::Appended(copies),
+                        Ok(files) => self.route = BodyRoute::Appended(files),
                         Err(error) => self.leave_drives(error).await?,
                     }
                 }
@@ -250,7 +250,9 @@ impl RoutedStager {
             self.drives.count_fallback();
         }
         match self.route {
-            BodyRoute::Appended(copies) => Ok(self.stager.finish_with(self.taken, copies)),
+            BodyRoute::Appended(files) => {
+                Ok(self.stager.finish_with(self.taken, Evidence::Drives(files)))
+            }
             _ => self.stager.finish().await,
         }
     }

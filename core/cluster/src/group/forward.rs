@@ -33,12 +33,12 @@ use minikv_storage::log::{Permit, WriteKind};
 
 use super::Group;
 use super::command::{self, Proposal};
-use super::propose::{LEADER_TIMEOUT, LOG_BUSY, Sent};
+use super::propose::{LEADER_TIMEOUT, Sent};
 use super::session::Sequence;
 use crate::raft::RaftError;
 use crate::raft::handle::RaftHandle;
 use crate::raft::types::Command;
-use crate::replica::peers::{PeerError, Peers};
+use crate::replica::peers::{PeerFailure, Peers};
 
 /// How long a leader may take to commit and apply a command, allowing for the slowest disk of a
 /// majority.
@@ -51,6 +51,8 @@ enum Attempt {
     Answered(ApplyResult),
     /// The command was definitely not proposed.
     NotProposed(String),
+    /// The same, because the leader is overloaded.
+    Busy(String),
     /// The command might have been proposed.
     Unknown(String),
     NoRoom(String),
@@ -116,17 +118,23 @@ impl Group {
                         steps::waits(WaitStep::Leader, Some(self.id), asked).await
                     }
                 };
+                let is_busy = matches!(attempt, Attempt::Busy(_));
                 let why = match attempt {
                     Attempt::Answered(answer) => return Ok(Sent { answer, only_once }),
                     Attempt::NoRoom(why) if only_once => return Err(KvError::NoRoom(why)),
-                    Attempt::NoRoom(why) | Attempt::NotProposed(why) => why,
+                    Attempt::NoRoom(why) | Attempt::NotProposed(why) | Attempt::Busy(why) => why,
                     Attempt::Unknown(why) => {
                         only_once = false;
                         why
                     }
                 };
                 if clock::now() >= deadline {
-                    return Err(not_done(only_once, format!("{}: {why}", self.id)));
+                    let why = format!("{}: {why}", self.id);
+                    return Err(if is_busy && only_once {
+                        KvError::SlowDown(why)
+                    } else {
+                        not_done(only_once, why)
+                    });
                 }
                 clock::sleep(RETRY_DELAY).await;
             }
@@ -165,7 +173,7 @@ impl Group {
         let outcome = match asked {
             Ok(reply::What::Proposed(proposed)) => proposed.outcome,
             Ok(_) => None,
-            Err(error) if error.is_busy() => return Attempt::NotProposed(error.why),
+            Err(error) if error.is_busy() => return Attempt::Busy(error.why),
             Err(error) => {
                 minikv_base::planted!("unknown-is-not-done" => return Attempt::NotProposed(error.to_string()));
                 return Attempt::Unknown(error.to_string());
@@ -176,7 +184,10 @@ impl Group {
                 Ok(answer) => Attempt::Answered(answer),
                 Err(error) => Attempt::Unknown(error.to_string()),
             },
-            Some(Outcome::Refused(why)) => Attempt::NotProposed(why),
+            Some(Outcome::Refused(why)) => match PeerFailure::from_wire(&why) {
+                PeerFailure::LogBusy => Attempt::Busy(why),
+                _ => Attempt::NotProposed(why),
+            },
             Some(Outcome::Unknown(why)) => Attempt::Unknown(why),
             Some(Outcome::NoRoom(why)) => Attempt::NoRoom(why),
             None => Attempt::Unknown("could not decode the leader's response".to_owned()),
@@ -188,7 +199,7 @@ impl Group {
         use proposed::Outcome;
         let outcome = match self.propose_encoded(asked).await {
             Attempt::Answered(answer) => Outcome::Answer(answer.to_wire()),
-            Attempt::NotProposed(why) => Outcome::Refused(why),
+            Attempt::NotProposed(why) | Attempt::Busy(why) => Outcome::Refused(why),
             Attempt::Unknown(why) => Outcome::Unknown(why),
             Attempt::NoRoom(why) => Outcome::NoRoom(why),
         };
@@ -201,12 +212,13 @@ impl Group {
 
     /// Admission control on the leader: whether it accepts a command now.
     async fn admit_on_leader(&self, kind: WriteKind, bytes: usize) -> Result<Permit, Attempt> {
-        let admitted = match self.may_propose().and_then(|()| self.check_room(kind)) {
-            Ok(()) => self.admit_to_log(bytes).await,
-            Err(error) => Err(error),
-        };
-        admitted.map_err(|error| match error {
+        let may_propose = self.may_propose().and_then(|()| self.check_room(kind));
+        may_propose.map_err(|error| match error {
             KvError::NoRoom(why) => Attempt::NoRoom(why),
+            error => Attempt::NotProposed(error.to_string()),
+        })?;
+        self.admit_to_log(bytes).await.map_err(|error| match error {
+            KvError::SlowDown(_) => Attempt::Busy(error.to_string()),
             error => Attempt::NotProposed(error.to_string()),
         })
     }
@@ -280,11 +292,9 @@ async fn propose(group: GroupId, raft: &RaftHandle, command: Command) -> Attempt
 }
 
 fn not_done(only_once: bool, why: String) -> KvError {
-    // A leader's rejection is only text on the wire.
-    let is_busy = why.contains(LOG_BUSY) || why.contains(PeerError::BUSY);
-    match only_once {
-        true if is_busy => KvError::SlowDown(why),
-        true => KvError::Unavailable(why),
-        false => KvError::Unknown(why),
+    if only_once {
+        KvError::Unavailable(why)
+    } else {
+        KvError::Unknown(why)
     }
 }

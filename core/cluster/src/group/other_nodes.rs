@@ -280,8 +280,7 @@ impl Group {
                 None => self.find_leader(peers).await,
             };
             if leads.is_some_and(|leads| leads != leader) {
-                let why = "another node has become leader".to_owned();
-                return Err(PeerError { node: leader, why });
+                return Err(PeerError::other(leader, "another node has become leader"));
             }
         }
     }

@@ -34,6 +34,7 @@ use super::command::Proposal;
 use super::session::{Sequence, Session};
 use super::{Group, MemberStatus};
 use crate::raft::RaftError;
+use crate::replica::peers::PeerFailure;
 
 /// How long a command may take to find a leader.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +47,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LOG_ROOM_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long to allow for another node to become leader after this node's disk fills up.
 const HANDED_OVER_WITHIN: Duration = Duration::from_secs(2);
-pub(super) const LOG_BUSY: &str = "the leader's disk is still busy with earlier writes";
 const DISK_STALLED: &str = "the disk is stalled: fsync is not completing";
 
 /// A sequence number in this process's session, reserved before the command is built because the
@@ -188,7 +188,9 @@ impl Group {
         };
         match clock::timeout(LOG_ROOM_TIMEOUT, admitted).await {
             Ok(permit) => permit.map_err(|error| KvError::Unavailable(error.to_string())),
-            Err(_) => Err(KvError::SlowDown(LOG_BUSY.to_owned())),
+            Err(_) => Err(KvError::SlowDown(
+                PeerFailure::LogBusy.to_wire(self.replica.node),
+            )),
         }
     }
 

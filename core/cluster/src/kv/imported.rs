@@ -1,6 +1,8 @@
-//! Lookups for versions that keep their ID and time from another store.
+//! Writes and lookups of versions that keep their ID and time from another store.
 //!
 //! Elsewhere: the rules (`minikv_state::preserved`).
+
+use std::sync::Arc;
 
 use futures::future::{BoxFuture, try_join_all};
 use minikv_base::ids::{BucketId, VersionId};
@@ -13,9 +15,11 @@ use super::Kv;
 use super::plan::CommandPlan;
 
 impl Kv {
-    /// Whether this handle's writes keep an ID and time.
-    pub(super) fn is_preserving(&self) -> bool {
-        Preserved::is_in(&self.origin)
+    /// Returns a handle whose new versions and delete markers get this ID, time and ETag.
+    #[doc(hidden)]
+    pub fn preserving(self, preserved: Preserved) -> Kv {
+        let preserved = Some(Arc::new(preserved));
+        Kv { preserved, ..self }
     }
 
     /// Fails unless every node can apply a preserved version.

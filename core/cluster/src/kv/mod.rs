@@ -41,6 +41,7 @@ pub use change_notifier::ChangeNotifier;
 use futures::future::BoxFuture;
 use minikv_base::ids::{BucketId, TenantId};
 use minikv_base::jobs::Jobs;
+use minikv_base::types::preserved::Preserved;
 pub use minikv_base::types::*;
 pub use minikv_proto::rates::TenantRates;
 pub use minikv_state::cluster_version::{
@@ -67,6 +68,8 @@ pub struct Kv {
     inner: Arc<Inner>,
     recheck: Option<Recheck>,
     origin: Bytes,
+    /// Set if the versions that this handle writes are imported.
+    preserved: Option<Arc<Preserved>>,
 }
 
 /// Decides whether a write is still allowed after the bucket's state has changed.
@@ -89,6 +92,7 @@ impl Kv {
             inner: Arc::new(inner),
             recheck: None,
             origin: Bytes::new(),
+            preserved: None,
         }
     }
 
@@ -100,6 +104,7 @@ impl Kv {
             inner: self.inner.clone(),
             recheck: Some(recheck),
             origin: self.origin.clone(),
+            preserved: self.preserved.clone(),
         }
     }
 
@@ -112,10 +117,11 @@ impl Kv {
     fn origin(&self) -> Bytes {
         // An optional field must not make a write raise a single node's version, which would end
         // its rollback window.
-        if !self.origin.is_empty() && self.cluster_version() >= ORIGINS {
-            self.origin.clone()
-        } else {
-            Bytes::new()
+        match &self.preserved {
+            None if self.origin.is_empty() => Bytes::new(),
+            _ if self.cluster_version() < ORIGINS => Bytes::new(),
+            None => self.origin.clone(),
+            Some(preserved) => preserved.followed_by(&self.origin),
         }
     }
 

@@ -10,9 +10,9 @@ use minikv_base::types::{
 use minikv_proto::entry as wire;
 use minikv_state::apply_result::Done;
 use minikv_state::cluster_version::{REPLACES_TAGS, REVISIONS};
+use minikv_state::command::Evidence;
 use minikv_state::entry::{self, Body};
 use minikv_state::lock;
-use minikv_state::packs::appends::are_acknowledgments;
 use minikv_state::read::{self, Decisions, Lookup};
 use minikv_storage::log::WriteKind;
 
@@ -39,7 +39,7 @@ impl Kv {
             && value.len() <= self.small_value_limit()
             && conditions == Conditions::default()
             && new.ttl.is_none()
-            && !self.is_preserving()
+            && self.preserved.is_none()
         {
             let value = value.clone();
             return Box::pin(self.put_queued(bucket, SmallPut { key, new, value }));
@@ -94,7 +94,7 @@ impl Kv {
     /// Rejects a revision condition or a preserved version unless every node supports it.
     pub(super) async fn prepare_for(&self, conditions: &Conditions) -> Result<(), KvError> {
         match conditions.if_match_revision {
-            _ if self.is_preserving() => self.require_preserving().await,
+            _ if self.preserved.is_some() => self.require_preserving().await,
             None => Ok(()),
             // Boxed, because it is rare and would make every write's future larger.
             Some(_) => Box::pin(self.router().require_version(REVISIONS)).await,
@@ -423,16 +423,19 @@ impl ContentClaim {
                 return outcome.done();
             };
             let group = &plan.route.group;
-            if are_acknowledgments(&staged.copies) {
-                let drives = &plan.kv.router().drives;
-                let moved = Box::pin(route::move_to_log(drives, group, staged)).await;
-                *staged = moved.map_err(|error| drives.space.explain(error))?;
-                plan.restart_timeout();
-            } else {
-                // This node must first learn the membership that caused the claim to be rejected.
-                Box::pin(group.query(read::members)).await?;
-                let copies = std::mem::take(&mut staged.copies);
-                staged.copies = Box::pin(replicate::complete(group, &staged.run, copies)).await?;
+            match Evidence::from_copies(std::mem::take(&mut staged.copies)) {
+                Evidence::Drives(_) => {
+                    let drives = &plan.kv.router().drives;
+                    let moved = Box::pin(route::move_to_log(drives, group, staged)).await;
+                    *staged = moved.map_err(|error| drives.space.explain(error))?;
+                    plan.restart_timeout();
+                }
+                Evidence::Replicas(copies) => {
+                    // This node must first learn the membership that caused the claim to be rejected.
+                    Box::pin(group.query(read::members)).await?;
+                    staged.copies =
+                        Box::pin(replicate::complete(group, &staged.run, copies)).await?;
+                }
             }
             self.content = entry::staged(staged);
         }

@@ -12,6 +12,7 @@ use minikv_base::jobs::JobProgress;
 use minikv_base::types::KvError;
 use minikv_state::apply_result::{ApplyResult, Done};
 use minikv_state::cluster_version::KEY_INDEX;
+use minikv_state::command;
 use minikv_state::key_index;
 use minikv_storage::engine::unreadable;
 use minikv_storage::log::WriteKind;
@@ -51,7 +52,7 @@ pub async fn step(group: &Group) -> Result<bool, KvError> {
     if key_index::is_complete(&*group.replica.view()).map_err(unreadable)? {
         return Ok(false);
     }
-    match group.propose_idempotent(key_index::build_command()).await? {
+    match group.propose_idempotent(command::build_key_index()).await? {
         ApplyResult::Done(Done::More(has_more)) => Ok(has_more),
         other => Err(KvError::Unavailable(format!("{}: {other}", group.id))),
     }

@@ -22,9 +22,9 @@ use minikv_base::env::clock;
 use minikv_base::env::task::{self, JoinHandle};
 use minikv_base::ids::{DriveId, StageId};
 use minikv_base::types::KvError;
-use minikv_base::types::content::{ChunkRun, Copies};
+use minikv_base::types::content::ChunkRun;
 use minikv_proto::row::DriveState;
-use minikv_state::packs::appends;
+use minikv_state::command::AppendedFiles;
 use minikv_state::read::StoredPack;
 use minikv_storage::drive::{
     AppendPiece, AppendedRun, DriveError, FragmentName, PAGE_BLOCK_BYTES, PackEncoder,
@@ -184,7 +184,7 @@ impl RunAppender {
     }
 
     /// Writes the rest and the footer. Returns what the claim lists, once the run is durable.
-    pub(crate) async fn finish(&mut self, run: &ChunkRun) -> Result<Vec<Copies>, DriveError> {
+    pub(crate) async fn finish(&mut self, run: &ChunkRun) -> Result<AppendedFiles, DriveError> {
         let (mut encoder, to) = (self.settle().await?, self.to.clone());
         if self.written + self.buffered_len != run.len {
             return Err(DriveError::Damaged("part of the run is missing".to_owned()));
@@ -203,10 +203,11 @@ impl RunAppender {
         }
         to.require_present().await?;
         let too_long = |_| DriveError::Damaged("the pack is too long".to_owned());
-        let end = u32::try_from(appended.blocks().end).map_err(too_long)?;
+        let end_block = u32::try_from(appended.blocks().end).map_err(too_long)?;
         to.drives.direct.counts.lock().bytes += run.len;
         let drives = to.files.iter().map(|(drive, _)| *drive);
-        Ok(appends::acknowledgments(end, drives.zip(encoder.crc64())))
+        let crc64 = drives.zip(encoder.crc64()).collect();
+        Ok(AppendedFiles { end_block, crc64 })
     }
 
     /// Gives up, and returns the bytes that it has taken.

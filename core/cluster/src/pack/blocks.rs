@@ -20,13 +20,12 @@ use minikv_base::buffers::Buffer;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::DriveId;
 use minikv_state::read::StoredPack;
-use minikv_storage::drive::{DriveError, READ_BUFFERS, SlotBlocks};
+use minikv_storage::drive::{READ_BUFFERS, SlotBlocks};
 use minikv_storage::erasure::Codec;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::Drives;
-use super::rpc::is_busy;
+use super::{Drives, FragmentError};
 
 /// Once a drive has answered no read for this long, other fragments are read too.
 const SLOW_AFTER: Duration = Duration::from_millis(700);
@@ -97,16 +96,6 @@ impl Hedging {
     }
 }
 
-/// Data is lost only if every fragment that failed is known to be damaged.
-fn combine(first: DriveError, second: DriveError) -> DriveError {
-    match (first, second) {
-        (DriveError::Damaged(a), DriveError::Damaged(b)) => {
-            DriveError::Damaged(format!("{a}; {b}"))
-        }
-        (a, b) => DriveError::Unavailable(format!("{a}; {b}")),
-    }
-}
-
 impl Drives {
     /// Whether this node has reason to expect that a read of the slot's file fails. Does no I/O.
     pub(super) fn is_likely_unreadable(&self, pack: &StoredPack, slot: usize) -> bool {
@@ -122,11 +111,11 @@ impl Drives {
         pack: &StoredPack,
         slot: usize,
         blocks: Range<u64>,
-    ) -> Result<Buffer, DriveError> {
+    ) -> Result<Buffer, FragmentError> {
         let read = self.read_or_decode(pack, slot, &blocks).await;
         if read.is_ok()
             || blocks.end - blocks.start == 1
-            || !matches!(read, Err(DriveError::Damaged(_)))
+            || !matches!(read, Err(FragmentError::Damaged(_)))
         {
             return read;
         }
@@ -145,7 +134,7 @@ impl Drives {
         pack: &StoredPack,
         slot: usize,
         blocks: &Range<u64>,
-    ) -> Result<Buffer, DriveError> {
+    ) -> Result<Buffer, FragmentError> {
         let mut direct = pin!(self.read_slot(pack, slot, blocks));
         minikv_base::planted!("no-degraded-reads" => return direct.await);
         if pack.layout.scheme.parity() == 0 {
@@ -155,7 +144,7 @@ impl Drives {
         if self.hedging.is_avoided(pack, slot) {
             return match decode().await {
                 Ok(blocks) => Ok(blocks),
-                Err(others) => direct.await.map_err(|own| combine(own, others)),
+                Err(others) => direct.await.map_err(|own| own.combine(others)),
             };
         }
         let hedged = pin!(async {
@@ -164,17 +153,15 @@ impl Drives {
         });
         match select(&mut direct, hedged).await {
             Either::Left((Ok(blocks), _)) => Ok(blocks),
-            Either::Left((Err(own), _)) if is_busy(&own) => Err(own),
-            Either::Left((Err(own), _)) => decode().await.map_err(|others| combine(own, others)),
+            Either::Left((Err(own @ FragmentError::Busy(_)), _)) => Err(own),
+            Either::Left((Err(own), _)) => decode().await.map_err(|others| own.combine(others)),
             Either::Right((Ok(blocks), _)) => {
                 if self.hedging.is_slow(pack, slot) {
                     self.hedging.avoid(pack, slot);
                 }
                 Ok(blocks)
             }
-            Either::Right((Err(others), direct)) => {
-                direct.await.map_err(|own| combine(own, others))
-            }
+            Either::Right((Err(others), direct)) => direct.await.map_err(|own| own.combine(others)),
         }
     }
 
@@ -183,15 +170,14 @@ impl Drives {
         pack: &StoredPack,
         slot: usize,
         blocks: &Range<u64>,
-    ) -> Result<Buffer, DriveError> {
-        let missing = || DriveError::Damaged(format!("fragment {slot} was lost"));
+    ) -> Result<Buffer, FragmentError> {
+        let missing = || FragmentError::Damaged(format!("fragment {slot} was lost"));
         let file = pack.file(slot).ok_or_else(missing)?;
         let read = self.read_file(file, &pack.layout, blocks).await;
         match &read {
-            Ok(_) => self.hedging.note_answer(file.0),
-            Err(error) if is_busy(error) => self.hedging.note_answer(file.0),
-            Err(DriveError::Unavailable(_)) => self.hedging.avoid(pack, slot),
-            Err(DriveError::Damaged(_)) => {}
+            Ok(_) | Err(FragmentError::Busy(_)) => self.hedging.note_answer(file.0),
+            Err(FragmentError::Unavailable(_)) => self.hedging.avoid(pack, slot),
+            Err(FragmentError::Damaged(_)) => {}
         }
         read
     }
@@ -201,11 +187,12 @@ impl Drives {
         pack: &'a StoredPack,
         slot: usize,
         blocks: Range<u64>,
-    ) -> BoxFuture<'a, Result<Buffer, DriveError>> {
+    ) -> BoxFuture<'a, Result<Buffer, FragmentError>> {
         Box::pin(async move {
             let (present, inputs) = self.read_others(pack, slot, &blocks).await?;
             let decoder = Codec::new(pack.layout.scheme).decoder(&present, &[slot]);
-            let decoder = decoder.ok_or_else(|| DriveError::Damaged("invalid slot".to_owned()))?;
+            let decoder =
+                decoder.ok_or_else(|| FragmentError::Damaged("invalid slot".to_owned()))?;
             let range = pack.layout.file_range(&blocks);
             let mut decoded = READ_BUFFERS.take((range.end - range.start) as usize);
             let inputs: Vec<&[u8]> = inputs.iter().map(Buffer::as_ref).collect();
@@ -228,7 +215,7 @@ impl Drives {
         pack: &StoredPack,
         except: usize,
         blocks: &Range<u64>,
-    ) -> Result<(Vec<usize>, Vec<Buffer>), DriveError> {
+    ) -> Result<(Vec<usize>, Vec<Buffer>), FragmentError> {
         let scheme = pack.layout.scheme;
         let mut slots: Vec<usize> = (0..scheme.width()).filter(|slot| *slot != except).collect();
         slots.sort_by_cached_key(|slot| {
@@ -243,7 +230,8 @@ impl Drives {
         let mut failed = Vec::new();
         let mut reading: FuturesUnordered<_> =
             untried.by_ref().take(scheme.data()).map(read).collect();
-        let (mut present, mut inputs, mut failure) = (Vec::new(), Vec::new(), None);
+        let (mut present, mut inputs) = (Vec::new(), Vec::new());
+        let mut failure: Option<FragmentError> = None;
         while present.len() < scheme.data() {
             match clock::timeout(SLOW_AFTER, reading.next()).await {
                 Ok(Some((slot, Ok(input)))) => {
@@ -254,12 +242,12 @@ impl Drives {
                 Ok(Some((slot, Err(error)))) => {
                     failed.push(slot);
                     failure = Some(match failure {
-                        Some(earlier) => combine(earlier, error),
+                        Some(earlier) => earlier.combine(error),
                         None => error,
                     });
                 }
                 Ok(None) => {
-                    let too_few = || DriveError::Damaged("too few fragments".to_owned());
+                    let too_few = || FragmentError::Damaged("too few fragments".to_owned());
                     return Err(failure.unwrap_or_else(too_few));
                 }
                 Err(_) => {

@@ -19,7 +19,6 @@ use minikv_proto::append::{ChoosePack, Offer, TakeLease, command, take_lease};
 use minikv_proto::control::{request, response};
 use minikv_state::cluster_version::DIRECT_WRITES;
 use minikv_state::entry::Body;
-use minikv_state::packs::appends;
 use minikv_state::read::StoredPack;
 use parking_lot::Mutex;
 
@@ -91,7 +90,7 @@ pub(crate) fn lease_command(pack: &StoredPack, stage: take_lease::Stage) -> Body
         blocks: pack.committed_blocks(),
         stage: Some(stage),
     };
-    appends::command(pack.vshard, command::What::Lease(lease))
+    minikv_state::command::append(pack.vshard, command::What::Lease(lease))
 }
 
 impl Drives {

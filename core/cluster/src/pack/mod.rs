@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `map` | this node's copy of group 0's drive rows |
 //! | `rpc` | requests to a drive, and the handler on its node |
+//! | `error` | why a fragment could not be read |
 //! | `blocks` | reads blocks of a fragment, and decodes them from other fragments if that fails |
 //! | `run` | reads a run from its pack, and follows it when it moves |
 //! | `direct` | the memory and the pack for a run that bypasses the log |
@@ -17,6 +18,7 @@
 mod append;
 mod blocks;
 mod direct;
+mod error;
 mod map;
 mod rpc;
 mod run;
@@ -37,6 +39,7 @@ use self::blocks::Hedging;
 use self::direct::DirectWrites;
 pub(crate) use self::direct::lease_command;
 pub use self::direct::{AppendService, DirectWriteCounts};
+pub use self::error::FragmentError;
 pub use self::map::DriveMap;
 use self::map::MapCache;
 pub use self::rpc::{error_answer, piece_from_wire};

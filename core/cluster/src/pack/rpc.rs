@@ -25,7 +25,7 @@ use minikv_storage::drive::{
     SlotBlocks,
 };
 
-use super::Drives;
+use super::{Drives, FragmentError};
 use crate::replica::peers::{PeerError, Peers};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,11 +40,6 @@ enum Route {
 
 fn unavailable(why: impl ToString) -> DriveError {
     DriveError::Unavailable(why.to_string())
-}
-
-/// Whether the drive's node responded, but only to say that it has too many requests.
-pub(super) fn is_busy(error: &DriveError) -> bool {
-    matches!(error, DriveError::Unavailable(why) if why.contains(PeerError::BUSY))
 }
 
 fn file_to_wire(drive: DriveId, name: &FragmentName) -> wire::FragmentFile {
@@ -91,14 +86,14 @@ async fn repeat<T>(
     attempts: u32,
     timeout: Duration,
     send: impl Fn() -> BoxFuture<'static, Result<T, PeerError>>,
-) -> Result<T, DriveError> {
+) -> Result<T, FragmentError> {
     let mut attempt = 0;
     loop {
         attempt += 1;
         let began = clock::now();
         match send().await {
             Err(_) if attempt < attempts && began.elapsed() >= timeout => {}
-            outcome => return outcome.map_err(unavailable),
+            outcome => return Ok(outcome?),
         }
     }
 }
@@ -157,7 +152,7 @@ impl Drives {
         what: What,
         timeout: Duration,
     ) -> Result<wire::Answer, DriveError> {
-        self.ask_repeatedly(node, what, timeout, 1).await
+        Ok(self.ask_repeatedly(node, what, timeout, 1).await?)
     }
 
     async fn ask_repeatedly(
@@ -166,12 +161,12 @@ impl Drives {
         what: What,
         timeout: Duration,
         attempts: u32,
-    ) -> Result<wire::Answer, DriveError> {
+    ) -> Result<wire::Answer, FragmentError> {
         let peers = self.peers_for(node)?;
         let request = ask::What::Drive(wire::Ask { what: Some(what) });
         let send = || peers.ask(node, GroupId::DIRECTORY, request.clone(), timeout);
         let reply::What::Drive(mut answer) = repeat(attempts, timeout, send).await? else {
-            return Err(unexpected(node));
+            return Err(unexpected(node).into());
         };
         outcome_from_wire(std::mem::take(&mut answer.error), answer.damaged)?;
         Ok(answer)
@@ -182,16 +177,18 @@ impl Drives {
         peers.ok_or_else(|| unavailable(format!("node {} is not running", node.0)))
     }
 
-    /// Names the drive in an error.
-    pub(super) fn of_drive(&self, drive: DriveId, error: DriveError) -> DriveError {
-        let name = match self.map().drives.get(&drive) {
+    fn name_of(&self, drive: DriveId) -> String {
+        match self.map().drives.get(&drive) {
             Some(row) => format!("drive {}", row.number),
             None => format!("drive {:016x}", drive.0),
-        };
-        match error {
-            DriveError::Damaged(what) => DriveError::Damaged(format!("{name}: {what}")),
-            DriveError::Unavailable(why) => DriveError::Unavailable(format!("{name}: {why}")),
         }
+    }
+
+    /// Names the drive in an error.
+    pub(super) fn of_drive(&self, drive: DriveId, error: DriveError) -> DriveError {
+        FragmentError::from(error)
+            .prefixed(&self.name_of(drive))
+            .into()
     }
 
     /// Reads verified blocks of one file, including their checksums.
@@ -200,13 +197,13 @@ impl Drives {
         (drive, name): (DriveId, FragmentName),
         layout: &'a PackLayout,
         blocks: &'a Range<u64>,
-    ) -> BoxFuture<'a, Result<Buffer, DriveError>> {
+    ) -> BoxFuture<'a, Result<Buffer, FragmentError>> {
         Box::pin(async move {
             let (range, block_bytes) = (layout.file_range(blocks), layout.block_bytes());
             let read = async {
                 let node = match self.route(drive).await? {
                     Route::Local(local) => {
-                        return local.read_blocks(name, block_bytes, range).await;
+                        return Ok(local.read_blocks(name, block_bytes, range).await?);
                     }
                     Route::Remote(node) => node,
                 };
@@ -226,11 +223,12 @@ impl Drives {
                     block_bytes,
                 };
                 if bytes.len() as u64 != len || checksums.verify(range.start, &bytes).is_err() {
-                    return Err(unavailable("blocks were corrupted in transit"));
+                    return Err(unavailable("blocks were corrupted in transit").into());
                 }
                 Ok(Vec::from(bytes).into())
             };
-            read.await.map_err(|error| self.of_drive(drive, error))
+            read.await
+                .map_err(|error: FragmentError| error.prefixed(&self.name_of(drive)))
         })
     }
 
@@ -276,8 +274,8 @@ impl Drives {
                 bytes,
             });
             self.ask_repeatedly(node, what, ATTEMPT_TIMEOUT, WRITE_ATTEMPTS)
-                .await
-                .map(drop)
+                .await?;
+            Ok(())
         };
         write.await.map_err(|error| self.of_drive(drive, error))
     }

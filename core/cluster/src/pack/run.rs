@@ -12,12 +12,11 @@ use minikv_base::ids::ChunkId;
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
 use minikv_state::read::{self, PackedRun, StoredPack};
-use minikv_storage::drive::{DriveError, FragmentRange, SlotBlocks};
+use minikv_storage::drive::{FragmentRange, SlotBlocks};
 use minikv_storage::log::LogItem;
 use parking_lot::Mutex;
 
-use super::Drives;
-use super::rpc::is_busy;
+use super::{Drives, FragmentError};
 use crate::group::Group;
 use crate::store::ReadItemError;
 use crate::store::frames::ChunkLayout;
@@ -119,7 +118,7 @@ impl RunReader {
         Ok(())
     }
 
-    async fn read_at(&self, at: &PackedRun, wanted: &Range<u64>) -> Result<Bytes, DriveError> {
+    async fn read_at(&self, at: &PackedRun, wanted: &Range<u64>) -> Result<Bytes, FragmentError> {
         let mut joined = Vec::new();
         for part in at.locate(wanted.clone()) {
             let bytes = self.drives.read_part(&at.pack, part).await?;
@@ -129,7 +128,7 @@ impl RunReader {
             joined.extend_from_slice(&bytes);
         }
         if joined.len() as u64 != wanted.end - wanted.start {
-            return Err(DriveError::Damaged(
+            return Err(FragmentError::Damaged(
                 "the extent exceeds its pack".to_owned(),
             ));
         }
@@ -146,10 +145,7 @@ fn first_frame(run: &ChunkRun) -> LogItem {
     LogItem::Frame { chunk, frame: 0 }
 }
 
-fn unreadable(at: &PackedRun, error: DriveError) -> KvError {
-    if is_busy(&error) {
-        return KvError::SlowDown(format!("the drives of {} are busy", at.pack.id));
-    }
+fn unreadable(at: &PackedRun, error: FragmentError) -> KvError {
     let scheme = at.pack.layout.scheme;
     let what = format!(
         "fewer than {} of the {} fragments of {} are readable ({error}); see `minikv drive ls`",
@@ -158,8 +154,11 @@ fn unreadable(at: &PackedRun, error: DriveError) -> KvError {
         at.pack.id
     );
     match error {
-        DriveError::Damaged(_) => KvError::Damaged(what),
-        DriveError::Unavailable(_) => KvError::Unavailable(what),
+        FragmentError::Damaged(_) => KvError::Damaged(what),
+        FragmentError::Unavailable(_) => KvError::Unavailable(what),
+        FragmentError::Busy(_) => {
+            KvError::SlowDown(format!("the drives of {} are busy", at.pack.id))
+        }
     }
 }
 
@@ -169,7 +168,7 @@ impl Drives {
         &self,
         pack: &StoredPack,
         part: FragmentRange,
-    ) -> Result<Bytes, DriveError> {
+    ) -> Result<Bytes, FragmentError> {
         let mut blocks = self.read_blocks(pack, part.slot, part.blocks).await?;
         let checksums = SlotBlocks {
             pack: pack.id,

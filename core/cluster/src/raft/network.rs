@@ -118,10 +118,7 @@ impl Connection {
     }
 
     pub(super) fn failed(&self, why: impl ToString) -> PeerError {
-        PeerError {
-            node: self.to,
-            why: why.to_string(),
-        }
+        PeerError::other(self.to, why)
     }
 }
 

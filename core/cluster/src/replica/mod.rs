@@ -52,6 +52,7 @@ mod checkpoints;
 #[cfg(feature = "count-rows")]
 mod counted_view;
 mod payload_set;
+mod peer_error;
 pub mod peers;
 mod pending;
 pub mod snapshot_receiver;

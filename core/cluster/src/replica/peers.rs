@@ -13,37 +13,10 @@ use minikv_proto::peer::{ask, reply};
 use minikv_state::cluster_version::ClusterVersion;
 use parking_lot::Mutex;
 
+pub use super::peer_error::{PeerError, PeerFailure};
+
 /// A node that did not respond is tried last for this long.
 const ASK_LAST_FOR: Duration = Duration::from_secs(10);
-
-/// A request timed out, had no connection or was rejected. It is unknown whether it arrived.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("node {} cannot be reached: {why}", node.0)]
-pub struct PeerError {
-    pub node: NodeId,
-    pub why: String,
-}
-
-impl PeerError {
-    /// The start of the response to a request type from a newer build.
-    #[doc(hidden)]
-    pub const UNSUPPORTED: &str = "not known here";
-
-    /// The response of a node that has not started on a request, because it has too many.
-    #[doc(hidden)]
-    pub const BUSY: &str = "busy with earlier requests";
-
-    #[doc(hidden)]
-    pub fn is_busy(&self) -> bool {
-        self.why == Self::BUSY
-    }
-
-    /// Whether the node is reachable, but runs a build that lacks the request.
-    #[doc(hidden)]
-    pub fn is_unsupported(&self) -> bool {
-        self.why.starts_with(Self::UNSUPPORTED)
-    }
-}
 
 pub trait Peers: Send + Sync + 'static {
     /// The nodes that are known without reading any group: this node's founders or seeds, and the
@@ -82,8 +55,7 @@ pub trait Peers: Send + Sync + 'static {
         _request: control::request::What,
         _timeout: Duration,
     ) -> BoxFuture<'static, Result<control::response::What, PeerError>> {
-        let why = "this node has no peers".to_owned();
-        Box::pin(std::future::ready(Err(PeerError { node: to, why })))
+        Box::pin(std::future::ready(Err(PeerError::no_peers(to))))
     }
 }
 
@@ -114,8 +86,7 @@ impl Peers for NoPeers {
         _: ask::What,
         _: Duration,
     ) -> BoxFuture<'static, Result<reply::What, PeerError>> {
-        let why = "this node has no peers".to_owned();
-        Box::pin(std::future::ready(Err(PeerError { node, why })))
+        Box::pin(std::future::ready(Err(PeerError::no_peers(node))))
     }
 }
 

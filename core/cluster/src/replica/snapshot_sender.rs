@@ -265,10 +265,7 @@ impl OutgoingSnapshot {
                         return Ok(SnapshotSent::Installed(vote));
                     }
                     if !answer.failed.is_empty() {
-                        return Err(PeerError {
-                            node: to,
-                            why: answer.failed,
-                        });
+                        return Err(PeerError::other(to, answer.failed));
                     }
                     offer.resume = answer.earlier.filter(|at| self.has_log_after(at));
                     if let Some(at) = offer.resume.filter(|_| answer.earlier_installed) {

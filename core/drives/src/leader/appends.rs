@@ -16,7 +16,7 @@ use minikv_cluster::group::Group;
 use minikv_proto::append::{self, ChoosePack, Offer, command::What};
 use minikv_proto::entry::{Nothing, OpenPack, change_packs::Change};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
-use minikv_state::packs::appends;
+use minikv_state::command;
 use minikv_state::read::{self, AppendState, StoredPack};
 use minikv_storage::drive::{AppendedRun, FragmentRange, PAGE_BLOCK_BYTES};
 use minikv_storage::engine::unreadable;
@@ -133,7 +133,7 @@ impl Packer {
             pack: Some(pack),
             full_len: self.node.limits.pack_bytes,
         });
-        let Done::Stage(entry) = commit(group, appends::command(vshard, open)).await? else {
+        let Done::Stage(entry) = commit(group, command::append(vshard, open)).await? else {
             return Err(unavailable("opening a pack returned no ID"));
         };
         let pack = read::pack(&*group.replica.view(), vshard, PackId(entry)).map_err(unreadable)?;
@@ -156,7 +156,7 @@ impl Packer {
         if let Some(found) = appendable.await? {
             self.check_for_lost_runs(group, &found.pack).await?;
             let pack = Some(id.to_row());
-            let close = appends::command(vshard, What::Close(append::Close { pack, revoke }));
+            let close = command::append(vshard, What::Close(append::Close { pack, revoke }));
             match group.propose_idempotent(close).await? {
                 ApplyResult::Done(_) => {}
                 ApplyResult::TryAgain(TryAgain::NotYet) => return Ok(None),

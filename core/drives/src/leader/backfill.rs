@@ -16,7 +16,8 @@ use minikv_base::types::content::Content;
 use minikv_cluster::group::Group;
 use minikv_proto::entry::{Backfill, Nothing, change_packs::Change};
 use minikv_proto::packs::{RecordPlacers, command::What};
-use minikv_state::packs::{self, MAX_BACKFILLED};
+use minikv_state::command;
+use minikv_state::packs::MAX_BACKFILLED;
 use minikv_state::{keys, read};
 use minikv_storage::engine::{EngineError, View, unreadable};
 
@@ -50,7 +51,7 @@ impl Packer {
         if self.node.has_pack_commands()
             && !read::records_placers(&*group.replica.view()).map_err(unreadable)?
         {
-            commit(group, packs::command(What::RecordPlacers(RecordPlacers {}))).await?;
+            commit(group, command::pack(What::RecordPlacers(RecordPlacers {}))).await?;
         }
         Ok(())
     }

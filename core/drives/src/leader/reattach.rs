@@ -18,6 +18,7 @@ use minikv_base::ids::{DriveId, PackId, VShard};
 use minikv_base::types::KvError;
 use minikv_base::types::content::payload_of_row;
 use minikv_cluster::group::Group;
+use minikv_cluster::pack::FragmentError;
 use minikv_proto::entry::{self as wire, change_packs::Change};
 use minikv_proto::packs::InlineRun;
 use minikv_proto::row::{self, DriveState};
@@ -344,7 +345,7 @@ impl Packer {
             let mut bytes = Vec::new();
             for part in pack.layout.locate(offset..offset + run.len) {
                 match self.node.drives().read_part(pack, part).await {
-                    Err(DriveError::Damaged(_)) => break,
+                    Err(FragmentError::Damaged(_)) => break,
                     read => bytes.extend_from_slice(&read.map_err(drive_failed)?),
                 }
             }

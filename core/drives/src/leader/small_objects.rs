@@ -29,7 +29,8 @@ use minikv_cluster::chunk::get;
 use minikv_cluster::group::Group;
 use minikv_cluster::store::ReadItemError;
 use minikv_proto::packs::{AttachInline, InlineRun, command::What};
-use minikv_state::packs::{self, MAX_ATTACHED};
+use minikv_state::command;
+use minikv_state::packs::MAX_ATTACHED;
 use minikv_state::read::{self, InlineRow};
 use minikv_storage::drive::PackTrailer;
 use minikv_storage::engine::{EngineError, unreadable};
@@ -356,7 +357,7 @@ pub(super) async fn attach_inline(
                 pack: Some(pack.to_row()),
                 runs: runs.to_vec(),
             };
-            commit(group, packs::command(What::AttachInline(attach)))
+            commit(group, command::pack(What::AttachInline(attach)))
         });
         try_join_all(entries).await?;
     }

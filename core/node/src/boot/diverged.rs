@@ -95,8 +95,8 @@ pub(crate) async fn check_receiver(
         offer.vote,
         last_entry_of(&offer.manifest),
     ) else {
-        let why = "the history of the snapshot is not available".to_owned();
-        return Err(PeerError { node, why });
+        let why = "the history of the snapshot is not available";
+        return Err(PeerError::other(node, why));
     };
     let request = request::What::CheckHistory(CheckHistory {
         group: u32::from(group.id.0),

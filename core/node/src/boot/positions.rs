@@ -100,10 +100,7 @@ pub(crate) fn report(inner: &Inner, request: &ReadPositions) -> Positions {
 }
 
 fn unexpected(node: NodeId) -> PeerError {
-    PeerError {
-        node,
-        why: "unexpected response".to_owned(),
-    }
+    PeerError::other(node, "unexpected response")
 }
 
 pub(super) async fn request(

@@ -233,10 +233,7 @@ async fn ask(
     let node = NodeId(node);
     match &host.peers {
         Some(peers) => peers.ask(node, GroupId::DIRECTORY, what, timeout).await,
-        None => Err(PeerError {
-            node,
-            why: "this node has no peers".to_owned(),
-        }),
+        None => Err(PeerError::no_peers(node)),
     }
 }
 

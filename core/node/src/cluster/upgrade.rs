@@ -402,10 +402,7 @@ async fn version_of(
     if node == host.identity.node {
         return self::keep(host, keep).await;
     }
-    let failed = |why: &str| PeerError {
-        node,
-        why: why.to_owned(),
-    };
+    let failed = |why: &str| PeerError::other(node, why);
     let Some(peers) = &host.peers else {
         return Err(failed("this node has no peers").into());
     };

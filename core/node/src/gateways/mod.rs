@@ -24,13 +24,14 @@ use std::time::Duration;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::directory::secrets;
+use minikv_cluster::replica::peers::PeerFailure;
 use minikv_cluster::replica::peers::{PeerError, Peers};
 use minikv_proto::drive::ask::What as DriveAsk;
 use minikv_proto::peer::{self, ask, reply};
 use minikv_state::cluster_version::ClusterVersion;
+use minikv_state::command::Command;
 use minikv_state::entry::{self, Body};
 use minikv_state::identity;
-use minikv_state::packs::appends;
 use parking_lot::{Mutex, RwLock};
 
 use super::Node;
@@ -75,8 +76,8 @@ impl GatewayTokens {
 /// Why a node does not serve a gateway.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum NotServed {
-    /// A retry may succeed shortly. Gateways recognize it by its text.
-    #[error("this node does not know the gateway yet")]
+    /// A retry may succeed shortly.
+    #[error("the gateway is not known yet")]
     NotKnownYet,
     #[error(
         "the token that this gateway joined with was revoked; run `minikv cluster token --role gateway` on a node to create a new one"
@@ -205,8 +206,8 @@ impl Gateways {
     fn note_response(&self, node: NodeId, error: Option<&PeerError>) {
         let mut nodes = self.is_pending.lock();
         let is_pending = nodes.entry(node).or_default();
-        *is_pending = error
-            .is_some_and(|error| *is_pending || error.why == NotServed::NotKnownYet.to_string());
+        *is_pending =
+            error.is_some_and(|error| *is_pending || error.kind == PeerFailure::UnknownGateway);
     }
 
     /// On a gateway: records the gateways that a node has reported.
@@ -261,9 +262,11 @@ fn serves_clients(group: GroupId, what: &ask::What) -> bool {
 /// Whether client requests propose this kind of entry. Excludes entries that only leaders, nodes
 /// and operators propose.
 fn is_of_clients(body: &Body) -> bool {
-    if let Body::PutOpaque(put) = body {
-        return identity::is_sign_in(put) || appends::is_lease(put);
-    }
+    let body = match Command::decode(body) {
+        Command::Released(Body::PutOpaque(put)) => return identity::is_sign_in(put),
+        Command::Released(body) => body,
+        newer => return newer.lease().is_some(),
+    };
     matches!(
         body,
         Body::OpenSession(_)

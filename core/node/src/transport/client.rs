@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use minikv_base::env::clock;
 use minikv_base::env::task::{self, JoinHandle};
 use minikv_base::ids::{GroupId, NodeId};
-use minikv_cluster::replica::peers::{PeerError, Peers};
+use minikv_cluster::replica::peers::{PeerError, PeerFailure, Peers};
 use minikv_proto::control;
 use minikv_proto::peer::{self, ask, message::Content, reply};
 use minikv_state::cluster_version::ClusterVersion;
@@ -85,12 +85,12 @@ impl Peers for TransportPeers {
         }
         Box::pin(async move {
             if !inner.may_ask(group, &what) {
-                return Err(error(to, NOT_CONFIRMED));
+                return Err(PeerError::other(to, NOT_CONFIRMED));
             }
             if matches!(what, ask::What::Append(_) | ask::What::Install(_))
                 && inner.replication_guard.holds(to, group)
             {
-                return Err(error(to, NOT_CONFIRMED));
+                return Err(PeerError::other(to, NOT_CONFIRMED));
             }
             let sample_start = round_trips::is_sample(&what).then(clock::now);
             let response = inner.call(to, group, Request::Peer(what), timeout).await?;
@@ -99,7 +99,7 @@ impl Peers for TransportPeers {
             }
             match response {
                 Response::Peer(what) => Ok(what),
-                Response::Control(_) => Err(error(to, "unexpected response")),
+                Response::Control(_) => Err(PeerError::other(to, "unexpected response")),
             }
         })
     }
@@ -116,23 +116,16 @@ impl Peers for TransportPeers {
                 && let Ok(group) = u16::try_from(history.group)
                 && inner.replication_guard.holds(to, GroupId(group))
             {
-                return Err(error(to, NOT_CONFIRMED));
+                return Err(PeerError::other(to, NOT_CONFIRMED));
             }
             match inner
                 .call(to, GroupId(0), Request::Control(request), timeout)
                 .await?
             {
                 Response::Control(what) => Ok(what),
-                Response::Peer(_) => Err(error(to, "unexpected response")),
+                Response::Peer(_) => Err(PeerError::other(to, "unexpected response")),
             }
         })
-    }
-}
-
-fn error(node: NodeId, why: impl ToString) -> PeerError {
-    PeerError {
-        node,
-        why: why.to_string(),
     }
 }
 
@@ -155,7 +148,9 @@ impl Inner {
     ) -> Result<Response, PeerError> {
         let Some(transfer) = request.transfer() else {
             let response = clock::timeout(timeout, self.exchange(to, group, request, timeout));
-            return response.await.unwrap_or_else(|_| Err(error(to, TIMED_OUT)));
+            return response
+                .await
+                .unwrap_or_else(|_| Err(PeerError::other(to, TIMED_OUT)));
         };
         // In its own task, because nothing polls the reads of a download whose client has stalled.
         let inner = self.clone();
@@ -165,7 +160,7 @@ impl Inner {
                 .await
         }));
         let response = (&mut sending.0).await;
-        response.unwrap_or_else(|failure| Err(error(to, failure)))
+        response.unwrap_or_else(|failure| Err(PeerError::other(to, failure)))
     }
 
     /// Sends a request through its window, and again for as long as the peer is busy.
@@ -176,19 +171,23 @@ impl Inner {
         request: Request,
         timeout: Duration,
     ) -> Result<Response, PeerError> {
-        let mut why = TIMED_OUT;
+        let mut was_busy = false;
         let exchanges = async {
             loop {
                 let within = timeout * TRANSFER_PATIENCE;
                 match self.exchange(to, group, request.clone(), within).await {
-                    Err(error) if error.is_busy() => why = PeerError::BUSY,
+                    Err(error) if error.is_busy() => was_busy = true,
                     response => return response,
                 }
                 clock::sleep(BUSY_DELAY).await;
             }
         };
         let response = self.windows.run((to, transfer), timeout, exchanges).await;
-        response.unwrap_or_else(|_| Err(error(to, why)))
+        match response {
+            Ok(response) => response,
+            Err(_) if was_busy => Err(PeerError::new(to, PeerFailure::Busy)),
+            Err(_) => Err(PeerError::other(to, TIMED_OUT)),
+        }
     }
 
     /// Sends a request once. The peer gives up after `within`; the caller sets its own timeout.
@@ -216,12 +215,15 @@ impl Inner {
         }));
         let deadline = clock::now() + within;
         let sent = self.send(to, lane, &mut message, envelope.as_deref(), deadline);
-        sent.await.map_err(|not_sent| error(to, not_sent))?;
+        sent.await
+            .map_err(|not_sent| PeerError::other(to, not_sent))?;
         drop((message, envelope));
         match response.await {
-            Ok(Response::Peer(reply::What::Failed(failed))) => Err(error(to, failed.why)),
+            Ok(Response::Peer(reply::What::Failed(failed))) => {
+                Err(PeerError::from_wire(to, failed.why))
+            }
             Ok(response) => Ok(response),
-            Err(_) => Err(error(to, "this node is shutting down")),
+            Err(_) => Err(PeerError::other(to, "this node is shutting down")),
         }
     }
 }

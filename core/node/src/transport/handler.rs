@@ -7,7 +7,7 @@ use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::net::TrafficClass;
 use minikv_base::env::task;
 use minikv_base::ids::NodeId;
-use minikv_cluster::replica::peers::PeerError;
+use minikv_cluster::replica::peers::PeerFailure;
 use minikv_proto::peer::{self, message::Content};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
@@ -50,7 +50,7 @@ impl Inner {
 
     fn reject_as_busy(&self, question: &PeerRequest) {
         let mut message = self.message(question.number, question.boot);
-        let what = Some(peer_requests::failed(PeerError::BUSY));
+        let what = Some(peer_requests::failed(PeerFailure::Busy.to_wire(self.node)));
         message.content = Some(Content::Reply(peer::Reply { what }));
         let (to, bytes) = (question.from.0, message.encode_to_vec().into());
         if let Err(error) = self.net.send(to, TrafficClass::Log, bytes) {

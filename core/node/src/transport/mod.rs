@@ -47,6 +47,7 @@ use minikv_base::env::{clock, task};
 use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::cluster_cache::ClusterCache;
 use minikv_cluster::group::registry::Registry;
+use minikv_cluster::replica::peers::PeerFailure;
 use minikv_cluster::replica::peers::Peers;
 use minikv_proto::control;
 use minikv_proto::peer::{self, ask, message::Content, reply};
@@ -390,7 +391,9 @@ impl Inner {
         let needed = self.cluster_cache.version();
         let refused = match self.gateways.greeted(from, greet, needed) {
             Ok(()) => String::new(),
-            Err(error @ NotServed::NotKnownYet) => return peer_requests::failed(error),
+            Err(NotServed::NotKnownYet) => {
+                return peer_requests::failed(PeerFailure::UnknownGateway.to_wire(self.node));
+            }
             Err(error) => error.to_string(),
         };
         reply::What::Greeted(peer::Greeted {

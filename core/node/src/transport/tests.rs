@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use futures::future::BoxFuture;
 use minikv_base::ids::GroupId;
-use minikv_cluster::replica::peers::PeerError;
+use minikv_cluster::replica::peers::PeerFailure;
 use minikv_proto::control;
 
 use super::*;
@@ -283,7 +283,7 @@ fn transfer_is_resent_to_a_busy_peer() {
         let what = ask::What::StoreFrame(Default::default());
         let timeout = Duration::from_secs(2);
         let stored = task::spawn(transport.peers().ask(NodeId(2), GroupId(1), what, timeout));
-        let busy = || peer_requests::failed(PeerError::BUSY);
+        let busy = || peer_requests::failed(PeerFailure::Busy.to_wire(NodeId(2)));
         for what in [busy(), busy(), reply::What::FrameStored(Default::default())] {
             clock::sleep(Duration::from_millis(150)).await;
             let number = net.sent.lock().pop().unwrap().1.number;
@@ -313,7 +313,7 @@ fn node_rejects_transfers_beyond_its_budget_and_still_serves_raft() {
         };
         let rejected = || {
             let is_busy = |(_, sent): &(_, peer::Message)| {
-                let what = Some(peer_requests::failed(PeerError::BUSY));
+                let what = Some(peer_requests::failed(PeerFailure::Busy.to_wire(NodeId(2))));
                 sent.content == Some(Content::Reply(peer::Reply { what }))
             };
             net.sent.lock().drain(..).filter(is_busy).count()

@@ -13,90 +13,27 @@
 //!
 //! Elsewhere: the state of such a pack (`read::appends`), the files (`storage::drive::append`).
 
-use bytes::Bytes;
 use minikv_base::ids::{DriveId, PackId, StageId, VShard};
 use minikv_base::types::Refusal;
-use minikv_base::types::content::{ChunkRun, Copies, Malformed, vshard_of};
+use minikv_base::types::content::{ChunkRun, Malformed, vshard_of};
 use minikv_proto::append::{self, command::What, take_lease};
-use minikv_proto::{entry as wire, row};
+use minikv_proto::row;
 use minikv_storage::drive::{AppendedRun, PackLayout};
-use prost::Message;
 
 use super::PackRow;
 use crate::apply_context::{ApplyContext, Stop, unsupported};
 use crate::apply_result::{Done, TryAgain};
+use crate::command::AppendedFiles;
 use crate::content::of_row;
-use crate::entry::Body;
 use crate::keys;
 use crate::read::{AppendState, append_state, committed_blocks};
 use crate::write_set::damaged;
 
-/// A `PutOpaque` with this table carries an `append::Command`. No row has such a table.
-pub const TABLE: u32 = 256;
 /// The most `appendable` rows of one shard.
 pub const MAX_APPENDABLE: usize = 128;
 
-pub fn command(vshard: VShard, what: What) -> Body {
-    let command = append::Command {
-        vshard: vshard.0.into(),
-        what: Some(what),
-    };
-    Body::PutOpaque(wire::PutOpaque {
-        table: TABLE,
-        key: Bytes::new(),
-        value: Some(command.encode_to_vec().into()),
-        revision: 0,
-    })
-}
-
-fn decode(put: &wire::PutOpaque) -> Option<append::Command> {
-    let value = put.value.clone().filter(|_| put.table == TABLE)?;
-    append::Command::decode(value).ok()
-}
-
-/// Whether the entry does nothing but lease a pack, which any writer may do.
-pub fn is_lease(put: &wire::PutOpaque) -> bool {
-    decode(put).is_some_and(|command| matches!(command.what, Some(What::Lease(_))))
-}
-
-/// The stage that the entry opens together with a lease, if it does.
-pub fn opened_stage(put: &wire::PutOpaque) -> Option<wire::OpenStage> {
-    match decode(put)?.what? {
-        What::Lease(append::TakeLease {
-            stage: Some(take_lease::Stage::Open(open)),
-            ..
-        }) => Some(open),
-        _ => None,
-    }
-}
-
-/// What a claim lists as its copies if the run was appended: no chunks, the block at which the files
-/// now end, and for each drive the CRC64 of its whole file.
-pub fn acknowledgments(end: u32, files: impl IntoIterator<Item = (DriveId, u64)>) -> Vec<Copies> {
-    let files = files.into_iter().map(|(drive, crc64)| (drive.0, crc64));
-    vec![Copies {
-        first: end,
-        count: 0,
-        holders: files.collect(),
-    }]
-}
-
-/// Whether these are `acknowledgments`.
-pub fn are_acknowledgments(copies: &[Copies]) -> bool {
-    matches!(copies, [only] if only.count == 0)
-}
-
-/// The `acknowledgments` of a claim, if it has any.
-pub(crate) fn acknowledgments_of(staged: &wire::Staged) -> Option<&wire::Copies> {
-    match &staged.copies[..] {
-        [only] if only.count == 0 => Some(only),
-        _ => None,
-    }
-}
-
 impl ApplyContext<'_> {
-    pub(crate) fn change_appendable(&mut self, put: &wire::PutOpaque) -> Result<Done, Stop> {
-        let command = decode(put).ok_or(Malformed("command for an appendable pack"))?;
+    pub(crate) fn change_appendable(&mut self, command: append::Command) -> Result<Done, Stop> {
         let vshard = vshard_of(command.vshard)?;
         if !self.is_packing(vshard)? {
             return Err(TryAgain::StalePlacement.into());
@@ -195,7 +132,7 @@ impl ApplyContext<'_> {
     pub(crate) fn commit_append(
         &mut self,
         run: &ChunkRun,
-        acks: &wire::Copies,
+        files: &AppendedFiles,
     ) -> Result<(), Stop> {
         let (vshard, stale) = (run.vshard, TryAgain::StalePlacement);
         let id = self.leased_by(vshard, run.stage)?.ok_or(stale.clone())?;
@@ -204,7 +141,7 @@ impl ApplyContext<'_> {
         };
         let layout = of_row(PackLayout::of_row(pack.row.layout.as_ref()))?;
         let appended = AppendedRun::new(&layout, committed_blocks(&pack.row, &layout), run.len);
-        if u64::from(acks.first) != appended.blocks().end {
+        if u64::from(files.end_block) != appended.blocks().end {
             return Err(stale.into());
         }
         let layout = appended.pack_layout();
@@ -212,9 +149,9 @@ impl ApplyContext<'_> {
         pack.row.live += run.len;
         for at in 0..pack.row.slots.len() {
             let before = pack.row.slots[at];
-            let mut files = acks.nodes.iter().zip(&acks.lives);
-            let ack = files.find(|(drive, _)| before.current.is_some_and(|to| to.drive == **drive));
-            let crc64 = *ack.ok_or(stale.clone())?.1;
+            let drive = before.current.map(|to| DriveId(to.drive));
+            let acknowledged = drive.and_then(|drive| files.crc64.get(&drive));
+            let crc64 = *acknowledged.ok_or(stale.clone())?;
             // This records the new length of the file.
             self.set_current(&mut pack, at, before.current)?;
             pack.row.slots[at] = row::Slot { crc64, ..before };

@@ -36,34 +36,19 @@ mod moves;
 mod placers;
 pub mod tolerance;
 
-use bytes::Bytes;
 pub use extents::{MAX_ATTACHED, MAX_RELEASED_PACKED};
 pub use loose::MAX_BACKFILLED;
 use minikv_base::ids::{DriveId, PackId, VShard};
 use minikv_base::types::content::{Malformed, vshard_of};
 use minikv_proto::entry::change_packs::Change;
-use minikv_proto::packs::{Command, command::What};
+use minikv_proto::packs::command::What;
 use minikv_proto::{entry as wire, row};
 use minikv_storage::drive::PackLayout;
-use prost::Message;
 
 use super::apply_context::{ApplyContext, Stop, unsupported};
 use super::apply_result::{Done, TryAgain};
 use super::content::of_row;
-use super::entry::Body;
 use super::keys;
-
-/// A `PutOpaque` with this table carries a `packs::Command`. No row has such a table.
-pub const COMMAND_TABLE: u32 = 257;
-
-pub fn command(what: What) -> Body {
-    Body::PutOpaque(wire::PutOpaque {
-        table: COMMAND_TABLE,
-        key: Bytes::new(),
-        value: Some(Command { what: Some(what) }.encode_to_vec().into()),
-        revision: 0,
-    })
-}
 
 /// A pack's row while an entry changes it.
 struct PackRow {
@@ -100,12 +85,10 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(crate) fn pack_command(&mut self, put: &wire::PutOpaque) -> Result<Done, Stop> {
-        let command = Command::decode(put.value.clone().unwrap_or_default()).ok();
-        match command.and_then(|command| command.what) {
-            Some(What::RecordPlacers(_)) => self.record_placers(),
-            Some(What::AttachInline(attach)) => self.attach_inline(&attach),
-            None => Err(Malformed("command for packs").into()),
+    pub(crate) fn pack_command(&mut self, what: What) -> Result<Done, Stop> {
+        match what {
+            What::RecordPlacers(_) => self.record_placers(),
+            What::AttachInline(attach) => self.attach_inline(&attach),
         }
     }
 

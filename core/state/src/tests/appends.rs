@@ -13,9 +13,10 @@ use super::pack_helpers::{DROP, NOT_YET, OK, SHARD, STALE, Shard};
 use super::world::sized;
 use crate::apply_result::{ApplyResult, Done};
 use crate::cluster_version::{ClusterVersion, needed_by};
+use crate::command::{self, AppendedFiles, Command, Evidence};
 use crate::entry::{self, Body};
 use crate::keys;
-use crate::packs::appends::{self, MAX_APPENDABLE, acknowledgments};
+use crate::packs::appends::MAX_APPENDABLE;
 use crate::read::{self, AppendState, FileVerdict};
 
 const DRIVES: [u64; 3] = [11, 12, 13];
@@ -33,7 +34,7 @@ impl Shard {
             pack: Some(pack),
             full_len: 10 * ROW,
         };
-        appends::command(SHARD, What::Open(open))
+        command::append(SHARD, What::Open(open))
     }
 
     fn open_appendable(&mut self) -> PackId {
@@ -65,7 +66,11 @@ impl Shard {
         let staged = Staged {
             stage,
             run: self.run_of(stage, len),
-            copies: acknowledgments(end, files),
+            copies: Evidence::Drives(AppendedFiles {
+                end_block: end,
+                crc64: files.collect(),
+            })
+            .into_copies(),
         };
         Body::Put(wire::Put {
             target: self.w.target(self.bucket, &self.keys[key]),
@@ -88,7 +93,7 @@ impl Shard {
     fn close(&mut self, pack: PackId, revoke: bool) -> ApplyResult {
         let pack = Some(pack.to_row());
         let close = What::Close(append::Close { pack, revoke });
-        self.w.answer(appends::command(SHARD, close))
+        self.w.answer(command::append(SHARD, close))
     }
 
     fn abandon(&mut self, stage: StageId) {
@@ -117,7 +122,7 @@ fn lease_command(pack: PackId, blocks: u64, stage: take_lease::Stage) -> Body {
         blocks,
         stage: Some(stage),
     };
-    appends::command(SHARD, What::Lease(lease))
+    command::append(SHARD, What::Lease(lease))
 }
 
 #[test]
@@ -326,7 +331,7 @@ fn malformed_command_is_rejected() {
         Some(Bytes::from_static(b"\x08\x4d")),
     ] {
         let put = wire::PutOpaque {
-            table: appends::TABLE,
+            table: 256,
             value,
             ..wire::PutOpaque::default()
         };
@@ -368,11 +373,11 @@ fn golden_rows_and_entries_of_appendable_packs() {
         ("append_open", s.opening_appendable(&DRIVES)),
         ("append_lease", s.leasing(pack, 300, 0)),
         ("append_lease_existing", lease_command(pack, 300, existing)),
-        ("append_close", appends::command(SHARD, What::Close(close))),
+        ("append_close", command::append(SHARD, What::Close(close))),
     ];
     for (name, body) in &commands {
         assert_eq!(needed_by(body), ClusterVersion(13));
-        let is_lease = matches!(body, Body::PutOpaque(put) if appends::is_lease(put));
+        let is_lease = Command::decode(body).lease().is_some();
         assert_eq!(is_lease, name.contains("lease"));
     }
     check_bodies(commands);

@@ -12,9 +12,10 @@ use super::golden_cluster::check_bodies;
 use super::pack_helpers::{DROP, OK, SHARD, Shard};
 use crate::apply_result::{ApplyResult, Done};
 use crate::cluster_version::{ClusterVersion, needed_by};
+use crate::command;
 use crate::entry::Body;
+use crate::keys;
 use crate::read::{self, FileVerdict, InlineRow};
-use crate::{keys, packs};
 
 const DRIVES: [u64; 3] = [11, 12, 13];
 
@@ -33,7 +34,7 @@ fn runs_of(rows: &[InlineRow]) -> Vec<InlineRun> {
 }
 
 fn attaching(pack: PackId, runs: Vec<InlineRun>) -> Body {
-    packs::command(What::AttachInline(AttachInline {
+    command::pack(What::AttachInline(AttachInline {
         vshard: SHARD.0.into(),
         pack: Some(pack.to_row()),
         runs,
@@ -41,7 +42,7 @@ fn attaching(pack: PackId, runs: Vec<InlineRun>) -> Body {
 }
 
 fn recording() -> Body {
-    packs::command(What::RecordPlacers(RecordPlacers {}))
+    command::pack(What::RecordPlacers(RecordPlacers {}))
 }
 
 impl Shard {

@@ -16,9 +16,10 @@ use super::transactions::{erase, finish, prepare, txn, write};
 use super::world::*;
 use crate::apply_result::{ApplyResult, Done};
 use crate::cluster_version::{ClusterVersion, needed_by};
+use crate::command::build_key_index;
 use crate::entry::Body;
 use crate::intent::TxnState;
-use crate::key_index::{build_command, is_complete};
+use crate::key_index::is_complete;
 use crate::keys;
 use crate::list_page::{GroupListing, shorten};
 use crate::read::{Decisions, Lookup};
@@ -26,7 +27,7 @@ use crate::transact::MAX_INLINE_PUTS;
 
 fn indexed_world() -> World {
     let mut w = World::new();
-    assert_eq!(w.done(build_command()), Done::More(false));
+    assert_eq!(w.done(build_key_index()), Done::More(false));
     w
 }
 
@@ -87,7 +88,7 @@ fn index_is_built_in_steps_between_writes() {
     let b = w.bucket(1, Versioning::Off);
     (0..2_000).for_each(|n| _ = w.put(b, &format!("{n}"), "x"));
     let mut steps = 0;
-    while w.done(build_command()) == Done::More(true) {
+    while w.done(build_key_index()) == Done::More(true) {
         assert!(!is_complete(&w.rows).unwrap());
         steps += 1;
         for n in 0..40 {
@@ -106,7 +107,7 @@ fn index_is_built_in_steps_between_writes() {
         2_000
     );
     let rows = w.rows.clone();
-    assert_eq!(w.done(build_command()), Done::More(false));
+    assert_eq!(w.done(build_key_index()), Done::More(false));
     assert!(w.rows == rows);
     w.check();
 }
@@ -221,7 +222,7 @@ fn delete_markers_and_seeks_bound_a_page() {
     );
     assert_eq!(all_items(&w, folders, usize::MAX).len(), 500);
 
-    while w.done(build_command()) == Done::More(true) {}
+    while w.done(build_key_index()) == Done::More(true) {}
     let top = listing(b, request("", "/", 1000));
     let page = known(&top, top.read(&w.rows).unwrap());
     assert!(page.truncated && page.items.is_empty());
@@ -252,7 +253,7 @@ fn long_entry_of_puts_applies_only_once_the_index_has_begun() {
     };
     let too_long = Refusal::Unsupported("more than 64 checks and writes in one group".into());
     assert_eq!(propose(&mut w, 65), ApplyResult::Refused(too_long.clone()));
-    w.done(build_command());
+    w.done(build_key_index());
     assert!(matches!(
         propose(&mut w, MAX_INLINE_PUTS),
         ApplyResult::Done(_)
@@ -294,8 +295,8 @@ fn golden_rows_and_entries_of_cluster_version_15() {
         complete: false,
     };
     check_row("key_index", keys::key_index(), &progress);
-    assert_eq!(needed_by(&build_command()), ClusterVersion(15));
-    check_bodies([("build_key_index", build_command())]);
+    assert_eq!(needed_by(&build_key_index()), ClusterVersion(15));
+    check_bodies([("build_key_index", build_key_index())]);
 
     let mut w = indexed_world();
     let b = w.bucket(7, Versioning::Enabled);
