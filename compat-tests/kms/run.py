@@ -257,7 +257,24 @@ def killed_key_command_loses_no_key(lab: Lab) -> None:
     assert not lab.files_with(lab.master_keys(store.ring()))
 
 
+def vault_is_configured_by_a_file_or_by_flags(lab: Lab) -> None:
+    settings = {name.removeprefix("MINIKV_").lower().replace("_", "-"): value for name, value in lab.vault.with_token.items()}
+    lines = [f"{key} = '{value}'" for key, value in settings.items()]
+    (lab.home / "minikv.toml").write_text("\n".join(["data-dir = 'single'", "auto-encryption = true", *lines]))
+    store = Store(lab, "single", "--config", "minikv.toml").restart({})
+    assert store.put("automatic")["ServerSideEncryption"] == "aws:kms"
+    lab.vault.shell("minikv key rotate --config minikv.toml", lab.environment)
+    keys = lab.master_keys(store.ring())
+    assert len(keys) == 2 and not lab.files_with(keys)
+
+    store.arguments = ["--data-dir", "single"]
+    store.restart({}).assert_locked("automatic")
+    store.arguments += [f"--{key}={value}" for key, value in settings.items()]
+    store.restart({}).reads("automatic")
+
+
 TESTS = [
+    vault_is_configured_by_a_file_or_by_flags,
     store_moves_to_vault_and_back_through_an_outage,
     broken_vault_never_causes_a_new_key,
     tokens_are_renewed_and_replaced,

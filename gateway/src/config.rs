@@ -3,8 +3,9 @@
 pub use minikv_model::config::{
     Config, ConfigError, Engine, Environment, Fsync, IpNetwork, Limits, ListenAddr, LoadedConfig,
     LogFormat, MinioPolicyDialect, Secret, ServerRole, SettingOrigin, StoreConfig, Telemetry,
-    TlsMode, User, load,
+    TlsMode, User,
 };
+pub use minikv_model::release_0_4::load;
 
 #[deprecated(note = "use `ServerRole`")]
 pub use self::ServerRole as Role;
@@ -124,7 +125,8 @@ pub mod role {
 }
 
 pub mod settings {
-    pub use minikv_model::config::settings::{SECTIONS, Setting, settings};
+    pub use minikv_model::config::settings::{SECTIONS, Setting};
+    pub use minikv_model::release_0_4::settings;
 }
 
 pub mod size {
@@ -132,7 +134,9 @@ pub mod size {
 }
 
 pub mod sources {
-    pub use minikv_model::config::sources::{ConfigArguments, LoadedConfig, data_dir, load};
+    pub use minikv_model::config::LoadedConfig;
+    pub use minikv_model::config::sources::{ConfigArguments, data_dir};
+    pub use minikv_model::release_0_4::load;
 
     #[deprecated(note = "use `ConfigArguments`")]
     pub type Given = ConfigArguments;

@@ -11,7 +11,7 @@ pub mod access {
 pub mod actions {
     pub use minikv_admin::http::actions::{Permission, is_of_tenant, of_all_tenants, of_route};
 
-    pub use crate::released_routes::{OF_ALL, OF_ROOT, ROUTES};
+    pub use crate::release_0_2::{OF_ALL, OF_ROOT, ROUTES};
 }
 
 pub mod audit {
@@ -88,7 +88,7 @@ pub mod console {
 pub mod declared {
     pub use minikv_admin::http::declared::{MAX_BYTES, PATH, export};
 
-    pub use crate::released_apply::{AppliedChanges, apply};
+    pub use crate::release_0_3::{AppliedChanges, apply};
 }
 
 pub mod demo {

@@ -1,6 +1,8 @@
 //! Listeners, TLS, startup and shutdown.
 
-pub use minikv_server::{ServeError, run, run_in};
+pub use minikv_server::ServeError;
+
+pub use crate::release_0_4::serve::{run, run_in};
 
 pub mod admission {
     pub use minikv_server::admission::{AdmissionSlot, RequestLimiter};
@@ -164,11 +166,15 @@ pub mod node_options {
 }
 
 pub mod offline {
-    pub use minikv_server::offline::{OfflineServer, OfflineServerError, serve};
+    pub use minikv_server::offline::{OfflineServer, OfflineServerError};
+
+    pub use crate::release_0_4::serve::offline as serve;
 }
 
 pub mod reload {
-    pub use minikv_server::reload::{Hangups, ReadAgain, Reload};
+    pub use minikv_server::reload::Hangups;
+
+    pub use crate::release_0_4::serve::{ReadAgain, Reload};
 }
 
 pub mod s3_port {
@@ -243,7 +249,9 @@ pub mod holder {
 
 #[deprecated(note = "use `offline`")]
 pub mod stopped {
-    pub use minikv_server::offline::{OfflineServer, OfflineServerError, serve};
+    pub use minikv_server::offline::{OfflineServer, OfflineServerError};
+
+    pub use crate::release_0_4::serve::offline as serve;
 
     #[deprecated(note = "use `OfflineServerError`")]
     pub use self::OfflineServerError as StoppedError;

@@ -42,6 +42,7 @@ mod process;
 mod quota;
 mod rate_limits;
 mod recover;
+mod release_0_4;
 mod replication;
 mod rewind;
 mod secrets;

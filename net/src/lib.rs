@@ -34,7 +34,7 @@ mod join;
 mod peer;
 mod queue;
 mod relay;
-mod renamed;
+mod release_0_3;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -65,7 +65,7 @@ use parking_lot::{Mutex, RwLock};
 use peer::{Opening, Peer};
 use queue::{EnqueueError, QueuedMessage};
 #[allow(deprecated, reason = "keeps released paths")]
-pub use renamed::{Admission, Link, Network};
+pub use release_0_3::{Admission, Link, Network};
 use rustls::pki_types::CertificateDer;
 use tls::Tls;
 use tokio::net::TcpListener;

@@ -1,4 +1,4 @@
-//! The released names of renamed types. They keep programs that use them compiling.
+//! The names that these types had in release 0.3.
 
 #[deprecated(note = "use `JoinAdmission`")]
 pub use crate::JoinAdmission as Admission;

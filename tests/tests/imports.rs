@@ -47,9 +47,10 @@ fn imports_follow_the_documented_order() {
         for file in files(&src, "rs") {
             let path = file.strip_prefix(&src).unwrap().to_str().unwrap();
             let module = path.split(['/', '.']).next().unwrap();
-            // `planted` and `skipped` serve tests, and `renamed` keeps released items.
+            // `planted` and `skipped` serve tests, and `release_*` keeps released items.
             if path.contains("test")
-                || ["lib", "mod", "planted", "renamed", "skipped"].contains(&module)
+                || module.starts_with("release_0")
+                || ["lib", "mod", "planted", "skipped"].contains(&module)
             {
                 continue;
             }
@@ -66,6 +67,35 @@ fn imports_follow_the_documented_order() {
                 }
             }
         }
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+/// Wrappers for released APIs may be exported, but nothing else may depend on them.
+#[test]
+fn production_code_does_not_import_the_wrappers_of_a_release() {
+    let mut violations = Vec::new();
+    for file in ["core", "gateway", "net"]
+        .iter()
+        .flat_map(|dir| files(&root().join(dir), "rs"))
+    {
+        let path = file.strip_prefix(root()).unwrap().to_str().unwrap();
+        if path.contains("test") || path.contains("release_0") {
+            continue;
+        }
+        let text = fs::read_to_string(&file).unwrap();
+        let is_import = |line: &&str| {
+            line.contains("release_0")
+                && !["mod ", "pub mod ", "pub use ", "//"]
+                    .iter()
+                    .any(|start| line.starts_with(start))
+        };
+        violations.extend(
+            text.lines()
+                .map(str::trim)
+                .filter(is_import)
+                .map(|line| format!("{path}: {line}")),
+        );
     }
     assert!(violations.is_empty(), "{violations:#?}");
 }

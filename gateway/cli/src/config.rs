@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use minikv_model::config::settings::settings;
+use minikv_model::config::values::SettingValues;
 use minikv_model::config::{Environment, example, load};
 
 use super::exit::Failure;
@@ -30,13 +31,11 @@ pub fn run(args: ConfigArgs, output: Output) -> Result<(), Failure> {
         ConfigCommand::Show(server) => server,
     };
     let loaded = load(&server.given(), &Environment::of_process())?;
-    let table = toml::Table::try_from(&loaded.config).unwrap_or_default();
-    let value_of = |path: &str| {
-        let value = match path.split_once('.') {
-            Some((section, key)) => table.get(section).and_then(|section| section.get(key)),
-            None => table.get(path),
-        };
-        value.map_or_else(|| "-".to_owned(), ToString::to_string)
+    let values = SettingValues::new(&loaded.config, &loaded.added);
+    let value_of = |path| {
+        values
+            .get(path)
+            .map_or_else(|| "-".to_owned(), ToString::to_string)
     };
     let rows: Vec<(&str, String, String)> = settings()
         .iter()

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use minikv_base::env::disk::RealDisk;
-use minikv_model::config::kms::{STATIC_KEY, VAULT_ADDR};
+use minikv_model::config::kms::{STATIC_KEY, VAULT_ADDR_NAMES};
 use minikv_model::config::{Environment, home, sources};
 use minikv_model::object::encryption::ring::RingError;
 use minikv_model::object::encryption::stored_ring::{StoredKey, StoredRing};
@@ -56,7 +56,7 @@ enum KeyCommand {
     },
     /// Encrypt the key ring with the configured KMS, or with the newest version of its key
     #[command(
-        after_help = "Examples:\n  minikv key protect\n\nSet MINIKV_VAULT_* or MINIO_KMS_SECRET_KEY for every server first, and for this command. A ring in plain text also gets a new version of each key."
+        after_help = "Examples:\n  minikv key protect\n\nConfigure Vault or MINIO_KMS_SECRET_KEY for every server first, and give this command the same variables or config file. A ring in plain text also gets a new version of each key."
     )]
     Protect {
         /// Use MINIO_KMS_SECRET_KEY although Vault is configured
@@ -81,6 +81,9 @@ struct KeyringArgs {
     /// Key ring file, if it is not in the data directory [env: MINIKV_KEYRING]
     #[arg(long, value_name = "FILE")]
     keyring: Option<PathBuf>,
+    /// The server's config file, for its data directory, key ring and Vault settings
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
 }
 
 impl KeyringArgs {
@@ -90,8 +93,26 @@ impl KeyringArgs {
             (None, Some(named)) => {
                 Some(home::expand("MINIKV_KEYRING", named.as_ref(), environment)?)
             }
+            (None, None) => self.in_config("keyring", environment)?,
             (flag, _) => flag.clone(),
         })
+    }
+
+    fn data_dir(&self, environment: &Environment) -> Result<PathBuf, Failure> {
+        let is_given =
+            self.data_dir.is_some() || environment.get_or_file("MINIKV_DATA_DIR")?.is_some();
+        match self.in_config("data-dir", environment)? {
+            Some(dir) if !is_given => Ok(dir),
+            _ => Ok(sources::data_dir(self.data_dir.as_deref(), environment)?),
+        }
+    }
+
+    /// As for other commands, MINIKV_CONFIG does not select the store.
+    fn in_config(&self, key: &str, environment: &Environment) -> Result<Option<PathBuf>, Failure> {
+        match &self.config {
+            Some(file) => Ok(sources::path_in_file(file, key, environment)?),
+            None => Ok(None),
+        }
     }
 
     /// Works while the server is running.
@@ -99,7 +120,7 @@ impl KeyringArgs {
         let path = match self.named(environment)? {
             Some(named) => named,
             None => {
-                let dir = sources::data_dir(self.data_dir.as_deref(), environment)?;
+                let dir = self.data_dir(environment)?;
                 keyring::path(&minikv_server::data_dir::locate(&dir)?, None)
             }
         };
@@ -114,7 +135,7 @@ impl KeyringArgs {
         if self.named(environment)?.is_some() {
             return Ok(());
         }
-        let dir = sources::data_dir(self.data_dir.as_deref(), environment)?;
+        let dir = self.data_dir(environment)?;
         let dir = minikv_server::data_dir::locate(&dir)?;
         let unreadable = |error: StartError| Failure::new(Exit::Failure, chain(&error));
         if let Some(version) = stored_version(&RealDisk, &dir).map_err(unreadable)?
@@ -132,7 +153,12 @@ impl KeyringArgs {
     }
 
     fn kms(&self, environment: &Environment) -> Result<Kms, Failure> {
-        Ok(Kms::new(environment, self.named(environment)?.as_deref())?)
+        let (config, keyring) = (self.config.as_deref(), self.named(environment)?);
+        Ok(Kms::new(sources::kms_settings(
+            config,
+            environment,
+            keyring.as_deref(),
+        )?)?)
     }
 
     async fn change(
@@ -144,7 +170,7 @@ impl KeyringArgs {
         if let Some(named) = self.named(environment)? {
             return kms.change(&named.into(), change).await.map_err(failed);
         }
-        let path = sources::data_dir(self.data_dir.as_deref(), environment)?;
+        let path = self.data_dir(environment)?;
         let data_dir = DataDir::of_stopped_node(&path, Access::Write).await?;
         let changed = kms
             .change(&keyring::file_in(&data_dir.root, None), change)
@@ -173,7 +199,7 @@ pub async fn run(args: KeyArgs, output: Output) -> Result<(), Failure> {
             };
             let key = key.ok_or_else(|| {
                 Failure::new(Exit::Config, "no KMS key is configured").fix(format!(
-                    "set {VAULT_ADDR} as for the server, or {STATIC_KEY} for a key ring in the data directory"
+                    "set {VAULT_ADDR_NAMES} as for the server, or {STATIC_KEY} for a key ring in the data directory"
                 ))
             })?;
             place.require_kms_support(environment)?;

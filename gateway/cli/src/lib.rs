@@ -75,7 +75,7 @@ mod rate_limits;
 mod rebalance;
 mod recover;
 mod recover_cluster;
-mod renamed;
+mod release_0_2;
 mod replication;
 mod rewind;
 mod server;

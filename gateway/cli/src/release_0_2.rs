@@ -1,5 +1,4 @@
-//! Public items of released versions that this crate no longer uses. They keep programs written
-//! against those versions compiling.
+//! Public items of release 0.2 that this crate no longer uses.
 
 use hyper::body::Incoming;
 use minikv_service::outbound::stall::ResponseBody;

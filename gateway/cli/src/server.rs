@@ -101,7 +101,15 @@ fn flags() -> impl Iterator<Item = &'static Setting> {
 }
 
 /// Settings whose values are generated, so they may begin with `-`.
-const PASTED: [&str; 3] = ["join", "root-access-key", "root-secret-key"];
+const PASTED: [&str; 7] = [
+    "join",
+    "root-access-key",
+    "root-secret-key",
+    "vault-token",
+    "vault-role-id",
+    "vault-secret-id",
+    "vault-kubernetes-token",
+];
 
 /// Rejects a flag in place of a value: `--root-secret-key $UNSET --data-dir=/srv` must not set a secret that anyone can guess.
 fn pasted_value(value: &str) -> Result<String, &'static str> {
@@ -193,7 +201,13 @@ fn value_name(path: &str) -> &'static str {
         "data-dir" => "DIR",
         "drives" => "DIR,...",
         "parity" | "groups" | "weight" => "N",
-        "apply" | "keyring" => "FILE",
+        "apply" | "keyring" | "vault-cacert" => "FILE",
+        path if path.ends_with("-file") => "FILE",
+        path if path.ends_with("-token") => "TOKEN",
+        path if path.ends_with("-id") => "ID",
+        path if path.ends_with("-mount") => "PATH",
+        "vault-addr" => "URL",
+        "vault-key" | "vault-namespace" | "vault-kubernetes-role" => "NAME",
         "advertise-addr" => "HOST:PORT",
         path if path.ends_with("-addr") => "ADDR",
         "tls-cert" | "tls-key" => "FILE",

@@ -11,4 +11,5 @@ pub mod auth;
 )]
 pub mod config;
 pub mod object;
-mod renamed;
+mod release_0_2;
+pub mod release_0_4;

@@ -1,5 +1,4 @@
-//! Public items of released versions that this crate no longer uses. They keep programs written
-//! against those versions compiling.
+//! Public items of release 0.2 that this crate no longer uses.
 
 use crate::auth::member::DirectoryUser;
 use crate::auth::policy::Policy;

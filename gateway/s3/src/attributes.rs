@@ -60,6 +60,8 @@ pub async fn get_object_attributes(
         customer_key: encryption::customer_key(call)?,
     };
     let found = ops::get_object_attributes(ctx, &call.caller, request).await?;
+    let version_id = found.reply.version.map(|name| found.client_id(name));
+    let found = found.reply;
 
     let mut document = Document::new("GetObjectAttributesResponse");
     if wants(Attribute::ETag) {
@@ -85,8 +87,8 @@ pub async fn get_object_attributes(
     if let Ok(date) = dates::http_date(found.modified_ms / 1_000).try_into() {
         out.insert(LAST_MODIFIED, date);
     }
-    if let Some(version) = found.version {
-        header(&mut out, "x-amz-version-id", &version.to_string());
+    if let Some(id) = &version_id {
+        header(&mut out, "x-amz-version-id", id);
     }
     Ok(S3Response::with_headers(
         GetObjectAttributesOutput::default(),

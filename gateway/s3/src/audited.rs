@@ -46,6 +46,8 @@ pub struct AuditedCaller {
     pub(super) deleted: Option<Arc<[Deletion]>>,
     /// The keys changed by a non-S3 call that affects several keys.
     changed: Vec<ChangedKey>,
+    /// Whether the call asked to keep the ID and time that a version had in another store.
+    pub(super) preserves_history: bool,
 }
 
 impl AuditedCaller {
@@ -56,6 +58,7 @@ impl AuditedCaller {
             named: None,
             deleted: (!deleted.is_empty()).then(|| deleted.into()),
             changed: Vec::new(),
+            preserves_history: false,
         }
     }
 
@@ -315,7 +318,10 @@ impl FinishedRequest {
         let mut record = Record {
             at_ms: now_ms,
             event_source: "s3.amazonaws.com",
-            event_name: who.map_or(self.api, |who| import::audit_name(&who.caller, self.api)),
+            event_name: match who {
+                Some(who) if who.preserves_history => import::audit_name(self.api),
+                _ => self.api,
+            },
             read_only: is_read(self.api),
             source: self.asked.address,
             user_agent: cut(text(self.asked.agent.as_ref())),

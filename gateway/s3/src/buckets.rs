@@ -23,7 +23,7 @@ pub async fn list_buckets(
     input: ListBucketsInput,
 ) -> Reply<ListBucketsOutput> {
     let mut out = HeaderMap::new();
-    if let Some(request) = call.caller.import().request() {
+    if let Some(request) = call.import() {
         ops::prepare_import(ctx, &call.caller, *request == ImportRequest::Check).await?;
         header(&mut out, import::HEADER, "ready");
     }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use minikv_model::auth::action::Action;
 use minikv_model::auth::caller::{Caller, RequestFacts};
+use minikv_model::object::import::ImportRequest;
 use minikv_service::ops::OpError;
 use minikv_service::store::payload::Payload;
 use parking_lot::Mutex;
@@ -39,6 +40,7 @@ pub struct S3Call {
     payload: Mutex<Option<Payload>>,
     outcome: Mutex<ResponseOverrides>,
     route: OnceLock<Route>,
+    import: OnceLock<Box<ImportRequest>>,
 }
 
 /// Parts of a response that s3s's types cannot express. They override those from s3s.
@@ -63,6 +65,7 @@ impl S3Call {
             payload: Mutex::new(payload),
             outcome: Mutex::default(),
             route: OnceLock::new(),
+            import: OnceLock::new(),
         }
     }
 
@@ -114,6 +117,15 @@ impl S3Call {
 
     pub fn set_route(&self, route: Route) {
         let _ = self.route.set(route);
+    }
+
+    /// Makes the call an import. It must not run unless its caller may do that.
+    pub(super) fn set_import(&self, request: ImportRequest) -> &ImportRequest {
+        self.import.get_or_init(|| Box::new(request))
+    }
+
+    pub fn import(&self) -> Option<&ImportRequest> {
+        self.import.get().map(Box::as_ref)
     }
 
     /// Name of the operation, or `Unknown`.

@@ -5,11 +5,12 @@
 //! Elsewhere: the header's format (`object::import`).
 
 use http::{HeaderMap, StatusCode};
-use minikv_model::auth::caller::Caller;
+use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::dates;
 use minikv_model::object::import::{HEADER, ImportRequest, TAGS_HEADER};
 use minikv_model::object::record::header_text;
+use minikv_service::ops::{ImportFacts, VersionError};
 
 use super::call::S3Call;
 use super::error::WireError;
@@ -40,7 +41,7 @@ pub fn admit(call: &S3Call, operation: &str) -> Result<(), WireError> {
     }
     // Recorded first, so that a denied attempt is also audited as an import.
     let caller = &call.caller;
-    let request = caller.import().begin(request);
+    let request = call.set_import(request);
     if request.needs_root() && (caller.role != PrincipalRole::Root || caller.session.is_some()) {
         let message = "Only the root key can preserve version IDs and modification times";
         return Err(WireError::new(
@@ -49,7 +50,7 @@ pub fn admit(call: &S3Call, operation: &str) -> Result<(), WireError> {
             message,
         ));
     }
-    match caller.import().preserved() {
+    match request.preserved() {
         Some(preserved) if preserved.modified_ms / 1_000 > call.now + MAX_SKEW_SECONDS => {
             Err(invalid(format!(
                 "the modification time is in the future; the server's time is {}",
@@ -60,45 +61,55 @@ pub fn admit(call: &S3Call, operation: &str) -> Result<(), WireError> {
     }
 }
 
+/// What the call's new version keeps from another store.
+pub fn preserved(call: &S3Call) -> Option<&Preserved> {
+    call.import()?.preserved()
+}
+
 /// The ETag of the call's new version.
 pub fn etag<'a>(call: &'a S3Call, computed: &'a str) -> &'a str {
-    let preserved = call.caller.import().preserved();
-    preserved
-        .and_then(|preserved| preserved.etag.as_deref())
-        .unwrap_or(computed)
+    let etag = preserved(call).and_then(|preserved| preserved.etag.as_deref());
+    etag.unwrap_or(computed)
 }
 
-/// Replaces internal version IDs with preserved ones, and tells an import about the version's tags.
-pub fn complete_headers(caller: &Caller, out: &mut HeaderMap) {
-    let import = caller.import();
-    if let Some(id) = import
-        .preserved()
-        .and_then(|preserved| preserved.id.as_deref())
-        && out.contains_key(VERSION_ID)
-    {
-        header(out, VERSION_ID, id);
-    }
-    let Some(found) = import.take_found() else {
+/// The ID of the call's new version.
+pub fn version_id(call: &S3Call, assigned: impl ToString) -> String {
+    let id = preserved(call).and_then(|preserved| preserved.id.clone());
+    id.unwrap_or_else(|| assigned.to_string())
+}
+
+/// Gives the response to a GET or HEAD the preserved ID, and tells an import about the version's tags.
+pub fn complete_headers(call: &S3Call, imported: Option<&ImportFacts>, out: &mut HeaderMap) {
+    let Some(imported) = imported else {
         return;
     };
-    if found.has_imported_tags && import.request().is_some() {
+    if imported.has_imported_tags && call.import().is_some() {
         header(out, TAGS_HEADER, "true");
     }
-    if let Some(id) = found.preserved_id() {
-        let internal = found.internal_id.to_string();
-        for name in [VERSION_ID, "x-amz-copy-source-version-id"] {
-            if out.get(name).is_some_and(|sent| *sent == internal) {
-                header(out, name, id);
-            }
-        }
+    if let Some(id) = imported.preserved_id() {
+        header(out, VERSION_ID, id);
     }
 }
 
-/// The name of an operation in the audit trail.
-pub fn audit_name(caller: &Caller, operation: &'static str) -> &'static str {
-    match (caller.import().preserved(), operation) {
-        (None, _) => operation,
-        (Some(_), "DeleteObject") => "ImportDeleteMarker",
-        (Some(_), _) => "ImportObject",
+impl From<VersionError> for WireError {
+    fn from(VersionError { error, imported }: VersionError) -> WireError {
+        let mut error = WireError::from(error);
+        if let Some(id) = imported.as_deref().and_then(ImportFacts::preserved_id)
+            && let Some((_, sent)) = error
+                .headers
+                .iter_mut()
+                .find(|(name, _)| name == VERSION_ID)
+        {
+            id.clone_into(sent);
+        }
+        error
+    }
+}
+
+/// The name in the audit trail of an operation that preserves history.
+pub fn audit_name(operation: &str) -> &'static str {
+    match operation {
+        "DeleteObject" => "ImportDeleteMarker",
+        _ => "ImportObject",
     }
 }

@@ -9,11 +9,11 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use minikv_model::auth::canonical;
-use minikv_model::auth::request_import::ImportFacts;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 use minikv_model::object::import::{TAGS_ELEMENT, TIME_ELEMENT};
 use minikv_model::object::listing::Naming;
 use minikv_model::object::metadata::DEFAULT_TYPE;
+use minikv_service::ops::ImportFacts;
 use minikv_service::ops::{
     self, ListedDetails, ObjectLine, ObjectsReply, OpContext, Start, VersionLine,
 };
@@ -315,7 +315,7 @@ pub async fn list_object_versions(
     document.maybe("EncodingType", encoding.map(EncodingType::as_str));
     document.flag("IsTruncated", next_key.is_some());
     let mut owners = Owners::new(ctx, &page.owner);
-    let is_import = call.caller.import().request().is_some();
+    let is_import = call.import().is_some();
     for (line, imported) in page.versions.iter().zip(&imports) {
         let imported = imported.as_deref();
         let name = if line.is_marker {

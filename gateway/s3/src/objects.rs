@@ -7,7 +7,7 @@ use minikv_model::object::dates;
 use minikv_model::object::etag;
 use minikv_model::object::get_plan::RequestedRange;
 use minikv_model::object::record::{ContentHeaders, ObjectRecord};
-use minikv_service::ops::{self, OpContext};
+use minikv_service::ops::{self, OpContext, VersionReply};
 use minikv_service::store::Conditions;
 use minikv_service::tenancy::bucket::BucketRef;
 use s3s::S3Response;
@@ -54,7 +54,7 @@ pub async fn put_object(
         ttl: None,
         payload: call.take_payload(),
     };
-    let reply = ops::put_object(ctx, &call.caller, request).await?;
+    let reply = ops::put_object_with(ctx, &call.caller, request, call.import()).await?;
     let mut out = HeaderMap::with_capacity(8);
     header(
         &mut out,
@@ -64,7 +64,11 @@ pub async fn put_object(
     headers::of_checksum(&mut out, &reply.checksum);
     header(&mut out, "x-amz-checksum-type", reply.checksum.kind.name());
     if let Some(version) = reply.version {
-        header(&mut out, "x-amz-version-id", &version.to_string());
+        header(
+            &mut out,
+            "x-amz-version-id",
+            &import::version_id(call, version),
+        );
     }
     if let Some(expiration) = &reply.expiration {
         header(&mut out, "x-amz-expiration", expiration);
@@ -98,7 +102,7 @@ fn get(
 }
 
 /// A 304 has the same cache headers as the 200, so `response-*` parameters override them there too.
-fn failed(call: &S3Call, error: ops::OpError) -> WireError {
+fn failed(call: &S3Call, error: ops::VersionError) -> WireError {
     let mut error = WireError::from(error);
     if error.status == StatusCode::NOT_MODIFIED {
         for (name, parameter) in [
@@ -134,13 +138,12 @@ pub async fn get_object(
         input.version_id,
         input.part_number,
     )?;
-    let reply = ops::get_object(ctx, &call.caller, request).await;
-    let reply = reply.map_err(|error| failed(call, error))?;
+    let found = ops::get_version(ctx, &call.caller, request).await;
+    let VersionReply { reply, imported } = found.map_err(|error| failed(call, error))?;
     call.answer(status(&reply.head), ReplyBody::from(reply.content));
-    Ok(S3Response::with_headers(
-        GetObjectOutput::default(),
-        headers::of_object(call, &reply.head)?,
-    ))
+    let mut out = headers::of_object(call, &reply.head)?;
+    import::complete_headers(call, imported.as_deref(), &mut out);
+    Ok(S3Response::with_headers(GetObjectOutput::default(), out))
 }
 
 pub async fn head_object(
@@ -155,13 +158,12 @@ pub async fn head_object(
         input.version_id,
         input.part_number,
     )?;
-    let head = ops::head_object(ctx, &call.caller, request).await;
-    let head = head.map_err(|error| failed(call, error))?;
-    call.answer(status(&head), ReplyBody::empty());
-    Ok(S3Response::with_headers(
-        HeadObjectOutput::default(),
-        headers::of_object(call, &head)?,
-    ))
+    let found = ops::head_version(ctx, &call.caller, request).await;
+    let VersionReply { reply, imported } = found.map_err(|error| failed(call, error))?;
+    call.answer(status(&reply), ReplyBody::empty());
+    let mut out = headers::of_object(call, &reply)?;
+    import::complete_headers(call, imported.as_deref(), &mut out);
+    Ok(S3Response::with_headers(HeadObjectOutput::default(), out))
 }
 
 pub async fn delete_object(
@@ -177,13 +179,17 @@ pub async fn delete_object(
         conditions: headers::delete_conditions(call)?,
         bypass_governance: lock::bypass(call)?,
     };
-    let reply = ops::delete_object(ctx, &call.caller, request).await?;
+    let reply = ops::delete_object_with(ctx, &call.caller, request, call.import()).await?;
     let mut out = HeaderMap::with_capacity(4);
     if reply.marker {
         header(&mut out, "x-amz-delete-marker", "true");
     }
     if let Some(version) = &reply.version {
-        header(&mut out, "x-amz-version-id", version);
+        header(
+            &mut out,
+            "x-amz-version-id",
+            &import::version_id(call, version),
+        );
     }
     Ok(S3Response::with_headers(DeleteObjectOutput::default(), out))
 }
@@ -328,7 +334,8 @@ pub async fn copy_object(
         algorithm: headers::algorithm(call),
         conditions: headers::write_conditions(call)?,
     };
-    let reply = ops::copy_object(ctx, &call.caller, request).await?;
+    let copied = ops::copy_object(ctx, &call.caller, request).await?;
+    let reply = &copied.reply;
     let mut document = Document::new("CopyObjectResult");
     document.moment("LastModified", reply.modified_ms);
     document.etag(&reply.etag);
@@ -338,13 +345,15 @@ pub async fn copy_object(
     }
     call.answer_with(document);
     let mut out = HeaderMap::with_capacity(4);
-    for (name, version) in [
-        ("x-amz-copy-source-version-id", reply.source_version),
-        ("x-amz-version-id", reply.version),
-    ] {
-        if let Some(version) = version {
-            header(&mut out, name, &version.to_string());
-        }
+    if let Some(source) = reply.source_version {
+        header(
+            &mut out,
+            "x-amz-copy-source-version-id",
+            &copied.client_id(source),
+        );
+    }
+    if let Some(version) = reply.version {
+        header(&mut out, "x-amz-version-id", &version.to_string());
     }
     encryption::tell_writer(&mut out, reply.guard.as_ref(), call);
     if let Some(expiration) = &reply.expiration {

@@ -248,7 +248,8 @@ impl S3Service {
             None => Box::pin(self.inner.s3s.call(request)).await,
         };
         let mut outcome = call.take_outcome();
-        let who = AuditedCaller::new(&call.caller, uri, std::mem::take(&mut outcome.deleted));
+        let mut who = AuditedCaller::new(&call.caller, uri, std::mem::take(&mut outcome.deleted));
+        who.preserves_history = import::preserved(&call).is_some();
         let id = asked.id;
         let refused = |error: WireError| {
             let error = if error == WireError::malformed_xml() {
@@ -296,7 +297,6 @@ impl S3Service {
                 Response::from_parts(parts, outcome.body.unwrap_or_else(|| ReplyBody::wire(body)))
             }
         };
-        import::complete_headers(&call.caller, response.headers_mut());
         response.extensions_mut().insert(who);
         (response, call.operation())
     }

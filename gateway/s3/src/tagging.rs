@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use minikv_model::object::tags::{Tagged, Tags};
-use minikv_service::ops::{self, OpContext, VersionName};
+use minikv_service::ops::{self, OpContext};
 use s3s::S3Response;
 use s3s::dto::*;
 use s3s::xml::{Deserialize, Deserializer};
@@ -69,20 +69,17 @@ pub fn of_new_bucket(xml: &[u8]) -> Result<Tags, WireError> {
     tags_of(Tagged::Bucket, Tagging { tag_set })
 }
 
-fn text(version: Option<VersionName>) -> Option<String> {
-    version.map(|version| version.to_string())
-}
-
 pub async fn get_object_tagging(
     ctx: &OpContext,
     call: &S3Call,
     input: GetObjectTaggingInput,
 ) -> Reply<GetObjectTaggingOutput> {
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
-    let (tags, version) = ops::get_object_tagging(ctx, &call.caller, asked).await?;
-    answer(call, &tags);
+    let found = ops::get_object_tagging(ctx, &call.caller, asked).await?;
+    let (tags, version) = &found.reply;
+    answer(call, tags);
     Ok(S3Response::new(GetObjectTaggingOutput {
-        version_id: text(version),
+        version_id: version.map(|name| found.client_id(name)),
         ..Default::default()
     }))
 }
@@ -94,9 +91,9 @@ pub async fn put_object_tagging(
 ) -> Reply<PutObjectTaggingOutput> {
     let tags = tags_of(Tagged::Object, input.tagging)?;
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
-    let version = ops::put_object_tagging(ctx, &call.caller, asked, &tags).await?;
+    let tagged = ops::put_object_tagging(ctx, &call.caller, asked, &tags, call.import()).await?;
     Ok(S3Response::new(PutObjectTaggingOutput {
-        version_id: text(version),
+        version_id: tagged.reply.map(|name| tagged.client_id(name)),
     }))
 }
 
@@ -107,9 +104,9 @@ pub async fn delete_object_tagging(
 ) -> Reply<DeleteObjectTaggingOutput> {
     let asked = headers::version(call, input.bucket, input.key, input.version_id);
     let none = Tags::default();
-    let version = ops::put_object_tagging(ctx, &call.caller, asked, &none).await?;
+    let tagged = ops::put_object_tagging(ctx, &call.caller, asked, &none, None).await?;
     Ok(S3Response::new(DeleteObjectTaggingOutput {
-        version_id: text(version),
+        version_id: tagged.reply.map(|name| tagged.client_id(name)),
     }))
 }
 

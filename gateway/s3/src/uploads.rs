@@ -108,7 +108,8 @@ pub async fn upload_part_copy(
         number: input.part_number,
         customer_key: encryption::customer_key(call)?,
     };
-    let reply = ops::upload_part_copy(ctx, &call.caller, request).await?;
+    let copied = ops::upload_part_copy(ctx, &call.caller, request).await?;
+    let reply = &copied.reply;
     let mut document = Document::new("CopyPartResult");
     document.moment("LastModified", reply.part.modified_ms);
     document.etag(&reply.part.etag);
@@ -119,7 +120,7 @@ pub async fn upload_part_copy(
         header(
             &mut out,
             "x-amz-copy-source-version-id",
-            &version.to_string(),
+            &copied.client_id(version),
         );
     }
     encryption::tell(&mut out, reply.part.guard.as_ref(), call);
@@ -168,7 +169,7 @@ pub async fn complete_multipart_upload(
         customer_key: encryption::customer_key(call)?,
         conditions: headers::write_conditions(call)?,
     };
-    let reply = ops::complete_multipart_upload(ctx, &call.caller, request).await?;
+    let reply = ops::complete_multipart_upload(ctx, &call.caller, request, call.import()).await?;
     let host = call.header("host").unwrap_or("localhost");
     let key = minikv_model::auth::canonical::encode(&input.key, true);
     let location = match call.bucket_in_host {
@@ -187,7 +188,11 @@ pub async fn complete_multipart_upload(
     call.answer_with(document);
     let mut out = HeaderMap::with_capacity(4);
     if let Some(version) = reply.version {
-        header(&mut out, "x-amz-version-id", &version.to_string());
+        header(
+            &mut out,
+            "x-amz-version-id",
+            &import::version_id(call, version),
+        );
     }
     if let Some(expiration) = &reply.expiration {
         header(&mut out, "x-amz-expiration", expiration);

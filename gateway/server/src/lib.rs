@@ -58,7 +58,7 @@ pub use minikv_listener::{
     admission, body, connection, http_port, listener, logging, measure, s3_port, shutdown, socket,
     timeouts,
 };
-use minikv_model::config::{Environment, LoadedConfig, ServerRole, weak_root};
+use minikv_model::config::{LoadedConfig, ServerRole, ServerSettings, weak_root};
 use open_store::OpenStore;
 use process::{OperatorInputs, Process};
 use reload::ReadAgain;
@@ -72,7 +72,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until SIGTERM, Ctrl-C or a failure. `read_again` is for SIGHUP.
 pub fn run(
-    loaded: LoadedConfig,
+    loaded: ServerSettings,
     ready: Ready,
     read_again: ReadAgain,
 ) -> BoxFuture<'static, Result<(), ServeError>> {
@@ -81,7 +81,7 @@ pub fn run(
 
 /// Like [`run`], but uses `data_dir`, if given, instead of the configured directory.
 pub fn run_in(
-    loaded: LoadedConfig,
+    loaded: ServerSettings,
     ready: Ready,
     read_again: ReadAgain,
     mut data_dir: Option<DataDir>,
@@ -108,7 +108,7 @@ pub fn run_in(
 
 /// Leaves the data directory in `opened`, for the caller to close.
 async fn start_and_serve(
-    loaded: LoadedConfig,
+    loaded: ServerSettings,
     ready: Ready,
     read_again: ReadAgain,
     opened: &mut Option<DataDir>,
@@ -117,7 +117,7 @@ async fn start_and_serve(
     let (mut process, mut inputs) = Process::start(&loaded, ready, read_again)?;
     providers::check(&loaded.providers)?;
     keyring::check(config.keyring.as_deref())?;
-    let kms = Kms::new(&Environment::of_process(), config.keyring.as_deref())?;
+    let kms = Kms::new(loaded.kms.clone())?;
     // Read before anything is started, so that a wrong path is reported immediately.
     let certificate = Certificate::from_files(config)?;
     let descriptors = descriptors::raise_limit();

@@ -22,7 +22,7 @@ use minikv_base::env::Env;
 use minikv_base::env::disk::{DirLock, DiskPath, MemoryDisk, RealDisk};
 use minikv_cluster::kv::Credentials;
 use minikv_listener::endpoint::Endpoint;
-use minikv_model::config::{Config, Environment, LoadedConfig};
+use minikv_model::config::{Config, ServerSettings};
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_node::{
     Node, NodeOptions, RecoverError, Recovery, RecoveryRefused, StartError, lock, recover,
@@ -86,7 +86,7 @@ pub struct OfflineServer {
 }
 
 /// Starts an offline server. Only the data directory, drive and key ring settings are used.
-pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, OfflineServerError>> {
+pub fn serve(loaded: &ServerSettings) -> BoxFuture<'_, Result<OfflineServer, OfflineServerError>> {
     Box::pin(async move {
         let opened = DataDir::of_stopped_node(&loaded.config.data_dir, Access::Read).await;
         let opened = opened.map_err(|error| match error {
@@ -148,8 +148,7 @@ pub fn serve(loaded: &LoadedConfig) -> BoxFuture<'_, Result<OfflineServer, Offli
                 node = start().await.map_err(ServeError::Start)?;
             }
         }
-        let kms = Kms::new(&Environment::of_process(), loaded.config.keyring.as_deref())
-            .map_err(ServeError::Config)?;
+        let kms = Kms::new(loaded.kms.clone()).map_err(ServeError::Config)?;
         let (address, root, stopper) = listen(node, &loaded.config, &data_dir, &kms).await?;
         Ok(OfflineServer {
             address,

@@ -9,7 +9,7 @@ use futures::future::{Either, select};
 use minikv_admin::http::health::Probes;
 use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::Credentials;
-use minikv_model::config::{Config, LoadedConfig, ServerRole};
+use minikv_model::config::{Config, LoadedConfig, ServerRole, ServerSettings};
 use minikv_node::Node;
 
 use crate::cluster::{ClusterNode, waiting};
@@ -21,7 +21,7 @@ use crate::tls::Tls;
 use crate::{CLOSE_TIMEOUT, ServeError, drives, keyring};
 
 pub(crate) struct OpenStore<'a> {
-    pub loaded: &'a LoadedConfig,
+    pub loaded: &'a ServerSettings,
     pub data_dir: &'a DataDir,
     /// `None` on a single node.
     pub cluster: Option<ClusterNode>,
@@ -31,7 +31,7 @@ pub(crate) struct OpenStore<'a> {
 
 impl<'a> OpenStore<'a> {
     pub async fn open(
-        loaded: &'a LoadedConfig,
+        loaded: &'a ServerSettings,
         data_dir: &'a DataDir,
         cluster: Option<ClusterNode>,
     ) -> Result<OpenStore<'a>, ServeError> {

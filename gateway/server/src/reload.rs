@@ -9,8 +9,10 @@
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
+use minikv_model::config::added::AddedSettings;
 use minikv_model::config::settings::settings;
-use minikv_model::config::{Config, ConfigError, LoadedConfig};
+use minikv_model::config::values::SettingValues;
+use minikv_model::config::{Config, ConfigError, ServerSettings};
 use rustix::process::{Signal as Number, getpid, kill_process};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
@@ -18,7 +20,7 @@ use tokio::sync::Notify;
 use super::users::Users;
 
 /// Reads the settings from the same sources as at startup.
-pub type ReadAgain = Box<dyn Fn() -> Result<LoadedConfig, ConfigError> + Send + Sync>;
+pub type ReadAgain = Box<dyn Fn() -> Result<ServerSettings, ConfigError> + Send + Sync>;
 
 /// The stream of SIGHUP signals. Once it exists, they no longer terminate the process.
 pub struct Hangups {
@@ -40,17 +42,18 @@ fn has_terminal() -> bool {
     io::stdin().is_terminal() || io::stderr().is_terminal()
 }
 
-pub struct Reload {
+pub struct Reloader {
     pub hangups: Hangups,
     pub read_again: ReadAgain,
     /// The settings at startup.
     pub config: Config,
+    pub added: AddedSettings,
     pub users: Users,
     /// Triggers a reload of the certificate files.
     pub certificate: Arc<Notify>,
 }
 
-impl Reload {
+impl Reloader {
     pub async fn run(mut self) {
         while self.hangups.signal.recv().await.is_some() {
             if self.hangups.had_terminal && !has_terminal() {
@@ -77,8 +80,8 @@ impl Reload {
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        let LoadedConfig { config, .. } = loaded;
-        let changed = changed(&self.config, &config);
+        let mut changed = changed(&self.config, &loaded.config);
+        changed.extend(self.added.differences(&loaded.added));
         if !changed.is_empty() {
             let changed = changed.join(", ");
             tracing::warn!("these settings changed and take effect at the next start: {changed}");
@@ -86,7 +89,7 @@ impl Reload {
         // Whether a weak secret is rejected depends on the addresses that the server is actually
         // listening on.
         let config = Config {
-            users: config.users,
+            users: loaded.loaded.config.users,
             ..self.config.clone()
         };
         self.users.replace(&config).await?;
@@ -97,17 +100,13 @@ impl Reload {
 
 /// Keys of the settings that differ, excluding users.
 fn changed(before: &Config, after: &Config) -> Vec<&'static str> {
-    let table = |config| toml::Table::try_from(config).unwrap_or_default();
-    let (before_table, after_table) = (table(before), table(after));
-    let value = |table: &toml::Table, path: &str| match path.split_once('.') {
-        Some((section, key)) => table.get(section).and_then(|inner| inner.get(key)).cloned(),
-        None => table.get(path).cloned(),
-    };
+    let values = |config| SettingValues::new(config, &AddedSettings::default());
+    let (before_values, after_values) = (values(before), values(after));
     let differs = |path: &str| match path {
         "users" => false,
         // The secret's text is never serialized.
         "root-secret-key" => before.root_secret_key != after.root_secret_key,
-        path => value(&before_table, path) != value(&after_table, path),
+        path => before_values.get(path) != after_values.get(path),
     };
     let paths = settings().iter().map(|setting| setting.path);
     paths.filter(|path| differs(path)).collect()
@@ -131,5 +130,14 @@ mod tests {
         let names = changed(&before, &after);
         assert_eq!(names, ["root-secret-key", "demo", "limits.connections"]);
         assert!(changed(&before, &before).is_empty());
+
+        let with_token = |token| AddedSettings {
+            vault_token: Some(Secret::new(token)),
+            ..AddedSettings::default()
+        };
+        assert_eq!(
+            with_token("old").differences(&with_token("new")),
+            ["vault-token"]
+        );
     }
 }

@@ -63,7 +63,7 @@ impl Services {
         .with_requests(requests.clone());
         s3_port
             .operations()
-            .set_auto_encryption(kms.auto_encryption());
+            .set_auto_encryption(store.loaded.added.auto_encryption);
         Ok(Services {
             root,
             kms: Arc::new(kms),

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::cluster::keyring_sync;
 use crate::open_store::OpenStore;
 use crate::process::OperatorInputs;
-use crate::reload::Reload;
+use crate::reload::Reloader;
 use crate::services::Services;
 use crate::tls::renew::WatchedCertificate;
 use crate::tls::startup::Certificate;
@@ -127,7 +127,8 @@ async fn follow_configuration(
         let audit = services.audit.clone();
         Box::pin(state.apply(store.node.kv(), operations.clone(), root, audit)).await;
     }
-    let reload = Reload {
+    let reload = Reloader {
+        added: store.loaded.added.clone(),
         hangups: inputs.hangups,
         read_again: inputs.read_again,
         config: config.clone(),

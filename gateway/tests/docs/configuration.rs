@@ -1,8 +1,8 @@
 //! `docs/configuration.md`: every setting, by topic.
 
-use minikv::config::settings::{Setting, settings};
-use minikv::config::sources::ConfigArguments;
-use minikv::config::{Environment, load};
+use minikv_model::config::settings::{Setting, settings};
+use minikv_model::config::sources::ConfigArguments;
+use minikv_model::config::{Environment, load};
 
 const HEAD: &str = "\
 minikv needs no configuration. By default, it stores data in `./minikv-data`, listens on 127.0.0.1 and generates random root credentials.
@@ -17,7 +17,7 @@ Settings come from three sources, listed in order of precedence. If no source se
 
 `minikv config example` prints a config file with all settings, and `minikv config show` prints each value and its source.
 If a key is unknown or a value is invalid, the server exits at startup with code 78.
-So does a server with a weak root secret on a reachable address, unless [`MINIKV_ALLOW_WEAK_ROOT_SECRET`](compose.md#weak-root-secrets) is `true`.
+So does a server with a weak root secret on a reachable address, unless `allow-weak-root-secret` is set.
 
 In a path, a leading `~` or `$HOME` means the home directory. If the literal path (`./~/minikv`) already holds data, the server
 keeps using it and logs a warning.
@@ -25,12 +25,13 @@ keeps using it and logs a warning.
 
 struct Topic {
     title: &'static str,
+    /// A key that ends in `*` matches by prefix.
     keys: &'static [&'static str],
     /// A config file that a server would start with.
     example: &'static str,
 }
 
-const TOPICS: [Topic; 16] = [
+const TOPICS: [Topic; 17] = [
     Topic {
         title: "Data",
         keys: &["data-dir", "engine", "fsync", "fsync-interval-ms"],
@@ -108,7 +109,12 @@ const TOPICS: [Topic; 16] = [
     },
     Topic {
         title: "Users",
-        keys: &["root-access-key", "root-secret-key", "users"],
+        keys: &[
+            "root-access-key",
+            "root-secret-key",
+            "allow-weak-root-secret",
+            "users",
+        ],
         example: "root-access-key = \"operator\"\n\
                   root-secret-key = \"at-least-8-characters\"\n\
                   \n\
@@ -122,8 +128,13 @@ const TOPICS: [Topic; 16] = [
     },
     Topic {
         title: "Server-side encryption",
-        keys: &["keyring", "sse-c-over-http"],
+        keys: &["keyring", "auto-encryption", "sse-c-over-http"],
         example: "keyring = \"/etc/minikv/keyring.toml\"     # create with: minikv key add main --keyring FILE",
+    },
+    Topic {
+        title: "Vault",
+        keys: &["vault-*"],
+        example: "vault-addr = \"https://vault.example.org:8200\"\nvault-token-file = \"/run/secrets/vault-token\"",
     },
     Topic {
         title: "Logging",
@@ -176,6 +187,12 @@ const TOPICS: [Topic; 16] = [
     },
 ];
 
+fn matches(key: &str, setting: &Setting) -> bool {
+    key.strip_suffix('*').map_or(key == setting.path, |prefix| {
+        setting.path.starts_with(prefix)
+    })
+}
+
 pub fn page() -> String {
     let sorted: Vec<&str> = TOPICS
         .iter()
@@ -183,7 +200,7 @@ pub fn page() -> String {
         .copied()
         .collect();
     for setting in settings() {
-        let times = sorted.iter().filter(|key| **key == setting.path).count();
+        let times = sorted.iter().filter(|key| matches(key, setting)).count();
         assert_eq!(
             times, 1,
             "{} belongs to one topic of this page",
@@ -195,8 +212,13 @@ pub fn page() -> String {
         page.push_str(&format!("\n## {}\n\n", topic.title));
         page.push_str("| Key, flag, variable | Default | Description |\n|---|---|---|\n");
         for key in topic.keys {
-            let setting = settings().iter().find(|setting| setting.path == *key);
-            page.push_str(&row(setting.unwrap()));
+            let rows: String = settings()
+                .iter()
+                .filter(|setting| matches(key, setting))
+                .map(row)
+                .collect();
+            assert!(!rows.is_empty(), "{key} is not a setting");
+            page.push_str(&rows);
         }
         assert_starts(topic.example);
         page.push_str(&format!("\n```toml\n{}\n```\n", topic.example));

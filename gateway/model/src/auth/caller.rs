@@ -11,7 +11,6 @@ use super::canonical;
 use super::claim::Version;
 use super::principal::{Principal, PrincipalRole};
 use super::request_buckets::RequestBuckets;
-use super::request_import::RequestImport;
 use crate::object::requester::{Requester, WriteMethod};
 
 /// An authenticated caller with its request. Cheap to clone.
@@ -46,7 +45,6 @@ const OF_SENDER: [&str; 2] = ["referer", "user-agent"];
 struct CallerRequest {
     facts: RequestFacts,
     buckets: RequestBuckets,
-    import: RequestImport,
 }
 
 /// The attributes of a request whose signature has been verified.
@@ -129,7 +127,6 @@ impl Caller {
             request: Arc::new(CallerRequest {
                 facts: request,
                 buckets: RequestBuckets::default(),
-                import: RequestImport::default(),
             }),
             said: None,
             overrides: None,
@@ -196,16 +193,7 @@ impl Caller {
             PrincipalRole::Nobody => "Anonymous",
             _ => self.user_name(),
         };
-        let requester = Requester::encode(principal, self.request().address, self.method);
-        match self.import().preserved() {
-            Some(preserved) => preserved.followed_by(&requester),
-            None => requester,
-        }
-    }
-
-    #[doc(hidden)]
-    pub fn import(&self) -> &RequestImport {
-        &self.request.import
+        Requester::encode(principal, self.request().address, self.method)
     }
 
     fn overridden(&self, name: &str) -> Option<Option<&str>> {
@@ -229,7 +217,6 @@ impl Caller {
                     signature: None,
                 },
                 buckets: RequestBuckets::nobodys(),
-                import: RequestImport::default(),
             })
         });
         Caller {

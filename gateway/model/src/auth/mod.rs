@@ -26,7 +26,6 @@ pub mod post_policy;
 pub mod principal;
 pub mod public_access;
 pub mod request_buckets;
-pub mod request_import;
 pub mod session;
 pub mod signature_v2;
 pub mod signature_v4;

@@ -210,7 +210,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::config::sources::ConfigArguments;
-    use crate::config::{LoadedConfig, load};
+    use crate::config::{ServerSettings, load};
 
     fn expanded(list: &str) -> String {
         let paths = expand(list).unwrap();
@@ -218,7 +218,7 @@ mod tests {
         paths.join(" ")
     }
 
-    fn with(environment: &[(&str, &str)]) -> Result<LoadedConfig, ConfigError> {
+    fn with(environment: &[(&str, &str)]) -> Result<ServerSettings, ConfigError> {
         load(&ConfigArguments::default(), &Environment::of(environment))
     }
 

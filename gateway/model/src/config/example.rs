@@ -124,13 +124,8 @@ mod tests {
             .filter(|line| !DEMO.iter().any(|(path, _)| line.starts_with(path)))
             .map(|line| format!("{}\n", line.trim_start_matches('#')))
             .collect();
-        let config: Config = toml::from_str::<toml::Table>(&text)
-            .map(|table| {
-                let mut all = toml::Table::try_from(Config::default()).unwrap();
-                all.extend(table);
-                all.try_into().unwrap()
-            })
-            .unwrap();
-        assert_eq!(config, Config::default());
+        let loaded = crate::config::tests::server_settings(&text, &[], &[]).unwrap();
+        assert_eq!(loaded.config, Config::default());
+        assert_eq!(loaded.added, crate::config::added::AddedSettings::default());
     }
 }

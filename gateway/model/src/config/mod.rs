@@ -7,12 +7,12 @@
 //! * an unknown name is an error that suggests the closest known one;
 //! * a `Config` returned by `load` is safe to start: `check` has rejected unsafe settings.
 //!
-//! To add a setting, add a field with a doc comment and a default here. The flag, variable and
-//! `--help` text are derived from it. Failing tests explain how to regenerate `config.example.toml`
-//! and `docs/configuration.md`.
+//! The structs here are part of the released API, so a new setting is a row in `added`. Failing tests
+//! explain how to regenerate `config.example.toml` and `docs/configuration.md`.
 //!
 //! Elsewhere: value types (`value`), the precedence of sources (`sources`), validation (`check`).
 
+pub mod added;
 pub mod check;
 pub mod client_snippets;
 pub mod documented;
@@ -23,6 +23,7 @@ pub mod example;
 pub mod home;
 pub mod kms;
 pub mod kubernetes;
+mod loaded;
 pub mod minio;
 pub mod network;
 pub mod provider;
@@ -35,10 +36,11 @@ pub mod telemetry;
 pub mod text_file;
 pub mod users;
 pub mod value;
+pub mod values;
 pub mod weak_root;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -46,9 +48,10 @@ use std::time::Duration;
 use documented::documented;
 pub use environment::{Environment, SettingOrigin};
 pub use error::ConfigError;
+pub use loaded::{LoadedConfig, ServerSettings};
 pub use network::IpNetwork;
 use serde::{Deserialize, Serialize};
-pub use sources::{LoadedConfig, load};
+pub use sources::load;
 pub use telemetry::Telemetry;
 pub use users::User;
 pub use value::{

@@ -69,12 +69,12 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::config::sources::ConfigArguments;
-    use crate::config::{Environment, LoadedConfig, load};
+    use crate::config::{Environment, ServerSettings, load};
 
     fn start(
         flags: &[(&'static str, &str)],
         set: &[(&str, &str)],
-    ) -> Result<LoadedConfig, ConfigError> {
+    ) -> Result<ServerSettings, ConfigError> {
         let flags = flags.iter().map(|(name, value)| (*name, (*value).into()));
         let given = ConfigArguments {
             flags: flags.chain([("role", "gateway".into())]).collect(),

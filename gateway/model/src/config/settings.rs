@@ -2,8 +2,10 @@
 
 use std::sync::OnceLock;
 
+use super::added::AddedSettings;
 use super::documented::Field;
-use super::{Config, Limits, StoreConfig, minio};
+use super::values::SettingValues;
+use super::{Config, Limits, SettingOrigin, StoreConfig, minio};
 
 #[derive(Clone, Debug)]
 pub struct Setting {
@@ -36,15 +38,15 @@ impl Setting {
     }
 
     pub fn is_secret(&self) -> bool {
-        self.path.ends_with("secret-key") || self.path == "join" || self.is_list_of_tables()
+        let endings = ["secret-key", "-token", "-role-id", "-secret-id"];
+        endings.iter().any(|ending| self.path.ends_with(ending))
+            || self.path == "join"
+            || self.is_list_of_tables()
     }
 
     /// The setting's environment variable, such as `MINIKV_S3_ADDR` for `s3-addr`.
     pub fn variable(&self) -> String {
-        format!(
-            "MINIKV_{}",
-            self.path.to_ascii_uppercase().replace(['-', '.'], "_")
-        )
+        variable_of(self.path)
     }
 
     /// The variable and its aliases. The first one that is set wins.
@@ -73,49 +75,51 @@ impl Setting {
     }
 }
 
+fn variable_of(path: &str) -> String {
+    format!(
+        "MINIKV_{}",
+        path.to_ascii_uppercase().replace(['-', '.'], "_")
+    )
+}
+
+/// The name of a setting in the kind of source that `origin` is, for messages.
+pub(super) fn spelled_as(path: &str, origin: &SettingOrigin) -> String {
+    match origin {
+        SettingOrigin::Variable(_) => variable_of(path),
+        SettingOrigin::Flag(_) => format!("--{path}"),
+        SettingOrigin::File(..) | SettingOrigin::Default => path.to_owned(),
+    }
+}
+
+/// All settings. Those of one table are adjacent.
 pub fn settings() -> &'static [Setting] {
     static ALL: OnceLock<Vec<Setting>> = OnceLock::new();
     ALL.get_or_init(|| {
-        let defaults = toml::Table::try_from(Config::default()).unwrap_or_default();
+        let defaults = SettingValues::default();
         let mut all = Vec::new();
-        for field in Config::FIELDS {
+        for field in Config::FIELDS.iter().chain(AddedSettings::FIELDS) {
             let name = kebab(field.name);
             match SECTIONS.iter().find(|(section, _)| *section == name) {
-                Some((section, fields)) => {
-                    let defaults = defaults.get(*section).and_then(toml::Value::as_table);
-                    all.extend(
-                        fields
-                            .iter()
-                            .map(|field| setting(Some(section), field, defaults)),
-                    );
-                }
-                None => all.push(setting(None, field, Some(&defaults))),
+                Some((section, fields)) => all.extend(fields.iter().map(|field| {
+                    setting(format!("{section}.{}", kebab(field.name)), field, &defaults)
+                })),
+                None => all.push(setting(name, field, &defaults)),
             }
         }
+        all.sort_by_key(|setting| setting.path.split_once('.').map(|(section, _)| section));
         all
     })
 }
 
-fn setting(
-    section: Option<&str>,
-    field: &'static Field,
-    defaults: Option<&toml::Table>,
-) -> Setting {
-    let name = kebab(field.name);
-    let default = defaults.and_then(|table| table.get(&name)).cloned();
-    let path = match section {
-        Some(section) => format!("{section}.{name}"),
-        None => name,
-    };
+fn setting(path: String, field: &'static Field, defaults: &SettingValues) -> Setting {
+    let lines = field.docs.iter();
     Setting {
-        // clap needs `'static` names. This runs once in a process.
-        path: Box::leak(path.into_boxed_str()),
-        docs: field
-            .docs
-            .iter()
+        default: defaults.get(&path).cloned(),
+        docs: lines
             .map(|line| line.strip_prefix(' ').unwrap_or(line))
             .collect(),
-        default,
+        // clap needs `'static` names. This runs once in a process.
+        path: Box::leak(path.into_boxed_str()),
     }
 }
 

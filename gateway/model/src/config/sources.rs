@@ -12,19 +12,20 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
 use toml::{Table, Value};
 
-use super::drives::{self, DriveSettings};
+use super::added::AddedSettings;
+use super::drives;
 use super::environment::{Environment, SettingOrigin};
 use super::error::ConfigError;
 use super::kms::{self, KmsSettings};
 use super::nearest::nearest;
-use super::provider::ProviderDefinition;
 use super::settings::{SECTIONS, Setting, settings};
-use super::telemetry::{self, Telemetry};
+use super::telemetry;
+use super::values::SettingValues;
 use super::{
-    Config, ServerRole, check, home, kubernetes, minio, role, text_file, users, weak_root,
+    Config, LoadedConfig, ServerRole, ServerSettings, check, home, kubernetes, minio, role,
+    text_file, users,
 };
 use crate::object::text::Syntax;
 
@@ -33,7 +34,6 @@ const ACCEPT_DATA_LOSS: &str = "MINIKV_ACCEPT_DATA_LOSS";
 /// minikv variables that are not settings.
 const OTHER_VARIABLES: &[&str] = &[
     ACCEPT_DATA_LOSS,
-    weak_root::VARIABLE,
     "MINIKV_BACKUP_ACCESS_KEY",
     "MINIKV_BACKUP_ENDPOINT",
     "MINIKV_BACKUP_SECRET_KEY",
@@ -61,36 +61,17 @@ pub struct ConfigArguments {
     pub accept_data_loss: bool,
 }
 
-#[derive(Clone, Debug)]
-pub struct LoadedConfig {
-    pub config: Config,
-    pub telemetry: Telemetry,
-    pub drives: DriveSettings,
-    /// The identity providers that MinIO's variables define.
-    pub providers: Vec<ProviderDefinition>,
-    /// The origin of every setting that does not use its default.
-    pub origins: BTreeMap<&'static str, SettingOrigin>,
-    /// Warnings, for example about variables that look like typos.
-    pub warnings: Vec<String>,
-}
-
-impl LoadedConfig {
-    pub fn origin(&self, path: &str) -> SettingOrigin {
-        self.origins
-            .get(path)
-            .cloned()
-            .unwrap_or(SettingOrigin::Default)
-    }
-}
-
 /// Settings with their values and origins.
 type Layer = Vec<(&'static Setting, Value, SettingOrigin)>;
+
+/// The origin of every setting that does not use its default.
+pub type Origins = BTreeMap<&'static str, SettingOrigin>;
 
 /// Reads all sources and validates the result.
 pub fn load(
     given: &ConfigArguments,
     environment: &Environment,
-) -> Result<LoadedConfig, ConfigError> {
+) -> Result<ServerSettings, ConfigError> {
     let mut warnings = Vec::new();
     let environment = &minio::files::read_variables(environment, &mut warnings)?;
     warnings.extend(likely_mistakes(environment));
@@ -99,18 +80,12 @@ pub fn load(
         let origin = SettingOrigin::Variable("STATE_DIRECTORY".into());
         layers.extend(found("data-dir").map(|s| (s, Value::String(path), origin)));
     }
-    let variable = || environment.get("MINIKV_CONFIG").map(PathBuf::from);
-    if let Some(path) = given.config.clone().or_else(variable) {
-        let path = home::expand_setting("config", &path, environment, &mut warnings)?;
-        layers.extend(from_file(&path)?);
-    }
-    let mut stronger = Layer::new();
-    for setting in settings().iter().filter(|s| !s.is_list_of_tables()) {
-        if let Some((text, origin)) = from_environment(setting, environment)? {
-            let value = typed(setting, &text, &origin)?;
-            stronger.push((setting, value, origin));
-        }
-    }
+    layers.extend(from_named_file(
+        given.config.as_deref(),
+        environment,
+        &mut warnings,
+    )?);
+    let mut stronger = from_variables(environment, |setting| !setting.is_list_of_tables())?;
     stronger.extend(from_flags(given, environment, &mut warnings)?);
 
     let keys = |layer: &Layer| layer.iter().map(|(setting, ..)| setting.path).collect();
@@ -128,20 +103,7 @@ pub fn load(
     }
     layers.extend(stronger);
 
-    // The last layer wins. An invalid value in an earlier one is still reported.
-    let mut table = defaults();
-    let mut origins = BTreeMap::new();
-    for (setting, value, origin) in layers {
-        try_alone(setting, &value, &origin)?;
-        put(&mut table, setting.path, value);
-        origins.insert(setting.path, origin);
-    }
-    let mut config = Config::deserialize(table).map_err(|cause| ConfigError::BadValue {
-        key: "config".to_owned(),
-        value: "as given".to_owned(),
-        origin: SettingOrigin::Default,
-        what: cause.to_string(),
-    })?;
+    let (mut config, added, mut origins) = merge(layers)?;
     for (setting, path) in [
         ("data-dir", Some(&mut config.data_dir)),
         ("apply", config.apply.as_mut()),
@@ -163,39 +125,78 @@ pub fn load(
     if !drives.hold_data_dir {
         drives::check_apart(&config.data_dir, &drives.paths)?;
     }
-    let allows_weak_root = is_on(environment, weak_root::VARIABLE, weak_root::KEY)?;
-    if allows_weak_root {
-        let origin = SettingOrigin::Variable(weak_root::VARIABLE.to_owned());
-        origins.insert(weak_root::KEY, origin);
-    }
-    check::startable_with(&config, allows_weak_root)?;
+    check::startable_with(&config, added.allow_weak_root_secret)?;
     warnings.extend(role::check(&config, &origins)?);
     let origin = origins
         .get("otlp-endpoint")
         .unwrap_or(&SettingOrigin::Default);
     let endpoint = config.otlp_endpoint.as_deref();
     let telemetry = telemetry::read(endpoint, origin, environment, &mut warnings)?;
-    KmsSettings::read(
-        environment,
-        config
-            .keyring
-            .as_ref()
-            .is_some_and(|path| !path.as_os_str().is_empty()),
-    )?;
+    let kms = KmsSettings::read(&added, &origins, environment, config.keyring.as_deref())?;
     warnings.extend(minio::notify::read(environment, &config).warnings);
     let providers = if ours.in_file.contains("users") {
         Vec::new()
     } else {
         minio::identity::providers(environment, given.certs_dir.as_deref())?
     };
-    Ok(LoadedConfig {
+    let loaded = LoadedConfig {
         providers,
         config,
         telemetry,
         drives,
         origins,
         warnings,
-    })
+    };
+    Ok(ServerSettings { loaded, added, kms })
+}
+
+/// Reads only the settings of the KMS, for a command that changes the key ring of a server.
+pub fn kms_settings(
+    config_file: Option<&Path>,
+    environment: &Environment,
+    keyring: Option<&Path>,
+) -> Result<KmsSettings, ConfigError> {
+    let environment = &minio::files::with_variables(environment)?;
+    let is_of_vault = |setting: &Setting| setting.path.starts_with(kms::VAULT_KEY_PREFIX);
+    let mut layers = from_named_file(config_file, environment, &mut Vec::new())?;
+    layers.retain(|(setting, ..)| is_of_vault(setting));
+    layers.extend(from_variables(environment, is_of_vault)?);
+    let (_, added, origins) = merge(layers)?;
+    KmsSettings::read(&added, &origins, environment, keyring)
+}
+
+/// The path that a config file gives for `key`, if any.
+pub fn path_in_file(
+    config_file: &Path,
+    key: &str,
+    environment: &Environment,
+) -> Result<Option<PathBuf>, ConfigError> {
+    let layer = from_named_file(Some(config_file), environment, &mut Vec::new())?;
+    let value = layer.iter().find(|(setting, ..)| setting.path == key);
+    let text = value
+        .and_then(|(_, value, _)| value.as_str())
+        .filter(|text| !text.is_empty());
+    let expand =
+        |text: &str| home::expand_setting(key, text.as_ref(), environment, &mut Vec::new());
+    text.map(expand).transpose()
+}
+
+/// The last layer wins. An invalid value in an earlier one is still reported.
+fn merge(layers: Layer) -> Result<(Config, AddedSettings, Origins), ConfigError> {
+    let mut values = SettingValues::default();
+    let mut origins = Origins::new();
+    for (setting, value, origin) in layers {
+        try_alone(setting, &value, &origin)?;
+        values.set(setting.path, value);
+        origins.insert(setting.path, origin);
+    }
+    let (config, added) = values.parse().map_err(|cause| ConfigError::BadValue {
+        key: "config".to_owned(),
+        value: "as given".to_owned(),
+        origin: SettingOrigin::Default,
+        what: cause.to_string(),
+    })?;
+    Ok((config, added, origins))
 }
 
 /// Reads a boolean variable that is not a setting. An error calls it `key`.
@@ -279,8 +280,21 @@ fn found(path: &str) -> Option<&'static Setting> {
     settings().iter().find(|setting| setting.path == path)
 }
 
-fn defaults() -> Table {
-    Table::try_from(Config::default()).unwrap_or_default()
+/// Reads the file that the flag names, or else the variable.
+fn from_named_file(
+    flag: Option<&Path>,
+    environment: &Environment,
+    warnings: &mut Vec<String>,
+) -> Result<Layer, ConfigError> {
+    match flag.or(environment.get("MINIKV_CONFIG").map(Path::new)) {
+        Some(path) => from_file(&home::expand_setting(
+            "config",
+            path,
+            environment,
+            warnings,
+        )?),
+        None => Ok(Layer::new()),
+    }
 }
 
 fn from_file(path: &Path) -> Result<Vec<(&'static Setting, Value, SettingOrigin)>, ConfigError> {
@@ -363,10 +377,30 @@ fn line_of(text: &str, path: &str) -> Option<usize> {
     text.lines().position(stands_here).map(|at| at + 1)
 }
 
+fn from_variables(
+    environment: &Environment,
+    is_wanted: impl Fn(&Setting) -> bool,
+) -> Result<Layer, ConfigError> {
+    let mut layer = Layer::new();
+    for setting in settings().iter().filter(|setting| is_wanted(setting)) {
+        if let Some((text, origin)) = from_environment(setting, environment)? {
+            let value = typed(setting, &text, &origin)?;
+            layer.push((setting, value, origin));
+        }
+    }
+    Ok(layer)
+}
+
 fn from_environment(
     setting: &Setting,
     environment: &Environment,
 ) -> Result<Option<(String, SettingOrigin)>, ConfigError> {
+    // NAME_FILE is a setting of its own, whose file is read later.
+    if found(&format!("{}-file", setting.path)).is_some() {
+        let variable = setting.variable();
+        let text = environment.get(&variable).map(str::to_owned);
+        return Ok(text.map(|text| (text, SettingOrigin::Variable(variable))));
+    }
     for variable in setting.own_variables() {
         if let Some(found) = environment.get_or_file(&variable)? {
             return Ok(Some(found));
@@ -427,9 +461,9 @@ fn typed(setting: &Setting, text: &str, origin: &SettingOrigin) -> Result<Value,
 
 /// Tries the value in an otherwise default config, so that the error can name the setting.
 fn try_alone(setting: &Setting, value: &Value, origin: &SettingOrigin) -> Result<(), ConfigError> {
-    let mut table = defaults();
-    put(&mut table, setting.path, value.clone());
-    match Config::deserialize(table) {
+    let mut values = SettingValues::default();
+    values.set(setting.path, value.clone());
+    match values.parse() {
         Ok(_) => Ok(()),
         Err(cause) => Err(ConfigError::BadValue {
             key: setting.path.to_owned(),
@@ -444,22 +478,6 @@ fn try_alone(setting: &Setting, value: &Value, origin: &SettingOrigin) -> Result
     }
 }
 
-fn put(table: &mut Table, path: &str, value: Value) {
-    match path.split_once('.') {
-        None => {
-            table.insert(path.to_owned(), value);
-        }
-        Some((section, key)) => {
-            let inner = table
-                .entry(section)
-                .or_insert_with(|| Value::Table(Table::new()));
-            if let Value::Table(inner) = inner {
-                inner.insert(key.to_owned(), value);
-            }
-        }
-    }
-}
-
 fn likely_mistakes(environment: &Environment) -> Vec<String> {
     let settings = settings().iter().filter(|s| !s.is_list_of_tables());
     let ours: Vec<String> = settings.map(Setting::variable).collect();
@@ -468,7 +486,7 @@ fn likely_mistakes(environment: &Environment) -> Vec<String> {
         ours.iter().any(|v| v == plain)
             || OTHER_VARIABLES.contains(&name)
             || plain == kms::PREVIOUS_STATIC_KEY
-            || name.starts_with(kms::VAULT_PREFIX)
+            || name.starts_with(kms::VAULT_VARIABLE_PREFIX)
     };
     let unknown = environment
         .starting_with("MINIKV_")

@@ -18,6 +18,14 @@ fn loaded(
     environment: &[(&str, &str)],
     flags: &[(&'static str, &str)],
 ) -> Result<LoadedConfig, ConfigError> {
+    Ok(server_settings(text, environment, flags)?.loaded)
+}
+
+pub(crate) fn server_settings(
+    text: &str,
+    environment: &[(&str, &str)],
+    flags: &[(&'static str, &str)],
+) -> Result<ServerSettings, ConfigError> {
     let (_dir, path) = file(text);
     let flags = flags
         .iter()
@@ -144,7 +152,7 @@ fn config_file_is_read_regardless_of_the_editor() {
         load(&given, &Environment::default())
     };
     for bytes in saved {
-        let config = from(&bytes).unwrap().config;
+        let config = from(&bytes).unwrap().loaded.config;
         assert_eq!(config.s3_addr.0.port(), 9100);
         assert_eq!(config.domains, ["s3.example"]);
         assert_eq!(config.limits.connections, 2000);
@@ -163,6 +171,7 @@ fn config_file_is_read_regardless_of_the_editor() {
     ];
     let config = load(&ConfigArguments::default(), &Environment::of(&variables))
         .unwrap()
+        .loaded
         .config;
     assert_eq!(
         config.root_secret_key.unwrap().expose(),
@@ -210,6 +219,7 @@ fn credentials_come_from_variables_files_and_aliases() {
     let secret = |environment: &[(&str, &str)]| {
         loaded(environment)
             .unwrap()
+            .loaded
             .config
             .root_secret_key
             .unwrap()

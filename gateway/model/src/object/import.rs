@@ -81,6 +81,14 @@ impl ImportRequest {
         }
     }
 
+    /// What the request's new version keeps.
+    pub fn preserved(&self) -> Option<&Preserved> {
+        match self {
+            ImportRequest::Preserve(preserved) => Some(preserved),
+            _ => None,
+        }
+    }
+
     pub fn needs_root(&self) -> bool {
         !matches!(self, ImportRequest::Copy | ImportRequest::Overwrite)
     }

@@ -14,12 +14,11 @@ mod tests;
 mod vault;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
-use minikv_model::config::kms::{KmsSettings, PREVIOUS_STATIC_KEY, STATIC_KEY, VAULT_ADDR};
-use minikv_model::config::{ConfigError, Environment, minio};
+use minikv_model::config::ConfigError;
+use minikv_model::config::kms::{KmsSettings, PREVIOUS_STATIC_KEY, STATIC_KEY, VAULT_ADDR_NAMES};
 use minikv_model::object::encryption::keys::{MasterKey, MasterKeyId};
 use minikv_model::object::encryption::ring::KeyRing;
 use minikv_model::object::encryption::stored_ring::{KeyVersion, KmsKey, ProtectedKey, StoredRing};
@@ -28,14 +27,12 @@ use parking_lot::Mutex;
 use vault::Vault;
 pub use vault::VaultError;
 
-use crate::keyring;
-
 /// The pause after a failed attempt to use the KMS.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum KmsError {
-    #[error("the key ring needs Vault; set {VAULT_ADDR} and its credentials")]
+    #[error("the key ring needs Vault; set {VAULT_ADDR_NAMES} and its credentials")]
     NoVault,
     #[error(
         "the key ring needs the static key with ID {0}; set {STATIC_KEY} to that key, or {PREVIOUS_STATIC_KEY} if you are replacing it"
@@ -58,19 +55,13 @@ pub struct Kms {
 }
 
 impl Kms {
-    /// Sends no request. `named` is the setting `keyring`.
-    pub fn new(environment: &Environment, named: Option<&Path>) -> Result<Kms, ConfigError> {
-        let environment = minio::files::with_variables(environment)?;
-        let settings = KmsSettings::read(&environment, keyring::is_named(named))?;
+    /// Sends no request.
+    pub fn new(settings: KmsSettings) -> Result<Kms, ConfigError> {
         Ok(Kms {
             vault: settings.vault.clone().map(Vault::new).transpose()?,
             settings,
             ..Kms::default()
         })
-    }
-
-    pub(crate) fn auto_encryption(&self) -> bool {
-        self.settings.auto_encryption
     }
 
     /// The key ID that MinIO's clients send.

@@ -5,14 +5,17 @@ use minikv_base::env::disk::DiskPath;
 use minikv_cluster::kv::SharedSecret;
 use minikv_node::{Node, NodeOptions};
 
+use minikv_model::config::Environment;
+use minikv_model::config::sources::kms_settings;
+
 use super::change::RingChange;
 use super::*;
 use crate::cluster::keyring_sync::{protect_leftover, synchronize};
-use crate::keyring::{new_key, read_stored, replace};
+use crate::keyring::{self, new_key, read_stored, replace};
 
 fn with_static_key() -> Kms {
     let value = format!("main:{}", *new_key().text());
-    Kms::new(&Environment::of(&[(STATIC_KEY, &value)]), None).unwrap()
+    Kms::new(kms_settings(None, &Environment::of(&[(STATIC_KEY, &value)]), None).unwrap()).unwrap()
 }
 
 async fn protect(kms: &Kms, file: &DiskPath) -> StoredRing {

@@ -14,7 +14,7 @@ use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use minikv_base::env::clock::{self, Instant};
 use minikv_model::config::kms::{
-    VAULT_ADDR, VAULT_CACERT, VaultAuth, VaultCredential, VaultSettings, invalid,
+    VAULT_ADDR, VAULT_ADDR_NAMES, VAULT_CACERT, VaultAuth, VaultCredential, VaultSettings, invalid,
 };
 use minikv_model::config::{ConfigError, text_file};
 use minikv_model::object::encryption::keys::MasterKey;
@@ -43,7 +43,7 @@ pub enum VaultError {
         status: StatusCode,
         message: String,
     },
-    #[error("Vault's response has no valid {0}; check {VAULT_ADDR}")]
+    #[error("Vault's response has no valid {0}; check {VAULT_ADDR_NAMES}")]
     Response(&'static str),
     #[error("cannot read the Vault credential in {0}: {1}")]
     Credential(PathBuf, io::Error),
@@ -86,21 +86,26 @@ struct Session {
 
 impl Vault {
     pub fn new(settings: VaultSettings) -> Result<Vault, ConfigError> {
-        let url = TargetUrl::parse(&settings.address)
-            .map_err(|error| invalid(VAULT_ADDR, error.to_string()))?;
+        let url = TargetUrl::parse(&settings.address).map_err(|error| {
+            invalid(
+                VAULT_ADDR,
+                settings.address_origin.clone(),
+                error.to_string(),
+            )
+        })?;
         let is_local = url.host() == "localhost"
             || url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         if !url.is_https() && !is_local {
             tracing::warn!(
-                "{VAULT_ADDR} does not use https, so master keys cross the network in plain text"
+                "{VAULT_ADDR_NAMES} does not use https, so master keys cross the network in plain text"
             );
         }
         let trusted = match &settings.ca_cert {
             None => Trusted::system(),
-            Some(path) => text_file::read(path, Syntax::Plain)
+            Some((path, origin)) => text_file::read(path, Syntax::Plain)
                 .map_err(|cause| format!("cannot read {}: {cause}", path.display()))
                 .and_then(|pem| Trusted::of_pem(&pem, VAULT_CACERT))
-                .map_err(|why| invalid(VAULT_CACERT, why))?,
+                .map_err(|why| invalid(VAULT_CACERT, origin.clone(), why))?,
         };
         Ok(Vault {
             settings,

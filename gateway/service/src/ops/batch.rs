@@ -14,6 +14,7 @@ use crate::ops::delete_object::delete_one;
 use crate::ops::error::while_replaced;
 use crate::ops::get_object::read;
 use crate::ops::head_object::permit_in;
+use crate::ops::imported::without_import;
 use crate::ops::plain_values::{self, Lookups, PlainPut, PlainValues};
 use crate::ops::put_object::put_in;
 use crate::ops::version::VersionAccess;
@@ -97,7 +98,7 @@ impl<'a> Batch<'a> {
         let batch = self
             .bucket(&request.bucket)
             .map(|bucket| (bucket, &self.writes));
-        put_in(self.ctx, self.caller, batch, request).await
+        put_in(self.ctx, self.caller, batch, request, None).await
     }
 
     /// Commits those of these puts that need nothing special, and returns their positions and results.
@@ -131,10 +132,10 @@ impl<'a> Batch<'a> {
             ..DeleteTarget::default()
         };
         match self.bucket(bucket) {
-            Some(bucket) => delete_one(bucket, target, false, Some(&self.writes)).await,
+            Some(bucket) => delete_one(bucket, target, false, Some(&self.writes), None).await,
             None => {
                 let bucket = authorize::find(self.ctx, self.caller, bucket).await?;
-                delete_one(&bucket, target, false, None).await
+                delete_one(&bucket, target, false, None, None).await
             }
         }
     }
@@ -192,6 +193,6 @@ impl PreparedGet<'_> {
             return Box::pin(get_object(ctx, caller, request.clone())).await;
         };
         let mut known = Some(Box::new(access.accept(found)?));
-        while_replaced(|| read(ctx, &access, request, known.take())).await
+        without_import(while_replaced(|| read(ctx, &access, request, known.take())).await)
     }
 }

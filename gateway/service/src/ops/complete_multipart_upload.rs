@@ -14,7 +14,7 @@ use minikv_model::object::compression::Compression;
 use minikv_model::object::encryption::Guard;
 use minikv_model::object::encryption::keys::CustomerKey;
 use minikv_model::object::etag;
-use minikv_model::object::import::mark_tags;
+use minikv_model::object::import::{ImportRequest, mark_tags};
 use minikv_model::object::name::ObjectKey;
 use minikv_model::object::record::ObjectRecord;
 
@@ -60,12 +60,15 @@ pub async fn complete_multipart_upload(
     ctx: &OpContext,
     caller: &Caller,
     request: CompleteMultipartUpload,
+    import: Option<&ImportRequest>,
 ) -> Result<CompleteReply, OpError> {
-    let access =
+    let mut access =
         authorize::open_completion(ctx, caller, &request.bucket, &request.key, &request.upload)
             .await?;
     let key = ObjectKey::new(request.key.as_str())?;
     complete_plan::check_order(&request.parts)?;
+    let (UploadAccess::Write(bucket) | UploadAccess::Ended(bucket)) = &mut access;
+    bucket.preserve(import);
     let bucket = match access {
         UploadAccess::Write(bucket) => bucket,
         UploadAccess::Ended(bucket) => return completed_before(&bucket, &key, &request).await,
@@ -89,7 +92,7 @@ pub async fn complete_multipart_upload(
         )?;
     }
     for _ in 0..16 {
-        match attempt(ctx, &bucket, &key, &upload, &request).await? {
+        match attempt(ctx, &bucket, &key, &upload, &request, import.is_some()).await? {
             Some(reply) => return Ok(reply),
             None => continue,
         }
@@ -106,6 +109,7 @@ async fn attempt(
     key: &ObjectKey,
     upload: &OpenUpload,
     request: &CompleteMultipartUpload,
+    is_import: bool,
 ) -> Result<Option<CompleteReply>, OpError> {
     let OpenUpload { id, record, .. } = upload;
     let failed = |error| OpError::kv(error, &bucket.name, key.as_str()).of_upload(&request.upload);
@@ -152,10 +156,7 @@ async fn attempt(
         etag: etag.clone(),
         size: stored,
         meta: object.encode(),
-        tags: mark_tags(
-            record.acl.encode_with(&record.tags),
-            bucket.import().request().is_some(),
-        ),
+        tags: mark_tags(record.acl.encode_with(&record.tags), is_import),
         // The core keeps the lock with the upload.
         lock: Lock::default(),
         ttl: None,

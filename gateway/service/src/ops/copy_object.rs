@@ -27,7 +27,9 @@ use crate::ops::new_object::{self, NewObject, NewObjectSpec};
 use crate::ops::object_lock::check_lock;
 use crate::ops::reading::Readable;
 use crate::ops::version::{BorrowedVersionRef, VersionAccess, record_of, tags_of};
-use crate::ops::{OpContext, OpError, VersionName, lifecycle};
+use crate::ops::{
+    OpContext, OpError, VersionError, VersionName, VersionReply, VersionResult, lifecycle,
+};
 use crate::store::{
     Coding, Conditions, ContentBytes, Hashing, KvError, Lock, NewVersion, Refusal, StoredBody,
     Version, Written,
@@ -90,13 +92,13 @@ pub async fn copy_object(
     ctx: &OpContext,
     caller: &Caller,
     request: CopyObject,
-) -> Result<CopyReply, OpError> {
+) -> VersionResult<CopyReply> {
     // `x-amz-tagging` has no effect unless the tags are replaced.
     let tags = request.tags.iter().flat_map(Tags::iter);
     let caller = &caller.tagging(tags).writing_by(WriteMethod::Copy);
     let new = open_target(ctx, caller, &request, None).await?;
-    check_lock(&new.bucket, &request.lock)?;
-    let key = ObjectKey::new(request.key.as_str())?;
+    check_lock(&new.bucket, &request.lock).map_err(OpError::from)?;
+    let key = ObjectKey::new(request.key.as_str()).map_err(OpError::from)?;
     let source = permit_source(&new.bucket, &request.source).await?;
     while_replaced(|| attempt((ctx, caller), &request, &source, (&new, &key))).await
 }
@@ -125,7 +127,7 @@ async fn attempt(
     request: &CopyObject,
     source_access: &VersionAccess<'_>,
     (new, key): (&NewObject<'_>, &ObjectKey),
-) -> Result<CopyReply, OpError> {
+) -> VersionResult<CopyReply> {
     let source_bucket = &source_access.bucket;
     let (source, of_source) = find_source(ctx, source_access, &request.source).await?;
     let copied = match &request.tags {
@@ -162,7 +164,8 @@ async fn attempt(
         asked,
         same_object,
         request.encryption.is_said(),
-    )?;
+    )
+    .map_err(OpError::from)?;
     let tags = request.tags.as_ref().unwrap_or(&copied);
     let target = Target {
         bucket,
@@ -207,7 +210,7 @@ async fn attempt(
         of_source.size(source.new.size),
         written.modified_ms,
     );
-    Ok(CopyReply {
+    let reply = CopyReply {
         etag,
         expiration,
         modified_ms: written.modified_ms,
@@ -215,7 +218,8 @@ async fn attempt(
         record,
         version: VersionName::written(bucket, &written),
         source_version: VersionName::shown(source_bucket, source.id, source.is_null),
-    })
+    };
+    Ok(VersionReply::new(reply, &source))
 }
 
 /// Authorizes the caller to read the source of a copy.
@@ -238,13 +242,19 @@ pub(super) async fn find_source(
     ctx: &OpContext,
     access: &VersionAccess<'_>,
     source: &CopySource,
-) -> Result<(Version, ObjectRecord), OpError> {
-    let version = access.look_up().await.map_err(|error| match error {
+) -> Result<(Version, ObjectRecord), VersionError> {
+    let of_marker = |error| {
+        match error {
         OpError::MarkerAsked { .. } => {
             OpError::Request("The source of a copy request may not specifically refer to a delete marker by version id.".to_owned())
         }
         other => other,
-    })?;
+    }
+    };
+    let version = access
+        .look_up()
+        .await
+        .map_err(|error| error.map(of_marker))?;
     let record = record_of(&access.bucket, &version)?;
     encryption::check(ctx, &version, &record, source.customer_key.as_ref())?;
     match source
@@ -254,7 +264,8 @@ pub(super) async fn find_source(
         ConditionResult::Proceed => Ok((version, record)),
         _ => Err(OpError::Precondition {
             condition: "x-amz-copy-source-If-*",
-        }),
+        }
+        .into()),
     }
 }
 

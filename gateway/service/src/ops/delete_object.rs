@@ -1,9 +1,13 @@
 //! DeleteObject: deletes the newest version (with versioning, by adding a delete marker), or
 //! permanently deletes a specific version.
 
+use std::borrow::Cow;
+
 use futures::future::BoxFuture;
+use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
+use minikv_model::object::import::ImportRequest;
 use minikv_model::object::name::ObjectKey;
 
 use crate::ops::authorize::{self, ResolvedBucket};
@@ -44,13 +48,30 @@ pub async fn delete_object(
     caller: &Caller,
     request: DeleteObject,
 ) -> Result<DeleteReply, OpError> {
+    delete_object_with(ctx, caller, request, None).await
+}
+
+/// Like `delete_object`, as part of an import that the caller may make.
+pub async fn delete_object_with(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: DeleteObject,
+    import: Option<&ImportRequest>,
+) -> Result<DeleteReply, OpError> {
     let visit = authorize::find(ctx, caller, &request.bucket).await?;
     let target = DeleteTarget {
         key: request.key,
         version: request.version,
         conditions: request.conditions,
     };
-    delete_one(&visit, target, request.bypass_governance, None).await
+    delete_one(
+        &visit,
+        target,
+        request.bypass_governance,
+        None,
+        import.and_then(ImportRequest::preserved),
+    )
+    .await
 }
 
 /// Deletes one key, if the caller is authorized. The deletes of a `batch` may share an entry.
@@ -59,6 +80,7 @@ pub(super) fn delete_one<'a>(
     target: DeleteTarget,
     bypass_governance: bool,
     batch: Option<&'a WriteBatch>,
+    preserved: Option<&'a Preserved>,
 ) -> BoxFuture<'a, Result<DeleteReply, OpError>> {
     Box::pin(async move {
         let action = match target.version {
@@ -66,7 +88,10 @@ pub(super) fn delete_one<'a>(
             None => Action::DeleteObject,
         };
         let actions = with_bypass(action, bypass_governance, bucket);
-        let store = bucket.store_for(actions, Some(&target.key))?;
+        let mut store = bucket.store_for(actions, Some(&target.key))?;
+        if let Some(preserved) = preserved {
+            store = Cow::Owned(store.preserving(preserved));
+        }
         let DeleteTarget {
             key,
             version,

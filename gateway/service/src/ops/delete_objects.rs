@@ -71,7 +71,7 @@ pub async fn delete_objects(
             DeleteOutcome {
                 key: target.key.clone(),
                 version: target.version.clone(),
-                result: delete_one(&bucket, target, bypass, Some(batch)).await,
+                result: delete_one(&bucket, target, bypass, Some(batch), None).await,
             }
         }
     });

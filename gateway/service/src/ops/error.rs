@@ -275,17 +275,19 @@ const MAX_READS: usize = 32;
 
 /// Retries a read whose version was replaced between the lookup and the read. A key that is
 /// constantly overwritten always exists, so its readers must not get a 404.
-pub(super) async fn while_replaced<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, OpError>
+pub(super) async fn while_replaced<T, E, F>(mut attempt: impl FnMut() -> F) -> Result<T, E>
 where
-    F: Future<Output = Result<T, OpError>>,
+    E: From<OpError> + std::borrow::Borrow<OpError>,
+    F: Future<Output = Result<T, E>>,
 {
     for _ in 0..MAX_READS {
         match attempt().await {
-            Err(OpError::Replaced) => {}
+            Err(error) if matches!(error.borrow(), OpError::Replaced) => {}
             other => return other,
         }
     }
     Err(OpError::Unavailable(
         "the object is being overwritten faster than it can be read".to_owned(),
-    ))
+    )
+    .into())
 }

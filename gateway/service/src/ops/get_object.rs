@@ -11,7 +11,7 @@ use crate::ops::error::while_replaced;
 use crate::ops::head_object::{FoundObject, find, permit};
 use crate::ops::reading::Readable;
 use crate::ops::version::VersionAccess;
-use crate::ops::{ObjectHead, OpContext, OpError};
+use crate::ops::{ObjectHead, OpContext, OpError, VersionReply, VersionResult, without_import};
 use crate::store::{ContentBytes, Version};
 use crate::tenancy::bucket::BucketRef;
 
@@ -65,6 +65,15 @@ pub async fn get_object(
     caller: &Caller,
     request: GetObject,
 ) -> Result<GetReply, OpError> {
+    without_import(get_version(ctx, caller, request).await)
+}
+
+/// Like `get_object`, with what the version has from an import.
+pub async fn get_version(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: GetObject,
+) -> VersionResult<GetReply> {
     let (access, mut known) = permit(ctx, caller, &request).await?;
     while_replaced(|| read(ctx, &access, &request, known.take())).await
 }
@@ -74,7 +83,7 @@ pub(super) async fn read(
     access: &VersionAccess<'_>,
     request: &GetObject,
     known: Option<Box<Version>>,
-) -> Result<GetReply, OpError> {
+) -> VersionResult<GetReply> {
     let FoundObject {
         version,
         head,
@@ -88,5 +97,5 @@ pub(super) async fn read(
         customer_key: request.customer_key.as_ref(),
     };
     let content = readable.read(ctx, head.plan.range.clone()).await?;
-    Ok(GetReply { head, content })
+    Ok(VersionReply::new(GetReply { head, content }, &version))
 }

@@ -11,7 +11,7 @@ use minikv_model::object::listing::MAX_PAGE;
 use crate::ops::encryption;
 use crate::ops::error::while_replaced;
 use crate::ops::version::{BorrowedVersionRef, VersionAccess, part_record, parts_of, record_of};
-use crate::ops::{OpContext, OpError, VersionName};
+use crate::ops::{OpContext, OpError, VersionName, VersionReply, VersionResult};
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -45,7 +45,7 @@ pub async fn get_object_attributes(
     ctx: &OpContext,
     caller: &Caller,
     request: GetObjectAttributes,
-) -> Result<ObjectAttributes, OpError> {
+) -> VersionResult<ObjectAttributes> {
     let actions = [
         Action::GetObjectAttributes,
         Action::GetObjectVersionAttributes,
@@ -63,7 +63,7 @@ async fn look(
     ctx: &OpContext,
     access: &VersionAccess<'_>,
     request: &GetObjectAttributes,
-) -> Result<ObjectAttributes, OpError> {
+) -> VersionResult<ObjectAttributes> {
     let bucket = &access.bucket;
     let version = access.look_up().await?;
     let record = record_of(bucket, &version)?;
@@ -87,7 +87,7 @@ async fn look(
         }
         _ => None,
     };
-    Ok(ObjectAttributes {
+    let attributes = ObjectAttributes {
         etag: version.new.etag.clone(),
         size,
         modified_ms: version.modified_ms,
@@ -95,5 +95,6 @@ async fn look(
         labels,
         version: VersionName::shown(bucket, version.id, version.is_null),
         parts,
-    })
+    };
+    Ok(VersionReply::new(attributes, &version))
 }

@@ -15,7 +15,10 @@ use crate::ops::lifecycle;
 use crate::ops::version::{
     BorrowedVersionRef, VersionAccess, part_record, parts_of, record_of, tags_of,
 };
-use crate::ops::{GetObject, OpContext, OpError, VersionName};
+use crate::ops::{
+    GetObject, OpContext, OpError, VersionError, VersionName, VersionReply, VersionResult,
+    without_import,
+};
 use crate::store::{Bucket, Lock, Part, Revision, Version};
 
 /// The object metadata in a GET or HEAD response.
@@ -52,9 +55,18 @@ pub async fn head_object(
     caller: &Caller,
     request: GetObject,
 ) -> Result<ObjectHead, OpError> {
+    without_import(head_version(ctx, caller, request).await)
+}
+
+/// Like `head_object`, with what the version has from an import.
+pub async fn head_version(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: GetObject,
+) -> VersionResult<ObjectHead> {
     let (access, mut known) = permit(ctx, caller, &request).await?;
     let found = while_replaced(|| find(ctx, &access, &request, known.take())).await?;
-    Ok(found.head)
+    Ok(VersionReply::new(found.head, &found.version))
 }
 
 /// Resolves the bucket and authorizes a GET or HEAD. Also returns the version, if it was looked up at
@@ -63,7 +75,7 @@ pub(super) async fn permit<'a>(
     ctx: &'a OpContext,
     caller: &'a Caller,
     request: &'a GetObject,
-) -> Result<(VersionAccess<'a>, Option<Box<Version>>), OpError> {
+) -> Result<(VersionAccess<'a>, Option<Box<Version>>), VersionError> {
     let permit = |bucket| permit_in(bucket, request);
     // `permit` reports an invalid version ID.
     let early =
@@ -110,7 +122,7 @@ pub(super) async fn find(
     access: &VersionAccess<'_>,
     request: &GetObject,
     known: Option<Box<Version>>,
-) -> Result<FoundObject, OpError> {
+) -> Result<FoundObject, VersionError> {
     let bucket = &access.bucket;
     let version = match known {
         Some(version) => *version,
@@ -119,7 +131,8 @@ pub(super) async fn find(
     let record = record_of(bucket, &version)?;
     encryption::check(ctx, &version, &record, request.customer_key.as_ref())?;
     let tag = request.validator.of(&version);
-    check(&request.conditions, bucket, &version, &tag, &record)?;
+    check(&request.conditions, bucket, &version, &tag, &record)
+        .map_err(|error| VersionError::new(error, &version))?;
     let resumes = |condition: &IfRange| condition.holds(&tag, version.modified_ms);
     let is_resumed = request.if_range.as_ref().is_none_or(resumes);
 
@@ -144,7 +157,8 @@ pub(super) async fn find(
         },
         size,
         &sizes,
-    )?;
+    )
+    .map_err(OpError::from)?;
     let algorithm = record.checksum.as_ref().map(|checksum| checksum.algorithm);
     let part_checksum = asked_part.and_then(|part| part.checksum(algorithm?).cloned());
     let tags = tags_of(bucket, &version)?;

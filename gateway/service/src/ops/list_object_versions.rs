@@ -5,10 +5,10 @@ use bytes::Bytes;
 use minikv_base::ids::VShard;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
-use minikv_model::auth::request_import::ImportFacts;
 use minikv_model::object::checksum::{Algorithm, ChecksumKind};
 
 use crate::ops::authorize::AuthorizedBucket;
+use crate::ops::imported::ImportFacts;
 use crate::ops::list_details::{ListedDetails, details_of};
 use crate::ops::list_objects::{page_size, text};
 use crate::ops::version::listed_record_of;

@@ -96,7 +96,12 @@ impl World {
     }
 
     /// Asserts the number of lookups that a call made: buckets, versions, part lists and uploads.
-    fn looked<T: Debug>(&self, name: &str, reply: Result<T, OpError>, expected: [u32; 4]) -> T {
+    fn looked<T: Debug>(
+        &self,
+        name: &str,
+        reply: Result<T, impl std::error::Error>,
+        expected: [u32; 4],
+    ) -> T {
         let Lookups {
             buckets,
             versions,
@@ -198,7 +203,7 @@ async fn object_calls_look_up_each_item_once() {
     world.looked("PutObjectAcl", reply, [1, 1, 0, 0]);
     let reply = get_object_tagging(ctx, who, version()).await;
     world.looked("GetObjectTagging", reply, [1, 1, 0, 0]);
-    let reply = put_object_tagging(ctx, who, version(), &tags).await;
+    let reply = put_object_tagging(ctx, who, version(), &tags, None).await;
     world.looked("PutObjectTagging", reply, [1, 0, 0, 0]);
     let reply = get_object_retention(ctx, who, version()).await;
     world.looked("GetObjectRetention", reply, [1, 1, 0, 0]);
@@ -292,7 +297,10 @@ async fn upload_calls_look_up_each_item_once() {
         ..UploadPartCopy::default()
     };
     let second = upload_part_copy(ctx, who, copy).await;
-    let second = world.looked("UploadPartCopy", second, [2, 1, 0, 1]).part;
+    let second = world
+        .looked("UploadPartCopy", second, [2, 1, 0, 1])
+        .reply
+        .part;
     let list = ListParts {
         bucket: bucket(),
         key: KEY.into(),
@@ -313,7 +321,7 @@ async fn upload_calls_look_up_each_item_once() {
         parts: vec![listed(1, &first), listed(2, &second)],
         ..CompleteMultipartUpload::default()
     };
-    let completed = complete_multipart_upload(ctx, who, complete).await;
+    let completed = complete_multipart_upload(ctx, who, complete, None).await;
     world.looked("CompleteMultipartUpload", completed, [1, 0, 0, 1]);
 
     // The object is compressed and encrypted, so its parts are needed to locate its bytes.
@@ -403,7 +411,9 @@ async fn parts_deleted_after_the_version_lookup_cause_a_retry_not_a_404() {
         }],
         ..CompleteMultipartUpload::default()
     };
-    complete_multipart_upload(ctx, who, complete).await.unwrap();
+    complete_multipart_upload(ctx, who, complete, None)
+        .await
+        .unwrap();
 
     let actions = [Action::GetObject, Action::GetObjectVersion];
     let named = version::BorrowedVersionRef {
@@ -454,10 +464,10 @@ async fn batches_look_up_each_bucket_once() {
     ctx.take_lookups();
     let written = kv::batch(ctx, who, &writes).await.unwrap();
     assert!(written.iter().all(Result::is_ok), "{written:?}");
-    world.looked("_batch", Ok(()), [2, 0, 0, 0]);
+    world.looked("_batch", Ok::<_, OpError>(()), [2, 0, 0, 0]);
 
     let read = kv::several(ctx, who, (0..50).map(name).collect(), u64::MAX).await;
-    let read = world.looked("_get", Ok(read.unwrap()), [2, 1, 0, 0]);
+    let read = world.looked("_get", Ok::<_, OpError>(read.unwrap()), [2, 1, 0, 0]);
     for (at, item) in read.into_iter().enumerate() {
         let expected = (10..40).contains(&at).then(|| at.to_string().into());
         assert_eq!(item.and_then(|item| item.value), expected);

@@ -10,7 +10,7 @@ use minikv_model::object::lock::{LockError, hold_name, mode_name};
 use crate::ops::error::while_replaced;
 use crate::ops::object_lock::{needs_lock, with_bypass};
 use crate::ops::version::VersionAccess;
-use crate::ops::{OpContext, OpError, VersionRef, authorize};
+use crate::ops::{OpContext, OpError, VersionError, VersionRef, authorize};
 use crate::store::{KvError, Lock, LockChange, Refusal, Retention};
 
 /// The retention of a version.
@@ -18,9 +18,11 @@ pub async fn get_object_retention(
     ctx: &OpContext,
     caller: &Caller,
     request: VersionRef,
-) -> Result<Retention, OpError> {
+) -> Result<Retention, VersionError> {
     let lock = lock_of(ctx, caller, Action::GetObjectRetention, request).await?;
-    Ok(lock.retention.ok_or(LockError::NoneOfObject)?)
+    Ok(lock
+        .retention
+        .ok_or(OpError::from(LockError::NoneOfObject))?)
 }
 
 /// Whether a legal hold is on.
@@ -28,9 +30,9 @@ pub async fn get_object_legal_hold(
     ctx: &OpContext,
     caller: &Caller,
     request: VersionRef,
-) -> Result<bool, OpError> {
+) -> Result<bool, VersionError> {
     let lock = lock_of(ctx, caller, Action::GetObjectLegalHold, request).await?;
-    Ok(lock.hold.ok_or(LockError::NoneOfObject)?)
+    Ok(lock.hold.ok_or(OpError::from(LockError::NoneOfObject))?)
 }
 
 /// Replaces the retention of a version; `None` removes it.
@@ -40,7 +42,7 @@ pub async fn put_object_retention(
     request: VersionRef,
     retention: Option<Retention>,
     bypass_governance: bool,
-) -> Result<(), OpError> {
+) -> Result<(), VersionError> {
     let named = request.named();
     let mode = retention.map(|new| mode_name(new.mode).to_owned());
     let until = retention.map(|new| dates::rfc3339(new.until_ms));
@@ -62,7 +64,7 @@ pub async fn put_object_legal_hold(
     caller: &Caller,
     request: VersionRef,
     on: bool,
-) -> Result<(), OpError> {
+) -> Result<(), VersionError> {
     let actions = [Action::PutObjectLegalHold; 2];
     let status = Some(hold_name(on).to_owned());
     let caller = &caller.overriding([("x-amz-object-lock-legal-hold", status)]);
@@ -75,9 +77,9 @@ async fn lock_of(
     caller: &Caller,
     action: Action,
     request: VersionRef,
-) -> Result<Lock, OpError> {
+) -> Result<Lock, VersionError> {
     let access = VersionAccess::find(ctx, caller, [action; 2], request.named()).await?;
-    needs_lock(&access.bucket)?;
+    needs_lock(&access.bucket).map_err(OpError::from)?;
     Ok(access.look_up_itself().await?.new.lock)
 }
 
@@ -85,7 +87,7 @@ async fn set_lock(
     access: &VersionAccess<'_>,
     change: LockChange,
     bypass_governance: bool,
-) -> Result<(), OpError> {
+) -> Result<(), VersionError> {
     let VersionAccess { bucket, key, .. } = access;
     let which = access.to_change().await?;
     let (kv, name) = (bucket.store().kv(), key.to_bytes());
@@ -95,6 +97,6 @@ async fn set_lock(
         Err(KvError::Refused(Refusal::NoSuchKey | Refusal::NoSuchVersion)) => {
             Err(access.why_absent().await)
         }
-        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str())),
+        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str()).into()),
     }
 }

@@ -7,7 +7,7 @@ use minikv_model::auth::caller::Caller;
 use minikv_model::object::acl;
 use minikv_model::object::checksum::Checksum;
 use minikv_model::object::encryption::{Guard, RequestedEncryption};
-use minikv_model::object::import::mark_tags;
+use minikv_model::object::import::{ImportRequest, mark_tags};
 use minikv_model::object::labels::Labels;
 use minikv_model::object::metadata::UserMetadata;
 use minikv_model::object::name::ObjectKey;
@@ -89,7 +89,17 @@ pub fn put_object<'a>(
     caller: &'a Caller,
     request: PutObject,
 ) -> impl Future<Output = Result<PutReply, OpError>> {
-    put_in(ctx, caller, None, request)
+    put_object_with(ctx, caller, request, None)
+}
+
+/// Like `put_object`, as part of an import that the caller may make.
+pub fn put_object_with<'a>(
+    ctx: &'a OpContext,
+    caller: &'a Caller,
+    request: PutObject,
+    import: Option<&'a ImportRequest>,
+) -> impl Future<Output = Result<PutReply, OpError>> {
+    put_in(ctx, caller, None, request, import)
 }
 
 /// Like `put_object`. A write of a batch comes with its bucket, and may share an entry.
@@ -98,15 +108,17 @@ pub(super) async fn put_in<'a>(
     caller: &'a Caller,
     batch: Option<(&ResolvedBucket<'a>, &WriteBatch)>,
     request: PutObject,
+    import: Option<&ImportRequest>,
 ) -> Result<PutReply, OpError> {
-    let object = match batch {
+    let mut object = match batch {
         Some((bucket, _)) => new_object::open_in(bucket.clone(), caller, request.wanted())?,
         None => new_object::open(ctx, caller, request.wanted()).await?,
     };
     check_lock(&object.bucket, &request.lock)?;
+    object.bucket.preserve(import);
     let StoredObject {
         key,
-        new,
+        mut new,
         content,
         checksum,
         size,
@@ -114,6 +126,7 @@ pub(super) async fn put_in<'a>(
         tags,
         conditions,
     } = store(ctx, &object, request).await?;
+    new.tags = mark_tags(new.tags, import.is_some());
     let (bucket, etag) = (&object.bucket, new.etag.clone());
     let kv = bucket.store().kv();
     let written = match batch {
@@ -195,10 +208,7 @@ pub(super) fn store<'a>(
             etag,
             size: stored_len,
             meta: record.encode(),
-            tags: mark_tags(
-                acl.encode_with(&request.tags),
-                bucket.import().request().is_some(),
-            ),
+            tags: acl.encode_with(&request.tags),
             lock: request.lock,
             ttl: request.ttl,
         };

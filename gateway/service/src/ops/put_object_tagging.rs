@@ -15,7 +15,9 @@ use crate::ops::authorize::{self, Actions};
 use crate::ops::bucket_settings::require_version;
 use crate::ops::error::while_replaced;
 use crate::ops::version::{VersionAccess, acl_of};
-use crate::ops::{OpContext, OpError, VersionName, VersionRef};
+use crate::ops::{
+    ImportFacts, OpContext, OpError, VersionName, VersionRef, VersionReply, VersionResult,
+};
 use crate::store::{KvError, Refusal, VersionSelector};
 
 /// Replaces the tags. Returns the version's name (`None` if the bucket has never had versioning).
@@ -24,7 +26,8 @@ pub async fn put_object_tagging(
     caller: &Caller,
     request: VersionRef,
     tags: &Tags,
-) -> Result<Option<VersionName>, OpError> {
+    import: Option<&ImportRequest>,
+) -> VersionResult<Option<VersionName>> {
     let actions = match tags.is_empty() {
         false => [Action::PutObjectTagging, Action::PutObjectVersionTagging],
         true => [
@@ -35,20 +38,26 @@ pub async fn put_object_tagging(
     let named = request.named();
     let visit = authorize::find(ctx, caller, named.bucket).await?;
     let access = VersionAccess::within(visit.with_tags(tags), actions.map(Actions::from), named)?;
-    while_replaced(|| attempt(&access, tags)).await
+    while_replaced(|| attempt(&access, tags, import)).await
 }
 
-async fn attempt(access: &VersionAccess<'_>, tags: &Tags) -> Result<Option<VersionName>, OpError> {
+async fn attempt(
+    access: &VersionAccess<'_>,
+    tags: &Tags,
+    import: Option<&ImportRequest>,
+) -> VersionResult<Option<VersionName>> {
     let VersionAccess { bucket, key, .. } = access;
     let kv = bucket.store().kv();
-    let import = bucket.import().request();
+    let mut imported = None;
     let changed = if bucket.may_have_acls() || import.is_some() {
         let version = access.look_up_itself().await?;
         if import == Some(&ImportRequest::Copy) && !are_tags_imported(&version.new.tags) {
             return Err(OpError::Precondition {
                 condition: "the tags were set by an import",
-            });
+            }
+            .into());
         }
+        imported = ImportFacts::from_version(&version);
         require_version(bucket, REPLACES_TAGS).await?;
         let kept = acl_of(bucket, &version)?.encode_with(tags);
         kv.replace_tags(bucket, &version, mark_tags(kept, import.is_some()))
@@ -67,17 +76,18 @@ async fn attempt(access: &VersionAccess<'_>, tags: &Tags) -> Result<Option<Versi
                 if let Some(version) =
                     found.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?
                 {
-                    bucket.import().note(&version);
+                    imported = ImportFacts::from_version(&version);
                 }
             }
-            Ok(VersionName::written(bucket, &written))
+            let reply = VersionName::written(bucket, &written);
+            Ok(VersionReply { reply, imported })
         }
         // The ACL or the tags changed meanwhile.
-        Err(KvError::Refused(Refusal::PreconditionFailed)) => Err(OpError::Replaced),
+        Err(KvError::Refused(Refusal::PreconditionFailed)) => Err(OpError::Replaced.into()),
         Err(KvError::Refused(Refusal::NoSuchKey | Refusal::NoSuchVersion)) => {
             Err(access.why_absent().await)
         }
-        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str())),
+        Err(error) => Err(OpError::kv(error, &bucket.name, key.as_str()).into()),
     }
 }
 
@@ -114,7 +124,7 @@ mod tests {
             key: "key".into(),
             version: None,
         };
-        put_object_tagging(ctx, &bob, named.clone(), &tags)
+        put_object_tagging(ctx, &bob, named.clone(), &tags, None)
             .await
             .unwrap();
 

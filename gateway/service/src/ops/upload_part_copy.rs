@@ -7,7 +7,10 @@ use minikv_model::object::encryption::keys::CustomerKey;
 use crate::ops::copy_object::{find_source, permit_source, readable};
 use crate::ops::error::while_replaced;
 use crate::ops::upload_part::{PartName, PartTarget};
-use crate::ops::{CopySource, OpContext, OpError, PartReply, VersionName, authorize};
+use crate::ops::{
+    CopySource, OpContext, OpError, PartReply, VersionError, VersionName, VersionReply,
+    VersionResult, authorize,
+};
 use crate::tenancy::bucket::BucketRef;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -36,7 +39,7 @@ pub async fn upload_part_copy(
     ctx: &OpContext,
     caller: &Caller,
     request: UploadPartCopy,
-) -> Result<PartCopyReply, OpError> {
+) -> VersionResult<PartCopyReply> {
     let bucket =
         authorize::open_upload(ctx, caller, &request.bucket, &request.key, &request.upload).await?;
     let name = PartName {
@@ -50,15 +53,17 @@ pub async fn upload_part_copy(
     let read = || async {
         let (version, record) = find_source(ctx, &source, &request.source).await?;
         let size = record.size(version.new.size);
-        let range = copy_plan::source_range(request.range.as_deref(), size)?;
+        let range =
+            copy_plan::source_range(request.range.as_deref(), size).map_err(OpError::from)?;
         let readable = readable(&source, &request.source, &version, &record);
         let content = readable.read(ctx, range).await?;
-        Ok((version, content))
+        Ok::<_, VersionError>((version, content))
     };
     let (version, content) = while_replaced(read).await?;
     let part = target.write(content.into_payload()).await?;
-    Ok(PartCopyReply {
+    let reply = PartCopyReply {
         part,
         source_version: VersionName::shown(&source.bucket, version.id, version.is_null),
-    })
+    };
+    Ok(VersionReply::new(reply, &version))
 }

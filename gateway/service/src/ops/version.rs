@@ -12,7 +12,7 @@ use minikv_model::object::record::{ListedRecord, ObjectRecord, PartRecord, Recor
 use minikv_model::object::tags::Tags;
 
 use crate::ops::authorize::{self, Actions, AuthorizedBucket, ResolvedBucket};
-use crate::ops::{Marker, OpContext, OpError, VersionName};
+use crate::ops::{Marker, OpContext, OpError, VersionError, VersionName};
 use crate::store::{Bucket, KvError, Part, Version, VersionSelector};
 use crate::tenancy::bucket::BucketRef;
 
@@ -103,14 +103,14 @@ impl<'a> VersionAccess<'a> {
 
     /// Looks up the version, which must be an object and not a delete marker. In the error
     /// response, only a header distinguishes a delete marker from a missing key.
-    pub async fn look_up(&self) -> Result<Version, OpError> {
+    pub async fn look_up(&self) -> Result<Version, VersionError> {
         let (bucket, key) = (&self.bucket, self.key.as_str());
         let found = bucket.store().version(bucket, key.as_bytes(), &self.which);
         self.accept(found.await)
     }
 
     /// Like `look_up`, with the result of a lookup that has already been made.
-    pub fn accept(&self, found: Result<Option<Version>, KvError>) -> Result<Version, OpError> {
+    pub fn accept(&self, found: Result<Option<Version>, KvError>) -> Result<Version, VersionError> {
         let (bucket, key) = (&self.bucket, self.key.as_str());
         let found = found.map_err(|error| OpError::kv(error, &bucket.name, key))?;
         let is_newest = self.which == VersionSelector::Current;
@@ -120,58 +120,56 @@ impl<'a> VersionAccess<'a> {
         };
         let is_missing = found.as_ref().is_none_or(|found| found.is_delete_marker);
         if is_newest && is_missing && bucket.reveals_only_absence(key) {
-            return Err(no_such_key(None));
+            return Err(no_such_key(None).into());
         }
         bucket.settle(key, found.as_ref())?;
-        if let Some(version) = &found {
-            if bucket.depends_on_listed_id(&self.which) {
-                bucket
-                    .with_id_of(version)
-                    .permit_version(self.actions, key, version)?;
-            }
-            bucket.import().note(version);
-        }
-        match found {
-            None if is_newest => Err(bucket.absent(key, no_such_key(None))),
-            None => Err(bucket.absent(
-                key,
+        let Some(version) = found else {
+            let missing = if is_newest {
+                no_such_key(None)
+            } else {
                 OpError::NoSuchVersion {
                     key: key.to_owned(),
                     version: self.asked.unwrap_or_default().to_owned(),
-                },
-            )),
-            Some(version) if version.is_delete_marker => {
-                let marker = Marker {
-                    version: VersionName::shown(bucket, version.id, version.is_null),
-                    modified_ms: version.modified_ms,
-                };
-                Err(bucket.absent(
-                    key,
-                    match is_newest {
-                        true => no_such_key(Some(marker)),
-                        false => OpError::MarkerAsked { marker },
-                    },
-                ))
-            }
-            Some(version) => Ok(version),
+                }
+            };
+            return Err(bucket.absent(key, missing).into());
+        };
+        if bucket.depends_on_listed_id(&self.which) {
+            bucket
+                .with_id_of(&version)
+                .permit_version(self.actions, key, &version)?;
         }
+        if !version.is_delete_marker {
+            return Ok(version);
+        }
+        let marker = Marker {
+            version: VersionName::shown(bucket, version.id, version.is_null),
+            modified_ms: version.modified_ms,
+        };
+        let error = if is_newest {
+            no_such_key(Some(marker))
+        } else {
+            OpError::MarkerAsked { marker }
+        };
+        Err(VersionError::new(bucket.absent(key, error), &version))
     }
 
     /// Like `look_up`, for calls on a version's metadata. A GET treats a delete marker as a missing
     /// object (404). These calls address the marker itself, which has no such metadata (405).
-    pub async fn look_up_itself(&self) -> Result<Version, OpError> {
-        self.look_up().await.map_err(|error| match error {
+    pub async fn look_up_itself(&self) -> Result<Version, VersionError> {
+        let of_marker = |error| match error {
             OpError::NoSuchKey {
                 marker: Some(marker),
                 ..
             } => OpError::MarkerAsked { marker },
             other => other,
-        })
+        };
+        self.look_up().await.map_err(|error| error.map(of_marker))
     }
 
     /// Selects the version to change. If authorization depends on its tags or ID, this is exactly
     /// the version that was authorized.
-    pub async fn to_change(&self) -> Result<VersionSelector, OpError> {
+    pub async fn to_change(&self) -> Result<VersionSelector, VersionError> {
         if self.bucket.is_undecided() || self.bucket.depends_on_listed_id(&self.which) {
             Ok(VersionSelector::Id(self.look_up_itself().await?.id))
         } else {
@@ -180,10 +178,10 @@ impl<'a> VersionAccess<'a> {
     }
 
     /// Determines why a change found no version, which the core does not report.
-    pub async fn why_absent(&self) -> OpError {
+    pub async fn why_absent(&self) -> VersionError {
         match self.look_up_itself().await {
             Err(error) => error,
-            Ok(_) => OpError::Replaced,
+            Ok(_) => OpError::Replaced.into(),
         }
     }
 }

@@ -32,6 +32,7 @@ pub use intake::{Coding, Hashing, IntakeError, StoredBody};
 pub(crate) use lookup::Lookups;
 use minikv_base::env::host;
 pub use minikv_base::ids::{BucketId, TenantId, UploadId, VersionId};
+use minikv_base::types::preserved::Preserved;
 use minikv_cluster::kv::Kv;
 pub use minikv_cluster::kv::{
     AccountId, Bucket, BucketLock, ChangeCause, ChangeFilter, ChangeKind, ChangesError, Check,
@@ -80,6 +81,14 @@ impl GatewayStore {
     pub fn with_origin(mut self, origin: bytes::Bytes) -> GatewayStore {
         self.kv = self.kv.with_origin(origin);
         self
+    }
+
+    /// Returns a handle to the same store. Its new versions get this ID, time and ETag.
+    pub(crate) fn preserving(&self, preserved: &Preserved) -> GatewayStore {
+        GatewayStore {
+            kv: self.kv.clone().preserving(preserved.clone()),
+            ..self.clone()
+        }
     }
 
     /// The core itself, for calls that need nothing added.

@@ -111,7 +111,7 @@ pub const TABLE: &[MinioVariable] = &[
         |value| !is_on(value),
     ),
     // How the data is encrypted.
-    read("MINIO_KMS_AUTO_ENCRYPTION"),
+    setting("MINIO_KMS_AUTO_ENCRYPTION", "auto-encryption"),
     read("MINIO_KMS_SECRET_KEY"),
     read("MINIO_KMS_SECRET_KEY_FILE"),
     refused("MINIO_KMS_*", KMS, KEYRING),
@@ -239,6 +239,12 @@ pub fn value(path: &str, text: &str) -> String {
         // The other value, `jwt`, requires authentication.
         "public-metrics" => (unquoted(text) == "public").to_string(),
         "console" => is_on(unquoted(text)).to_string(),
+        // Unlike `is_on`, this leaves a misspelled value to be rejected.
+        "auto-encryption" => match unquoted(text).to_ascii_lowercase().as_str() {
+            "t" | "enabled" => "true".to_owned(),
+            "f" | "disabled" => "false".to_owned(),
+            other => other.to_owned(),
+        },
         "console-url" | "s3-url" => without_path(unquoted(text)).to_owned(),
         _ => unquoted(text).to_owned(),
     }

@@ -13,7 +13,7 @@ fn started(
     given: &ConfigArguments,
     environment: &[(&str, &str)],
 ) -> Result<LoadedConfig, ConfigError> {
-    load(given, &Environment::of(environment))
+    Ok(load(given, &Environment::of(environment))?.loaded)
 }
 
 fn with(environment: &[(&str, &str)]) -> Result<LoadedConfig, ConfigError> {

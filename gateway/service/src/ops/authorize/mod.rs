@@ -32,11 +32,11 @@ use minikv_model::auth::permit::{Action, BucketRules};
 use minikv_model::auth::policy::Policy;
 use minikv_model::auth::principal::{Principal, PrincipalRole};
 use minikv_model::auth::request_buckets::LoggedBucket;
-use minikv_model::auth::request_import::RequestImport;
 use minikv_model::object::acl::ObjectAcl;
 use minikv_model::object::bucket_settings::ObjectSettings;
 use minikv_model::object::compression::Codec;
 use minikv_model::object::encryption::BucketDefault;
+use minikv_model::object::import::ImportRequest;
 use minikv_model::object::tags::Tags;
 use parking_lot::Mutex;
 pub(super) use rules::{Actions, damaged_settings};
@@ -514,10 +514,6 @@ impl<'a> ResolvedBucket<'a> {
         recorded.filter(|_| self.rules.has_acls())
     }
 
-    pub fn import(&self) -> &RequestImport {
-        self.caller.import()
-    }
-
     /// The bucket's access rules.
     pub fn rules(&self) -> &BucketRules {
         &self.rules
@@ -553,6 +549,13 @@ impl<'a> ResolvedBucket<'a> {
 impl<'a> AuthorizedBucket<'a> {
     pub fn store(&self) -> &GatewayStore {
         &self.store
+    }
+
+    /// Makes new versions keep the ID and time that `import` gives, if any.
+    pub fn preserve(&mut self, import: Option<&ImportRequest>) {
+        if let Some(preserved) = import.and_then(ImportRequest::preserved) {
+            self.store = Cow::Owned(self.store.preserving(preserved));
+        }
     }
 
     /// Whether the decision is deferred to `settle`.

@@ -179,8 +179,12 @@ impl ReplicationLink {
         cause: Cause<'_>,
     ) -> Result<bool, ReplicateError> {
         let (asked, reader) = (self.get(source), self.reader());
-        let (access, known) = permit(&self.ctx, &reader, &asked).await?;
-        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked, known).await?;
+        let (access, known) = permit(&self.ctx, &reader, &asked)
+            .await
+            .map_err(OpError::from)?;
+        let FoundObject { version, head, .. } = find(&self.ctx, &access, &asked, known)
+            .await
+            .map_err(OpError::from)?;
         // The null version has since been replaced.
         let is_other = head.revision != source.revision;
         if is_other || head.is_replica {

@@ -20,6 +20,7 @@ use super::failure::ReplicateError;
 use super::link::ReplicationLink;
 use super::report::{FailedVersion, Report};
 use super::send::{Cause, VersionToReplicate};
+use crate::ops::OpError;
 use crate::ops::version_name::client_id_in;
 use crate::ops::{GetObject, VersionRef, get_object_tagging, head_object};
 use crate::outbound::client::SendError;
@@ -225,7 +226,10 @@ impl ReplicationLink {
             key: source.key.to_owned(),
             version: Some(source.version.to_owned()),
         };
-        let (tags, _) = get_object_tagging(&self.ctx, &self.reader(), named).await?;
+        let (tags, _) = get_object_tagging(&self.ctx, &self.reader(), named)
+            .await
+            .map_err(OpError::from)?
+            .reply;
         let Some(found) = self.replica_of(source.key, source.revision).await? else {
             return Ok(false);
         };

@@ -1,0 +1,111 @@
+//! What a stored version has from an import, as part of the result of an operation on it.
+//!
+//! The released replies and `OpError` name a version with a `VersionName`, which cannot hold another
+//! store's ID. The types here add that ID to them.
+
+use std::borrow::Borrow;
+
+use minikv_base::types::preserved::Preserved;
+use minikv_model::object::import::are_tags_imported;
+
+use crate::ops::{OpError, VersionName};
+use crate::store::{Version, VersionId};
+
+/// What a version has from an import.
+#[derive(Clone, Debug)]
+pub struct ImportFacts {
+    /// The ID that this store gave it.
+    pub internal_id: VersionId,
+    pub preserved: Option<Preserved>,
+    pub has_imported_tags: bool,
+}
+
+impl ImportFacts {
+    /// `None` if it has nothing.
+    pub fn from_version(version: &Version) -> Option<Box<ImportFacts>> {
+        let preserved = Preserved::read(&version.new.meta);
+        let has_imported_tags = are_tags_imported(&version.new.tags);
+        (preserved.is_some() || has_imported_tags).then(|| {
+            Box::new(ImportFacts {
+                internal_id: version.id,
+                preserved,
+                has_imported_tags,
+            })
+        })
+    }
+
+    pub fn preserved_id(&self) -> Option<&str> {
+        self.preserved.as_ref()?.id.as_deref()
+    }
+}
+
+pub type VersionResult<T> = Result<VersionReply<T>, VersionError>;
+
+/// The reply of an operation on a stored version. For a copy, that version is the source.
+#[derive(Debug)]
+pub struct VersionReply<T> {
+    pub reply: T,
+    pub imported: Option<Box<ImportFacts>>,
+}
+
+impl<T> VersionReply<T> {
+    pub(super) fn new(reply: T, version: &Version) -> VersionReply<T> {
+        let imported = ImportFacts::from_version(version);
+        VersionReply { reply, imported }
+    }
+
+    /// The ID by which clients know the version that the reply calls `name`.
+    pub fn client_id(&self, name: VersionName) -> String {
+        let preserved = self.imported.as_deref().and_then(ImportFacts::preserved_id);
+        preserved.map_or_else(|| name.to_string(), str::to_owned)
+    }
+}
+
+/// The error of such an operation. A delete marker and an unmodified object are errors that name
+/// their version.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+pub struct VersionError {
+    pub error: OpError,
+    pub imported: Option<Box<ImportFacts>>,
+}
+
+impl VersionError {
+    pub(super) fn new(error: OpError, version: &Version) -> VersionError {
+        let imported = ImportFacts::from_version(version);
+        VersionError { error, imported }
+    }
+
+    pub(super) fn map(self, change: impl FnOnce(OpError) -> OpError) -> VersionError {
+        VersionError {
+            error: change(self.error),
+            ..self
+        }
+    }
+}
+
+impl From<OpError> for VersionError {
+    fn from(error: OpError) -> VersionError {
+        VersionError {
+            error,
+            imported: None,
+        }
+    }
+}
+
+impl From<VersionError> for OpError {
+    fn from(error: VersionError) -> OpError {
+        error.error
+    }
+}
+
+impl Borrow<OpError> for VersionError {
+    fn borrow(&self) -> &OpError {
+        &self.error
+    }
+}
+
+/// For a caller that shows no S3 version IDs.
+pub fn without_import<T>(result: VersionResult<T>) -> Result<T, OpError> {
+    Ok(result?.reply)
+}

@@ -1,0 +1,4 @@
+//! Functions of release 0.4 whose arguments or results have since grown.
+
+pub mod ops;
+pub mod serve;
