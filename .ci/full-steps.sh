@@ -129,9 +129,6 @@ step_signatures() {
 step console-phone full 30 release
 step_console_phone() { PROFILES=phone compat-tests/console.sh "$minikv"; }
 
-step openapi full 30 release
-step_openapi() { bash compat-tests/openapi.sh "$minikv"; }
-
 step traces full 30 release
 step_traces() { compat-tests/traces.sh "$minikv"; }
 
@@ -192,6 +189,9 @@ step_portable_io() { .ci/platforms fallback; }
 
 step more-tools full 30 release
 step_more_tools() { bash compat-tests/install.sh --full; }
+
+step openapi full 30 more-tools
+step_openapi() { bash compat-tests/openapi.sh "$minikv"; }
 
 step all-clients full 30 more-tools
 step_all_clients() { client_tests --full; }

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs pinned versions of third-party clients into a separate directory (default: ~/.cache/minikv-compat).
 #
-#   compat-tests/install.sh          the default set: aws CLI, boto3, rclone, mc, gRPC and prometheus_client for Python; and Schemathesis for openapi.sh
-#   compat-tests/install.sh --full   also s3cmd, s5cmd, restic, for Node @aws-sdk/client-s3 and minio, for Rust
+#   compat-tests/install.sh          the default set: aws CLI, boto3, rclone, mc, gRPC and prometheus_client for Python
+#   compat-tests/install.sh --full   also Schemathesis for openapi.sh, s3cmd, s5cmd, restic, for Node @aws-sdk/client-s3 and minio, for Rust
 #                                    aws-sdk-s3, object_store and opendal, Debian's aws CLI 2 (alongside the pinned one), and
 #                                    applications: Django with django-storages, chDB, a tus server, a container registry, aptly, and a MinIO server to migrate from
 #
@@ -28,11 +28,6 @@ $pip "grpcio==1.86.1" "grpcio-tools==1.86.0" \
   || $pip grpcio grpcio-tools \
   || echo "install: pip could not install gRPC for Python" >&2
 
-# Installed separately, because its dependency versions conflict with the other clients'.
-[ -x "$cache/openapi/bin/python" ] || python3 -m venv "$cache/openapi" || echo "install: python3 -m venv failed" >&2
-"$cache/openapi/bin/pip" install --quiet --disable-pip-version-check --requirement "$here/openapi/requirements.txt" \
-  || echo "install: pip could not install Schemathesis" >&2
-
 go_install() { # NAME MODULE@VERSION
   [ -x "$cache/bin/$1" ] && return
   command -v go >/dev/null 2>&1 || { echo "install: go is not installed; skipping $1" >&2; return; }
@@ -46,9 +41,18 @@ go_build() { # NAME MODULE VERSION PACKAGE
   dir=$(cd "$cache" && go mod download -json "$2@$3" | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')
   (cd "$dir" && go build -o "$cache/bin/$1" "$4") || echo "install: go could not build $1" >&2
 }
+# Building mc takes minutes, so conda-forge's build of the same release is preferred.
+if [ ! -x "$cache/bin/mc" ] && command -v micromamba >/dev/null 2>&1; then
+  micromamba create --yes --quiet --prefix "$cache/mc" --channel conda-forge "minio-client==2025.3.12.17.29.24" >/dev/null \
+    && ln -sf ../mc/bin/mc "$cache/bin/mc"
+fi
 go_install mc github.com/minio/mc@v0.0.0-20250313080218-cf909e1063a9
 
 if [ "$full" = --full ]; then
+  # Installed separately, because its dependency versions conflict with the other clients'.
+  [ -x "$cache/openapi/bin/python" ] || python3 -m venv "$cache/openapi" || echo "install: python3 -m venv failed" >&2
+  "$cache/openapi/bin/pip" install --quiet --disable-pip-version-check --requirement "$here/openapi/requirements.txt" \
+    || echo "install: pip could not install Schemathesis" >&2
   $pip "s3cmd==2.4.0" "s5cmd==0.3.3" \
     || $pip s3cmd s5cmd \
     || echo "install: pip could not install s3cmd and s5cmd" >&2

@@ -9,7 +9,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 bin=$(realpath "$1")
 schemathesis=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}/openapi/bin/schemathesis
-[ -x "$schemathesis" ] || { echo "Schemathesis is not installed: run compat-tests/install.sh" >&2; exit 2; }
+[ -x "$schemathesis" ] || { echo "Schemathesis is not installed: run compat-tests/install.sh --full" >&2; exit 2; }
 scratch=$(mktemp -d "${TMPDIR:-/tmp}/minikv-openapi.XXXXXX")
 server=""
 trap '[ -z "$server" ] || kill "$server" 2>/dev/null; wait; rm -rf "$scratch"' EXIT

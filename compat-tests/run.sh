@@ -176,12 +176,24 @@ kill_nodes() { # DIR BASE
   done
 }
 
-# A client's version is the first line of its output. An mc built by `go install` does not know its version, so Go reads it from the binary.
+# A client's version is the first line of its output. mc does not know its version unless MinIO built it.
 version_of() { # FILE
   local said
   said=$(head -n 1 "$1")
-  case $said in "mc version"*GOGET*) said="mc $(go version -m "$(command -v mc)" | awk '$1 == "mod" { print $3 }')" ;; esac
+  case $said in "mc version"*GOGET*) said="mc $(mc_version)" ;; esac
   printf '%s' "$said"
+}
+
+# From its conda package or, after `go install`, from the binary.
+mc_version() {
+  local binary packages
+  binary=$(realpath "$(command -v mc)")
+  packages=${binary%/bin/mc}/conda-meta
+  if [ -d "$packages" ]; then
+    jq -r .version "$packages"/minio-client-*.json
+  else
+    go version -m "$binary" | awk '$1 == "mod" { print $3 }'
+  fi
 }
 
 skipped=0
