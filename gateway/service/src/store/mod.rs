@@ -1,4 +1,4 @@
-//! The gateway's interface to the core. Only this module uses `minikv_cluster::kv::Kv`.
+//! The gateway's interface to the core. Calls that need nothing added use [`GatewayStore::kv`].
 //!
 //! The core runs in the same process. Anything that is more than a single call has its own file:
 //! `intake` (request body to content), `fetch` (content to response body), `scan` (pages to
