@@ -32,7 +32,6 @@ PAGES_RUN_ELSEWHERE = {
     "command-line.md": "gateway/tests/everyday_commands.rs",
     "key-management.md": "compat-tests/kms/run.py",
     "kv.md": "gateway/tests/kv/manual.rs",
-    "sso-recipes.md": "compat-tests/sso_recipes.py",
     "targets.md": "gateway/tests/notify/brokers.rs",
     "websites.md": "gateway/tests/website.rs",
 }
@@ -40,6 +39,7 @@ PAGES_RUN_ELSEWHERE = {
 EXCLUDED = [
     (README, "cargo run", "builds the binary under test"),
     ("notifications.md", "target add", "run by gateway/tests/notify/manual.rs"),
+    *(("sso.md", marker, "run by sso_recipes.py") for marker in ["kcadm.sh", "realms/corp", "samba-tool", "idp add ad"]),
     ("replication.md", "site add", "run by gateway/tests/replication/manual.rs"),
     ("from-minio.md", "mc mirror", "needs MinIO; see from-minio/run.sh"),
     ("from-minio.md", "rclone sync", "needs MinIO; see from-minio/run.sh"),
@@ -145,7 +145,7 @@ def openid_connect(node: Machine, pod: Machine, *_: Machine) -> None:
     node.start("SSL_CERT_FILE=ca.crt minikv server")
     node.write("secret.txt", SECRET)
     node.values = {"https://id.example.org": issuer, "https://kubernetes.default.svc.cluster.local": issuer}
-    node.follow("sso.md", "idp add corp", "idp add pods")
+    node.follow("sso.md", "corp:engineers", "idp add pods")
 
     claims = {"iss": issuer, "aud": "minikv", "sub": "system:serviceaccount:prod:app", "exp": int(time.time()) + 3600}
     token = ".".join(encode(json.dumps(part).encode()) for part in [{"alg": "RS256", "kid": "1"}, claims])

@@ -1,4 +1,4 @@
-"""Follows docs/sso-recipes.md with a real Keycloak or Samba domain controller.
+"""Follows the recipes in docs/sso.md with a real Keycloak or Samba domain controller.
 
 Both use fixed ports, so the test runs in its own network namespace, which requires root.
 Requires kc.sh and kcadm.sh, or samba and samba-tool, on the PATH.
@@ -20,7 +20,7 @@ from harness import responds, until
 from manual import CERTIFICATE, SECRET, expect, run
 from manual_shell import PORTS, TIMEOUT, Machine, block
 
-PAGE = "sso-recipes.md"
+PAGE = "sso.md"
 WRITE = "minikv put demo/a README.md"
 
 
@@ -65,7 +65,7 @@ def keycloak(node: Machine, provider: Machine, *_: Machine) -> None:
 
     node.start("SSL_CERT_FILE=ca.crt minikv server")
     node.values = {"https://storage.example.org": "http://localhost", "id.example.org": "127.0.0.1:8443"}
-    findings = node.follow(PAGE, "kcadm.sh", "idp add corp")
+    findings = node.follow(PAGE, "kcadm.sh", "realms/corp")
     exports, messages = sign_in_with_browser(node, "alice")
     expect("Signed in as corp:", messages)
     expect("corp:", node.run(f"({exports}\n{WRITE}\nminikv whoami)"))
@@ -73,7 +73,7 @@ def keycloak(node: Machine, provider: Machine, *_: Machine) -> None:
 
     expect("client credentials: not rejected", findings)
     node.write("secret.txt", "wrong")
-    expect("check the client ID and secret", node.attempt(block(PAGE, "idp add corp")).stderr)
+    expect("check the client ID and secret", node.attempt(block(PAGE, "realms/corp")).stderr)
 
 
 def samba(node: Machine, provider: Machine, *_: Machine) -> None:
