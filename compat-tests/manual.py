@@ -32,13 +32,13 @@ PAGES_RUN_ELSEWHERE = {
     "command-line.md": "gateway/tests/everyday_commands.rs",
     "key-management.md": "compat-tests/kms/run.py",
     "kv.md": "gateway/tests/kv/manual.rs",
-    "targets.md": "gateway/tests/notify/brokers.rs",
     "websites.md": "gateway/tests/website.rs",
 }
 # A page, text that identifies one of its blocks, and the reason.
 EXCLUDED = [
     (README, "cargo run", "builds the binary under test"),
-    ("notifications.md", "target add", "run by gateway/tests/notify/manual.rs"),
+    ("notifications.md", "target add hooks", "run by gateway/tests/notify/manual.rs"),
+    ("notifications.md", "target add events", "run by gateway/tests/notify/brokers.rs"),
     *(("sso.md", marker, "run by sso_recipes.py") for marker in ["kcadm.sh", "realms/corp", "samba-tool", "idp add ad"]),
     ("replication.md", "site add", "run by gateway/tests/replication/manual.rs"),
     ("from-minio.md", "mc mirror", "needs MinIO; see from-minio/run.sh"),

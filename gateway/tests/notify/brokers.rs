@@ -110,7 +110,8 @@ fn declared_target_keeps_its_secret_hidden_and_bound_to_its_url() {
     let world = World::start();
     let write =
         |name: &str, text: &str| std::fs::write(world.home.path().join(name), text).unwrap();
-    let page = std::fs::read_to_string(repository().join("docs/targets.md")).unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/notifications.md")).unwrap();
+    let (_, page) = page.split_once("\n## Brokers\n").unwrap();
     write("password.txt", "canary\r\n");
     write(
         "state.toml",
@@ -118,7 +119,7 @@ fn declared_target_keeps_its_secret_hidden_and_bound_to_its_url() {
             .find_map(|block| block.strip_prefix("toml"))
             .unwrap(),
     );
-    let mut shown = run_examples(world.home.path(), &page);
+    let mut shown = run_examples(world.home.path(), page);
     shown += &world.run(&["apply", "state.toml"]);
     assert!(shown.contains("+ target jobs:nats"), "{shown}");
     assert_eq!(world.target("jobs:nats")["secrets"][0], "password");

@@ -94,7 +94,7 @@ pub fn read(environment: &Environment, config: &Config) -> NotifyVariables {
         .collect();
     if !unused.is_empty() {
         found.warnings.push(format!(
-            "{} not used: the target is not enabled, or minikv has no such target type or setting (see docs/targets.md)",
+            "{} not used: the target is not enabled, or minikv has no such target type or setting (see docs/notifications.md)",
             unused.join(", ")
         ));
     }
