@@ -52,7 +52,7 @@ EXCLUDED = [
     ("operations.md", "docker/files.sh", "needs Docker; see docker/check.sh"),
     ("operations.md", "docker compose", "needs Docker; see docker/check.sh"),
     ("operations.md", "helm install", "needs Kubernetes and a registry"),
-    ("compose.md", "docker build", "needs Docker and a registry"),
+    ("from-minio.md", "docker build", "needs Docker and a registry"),
     ("drives.md", "http://host", "needs four host names, and listens on all interfaces"),
 ]
 SECRET = "k7Qw2-secret-for-one-run"
