@@ -29,7 +29,7 @@ from manual_shell import DOCS, PORTS, RAN, TIMEOUT, Machine, block, blocks, mach
 README = "../README.md"
 # These tests run every shell block of their page.
 PAGES_RUN_ELSEWHERE = {
-    "command-line.md": "gateway/tests/everyday_commands.rs",
+    "cli-guide.md": "gateway/tests/everyday_commands.rs",
     "key-management.md": "compat-tests/kms/run.py",
     "kv.md": "gateway/tests/kv/manual.rs",
     "websites.md": "gateway/tests/website.rs",

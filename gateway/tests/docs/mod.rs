@@ -23,7 +23,7 @@ fn configuration_page_matches_the_settings() {
 
 #[test]
 fn cli_page_matches_the_commands() {
-    compare("docs/cli.md", &cli::page());
+    compare("docs/cli-reference.md", &cli::page());
 }
 
 #[test]
