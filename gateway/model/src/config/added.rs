@@ -1,7 +1,7 @@
 //! The settings that were added after `Config` was released, and can no longer be fields of it.
 //!
 //! Each row declares a setting's key, type, default and documentation. Its flag and variable follow
-//! from the key, which can also be in a table: `limits.example`.
+//! from the key.
 //!
 //! Elsewhere: reading them (`sources`), validating those of Vault (`kms`).
 
