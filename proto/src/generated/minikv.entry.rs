@@ -236,6 +236,8 @@ pub struct Target {
     #[prost(uint64, tag = "4")]
     pub vshard_epoch: u64,
     /// The requester, in the gateway's encoding. Copied to the change feed. Needs cluster version 7.
+    /// From version 16, an import puts the ID, time and ETag of the new version in front of it
+    /// (docs/formats/imports.md).
     #[prost(bytes = "bytes", tag = "5")]
     pub origin: ::prost::bytes::Bytes,
 }
@@ -287,6 +289,10 @@ pub struct Inline {
     pub crc64: u64,
 }
 /// The members that fsynced chunks first..first+count.
+///
+/// If it is a claim's only `Copies` and `count` is 0, the run was instead appended to the pack that
+/// the stage has leased (cluster version 13). `first` is then the number of blocks in each file,
+/// `nodes` are drive IDs, and `lives` are the CRC64NVME of their whole files.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Copies {
     #[prost(uint32, tag = "1")]
@@ -975,6 +981,12 @@ pub struct DeleteTenant {
     #[prost(uint64, tag = "2")]
     pub next_bucket: u64,
 }
+/// Writes or deletes an opaque row. Tables from 256 have no rows. They select a command, and `key` and
+/// `revision` are unused (core/state/src/command.rs):
+///
+/// - 256: `value` is a `minikv.append.Command` (cluster version 13).
+/// - 257: `value` is a `minikv.packs.Command` (cluster version 14).
+/// - 258: no value. Adds the next keys to the key index (cluster version 15).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutOpaque {
     #[prost(uint32, tag = "1")]

@@ -204,6 +204,8 @@ pub mod reply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Failed {
+    /// Some texts tell the receiver how to proceed, so they never change
+    /// (core/cluster/src/replica/peer_error.rs).
     #[prost(string, tag = "1")]
     pub why: ::prost::alloc::string::String,
 }
@@ -424,7 +426,7 @@ pub mod proposed {
     pub enum Outcome {
         #[prost(message, tag = "1")]
         Answer(super::super::entry::Answer),
-        /// Definitely not proposed. The text gives the reason.
+        /// Definitely not proposed. The text gives the reason, as in `Failed`.
         #[prost(string, tag = "2")]
         Refused(::prost::alloc::string::String),
         /// May or may not be committed. The text gives the reason.

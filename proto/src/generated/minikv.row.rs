@@ -158,7 +158,8 @@ pub struct Version {
     pub etag: ::prost::alloc::string::String,
     #[prost(uint64, tag = "6")]
     pub size: u64,
-    /// The gateway's own encoding.
+    /// The gateway's own encoding. For an imported version, its ID and time come first
+    /// (docs/formats/imports.md).
     #[prost(bytes = "bytes", tag = "7")]
     pub meta: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "8")]
@@ -617,7 +618,8 @@ pub struct Change {
     /// `Feed.records_uncovered`.
     #[prost(enumeration = "Uncovered", tag = "13")]
     pub uncovered: i32,
-    /// `Target.origin` of the write. Empty if the write had none.
+    /// `Target.origin` of the write. Empty if the write had none. If the change concerns an imported
+    /// version, its ID and time come first, as in `Version.meta`.
     #[prost(bytes = "bytes", tag = "14")]
     pub origin: ::prost::bytes::Bytes,
     /// `Version.meta` of a PUT that has an origin. The version may be gone when the change is read.
