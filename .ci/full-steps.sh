@@ -1,6 +1,15 @@
 # shellcheck shell=bash
 # The long steps of `.ci/run --full`. They use the variables and functions of steps.sh.
 
+step slow-simulations full 30 simulator
+step_slow_simulations() { simulation_tests --ignored; }
+
+# Unoptimized, because optimizing these test programs takes longer than running them. The skipped ones are tools, not tests.
+step slow-unit-tests full 30 test-build
+step_slow_unit_tests() {
+  cargo test --workspace --locked --lib -- --ignored --test-threads "$(nproc)" --skip log::tests::figures --skip write_golden_files
+}
+
 step seeds-1 full 30 simulator
 step_seeds_1() { simulate --from 1001 --minutes 20; }
 step seeds-2 full 30 simulator
@@ -93,15 +102,28 @@ step_drive_pairs() {
 
 step accidents-nodes full 30 simulator
 step_accidents_nodes() { accident_tests --full clocks: restores:; }
+step accidents-links full 30 simulator
+step_accidents_links() { accident_tests --full links: strays:; }
 step accidents-disks full 30 simulator
 step_accidents_disks() { accident_tests --full space: drives: mirror:; }
 
 step accidents-direct full 30 simulator
 step_accidents_direct() { accident_tests --full direct: snapshots:; }
 
+step accidents-healing full 30 simulator
+step_accidents_healing() { accident_tests --full healing: garbage:; }
+
+step unequal-drives full 30 simulator
+step_unequal_drives() { MINIKV_UNEQUAL_SEEDS=0..300 simulation_tests --ignored drives::unequal; }
+
 step accidents-overload full 30 simulator
 step_accidents_overload() { accident_tests --full overload:; }
 
+step accidents-growth full 30 simulator
+step_accidents_growth() { accident_tests --full --jobs 3 growth:; }
+
+step operator-properties full 30 simulator
+step_operator_properties() { for nodes in 1 2 3; do operator_test --nodes "$nodes" --properties 1 2 3; done; }
 step operator-one-node full 30 simulator
 step_operator_one_node() { operator_test --nodes 1 --minutes 20; }
 step operator-five-nodes full 30 simulator

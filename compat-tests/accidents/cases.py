@@ -21,11 +21,14 @@ class Case:
 CASES: list[Case] = []
 
 
-def case(**variants: dict[str, object]) -> Callable[[Test], Test]:
-    """Declares a test that takes a `Lab`. With `--full`, it also runs with the arguments of each variant."""
+def case(quick: bool = True, **variants: dict[str, object]) -> Callable[[Test], Test]:
+    """Declares a test that takes a `Lab`. With `--full`, it also runs with the arguments of each variant.
+
+    A test that is not `quick` runs only with `--full`.
+    """
 
     def register(test: Test) -> Test:
-        CASES.extend(Case(test, name, arguments) for name, arguments in {"": {}, **variants}.items())
+        CASES.extend(Case(test, name, arguments) for name, arguments in {"" if quick else "default": {}, **variants}.items())
         return test
 
     return register

@@ -41,7 +41,8 @@ class Node(Server):
 
     def storage_options(self) -> list[str]:
         paths = [str(drive.path) for drive in self.drives]
-        return ["--data-dir", str(self.data_disk.path / "data"), "--drives", ",".join(paths)] if self.data_disk else paths
+        drives = ["--drives", ",".join(paths)] if paths else []
+        return ["--data-dir", str(self.data_disk.path / "data"), *drives] if self.data_disk else paths
 
     def launch(self, *arguments: str, wrapper: Sequence[str] = ()) -> None:
         assert not self.is_running(), f"{self} is already running"

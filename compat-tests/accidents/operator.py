@@ -4,6 +4,7 @@
 
 Each round has every action once. The seed determines the actions and their targets, but not their timing.
 A failure keeps the logs and fails the run, which continues with a new store and the next seed.
+With --properties, it checks those of `properties.py` once instead, on one, two or three nodes with unequal drives.
 Needs root, loop devices, ext4, XFS, faketime and a dynamically linked binary.
 """
 
@@ -19,6 +20,7 @@ from collections.abc import Iterator
 from .actions import ACTIONS, CLUSTER_ACTIONS, Action, change_clock
 from .deployment import Deployment, say
 from .lab import Lab, Unsupported, isolate
+from .properties import PROPERTIES, check_properties
 
 FULL_CHECK_SECONDS = 180
 MAX_FAILURES = 5
@@ -62,7 +64,8 @@ def main() -> int:
     names = [action.__name__ for action in ACTIONS + CLUSTER_ACTIONS]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, epilog="actions: " + " ".join(names))
     parser.add_argument("binary", type=os.path.abspath)
-    parser.add_argument("--nodes", type=int, choices=[1, 5], default=1)
+    parser.add_argument("--nodes", type=int, choices=[1, 2, 3, 5], default=1)
+    parser.add_argument("--properties", type=int, nargs="+", choices=list(PROPERTIES), help="default with two or three nodes: all")
     parser.add_argument("--minutes", type=float, default=20, help="begin no action after this time (default: 20)")
     parser.add_argument("--rounds", type=int, default=sys.maxsize, help="end after this many rounds, or at the first failure")
     parser.add_argument("--seed", type=int, default=1)
@@ -70,6 +73,9 @@ def main() -> int:
     parser.add_argument("--only", nargs="+", choices=names, default=names, metavar="ACTION")
     parser.add_argument("--without", nargs="+", choices=names, default=[], metavar="ACTION")
     options = parser.parse_args()
+    properties = options.properties or (list(PROPERTIES) if options.nodes in (2, 3) else [])
+    if properties and options.nodes > 3:
+        parser.error("the properties are checked on up to three nodes")
     selected = set(options.only) - set(options.without)
     actions = [action for action in ACTIONS + (CLUSTER_ACTIONS if options.nodes > 1 else []) if action.__name__ in selected]
     if not actions:
@@ -78,11 +84,14 @@ def main() -> int:
     isolate()
     deadline = time.monotonic() + options.minutes * 60
     failures: list[str] = []
-    counts = Counter({action.__name__: 0 for action in actions})
+    counts = Counter({action.__name__: 0 for action in actions if not properties})
     for seed in range(options.seed, options.seed + MAX_FAILURES):
         try:
             with Lab(options.binary) as lab:
                 say(f"seed {seed}, in {lab.home}")
+                if properties:
+                    check_properties(lab, properties, options.nodes, seed, options.timeout)
+                    break
                 if change_clock in actions:
                     lab.use_fake_clocks()
                 operate(Deployment(lab, options.nodes, seed, options.timeout), rounds(actions, seed, options.rounds), deadline, counts)
@@ -93,7 +102,7 @@ def main() -> int:
         except Exception as error:  # noqa: BLE001 (reported below)
             say(traceback.format_exc())
             failures.append(f"FAIL seed {seed}: {error}")
-            if time.monotonic() > deadline or options.rounds != sys.maxsize:
+            if properties or time.monotonic() > deadline or options.rounds != sys.maxsize:
                 break
     print(*(f"{count:5} {name}" for name, count in counts.items()), *failures, sep="\n")
     print("0 passed, 1 failed" if failures else "1 passed, 0 failed")

@@ -17,7 +17,7 @@ from .lab import Lab, Unsupported, isolate
 from .objects import in_parallel
 
 # Those with the longest tests come first.
-TOPICS = ["restores", "clocks", "space", "drives", "mirror", "direct", "snapshots", "overload"]
+TOPICS = ["growth", "restores", "clocks", "healing", "garbage", "space", "drives", "mirror", "direct", "snapshots", "links", "strays", "overload"]
 EXIT_SKIPPED = 77
 
 

@@ -275,6 +275,10 @@ fn http_routes(server: &Server, dir: &Path, answers: &mut Answers) -> Vec<String
         ("POST", "/admin/v1/drives/purge"),
         ("POST", "/admin/v1/drives/snapshots?keys=true"),
         ("GET", "/admin/v1/erasure"),
+        (
+            "GET",
+            "/admin/v1/erasure/impact?change=set-scheme&subject=auto",
+        ),
         ("POST", "/admin/v1/erasure/scheme/auto"),
         ("GET", "/admin/v1/tenants"),
         ("DELETE", "/admin/v1/tenants/acme"),

@@ -19,7 +19,8 @@ use minikv_storage::log::{LogSpace, Stream};
 use minikv_storage::mirror::LegState;
 
 use crate::node::DriveNode;
-use crate::plan::topology::NodeReports;
+use crate::plan::scheme;
+use crate::plan::topology::{NodeReports, Topology};
 
 type LocalDrive = (DriveId, Arc<Drive>);
 
@@ -75,6 +76,18 @@ impl DriveNode {
         LogContents { loose, small, blob }
     }
 
+    /// While an outage prevents packing, keeps a quarter of the space for metadata and small objects.
+    pub(crate) fn limit_loose_data(&self, topology: &Topology, space: &LogSpace, loose: u64) {
+        let usable = space
+            .free
+            .saturating_sub(space.soft_mark)
+            .saturating_add(loose);
+        let kept = scheme::waits_for_a_node(topology).then_some(space.soft_mark + usable / 4);
+        if let Some(group) = self.router.groups.data().next() {
+            group.replica.store.keep_from_frames(kept);
+        }
+    }
+
     /// Those of the reporting nodes whose small objects should move to the drives.
     pub(crate) fn crowded_nodes(&self, reports: &NodeReports) -> BTreeSet<NodeId> {
         let data_dirs = self.data_dirs.lock();
@@ -117,7 +130,11 @@ impl DriveNode {
         let frees_space = drives.len() < data_fragments * copies;
         let crowded = frees_space && contents.is_crowded(space) && self.has_pack_commands();
         let returning = contents.loose + if crowded { space.soft_mark } else { 0 };
+        let longest_run = self.reclaim.lock().longest_run();
+        let reclaiming = self.reclaim.lock().is_active();
         let report = DataDirSpace {
+            longest_run,
+            reclaiming,
             drives,
             reserved: 2 * space.soft_mark,
             min_free: needed_for_writes(space).saturating_sub(returning),

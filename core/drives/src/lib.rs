@@ -6,6 +6,8 @@
 //! | `plan` | | chooses schemes, drives and repairs (pure) |
 //! | `node` | every node | the state that all of the following share, and the other nodes' reports |
 //! | `data_dir` | every node | measures the data directory, and protects its space on file systems that it shares with drives |
+//! | `reclaim` | every node | tracks whether the drives need the space of deleted objects, and whether it is returning |
+//! | `recovery` | a single node | the files that it may delete between a recovery and the purge |
 //! | `local` | a drive's node | opens and registers drives, deletes garbage, finds missing and corrupt files |
 //! | `leader` | a group's leader | packs loose runs and small objects, rebuilds and moves fragments, repacks |
 //! | `snapshots` | a single node | copies its separate data directory to the drives, and restores it |
@@ -19,17 +21,20 @@ mod local;
 mod manager;
 mod node;
 pub mod plan;
+mod reclaim;
+mod recovery;
+mod release_0_4;
 mod snapshots;
 
 pub use local::known::behind_incarnation;
 pub use local::known::paths_in_use;
 pub use local::open::{DrivesAhead, OpenDrivesError};
-pub use manager::ErasureOverview;
 pub use manager::{DamagedFragment, FragmentCheck, known_paths};
 pub use manager::{
     DriveCommandError, DriveCondition, DriveManager, DriveMetrics, DriveStatus, ErasureStatus,
     FlushMark, FlushProgress, FoundDrives,
 };
+pub use manager::{ErasureOverview, PlannedChange};
 pub use minikv_cluster::pack::DirectWriteCounts;
 pub use minikv_proto::snapshot::State as SnapshotState;
 pub use minikv_storage::erasure::{Scheme, SchemeError};

@@ -12,6 +12,7 @@ use super::client::{CliClient, ClientCall};
 use super::cluster_status;
 use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::exit::{Exit, Failure};
+use super::impact::warn_and_send;
 use super::output::Output;
 use super::recover_cluster as recover;
 use super::token::{self, TokenArgs};
@@ -175,7 +176,18 @@ async fn change(args: NodeArgs, what: &str, force: bool, output: Output) -> Resu
     if force {
         call = call.query("force", "true");
     }
-    let json = ask(&args.target, call).await?;
+    let json = if force || what == "drain" {
+        warn_and_send(
+            &args.target,
+            &format!("{what}-node"),
+            &node.to_string(),
+            call,
+            output,
+        )
+        .await?
+    } else {
+        ask(&args.target, call).await?
+    };
     let text = match what {
         "drain" => {
             format!("draining node {node}; minikv cluster status shows when it can be removed")

@@ -16,6 +16,7 @@ use super::client::ClientCall;
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
+use super::impact::warn_and_send;
 use super::output::{Output, visible};
 use super::status::size;
 
@@ -70,7 +71,9 @@ async fn set(target: &ConnectionArgs, scheme: &str, output: Output) -> Result<()
         Failure::new(Exit::Usage, error.to_string()).fix("specify K+M, or auto")
     })?;
     let call = ClientCall::new(Method::POST).path(&format!("{PATH}/scheme"));
-    let done: SchemeChanged = ask(target, call.part(&choice_text(choice))).await?;
+    let scheme = choice_text(choice);
+    let done: SchemeChanged =
+        warn_and_send(target, "set-scheme", &scheme, call.part(&scheme), output).await?;
     let text = format!(
         "the scheme is now {}; existing packs are converted in the background",
         done.choice
@@ -165,6 +168,12 @@ fn text(response: &ErasureResponse) -> String {
         ("degraded", size(report.degraded_bytes)),
         ("rebuilding", size(report.rebuilding_bytes)),
     ];
+    lines.extend(response.available_bytes.map(|bytes| {
+        (
+            "available",
+            format!("about {} for new objects", size(bytes)),
+        )
+    }));
     lines.extend(
         response
             .snapshots

@@ -52,6 +52,7 @@ mod health;
 mod help;
 mod identity;
 mod idp;
+mod impact;
 mod import;
 mod interrupt;
 mod key;

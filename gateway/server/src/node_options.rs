@@ -1,5 +1,6 @@
 //! Converts the settings into node options.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,11 @@ pub fn node_options(loaded: &LoadedConfig) -> NodeOptions {
     // If unset, use the cluster's replica count.
     let is_given = loaded.origin("replicas") != SettingOrigin::Default;
     options.replicas = is_given.then_some(config.replicas as usize);
-    options.data_groups = config.groups as u16;
+    options.data_groups = if loaded.origin("groups") == SettingOrigin::Default {
+        groups_for(&config.initial_nodes).unwrap_or(config.groups as u16)
+    } else {
+        config.groups as u16
+    };
     options.drives.paths.clone_from(&loaded.drives.paths);
     let has_parity = config.parity > 0 && !loaded.drives.paths.is_empty();
     options.drives.parity = has_parity.then_some(config.parity as usize);
@@ -68,7 +73,31 @@ pub fn node_options(loaded: &LoadedConfig) -> NodeOptions {
     options
 }
 
+/// The number of groups for these founders, if they need more than the default.
+fn groups_for(founders: &[String]) -> Option<u16> {
+    match BTreeSet::from_iter(founders).len() {
+        0..=8 => None,
+        9..=32 => Some(32),
+        _ => Some(64),
+    }
+}
+
 /// For upgrade tests: makes a debug build act as the next release, which supports one more cluster
 /// version.
 #[cfg(debug_assertions)]
 const NEXT_VERSION: &str = "TEST_NEXT_CLUSTER_VERSION";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_list_of_founders_gets_more_groups() {
+        let groups =
+            |count| groups_for(&Vec::from_iter((0..count).map(|n| format!("host{n}:9001"))));
+        assert_eq!(
+            [0, 8, 9, 32, 33].map(groups),
+            [None, None, Some(32), Some(32), Some(64)]
+        );
+    }
+}

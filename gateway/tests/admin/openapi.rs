@@ -105,6 +105,11 @@ const ASKED: &[(&str, &str, &str)] = &[
     ("POST", "/admin/v1/drives/2/remove", ""),
     ("GET", "/admin/v1/drives", ""),
     ("GET", "/admin/v1/erasure", ""),
+    (
+        "GET",
+        "/admin/v1/erasure/impact?change=set-scheme&subject=auto",
+        "",
+    ),
     ("GET", "/admin/v1/status", ""),
     ("GET", "/admin/v1/buckets", ""),
     ("GET", "/admin/v1/whoami", ""),

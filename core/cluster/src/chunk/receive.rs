@@ -12,6 +12,7 @@
 //!   caught up;
 //! * a frame that arrives twice is stored once. Different bytes under the same name are rejected.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use minikv_base::ids::{ChunkId, StageId};
@@ -41,7 +42,9 @@ pub(crate) async fn store_frame(
     replica.store.repair_budget.note_request();
     // Each replica checks its own disk. A full disk does not block writes as long as the others
     // form a majority.
-    if !replica.store.log.room().admits(WriteKind::Ordinary) {
+    let space = replica.store.log.room();
+    let kept_free = replica.store.kept_from_frames.load(Ordering::Relaxed);
+    if !space.admits(WriteKind::Ordinary) || space.free < kept_free {
         return Err(KvError::NoRoom("the disk is nearly full".to_owned()).into());
     }
     // The rows of a replica that has not caught up may show an earlier life.

@@ -16,7 +16,7 @@
 //! splitting a body into frames (`frames`).
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -66,6 +66,8 @@ pub struct LocalStore {
     recovered: Mutex<UncheckedItems>,
     /// Number of large object bodies being received.
     pub(super) arriving: AtomicUsize,
+    /// The free space that uploads of large objects must leave.
+    pub(super) kept_from_frames: AtomicU64,
 }
 
 /// Items that recovery found in the log and that might be unreferenced. A crash can occur after an
@@ -125,12 +127,23 @@ impl LocalStore {
             groups: RwLock::default(),
             recovered: Mutex::default(),
             arriving: AtomicUsize::new(0),
+            kept_from_frames: AtomicU64::new(0),
         }
     }
 
     /// Number of large object bodies being received.
     pub(crate) fn arriving(&self) -> usize {
         self.arriving.load(Ordering::Relaxed)
+    }
+
+    /// Makes uploads of large objects leave this much space free. The highest figure stands until
+    /// `None` ends the limit, because an unfinished upload lowers the later ones.
+    #[doc(hidden)]
+    pub fn keep_from_frames(&self, bytes: Option<u64>) {
+        match bytes {
+            Some(bytes) => _ = self.kept_from_frames.fetch_max(bytes, Ordering::Relaxed),
+            None => self.kept_from_frames.store(0, Ordering::Relaxed),
+        }
     }
 
     pub fn add_group(&self, group: &Arc<impl AppliedIndex + 'static>) {

@@ -2,7 +2,7 @@
 //! from filling up.
 //!
 //! Readers follow a run that moves, so the delay before a release is only a margin. It is skipped
-//! for frames when their space is needed.
+//! when the space is needed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -16,6 +16,7 @@ use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
 use minikv_cluster::store::log_failed;
 use minikv_proto::entry::{FreeItem, ReleaseSuperseded};
+use minikv_proto::row::NodeState;
 use minikv_state::entry::Body;
 use minikv_state::packs::MAX_RELEASED_PACKED;
 use minikv_state::read;
@@ -29,6 +30,8 @@ use crate::node::commit;
 use crate::plan::scheme;
 
 const MAX_DELAY: Duration = Duration::from_secs(60);
+/// A draining node cannot be removed before its old packs are released.
+const DRAIN_DELAY: Duration = Duration::from_secs(15);
 const RELEASE_PAGE: usize = 8 * MAX_RELEASED_PACKED;
 /// Without progress for this long, a full data directory is reported as full.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
@@ -100,16 +103,26 @@ impl Packer {
 
     /// Returns whether more items are due.
     pub(super) async fn release_in(&self, group: &Group, is_urgent: bool) -> Result<bool, KvError> {
-        let delay = self.node.release_after.min(MAX_DELAY);
+        let is_draining = self.node.router.cluster_cache.with(|known| {
+            known
+                .nodes
+                .values()
+                .any(|node| node.state() == NodeState::Draining)
+        });
+        let max_delay = if is_draining { DRAIN_DELAY } else { MAX_DELAY };
+        let delay = self.node.release_after.min(max_delay);
         let rested = self.space.lock().applied_before(group, delay);
-        let mut due = Vec::new();
+        let are_drives_full = self.node.reclaim.lock().is_nearly_full();
+        let (mut due, mut empties_packs) = (Vec::new(), false);
         for old in read::superseded(&*group.replica.view(), 0) {
             let old = old.map_err(unreadable)?;
-            if old.index <= rested || (is_urgent && old.pack.is_none()) {
+            let is_needed = are_drives_full || (is_urgent && old.pack.is_none());
+            if old.index <= rested || is_needed {
+                empties_packs |= old.pack.is_some();
                 let (index, ordinal) = (old.index, old.ordinal);
                 due.push(FreeItem { index, ordinal });
             }
-            if due.len() == RELEASE_PAGE || (old.index > rested && !is_urgent) {
+            if due.len() == RELEASE_PAGE || (old.index > rested && !is_urgent && !are_drives_full) {
                 break;
             }
         }
@@ -122,6 +135,9 @@ impl Packer {
             )
         });
         try_join_all(entries).await?;
+        if empties_packs && are_drives_full {
+            self.wake.maintain.notify_one();
+        }
         Ok(due.len() == RELEASE_PAGE)
     }
 
@@ -174,7 +190,7 @@ impl Packer {
         }
         let next_pack = LARGEST_RUN.max(node.limits.pack_bytes).min(largest_shard);
         gate.set_packing_space(if is_shared { next_pack } else { 0 });
-        has_progress |= !gate.holds_back(&space);
+        has_progress |= !gate.holds_back(&space) || gate.is_reclaiming();
         let is_filling = loose > space.spare() / 2 || (own.crowded && space.is_low());
         let is_freeing = {
             let progress_at = &mut self.space.lock().progress_at;
@@ -186,7 +202,7 @@ impl Packer {
         node.is_filling.store(is_filling, Ordering::Relaxed);
         node.is_freeing.store(is_freeing, Ordering::Relaxed);
 
-        let max_age = if is_filling || space.is_low() {
+        let max_age = if is_filling || space.is_low() || gate.is_reclaiming() {
             FRESH
         } else {
             RECENT
@@ -194,7 +210,9 @@ impl Packer {
         let reports = node.reports(max_age).await;
         let topology = node.topology_of(&*node.drives().refresh_map().await?, &reports);
         let drives = node.space_of(topology);
+        node.track_reclaiming(&drives)?;
         let can_pack = drives.can_pack(1, true);
+        node.limit_loose_data(&drives.topology, &space, loose);
         let can_move_small =
             !node.crowded_nodes(&reports).is_empty() && drives.can_pack_small(1, true);
         let SpaceHistory {

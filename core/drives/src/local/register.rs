@@ -12,7 +12,7 @@ use minikv_proto::row::{self, DriveState};
 use minikv_state::cluster_version::DRIVES;
 
 use super::{DrivePath, LocalDrives};
-use crate::plan::scheme::SchemeChoice;
+use crate::plan::scheme::{self, SchemeChoice};
 
 impl LocalDrives {
     /// The row that an online drive should have, if it is this node's.
@@ -72,13 +72,32 @@ impl LocalDrives {
     fn outdated_choice(&self, map: &DriveMap) -> Option<row::SchemeChoice> {
         let wanted = SchemeChoice::Parity(self.node.options.parity?);
         let current = SchemeChoice::of_row(map.settings.choice);
-        (current != wanted && !matches!(current, SchemeChoice::Fixed(_))).then(|| wanted.to_row())
+        let is_outdated = current != wanted && !matches!(current, SchemeChoice::Fixed(_));
+        (is_outdated && !self.is_parity_overruled(map)).then(|| wanted.to_row())
+    }
+
+    /// Only the oldest node with drives lowers the parity, so that the options of a new one cannot.
+    fn is_parity_overruled(&self, map: &DriveMap) -> bool {
+        let Some(wanted) = self.node.options.parity else {
+            return false;
+        };
+        let topology = self.node.topology_of(map, &self.node.latest_reports());
+        topology
+            .counted()
+            .iter()
+            .any(|drive| drive.node < self.node.id.0)
+            && scheme::target(&topology).is_some_and(|scheme| wanted < scheme.parity())
     }
 
     /// Updates the rows, and closes the drives that an operator has removed. `is_first` also applies
     /// the parity from the options.
     pub(crate) async fn register(&self, is_first: bool) -> Result<(), JobError> {
         let mut map = self.node.drives().refresh_map().await?;
+        if is_first && self.is_parity_overruled(&map) {
+            tracing::warn!(
+                "`parity` is ignored, because it is lower than the cluster's; set it on all nodes, or run `minikv erasure set`"
+            );
+        }
         let is_removed = |map: &DriveMap, id| {
             map.drives
                 .get(&id)

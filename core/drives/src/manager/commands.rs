@@ -340,7 +340,8 @@ impl DriveManager {
                 }
                 let (row, mut after) = (with_state(row, DriveState::Draining), (*map).clone());
                 after.drives.insert(DriveId(row.id), row.clone());
-                if let Some(why) = scheme::why_not(&self.node.topology_of(&after, &BTreeMap::new()))
+                if let Some(why) =
+                    scheme::why_not(&self.node.topology_of(&after, &self.node.latest_reports()))
                 {
                     return rejected(format!(
                         "the data has nowhere to go: without drive {number}, {why}"
@@ -497,7 +498,10 @@ impl DriveManager {
         Box::pin(async move {
             self.require_drives().await?;
             let plan = |map: Arc<DriveMap>| async move {
-                let mut topology = self.node.topology_of(&map, &BTreeMap::new());
+                let mut after = (*map).clone();
+                after.settings.choice = Some(choice.to_row());
+                let mut topology = self.node.topology_of(&after, &self.node.latest_reports());
+                // Two nodes would otherwise accept a K+M, and use a narrower one.
                 topology.choice = choice;
                 match scheme::why_not(&topology) {
                     Some(why) if choice != SchemeChoice::Auto => rejected(why),

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `appends` | serves writers that append runs to packs |
 //! | `commands` | add, replace, drain and remove drives; set the scheme; flush; purge |
+//! | `impact` | what a command would cost existing objects |
 //! | `inspect` | checks this node's fragments for `minikv verify` |
 //! | `mirror` | keeps the copies of a mirrored data directory on healthy drives |
 //! | `restore` | packs on request, for `minikv restore` |
@@ -13,6 +14,7 @@
 
 mod appends;
 mod commands;
+mod impact;
 mod inspect;
 mod mirror;
 mod restore;
@@ -35,6 +37,7 @@ use prost::Message;
 use tokio::sync::Notify;
 
 pub use self::commands::{DriveCommandError, FlushMark, FlushProgress};
+pub use self::impact::PlannedChange;
 pub use self::inspect::{DamagedFragment, FragmentCheck};
 pub use self::restore::known_paths;
 pub use self::status::{DriveCondition, DriveMetrics, DriveStatus, ErasureOverview, ErasureStatus};
@@ -42,6 +45,7 @@ use crate::leader::Packer;
 use crate::local::open::{Inspection, OpenDrivesError};
 use crate::local::{LocalDrives, known};
 use crate::node::{DriveNode, NodeContext};
+use crate::recovery::Recovered;
 
 const MONITOR_INTERVAL: Duration = Duration::from_secs(5);
 /// A round does no I/O unless something has changed.
@@ -90,6 +94,12 @@ impl FoundDrives {
             drop(known);
             if manager.node.options.read_only.is_none() {
                 let (node, service) = (&manager.node, Arc::downgrade(&manager));
+                let recovered = node
+                    .router
+                    .groups
+                    .data()
+                    .filter(|group| node.is_recovered(group));
+                *node.drives().reattaching.write() = recovered.map(|group| group.id).collect();
                 node.drives()
                     .enable_direct_writes(service, node.direct_threshold());
                 let schedule =
@@ -121,7 +131,8 @@ impl DriveManager {
     pub fn find(context: NodeContext) -> BoxFuture<'static, Result<FoundDrives, OpenDrivesError>> {
         Box::pin(async move {
             let known = known::read(&*context.disk, &context.data_dir)?;
-            let node = Arc::new(DriveNode::new(context));
+            let recovered = Recovered::new(known.behind_incarnation);
+            let node = Arc::new(DriveNode::new(context, recovered));
             let local = Arc::new(LocalDrives::new(node.clone(), known));
             let weak = Arc::downgrade(&local);
             let report = move || {
@@ -158,6 +169,13 @@ impl DriveManager {
     /// Whether packing has recently been racing to free space in a data directory.
     pub fn is_short_of_space(&self) -> bool {
         self.packer.is_short_of_space()
+    }
+
+    /// Whether the drives are nearly full, and deleted objects have recently been waiting.
+    #[doc(hidden)]
+    pub fn needs_early_release(&self) -> bool {
+        let reclaim = self.node.reclaim.lock();
+        reclaim.is_nearly_full() && reclaim.is_active()
     }
 
     /// Whether packing will soon empty most segments of this stream, so that compacting them is wasted.

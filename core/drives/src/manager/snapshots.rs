@@ -23,7 +23,7 @@ impl DriveManager {
         Box::pin(async move {
             let (node, rejected) = (self.node.clone(), DriveCommandError::Rejected);
             if !node.can_take_snapshots() {
-                let why = "this store takes no snapshots, because its data directory is mirrored or it has several nodes";
+                let why = "this node takes no snapshots, because its data directory is mirrored or other nodes have replicas";
                 return Err(rejected(why.to_owned()));
             }
             if keys == Some(false) && node.rows_have_keys() {

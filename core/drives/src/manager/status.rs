@@ -3,7 +3,7 @@
 //! Always true: a figure that depends on a group without a responsive leader is marked as incomplete,
 //! never guessed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,9 +24,9 @@ use minikv_storage::erasure::Scheme;
 use super::DriveManager;
 use crate::plan::health::{self, lowest};
 use crate::plan::outlook::{self, PackTotals};
-use crate::plan::placement;
 use crate::plan::scheme::{self, SchemeChoice};
 use crate::plan::topology::{DriveInfo, NodeReports, Topology, report_of};
+use crate::plan::{home, placement};
 
 /// A survey reads every pack row of the node's groups.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -138,6 +138,8 @@ pub struct ErasureOverview {
     pub obstacle: Option<String>,
     /// Whether too few drives have free space for new packs.
     pub is_full: bool,
+    /// About how many more bytes of objects fit on the drives. `None` if too few are online to tell.
+    pub available_bytes: Option<u64>,
     /// Whether the loss of one data directory loses the store.
     pub is_data_dir_unprotected: bool,
     /// `None` unless the store is a single node with a separate data directory.
@@ -251,8 +253,14 @@ impl DriveManager {
                 status.is_packing_blocked = scheme::writable(topology).is_none();
                 status.warnings.extend(scheme::why_not(topology));
             }
-            (status.choice, status.scheme) = (topology.choice, scheme::target(topology));
-            status.drives = list_drives(&map, topology, &reports, &totals.uses);
+            let (listed, homes) = self.node.router.cluster_cache.with(|known| {
+                (
+                    Topology::unconfined(&map, known, &reports),
+                    home::nodes(known),
+                )
+            });
+            (status.choice, status.scheme) = (listed.choice, scheme::target(topology));
+            status.drives = list_drives(&map, &listed, &reports, &totals.uses);
             self.correct_conditions(&mut status);
             let copies = reports.values().map(|report| report.data_dir_copies);
             let mut data_dirs = space.data_dirs.clone();
@@ -263,7 +271,10 @@ impl DriveManager {
             let snapshots = data_dirs.values().find_map(|dir| dir.snapshots.clone());
             let snapshots = snapshots.filter(|_| !status.drives.is_empty());
             let has_snapshot = snapshots.as_ref().is_some_and(|state| state.time_ms > 0);
+            let capacity = space.capacity();
+            let is_known = capacity.total > 0 || scheme::writable(topology).is_some();
             let mut overview = ErasureOverview {
+                available_bytes: is_known.then(|| capacity.free.saturating_sub(status.loose_bytes)),
                 obstacle: outlook::obstacle(&space, &totals),
                 is_full: scheme::writable(topology).is_some() && !space.can_pack(SMALL_PACK, true),
                 is_data_dir_unprotected: !status.drives.is_empty()
@@ -275,6 +286,9 @@ impl DriveManager {
                 status,
             };
             overview.limit_to_replicas(metadata_nodes);
+            if topology.needed.nodes == 0 {
+                explain_remote_drives(&mut overview, &listed, &homes);
+            }
             add_causes(&mut overview, topology);
             add_warnings(&mut overview.status, topology, &reports);
             Ok(overview)
@@ -301,7 +315,7 @@ impl DriveManager {
     }
 
     /// How many more nodes every group can lose and keep its quorum.
-    fn metadata_tolerance(&self, reports: &NodeReports) -> u32 {
+    pub(super) fn metadata_tolerance(&self, reports: &NodeReports) -> u32 {
         self.node.router.cluster_cache.with(|known| {
             let spare = known.placements.values().map(|placement| {
                 let up = placement
@@ -357,7 +371,7 @@ impl DriveManager {
     ) -> Result<Vec<GroupSurvey>, KvError> {
         let mut topology = self
             .node
-            .topology_of(&self.node.drives().map(), &NodeReports::new());
+            .topology_of(&self.node.drives().map(), &self.node.latest_reports());
         for drive in topology.drives.values_mut() {
             drive.is_online = asked.online.contains(&drive.id.0);
         }
@@ -417,7 +431,7 @@ fn pack_tolerance(topology: &Topology, surveys: &Surveys) -> (u32, u32) {
 }
 
 /// The tolerance that a new pack would have.
-fn planned_tolerance(topology: &Topology) -> Option<(u32, u32)> {
+pub(super) fn planned_tolerance(topology: &Topology) -> Option<(u32, u32)> {
     let scheme = scheme::target(topology)?;
     let place = |drives| placement::place(drives, scheme, topology.needed, 0);
     let (working, counted) = (topology.working(), topology.counted());
@@ -518,6 +532,32 @@ fn list_drives(
         );
     }
     drives
+}
+
+/// Says why the drives of a node without replicas are empty, or should be (`plan::home`).
+fn explain_remote_drives(overview: &mut ErasureOverview, listed: &Topology, homes: &BTreeSet<u64>) {
+    let Some(home) = homes.first() else { return };
+    let nodes: BTreeSet<u64> = listed.counted().iter().map(|drive| drive.node).collect();
+    for node in nodes.difference(homes) {
+        let mut drives = overview.status.drives.iter();
+        if !drives.any(|drive| drive.node == *node && drive.fragments > 0) {
+            overview.status.warnings.push(format!(
+                "the drives of node {node} are not used while only node {home} has replicas; add a third node, which needs no drives"
+            ));
+            continue;
+        }
+        let fix = format!("give node {home} drives with enough space, or add a third node");
+        overview.status.warnings.push(format!(
+            "objects may need both nodes until their fragments have moved from node {node} to node {home}; if the move does not finish, {fix}"
+        ));
+        // The operator has started no drain that could be canceled.
+        if let Some(obstacle) = &mut overview.obstacle
+            && let Some(rest) = obstacle.strip_prefix("the drain ")
+            && let Some((cause, _)) = rest.split_once("; ")
+        {
+            *obstacle = format!("the move to node {home} {cause}; {fix}");
+        }
+    }
 }
 
 /// Repeats the overview's causes as warnings, and at the drives that wait because of them.

@@ -1,5 +1,7 @@
 //! Chooses the scheme of new packs.
 
+use std::collections::BTreeMap;
+
 use minikv_proto::row;
 use minikv_state::packs::tolerance::Tolerance;
 use minikv_storage::erasure::Scheme;
@@ -65,6 +67,44 @@ pub fn fits(scheme: Scheme, drives: &[&DriveInfo], needed: Tolerance) -> bool {
 
 /// The best automatic scheme for these drives.
 pub fn automatic(drives: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
+    let listed = first_listed(drives, needed)?;
+    if listed.parity() == AUTOMATIC[0].1 {
+        return Some(listed);
+    }
+    let mut higher = (listed.parity() + 1..=earlier_parity(drives, needed)).rev();
+    higher
+        .find_map(|parity| widest(parity, drives, needed))
+        .or(Some(listed))
+}
+
+/// A scheme other than the target whose packs are not converted: the `kept` one, or the listed one if
+/// `automatic` has raised the parity. Those packs never had more, so an upgrade rewrites none of them.
+pub(crate) fn tolerated(topology: &Topology) -> Option<Scheme> {
+    let (drives, needed) = (topology.remaining(), topology.needed);
+    let listed = first_listed(&drives, needed);
+    let is_raised = topology.choice == SchemeChoice::Auto && automatic(&drives, needed) != listed;
+    kept(topology).or(listed.filter(|_| is_raised))
+}
+
+/// The parity that packs may have had before the nodes joined that make them survive a node or a zone.
+fn earlier_parity(drives: &[&DriveInfo], needed: Tolerance) -> usize {
+    if needed.nodes == 0 {
+        return 0;
+    }
+    let mut by_node: BTreeMap<u64, Vec<&DriveInfo>> = BTreeMap::new();
+    for drive in drives {
+        by_node.entry(drive.node).or_default().push(drive);
+    }
+    let largest = by_node
+        .into_values()
+        .max_by_key(Vec::len)
+        .unwrap_or_default();
+    let parity = |drives, needed| first_listed(drives, needed).map_or(0, |scheme| scheme.parity());
+    let without_zones = parity(drives, Tolerance { zones: 0, ..needed });
+    parity(&largest, Tolerance::default()).max(without_zones)
+}
+
+fn first_listed(drives: &[&DriveInfo], needed: Tolerance) -> Option<Scheme> {
     let mut schemes = AUTOMATIC
         .iter()
         .filter_map(|(data, parity)| Scheme::new(*data, *parity));
@@ -128,6 +168,13 @@ pub(super) fn kept(topology: &Topology) -> Option<Scheme> {
 /// The target scheme, if enough drives work to write it.
 pub(crate) fn writable(topology: &Topology) -> Option<Scheme> {
     target(topology).filter(|scheme| fits(*scheme, &topology.working(), topology.needed))
+}
+
+/// Whether an outage has left working drives on too few nodes for any pack.
+pub(crate) fn waits_for_a_node(topology: &Topology) -> bool {
+    topology.needed.nodes > 0
+        && first_listed(&topology.working(), topology.needed).is_none()
+        && target(topology).is_some()
 }
 
 /// This scheme, and then those with the same parity and fewer data fragments.

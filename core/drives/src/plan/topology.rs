@@ -10,6 +10,7 @@ use minikv_proto::entry::Domains;
 use minikv_proto::row::{DriveState, NodeState};
 use minikv_state::packs::tolerance::Tolerance;
 
+use super::home;
 use super::scheme::SchemeChoice;
 
 /// The reports of the nodes that responded.
@@ -22,7 +23,7 @@ pub struct DriveInfo {
     pub zone: String,
     /// Drives of one node with the same value fail together.
     pub device: u64,
-    /// The state in its row, unless that of its node is worse.
+    /// The state in its row, unless that of its node is worse, or its node must hold no fragments.
     pub state: DriveState,
     /// Whether it is meant to hold fragments, even if it is offline or lost.
     pub is_counted: bool,
@@ -68,6 +69,18 @@ pub fn report_of(reports: &NodeReports, node: u64, drive: DriveId) -> Option<&Dr
 
 impl Topology {
     pub fn new(map: &DriveMap, cluster: &ClusterState, reports: &NodeReports) -> Topology {
+        home::confine(
+            Topology::unconfined(map, cluster, reports),
+            &home::nodes(cluster),
+        )
+    }
+
+    /// The drives and the choice as the operator knows them. Never plan with this.
+    pub(crate) fn unconfined(
+        map: &DriveMap,
+        cluster: &ClusterState,
+        reports: &NodeReports,
+    ) -> Topology {
         let zones = cluster
             .nodes
             .values()

@@ -64,6 +64,8 @@ pub(crate) struct Snapshots {
     current_at_ms: AtomicU64,
     started: Instant,
     has_key_ring: AtomicBool,
+    /// Set when a snapshot would have fit without the loose data.
+    pub needs_packing: AtomicBool,
     pub wake: Notify,
 }
 
@@ -82,6 +84,7 @@ impl Snapshots {
             current_at_ms: AtomicU64::new(0),
             started: clock::now(),
             has_key_ring: AtomicBool::new(false),
+            needs_packing: AtomicBool::new(false),
             wake: Notify::new(),
         }
     }
@@ -107,7 +110,14 @@ impl DriveNode {
     pub(crate) fn can_take_snapshots(&self) -> bool {
         self.snapshots.is_enabled.load(Ordering::Relaxed)
             && self.has_one_data_dir()
-            && self.other_nodes().is_empty()
+            && (self.other_nodes().is_empty() || self.has_all_replicas())
+    }
+
+    fn has_all_replicas(&self) -> bool {
+        self.router.cluster_cache.with(|known| {
+            let mut placements = known.placements.values();
+            placements.len() > 0 && placements.all(|placement| placement.nodes == [self.id.0])
+        })
     }
 
     fn incarnations(&self) -> impl Iterator<Item = u32> {

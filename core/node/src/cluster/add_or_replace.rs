@@ -55,7 +55,7 @@ impl Node {
         if let Some(lost) = replaces
             && !is_known
         {
-            self.remove(lost, true).await?;
+            self.change(lost, row::NodeState::Gone, true).await?;
         }
         let node = row::Node {
             address: presence.address.clone(),

@@ -3,7 +3,8 @@
 //!
 //! Always true:
 //! * a node is removed only when it hosts no replicas, unless removal is forced. Forcing is meant
-//!   for a lost node, and loses any data that only that node held;
+//!   for a lost node, and loses any data that only that node held. It is rejected if the node is
+//!   running and objects need it;
 //! * every rejection says what to do instead.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,11 +129,29 @@ fn enough_without(known: &ClusterState, node: u64) -> Result<(), ClusterError> {
     let active = active.filter(|other| node_state(other) == NodeState::Active && other.id != node);
     let left = active.count();
     let copies = known.placements.values().map(|placed| placed.nodes.len());
-    let needed = copies.max().unwrap_or(0).max(Replicas::LEAST);
-    match left >= needed {
-        true => Ok(()),
-        false => Err(ClusterError::TooFew { left, needed }),
+    let copies = copies.max().unwrap_or(0);
+    let needed = copies.max(Replicas::LEAST);
+    if left >= needed {
+        Ok(())
+    } else if copies == 1 {
+        require_other_replicas(known, node)
+    } else {
+        Err(ClusterError::TooFew { left, needed })
     }
+}
+
+/// A group moves only by growing to three replicas.
+fn require_other_replicas(known: &ClusterState, node: u64) -> Result<(), ClusterError> {
+    if known
+        .placements
+        .values()
+        .any(|placed| placed.nodes == [node])
+    {
+        return Err(ClusterError::Refused(format!(
+            "node {node} has the only replica of the data; it can be drained once three other nodes have joined"
+        )));
+    }
+    Ok(())
 }
 
 impl Node {
@@ -156,8 +175,16 @@ impl Node {
     /// Permanently removes a node from the cluster. `forced`: remove it even if it still hosts
     /// replicas, because it is lost.
     pub async fn remove(&self, node: u64, forced: bool) -> Result<(), ClusterError> {
-        if !forced {
-            let known = self.directory_now().await?;
+        let known = self.directory_now().await?;
+        if forced {
+            require_other_replicas(&known, node)?;
+            let bytes = self.drives.bytes_needing_running_node(node).await?;
+            if bytes > 0 {
+                return Err(ClusterError::Refused(format!(
+                    "node {node} is running, and {bytes} bytes of objects cannot be read without it; run `minikv cluster drain {node}`, and remove it when it is empty"
+                )));
+            }
+        } else {
             enough_without(&known, node)?;
             // Check planned placement first, then actual membership. A leader that adds a member
             // checks in the opposite order, so one of the two always notices the other.
@@ -175,8 +202,6 @@ impl Node {
             if !groups.is_empty() {
                 return Err(ClusterError::StillHolds { node, groups });
             }
-        }
-        if !forced {
             let drives = self.drives.drives_in_use_on(node).await?;
             if let Some(drive) = drives.first() {
                 return Err(ClusterError::Refused(format!(
@@ -288,7 +313,12 @@ impl Node {
         self.router.directory()?.query(ClusterState::read).await
     }
 
-    async fn change(&self, node: u64, to: NodeState, forced: bool) -> Result<(), ClusterError> {
+    pub(super) async fn change(
+        &self,
+        node: u64,
+        to: NodeState,
+        forced: bool,
+    ) -> Result<(), ClusterError> {
         change_state(&self.router, node, to, forced).await
     }
 }

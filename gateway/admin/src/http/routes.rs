@@ -235,6 +235,9 @@ pub static ROUTES: &[Route] = routes! {
     GET "/admin/v1/erasure" => drives::erasure, Policy(ReadStatus), All,
         operation("erasure", "Get the erasure coding scheme, the failure tolerance and all drives")
             .answers::<drives::ErasureResponse>();
+    GET "/admin/v1/erasure/impact" => drives::impact::get, Policy(ReadStatus), All,
+        operation("changeImpact", "Check whether a change would make existing objects less safe")
+            .query::<drives::impact::ImpactQuery>().answers::<drives::impact::ChangeImpact>();
     POST "/admin/v1/erasure/scheme/{scheme}" => drives::set_scheme, Root, Nodes,
         operation("setScheme", "Set the scheme to `auto` or K+M, and convert existing packs")
             .answers::<drives::SchemeChanged>().or(&[404, 409]);

@@ -92,12 +92,64 @@ fn findings(status: &ClusterStatus, of_drives: &mut Vec<Finding>) -> Vec<Finding
             format!("{count} of {count} nodes are up"),
         ));
     }
+    found.extend(unused_nodes(status));
     found
+}
+
+/// Warns about running nodes for which no replica of a data group is planned.
+fn unused_nodes(status: &ClusterStatus) -> Option<Finding> {
+    let groups = status.groups.iter().filter(|group| group.id > 0);
+    let replicas: Vec<u64> = groups.flat_map(|group| group.placed.clone()).collect();
+    let active = status.nodes.iter().filter(|node| node.state == "active");
+    let unused = active
+        .clone()
+        .filter(|node| node.is_up() && !replicas.contains(&node.id));
+    let ids: Vec<String> = unused.map(|node| node.id.to_string()).collect();
+    let subject = match ids.as_slice() {
+        _ if !status.quorum => return None,
+        [] => return None,
+        [id] => format!("node {id} receives"),
+        _ => format!("nodes {} receive", ids.join(", ")),
+    };
+    let (why, fix) = why_unused(active.count(), status.copies, replicas.len());
+    Some(Finding::warns(
+        NAME,
+        format!("{subject} no replica of the data, because {why}"),
+        fix,
+    ))
+}
+
+/// The cause and the fix. `replicas` is the total of all data groups.
+fn why_unused(nodes: usize, copies: usize, replicas: usize) -> (&'static str, &'static str) {
+    if nodes < 3 {
+        (
+            "replication needs three nodes",
+            "add a third node, which needs no drives",
+        )
+    } else if copies > 1 && nodes > replicas {
+        (
+            "the cluster has too few groups for its nodes",
+            "use such nodes for their drives, or copy the data to a new cluster with a higher --groups",
+        )
+    } else {
+        (
+            "free space, weights or zones do not allow it",
+            "compare the nodes in minikv cluster status, and check --weight and --zone",
+        )
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn node_without_replicas_is_explained() {
+        assert!(why_unused(2, 1, 8).0.contains("three nodes"));
+        assert!(why_unused(25, 3, 24).0.contains("too few groups"));
+        assert!(why_unused(24, 3, 24).0.contains("free space"));
+        assert!(why_unused(3, 1, 1).0.contains("free space"));
+    }
 
     #[test]
     fn node_that_is_down_absorbs_only_the_finding_about_its_own_drives() {

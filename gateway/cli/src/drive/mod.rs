@@ -20,6 +20,7 @@ use super::connection::{ConnectionArgs, Prefer, ServerConnection};
 use super::doctor::is_loopback;
 use super::erasure;
 use super::exit::{Exit, Failure};
+use super::impact::warn_and_send;
 use super::output::{Output, visible};
 use super::status::size;
 
@@ -120,12 +121,16 @@ pub async fn run(args: DriveArgs, output: Output) -> Result<(), Failure> {
         DriveCommand::Ls { target } => list::run(&target, output).await,
         DriveCommand::Add { path, node, target } => add(&target, &path, node, output).await,
         DriveCommand::Drain { id, target } => {
-            let done: DriveChanged = ask(&target, change(id, "drain", false)).await?;
+            let call = change(id, "drain", false);
+            let done: DriveChanged =
+                warn_and_send(&target, "drain-drive", &id.to_string(), call, output).await?;
             let text = format!("draining drive {id}; minikv drive ls shows when it can be removed");
             output.answer(|| text, || json!(done))
         }
         DriveCommand::Remove { id, force, target } => {
-            let done: DriveChanged = ask(&target, change(id, "remove", force)).await?;
+            let call = change(id, "remove", force);
+            let done: DriveChanged =
+                warn_and_send(&target, "remove-drive", &id.to_string(), call, output).await?;
             let text =
                 format!("removed drive {id}; minikv drive ls lists it until its data is rebuilt");
             output.answer(|| text, || json!(done))

@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod appends;
+mod garbage;
 mod health;
+mod home;
 mod placement;
 mod schemes;
 mod space;

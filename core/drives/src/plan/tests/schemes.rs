@@ -88,7 +88,7 @@ fn data_stays_loose_while_only_one_node_of_a_cluster_has_drives() {
         why_not(&topology).unwrap(),
         "12 drives on 1 node cannot hold any scheme and survive the loss of 1 node or 1 zone; add drives to more nodes"
     );
-    assert_eq!(target(&cluster(&[12, 12, 0])), Some(scheme("2+2")));
+    assert_eq!(target(&cluster(&[12, 12, 0])), Some(scheme("3+3")));
 }
 
 #[test]

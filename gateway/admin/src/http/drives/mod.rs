@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `report` | the state of drives and packs as JSON |
 //! | `findings` | the problems in that state, and their fixes (pure) |
+//! | `impact` | what a command would cost existing objects |
 //! | `node_drain` | what the drives of a draining node add to the cluster's status |
 //! | `metrics` | this node's drives and packs as Prometheus metrics |
 //!
@@ -12,6 +13,7 @@
 //! Elsewhere: what each operation checks and does (`DriveManager`).
 
 mod findings;
+pub mod impact;
 mod node_drain;
 mod report;
 
