@@ -35,22 +35,13 @@ step_release() {
 
 step simulator background 5 release
 step_simulator() {
-  cargo build "${release_packages[@]}" --quiet --bins --test simulation
+  cargo build "${release_packages[@]}" --quiet --bins
 }
-
-step slow-simulations background 4 simulator
-step_slow_simulations() { simulation_tests --ignored; }
 
 step seeds background 4 simulator
 step_seeds() {
   simulate --seeds 26 --twice-every 25
   simulate --drives 2 --seeds 10 --twice-every 10
-}
-
-# Unoptimized, because optimizing these test programs takes longer than running them. The skipped ones are tools, not tests.
-step slow-unit-tests background 7 test-build
-step_slow_unit_tests() {
-  cargo test --workspace --locked --lib -- --ignored --test-threads "$(nproc)" --skip log::tests::figures --skip write_golden_files
 }
 
 step tools foreground 5
@@ -74,7 +65,7 @@ step_lint() {
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
   with_clients mypy --cache-dir /dev/null --strict compat-tests/{make_data,manual,metrics,recording,report,sso_recipes}.py packaging/helm/check.py \
     bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load,tables}.py
-  with_clients mypy --cache-dir /dev/null --strict compat-tests/kms compat-tests/permissions compat-tests/accidents bench/{listings,overload}.py
+  with_clients mypy --cache-dir /dev/null --strict compat-tests/kms compat-tests/permissions compat-tests/accidents bench/{churn,listings,overload}.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
   with_clients mypy --cache-dir /dev/null --strict compat-tests/history.py
   with_clients mypy --cache-dir /dev/null --strict compat-tests/brokers

@@ -97,6 +97,10 @@ class Disk:
         finally:
             self.control(FITHAW)
 
+    def erase(self) -> None:
+        assert self.device is not None, f"{self} is not mounted"
+        execute("find", self.path, "-mindepth", "1", "-delete")
+
     def free(self) -> int:
         return shutil.disk_usage(self.path).free
 

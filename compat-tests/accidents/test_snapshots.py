@@ -1,7 +1,6 @@
 """A single node whose separate data directory is lost."""
 
 import shutil
-import subprocess
 
 from harness import until
 
@@ -11,12 +10,7 @@ from .disk import KIB, MIB
 from .lab import Lab
 from .node import Node
 from .objects import ENCRYPTED, Objects
-from .stores import packed_store
-
-
-def restore(node: Node) -> "subprocess.CompletedProcess[str]":
-    line = [node.binary, "drive", "snapshot", "restore", *node.storage_options()]
-    return subprocess.run(line, env=node.environment, capture_output=True, text=True, check=False)
+from .stores import packed_store, restore_snapshot
 
 
 def wait_for_snapshots(node: Node) -> None:
@@ -36,18 +30,18 @@ def lost_data_directory_is_restored_from_the_drives(lab: Lab, fs: str = "ext4") 
     objects.write(node, 4, 300 * KIB)
     wait_for_snapshots(node)
     assert not node.erasure()["data_dir_unprotected"]
-    assert "in use by a running minikv server" in restore(node).stderr
+    assert "in use by a running minikv server" in restore_snapshot(node).stderr
 
     Objects().write(node, 2, 5 * MIB)
     cut_power([node])
-    assert "is not empty" in restore(node).stderr
+    assert "is not empty" in restore_snapshot(node).stderr
     shutil.rmtree(node.data_disk.path / "data")
     node.launch()
     assert not node.becomes_ready(30) and "minikv drive snapshot restore" in node.log.read_text()
     # A restore needs only one of the drives with a snapshot.
     holder = next(drive for drive in node.drives if any(drive.path.glob("snapshots/*.manifest")))
     holder.unmount()
-    done = restore(node)
+    done = restore_snapshot(node)
     assert done.returncode == 0 and "later changes are lost" in done.stdout, done.stderr
 
     node.start()
@@ -70,7 +64,7 @@ def restored_store_does_not_replace_its_key_ring(lab: Lab) -> None:
     until("no drive has the key ring", lambda: not any(key_ring in file.read_bytes() for drive in node.drives for file in drive.path.glob("snapshots/*.manifest")))
     node.end(crash=True)
     shutil.rmtree(data)
-    assert "it has no key ring" in restore(node).stdout
+    assert "it has no key ring" in restore_snapshot(node).stdout
     node.launch()
     assert not node.becomes_ready(30) and "keyring.toml is missing" in node.log.read_text()
     (data / "keyring.toml").write_bytes(key_ring)

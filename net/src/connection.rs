@@ -313,7 +313,7 @@ fn max_silent_ticks(peer: &Peer) -> u32 {
 }
 
 async fn receive_and_watch(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: &Peer,
     connection: &Arc<Connection>,
     frames: &mut MessageStream<Frame>,
@@ -355,7 +355,7 @@ async fn receive_and_watch(
 }
 
 async fn take(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     peer: &Peer,
     lane: TrafficClass,
     connection: &Connection,

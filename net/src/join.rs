@@ -118,7 +118,7 @@ pub async fn ask_to_join(
     } = connected
         .unwrap_or(Err(DialError::Timeout))
         .map_err(unreachable)?;
-    let judged = is_of_authority(&chain, fingerprint, clock::wall_ms() / 1000);
+    let judged = is_of_authority(&chain, fingerprint, clock::cluster_ms() / 1000);
     if let Err(why) = judged {
         socket.cancel();
         let address = address.to_owned();

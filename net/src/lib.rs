@@ -340,7 +340,7 @@ impl Shared {
     /// Identifies the node that presented these certificates.
     fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<u64, UntrustedPeer> {
         let shown = chain.first().ok_or(UntrustedPeer::NoNode)?;
-        self.trust.identify(shown, clock::wall_ms() / 1000)
+        self.trust.identify(shown, clock::cluster_ms() / 1000)
     }
 
     fn peer_or_new(&self, node: u64) -> Arc<Peer> {
@@ -454,8 +454,8 @@ impl Shared {
     }
 }
 
-/// Forgets a disconnected peer that cannot be dialed. Processes without a port come and go, each
-/// time with a new ID.
+/// Forgets a disconnected peer that cannot be dialed, once no relay reaches it either. Processes
+/// without a port come and go, each time with a new ID.
 async fn forget(shared: Arc<Shared>, node: u64) {
     loop {
         clock::sleep(FAREWELL).await;
@@ -463,6 +463,12 @@ async fn forget(shared: Arc<Shared>, node: u64) {
         let Some(peer) = peers.get(&node) else { return };
         if !peer.address().is_empty() || peer.missing().len() < TrafficClass::ALL.len() {
             return;
+        }
+        if peers
+            .values()
+            .any(|other| shared.can_relay(other, node, TrafficClass::Log))
+        {
+            continue;
         }
         // Keep the peer while another task holds a reference, because that task might be about to
         // attach a connection.

@@ -21,11 +21,12 @@
 use std::sync::Arc;
 
 use minikv_base::env::net::TrafficClass;
+use minikv_base::ids::NodeId;
 
-use crate::Shared;
 use crate::peer::Peer;
 use crate::queue::QueuedMessage;
 use crate::wire::{Passed, Reaches, frame::What};
+use crate::{Shared, forget};
 
 impl Shared {
     /// The node that can relay messages to `to`, if there is no direct connection.
@@ -37,13 +38,29 @@ impl Shared {
             return None;
         }
         let peers = self.peers.read();
-        let reaches = |peer: &&Arc<Peer>| {
-            peer.node != to.node
-                && peer.reaches(to.node)
-                && peer.queue(lane).is_connected()
-                && self.trust.is_listed(peer.node)
-        };
-        peers.values().find(reaches).cloned()
+        peers
+            .values()
+            .find(|peer| self.can_relay(peer, to.node, lane))
+            .cloned()
+    }
+
+    pub(crate) fn can_relay(&self, peer: &Peer, to: u64, lane: TrafficClass) -> bool {
+        peer.node != to
+            && peer.reaches(to)
+            && peer.queue(lane).is_connected()
+            && self.trust.is_listed(peer.node)
+    }
+
+    /// The sender of a relayed message. A gateway is unknown if the link has been down since it or this
+    /// node started. The relay has checked its certificate.
+    fn relayed_sender(self: &Arc<Self>, from: u64) -> Option<Arc<Peer>> {
+        let known = self.peers.read().get(&from).cloned();
+        if known.is_some() || !NodeId(from).is_gateway() {
+            return known;
+        }
+        let gateway = self.peer_or_new(from);
+        self.spawn(forget(self.clone(), from));
+        Some(gateway)
     }
 
     /// Sends all peers the list of nodes to which this one is connected.
@@ -63,13 +80,18 @@ impl Shared {
 
     /// Handles a relayed message received from `between`. Delivers it if it is addressed to this
     /// node, and otherwise forwards it on behalf of `between`.
-    pub(crate) async fn pass_on(&self, between: u64, lane: TrafficClass, passed: Passed) {
+    pub(crate) async fn pass_on(
+        self: &Arc<Self>,
+        between: u64,
+        lane: TrafficClass,
+        passed: Passed,
+    ) {
         let Passed { from, to, message } = passed;
         if to == self.node {
-            let sender = self.peers.read().get(&from).cloned();
-            if let Some(sender) = sender.filter(|_| !self.trust.is_removed(from))
-                && from != self.node
+            if from != self.node
+                && !self.trust.is_removed(from)
                 && self.trust.is_listed(between)
+                && let Some(sender) = self.relayed_sender(from)
             {
                 sender.note_relayed();
                 self.inbox.put(lane, from, message).await;

@@ -613,6 +613,26 @@ async fn silent_gateway_stays_connected_until_it_uses_a_relay() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn gateway_without_a_direct_link_is_known_while_a_relay_reaches_it() {
+    let (mut cluster, id) = (Cluster::new(), NodeId::of_gateway(1, &[7; 32]).0);
+    cluster.keys.insert(id, NodeKey::generate());
+    let ((one, two), gateway) = (cluster.pair().await, cluster.start(id).await);
+    let mut apart = cluster.known(1, &one);
+    apart.address.clear();
+    gateway.network.know(vec![apart, cluster.known(2, &two)]);
+    passes(&gateway, (2, &two), TrafficClass::Log, "direct").await;
+    passes(&one, (2, &two), TrafficClass::Log, "between nodes").await;
+    passes(&gateway, (1, &one), TrafficClass::Log, "relayed").await;
+    clock::sleep(crate::FAREWELL + Duration::from_millis(500)).await;
+    passes(&one, (id, &gateway), TrafficClass::Log, "response").await;
+    gateway.network.stop().await;
+    POLL.until("the gateway is forgotten", || {
+        one.network.links().len() == 1
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn joining_requires_the_right_token() {
     let cluster = Cluster::new();
     let one = cluster.start(1).await;

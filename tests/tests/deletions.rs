@@ -13,13 +13,14 @@ use crate::repository::{files, root};
 const HEADING: &str = "\n## What can destroy data\n";
 
 /// Without white space.
-const DESTRUCTIVE_CALLS: [&str; 14] = [
+const DESTRUCTIVE_CALLS: [&str; 15] = [
     "disk.remove(",
     "disk().remove(",
     "drive.remove(",
     "remove_file(",
     "remove_dir",
     "remove_all(",
+    "remove_or_set_aside(",
     ".set_len(",
     ".truncate(true)",
     ".rename(",

@@ -31,6 +31,8 @@ use prost::Message;
 use crate::local::rollback::GroupPosition;
 use crate::plan::space::DriveSpace;
 use crate::plan::topology::{NodeReports, Topology};
+use crate::reclaim::ReclaimState;
+use crate::recovery::Recovered;
 use crate::snapshots::Snapshots;
 
 /// A node that takes longer to report counts as offline.
@@ -139,6 +141,8 @@ pub(crate) struct DriveNode {
     /// Each group's position when this process first read it.
     pub start_positions: Mutex<BTreeMap<GroupId, GroupPosition>>,
     pub snapshots: Snapshots,
+    pub reclaim: Mutex<ReclaimState>,
+    pub recovered: Recovered,
     /// When the other nodes were last asked for their reports. Held while they are asked.
     asked_at: tokio::sync::Mutex<Option<Instant>>,
     reports: Mutex<NodeReports>,
@@ -193,7 +197,7 @@ fn has_only_lost_drives(map: &DriveMap, node: NodeId) -> bool {
 }
 
 impl DriveNode {
-    pub(crate) fn new(context: NodeContext) -> DriveNode {
+    pub(crate) fn new(context: NodeContext, recovered: Recovered) -> DriveNode {
         let is_plain = context.options.mirror.is_none() && !context.id.is_gateway();
         let device = is_plain.then(|| context.disk.device(&context.data_dir));
         let data_dir_device = device.transpose().unwrap_or_else(|error| {
@@ -203,6 +207,8 @@ impl DriveNode {
         DriveNode {
             snapshots: Snapshots::load(&*context.disk, &context.data_dir),
             context,
+            reclaim: Mutex::default(),
+            recovered,
             data_dir_device,
             data_dirs: Mutex::default(),
             start_positions: Mutex::default(),

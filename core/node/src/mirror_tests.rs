@@ -75,11 +75,10 @@ fn acknowledged_writes_survive_lost_drives_and_power_cuts() {
                         task::spawn(writer(kv.clone(), bucket.clone(), number, history.clone()));
                     }
                     for path in drives() {
-                        machine
-                            .disk(path)
-                            .unwrap()
-                            .plant(format!("/label{life}"), b"")
-                            .unwrap();
+                        let disk = machine.disk(path).unwrap();
+                        if disk.contents("/label").is_err() {
+                            disk.plant("/label", b"").unwrap();
+                        }
                     }
                     mirror.maintain(&drives(), 3).await.unwrap();
                     let lost = mirror.status().in_sync();

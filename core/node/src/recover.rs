@@ -420,6 +420,9 @@ async fn give_up_lost(
     Ok(raised)
 }
 
+/// A corrupt file name can claim any incarnation, and must not use up the version IDs.
+const MAX_LOST_INCARNATIONS: u32 = 1000;
+
 async fn raise_incarnation(
     group: &Group,
     raft: &RaftHandle,
@@ -437,20 +440,19 @@ async fn raise_incarnation(
     let view = group.replica.view();
     let before = read::incarnation(&*view).map_err(failed(id))?;
     drop(view);
-    let incarnation = before
-        .ok_or(RecoverError::NothingLeft { group: id })?
-        .max(behind)
-        + 1;
-    let body = Body::RaiseIncarnation(minikv_proto::entry::RaiseIncarnation { incarnation });
-    match group.propose_idempotent(body).await {
-        Ok(ApplyResult::Done(_)) => {
-            // The next start compares the drives with the incarnation before it replays the log.
-            checkpoint::make(group).await.map_err(failed(id))?;
-            Ok(incarnation)
+    let before = before.ok_or(RecoverError::NothingLeft { group: id })?;
+    let last = before.max(behind) + 1;
+    // Each entry skips the version IDs of one incarnation, and these rows may be several behind.
+    for incarnation in (before + 1).max(last.saturating_sub(MAX_LOST_INCARNATIONS))..=last {
+        let body = Body::RaiseIncarnation(minikv_proto::entry::RaiseIncarnation { incarnation });
+        match group.propose_idempotent(body).await.map_err(failed(id))? {
+            ApplyResult::Done(_) => {}
+            other => return Err(failed(id)(other.to_string())),
         }
-        Ok(other) => Err(failed(id)(other.to_string())),
-        Err(error) => Err(failed(id)(error)),
     }
+    // The next start compares the drives with the incarnation before it replays the log.
+    checkpoint::make(group).await.map_err(failed(id))?;
+    Ok(last)
 }
 
 /// Queues a record and waits until it is written.

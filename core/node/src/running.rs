@@ -298,6 +298,9 @@ impl Node {
             abandon_after: limits.abandon_after,
             release_after: if self.log.room().is_low() || self.leads_a_full_member() {
                 soonest.min(limits.release_after)
+            } else if self.drives.needs_early_release() {
+                // Drives can stay nearly full for years, so a reader may miss one report.
+                (2 * soonest + Duration::from_secs(1)).min(limits.release_after)
             } else {
                 limits.release_after
             },

@@ -13,12 +13,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use minikv_base::env::disk::{DirLock, Disk, Open};
+use minikv_base::env::disk::{DirLock, Disk, Open, remove_all};
 
 use super::StartError;
 use super::backup::RESTORE_MARKER;
 use super::boot::new_directory;
-use super::cluster::group_data::remove_all;
 
 pub(super) const LOCK: &str = "lock";
 

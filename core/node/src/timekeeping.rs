@@ -3,6 +3,8 @@
 //! Always true:
 //! * a judgment uses only readings from one poll, because an older one may predate a correction;
 //! * a node whose clock is trusted and uncontradicted sends no requests;
+//! * a node that is the sole voter of all groups does not depend on the others. If it needs their clocks and
+//!   gets none, it is *independent*: it follows the rules of a single node, with them as witnesses;
 //! * a stalled disk does not delay polling.
 //!
 //! Elsewhere: the rules (`time::trust`).
@@ -22,10 +24,11 @@ use minikv_base::ids::{GroupId, NodeId};
 use minikv_cluster::group::cluster_cache::{ClusterCache, ClusterState, node_state};
 use minikv_cluster::leader::group_time;
 use minikv_cluster::replica::peers::Peers;
-use minikv_cluster::time::{NodeClock, SavedTime, TOLERANCE_MS, majority_ms};
+use minikv_cluster::time::{EARLIEST_MS, NodeClock, SavedTime, TOLERANCE_MS, majority_ms};
 use minikv_proto::control::{self, request, response};
 use minikv_proto::peer::{self, ask, reply};
 
+use super::boot::sole_voter::is_sole_voter;
 use super::cluster::hosting::GroupHost;
 use super::hint_file::HintFile;
 use super::{Node, NodeState, peer_keys};
@@ -88,8 +91,12 @@ async fn keep_judging(host: Arc<GroupHost>) {
     let node_clock = host.router.cluster_cache.clock();
     let mut reported = None;
     let mut next_ntp_query = clock::now();
+    let mut is_independent = false;
     loop {
-        judge(&host).await;
+        // Also before a poll, which may wait for a node that is offline.
+        correct_wall(&host.router.cluster_cache);
+        judge(&host, &mut is_independent).await;
+        correct_wall(&host.router.cluster_cache);
         if node_clock.needs_witness() && clock::now() >= next_ntp_query {
             next_ntp_query = clock::now() + NTP_INTERVAL;
             if let Some(time_ms) = ntp_time_ms().await {
@@ -117,14 +124,31 @@ async fn keep_judging(host: Arc<GroupHost>) {
     }
 }
 
-async fn judge(host: &GroupHost) {
+/// Passes the cluster's time to the code that has no access to the node.
+fn correct_wall(cache: &ClusterCache) {
+    let now_ms = cache.now_ms();
+    let is_wrong = now_ms.abs_diff(clock::wall_ms()) > TOLERANCE_MS;
+    clock::correct_wall(is_wrong.then_some(now_ms));
+}
+
+fn is_sole_voter_of_all(host: &GroupHost) -> bool {
+    let groups = &host.router.groups;
+    groups.find(GroupId::DIRECTORY).is_some() && groups.all().all(|group| is_sole_voter(&group))
+}
+
+async fn judge(host: &GroupHost, is_independent: &mut bool) {
     let cache = &host.router.cluster_cache;
     let (node_clock, others) = (cache.clock(), other_nodes(host));
     let Some(peers) = host.peers.as_ref().filter(|_| !others.is_empty()) else {
         node_clock.judge_alone();
         return;
     };
-    node_clock.advance_in_cluster();
+    *is_independent = *is_independent && is_sole_voter_of_all(host);
+    if *is_independent {
+        node_clock.judge_alone();
+    } else {
+        node_clock.advance_in_cluster();
+    }
     if node_clock.was_right() && cache.clock_error(clock::wall_ms()).is_none() {
         return;
     }
@@ -141,8 +165,27 @@ async fn judge(host: &GroupHost) {
     {
         clocks.extend(response);
     }
-    if began.elapsed() <= MAX_POLL_TIME {
-        node_clock.judge_in_cluster(&clocks, nodes);
+    if began.elapsed() > MAX_POLL_TIME {
+        return;
+    }
+    if *is_independent {
+        if let Some(time_ms) = majority_ms(&clocks, nodes) {
+            node_clock.witness(time_ms);
+        }
+        return;
+    }
+    node_clock.judge_in_cluster(&clocks, nodes);
+    let has_other_clock = clocks
+        .iter()
+        .skip(1)
+        .any(|other| other.wall_ms >= EARLIEST_MS);
+    if !has_other_clock
+        && node_clock.trusted_ms().is_none()
+        && node_clock.untrusted_for() >= EAGER_FOR
+        && is_sole_voter_of_all(host)
+    {
+        *is_independent = true;
+        node_clock.judge_alone();
     }
 }
 

@@ -98,7 +98,7 @@ impl BrokerConnection for Kafka {
             value: Some(message.body()),
             headers: BTreeMap::new(),
             // Not the event's time, or the topic's retention could delete a late event at once.
-            timestamp: DateTime::UNIX_EPOCH + Duration::from_millis(clock::wall_ms()),
+            timestamp: DateTime::UNIX_EPOCH + Duration::from_millis(clock::cluster_ms()),
         };
         partition
             .produce(vec![record], Compression::NoCompression)

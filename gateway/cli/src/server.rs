@@ -262,6 +262,11 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
     served.map_err(|error| {
         let exit = match &error {
             serve::ServeError::Config(_) | serve::ServeError::Tls(_) => Exit::Config,
+            serve::ServeError::Start(minikv_node::StartError::Foreign { dir }) => {
+                let disk = &minikv_base::env::disk::RealDisk;
+                let found = minikv_node::new_directory::describe_contents(disk, dir.as_ref());
+                return Failure::new(Exit::Failure, format!("{found}: {}", chain(&error)));
+            }
             _ => Exit::Failure,
         };
         Failure::new(exit, chain(&error))

@@ -6,17 +6,17 @@
 //! Elsewhere: what a caller may do (`minikv_admin::http::access`).
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use minikv_base::env::clock;
 use minikv_model::auth::access_key::{KeyLookup, KeyStore};
 use minikv_model::auth::authenticate::{
     AuthError, ExpectedScope, Payload, RequestHead, authenticate_whole,
 };
 use minikv_model::auth::bearer::{self, Audience};
 use minikv_model::auth::caller::{self as auth, RequestFacts, Transport};
-use minikv_model::auth::principal::Principal;
+use minikv_model::auth::principal::{Principal, PrincipalRole};
 use minikv_model::auth::{canonical, claim};
 use minikv_service::tenancy::identity::{Identities, NotConfirmed};
 use sha2::{Digest, Sha256};
@@ -24,7 +24,7 @@ use sha2::{Digest, Sha256};
 use crate::access_error::{AccessError, denied, refused};
 use crate::bearer::Tokens;
 use crate::console_token;
-use crate::peer::{Peer, client_address, names_this_machine};
+use crate::peer::{Peer, client_address, is_local, names_this_machine};
 
 /// Verifies signatures, bearer tokens and metrics tokens.
 pub struct Gate {
@@ -81,7 +81,12 @@ impl Gate {
         let of_port = || Some((Audience::Port, bearer::of_headers(&parts.headers)?));
         let who = match of_console.or_else(of_port) {
             Some(token) => self.check_token(parts, &query, token, now).await?,
-            None => self.check_signature(head, body, now).await?,
+            None => match self.check_signature(head, body, now).await {
+                Ok(who) => who,
+                Err(error) => Box::pin(self.local_root(parts, head, body))
+                    .await
+                    .ok_or(error)?,
+            },
         };
         let who = self.confirm(&who).await?;
         Ok(self.caller(parts, query, who, now))
@@ -128,6 +133,28 @@ impl Gate {
             signature: None,
         };
         auth::Caller::new(who, facts)
+    }
+
+    /// Admits root on this machine with the machine's wrong clock, so that the commands that diagnose
+    /// it work there. Other keys can expire, which that clock must not undo.
+    async fn local_root(
+        &self,
+        parts: &Parts,
+        head: RequestHead<'_>,
+        body: &[u8],
+    ) -> Option<Arc<Principal>> {
+        let Peer(peer) = parts.extensions.get()?;
+        if clock::corrected_ms().is_none() || !is_local(*peer, &parts.headers) {
+            return None;
+        }
+        let who = self
+            .check_signature(head, body, clock::wall_ms() / 1_000)
+            .await
+            .ok()?;
+        (matches!(who.role, PrincipalRole::Root)
+            && who.session.is_none()
+            && who.ends_ms().is_none())
+        .then_some(who)
     }
 
     async fn check_signature(
@@ -211,12 +238,9 @@ impl Gate {
     }
 }
 
-/// The current time, in seconds since 1970.
+/// The cluster's time, in seconds since 1970.
 pub fn now() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_secs()
+    clock::cluster_ms() / 1_000
 }
 
 #[cfg(test)]

@@ -20,14 +20,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use http::header::{CONNECTION, EXPECT, HeaderValue};
+use http::header::{CONNECTION, DATE, EXPECT, HeaderMap, HeaderValue};
 use http::{Method, Request, Response};
 use http_body::Body;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use minikv_base::env::clock;
 use minikv_model::config::Limits;
+use minikv_model::object::dates::http_date;
 use minikv_s3::access_log_format::TlsParameters;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
@@ -168,6 +170,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);
             }
+            correct_date(response.headers_mut());
             Ok::<_, Infallible>(response.map(|body| GuardedBody::new(body, in_request)))
         }
     });
@@ -258,5 +261,14 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
                 }
             },
         }
+    }
+}
+
+/// hyper dates a response by the machine's clock, and SDKs adjust their signatures to that date.
+pub(crate) fn correct_date(headers: &mut HeaderMap) {
+    if let Some(now_ms) = clock::corrected_ms()
+        && let Ok(date) = HeaderValue::try_from(http_date(now_ms / 1_000))
+    {
+        headers.insert(DATE, date);
     }
 }

@@ -37,7 +37,7 @@ use tokio::time::Instant;
 
 use super::body::{ClientBody, GuardedBody};
 use super::boxed_handler::BoxedHandler;
-use super::connection::{CHECK_INTERVAL, Handler, RunToCompletion};
+use super::connection::{CHECK_INTERVAL, Handler, RunToCompletion, correct_date};
 use super::listener::ConnectionSlots;
 use super::shutdown::{Phase, Stop};
 use super::socket::Socket;
@@ -80,7 +80,8 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
             handler.answer(request, peer).await
         };
         async move {
-            let response = RunToCompletion::new(work).await;
+            let mut response = RunToCompletion::new(work).await;
+            correct_date(response.headers_mut());
             let in_pieces = |body| GuardedBody::new(InPieces::new(body, answers), in_request);
             Ok::<_, Infallible>(response.map(in_pieces))
         }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use minikv_base::env::disk::DiskPath;
+use minikv_base::env::disk::{DiskPath, is_system_entry};
 use minikv_base::env::task;
 use minikv_model::config::drives::DATA_DIR_ON_DRIVE;
 use minikv_model::config::{ConfigError, LoadedConfig};
@@ -96,11 +96,16 @@ fn look(path: &Path) -> io::Result<DriveSurvey> {
             DATA_DIR_ON_DRIVE => survey.has_data_dir = has("identity")? || has("node.pem")?,
             "identity" | "identity.twin" | UNFINISHED_MIRROR => survey.is_data_dir = true,
             ".minio.sys" => survey.has_minio_files = true,
-            "label.new" | "lock" | "lost+found" | "fragments" | "tmp" => {}
+            "label.new" | "lock" | "fragments" | "tmp" => {}
+            name if is_system_entry(name.as_ref()) => {}
             name => {
                 survey.obstacle = Some(format!("it contains {name:?}, which minikv did not create"))
             }
         }
+    }
+    // A labeled drive is ours, whatever else it holds.
+    if survey.has_label {
+        survey.obstacle = None;
     }
     Ok(survey)
 }

@@ -20,7 +20,7 @@ use super::drives::{self, DriveSurvey};
 use super::error::ServeError;
 
 /// What a data directory contains besides drafts, and files that have a twin.
-const OWN_ENTRIES: [&str; 14] = [
+const OWN_ENTRIES: [&str; 13] = [
     "audit",
     "checksums",
     "credentials.toml",
@@ -29,7 +29,6 @@ const OWN_ENTRIES: [&str; 14] = [
     "keyring.toml",
     "lock",
     "log",
-    "lost+found",
     "pid",
     "places",
     "tls",
@@ -195,11 +194,11 @@ fn lack_of_space(dir: &Path, found: &[DriveSurvey]) -> io::Result<Option<String>
 fn bytes_in(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in RealDisk.list(dir)? {
-        if !entry.is_dir {
-            bytes += entry.len;
-        } else if !entry.path.ends_with("lost+found") {
-            bytes += bytes_in(&entry.path)?;
-        }
+        bytes += if entry.is_dir {
+            bytes_in(&entry.path)?
+        } else {
+            entry.len
+        };
     }
     Ok(bytes)
 }

@@ -35,6 +35,12 @@ pub struct DataDirSpace {
     /// Absent unless it is the only data directory of its store.
     #[prost(message, optional, tag = "8")]
     pub snapshots: ::core::option::Option<super::snapshot::State>,
+    /// The longest run for which its node has recently looked for drives.
+    #[prost(uint64, tag = "12")]
+    pub longest_run: u64,
+    /// Its node has recently worked on returning the space of deleted objects to the drives.
+    #[prost(bool, tag = "13")]
+    pub reclaiming: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Request {

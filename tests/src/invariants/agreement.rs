@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use minikv_core::env::clock;
 use minikv_core::env::sim::SentMessage;
 use minikv_proto::peer::{self, appended, ask, message::Content, reply};
 use parking_lot::Mutex;
 use prost::Message;
 
+use super::elections::RecentElections;
 use super::memberships::Memberships;
 
 /// Group, index, term.
@@ -33,6 +35,7 @@ struct RaftObservations {
     promises: BTreeMap<(u32, u64, u64), BTreeSet<u64>>,
     broken: Vec<String>,
     highest_term: BTreeMap<u32, u64>,
+    elections: BTreeMap<u32, RecentElections>,
 }
 
 #[derive(Clone)]
@@ -164,6 +167,16 @@ impl RaftObservations {
         let Some(term) = vote.vote.map(|vote| vote.term) else {
             return;
         };
+        if self
+            .elections
+            .entry(group)
+            .or_default()
+            .is_loop(term, clock::now())
+        {
+            self.broken.push(format!(
+                "group {group}: a campaign loop has reached term {term}"
+            ));
+        }
         // The first election of a group and a leadership transfer have no pre-vote.
         if term <= 1 || vote.transfer {
             return;

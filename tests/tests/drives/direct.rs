@@ -32,7 +32,7 @@ impl Machine {
     }
 
     /// Opens a stage, and waits until the first half of the object is on the drives.
-    async fn begin(&self, n: u64) -> StageWriter {
+    pub async fn begin(&self, n: u64) -> StageWriter {
         let mut stage = self.open(n, Some(LEN)).await;
         let half = object(n).slice(..LEN as usize / 2);
         stage.write(half).await.unwrap();

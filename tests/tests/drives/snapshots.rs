@@ -46,7 +46,7 @@ fn without_data_directory(disks: &SimMounts) -> SimMounts {
     fresh
 }
 
-async fn restored(disks: &SimMounts, options: NodeOptions) -> Machine {
+pub async fn restored(disks: &SimMounts, options: NodeOptions) -> Machine {
     let disks = without_data_directory(disks);
     restore_files(&disks, &options).await.unwrap();
     recover_all(disks.env(), options.clone(), true)
@@ -56,7 +56,7 @@ async fn restored(disks: &SimMounts, options: NodeOptions) -> Machine {
 }
 
 impl Machine {
-    fn snapshots(&self) -> SnapshotState {
+    pub fn snapshots(&self) -> SnapshotState {
         self.node.drives().snapshot_state().unwrap()
     }
 
@@ -70,7 +70,7 @@ impl Machine {
     }
 
     /// Takes snapshots every second from now on, and waits for them.
-    async fn catch_up(&self) {
+    pub async fn catch_up(&self) {
         let drives = self.node.drives();
         drives.set_snapshots(Some(1), None).await.unwrap();
         clock::sleep(Duration::from_secs(12)).await;

@@ -72,3 +72,32 @@ fn node_with_a_wrong_clock_expires_nothing_and_stops_leading() {
         assert!(leads(wrong), "it has its share again");
     });
 }
+
+#[test]
+fn first_of_two_nodes_judges_its_clock_as_a_single_node_while_the_second_is_off() {
+    Sim::new(51).run(async {
+        let world = World::start(51, 1).await;
+        world.nodes.join();
+        world.until_active(2).await;
+        let is_trusted = async || {
+            clock::sleep(Duration::from_secs(10)).await;
+            let time = |node: Arc<Node>| async move { node.kv().clock().trusted_ms() };
+            world.change(1, time).await.is_some()
+        };
+        let restart = |node, days: i64| {
+            world.nodes.crash(node, None);
+            world.nodes.set_hardware_clock(node, days * DAY_MS as i64);
+            world.nodes.start(node);
+        };
+        assert!(is_trusted().await);
+        world.nodes.crash(2, None);
+        restart(1, 0);
+        assert!(is_trusted().await);
+        restart(1, 100);
+        assert!(!is_trusted().await);
+        world.nodes.start(2);
+        assert!(!is_trusted().await);
+        restart(2, 100);
+        assert!(is_trusted().await);
+    });
+}

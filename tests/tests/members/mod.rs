@@ -18,6 +18,7 @@ mod restores;
 mod retries;
 mod scale;
 mod status;
+mod terms;
 mod transactions;
 mod upgrades;
 

@@ -14,6 +14,7 @@ use std::future::Future;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -105,13 +106,39 @@ pub fn now() -> Instant {
     Instant(START_NANOS.saturating_add(nanos(since_start)))
 }
 
-/// Reads the wall clock, in milliseconds since 1970 (UTC).
+/// Reads the wall clock, in milliseconds since 1970 (UTC). A server usually needs `cluster_ms`.
 pub fn wall_ms() -> u64 {
     if sim::active() {
         sim::wall_ms(virtual_time())
     } else {
         real_wall_ms()
     }
+}
+
+/// The cluster's time minus the monotonic time, or 0 if the wall clock needs no correction. Like
+/// that clock, it is shared by the whole process.
+static CORRECTION_MS: AtomicU64 = AtomicU64::new(0);
+
+/// Sets the current time according to the cluster, or `None` unless the wall clock is known to be
+/// wrong. Does nothing in a simulation, whose nodes share a process.
+pub fn correct_wall(now_ms: Option<u64>) {
+    if !sim::active() {
+        let correction_ms = now_ms.map_or(0, |ms| ms.wrapping_sub(now().nanos() / 1_000_000));
+        CORRECTION_MS.store(correction_ms, Ordering::Relaxed);
+    }
+}
+
+/// The cluster's time, if the wall clock is known to be wrong.
+pub fn corrected_ms() -> Option<u64> {
+    let correction_ms = CORRECTION_MS.load(Ordering::Relaxed);
+    (correction_ms != 0 && !sim::active())
+        .then(|| correction_ms.wrapping_add(now().nanos() / 1_000_000))
+}
+
+/// The time for signatures, tokens, certificates and whatever else another machine compares with
+/// its own clock. It is the best known time, but not good enough to delete by.
+pub fn cluster_ms() -> u64 {
+    corrected_ms().unwrap_or_else(wall_ms)
 }
 
 #[allow(

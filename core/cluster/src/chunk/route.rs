@@ -111,7 +111,7 @@ impl RoutedStager {
     }
 
     async fn write_to_log(&mut self, bytes: Bytes) -> Result<(), KvError> {
-        self.drives.space.wait(&self.stager.store().log).await;
+        self.drives.space.wait(&self.stager.store().log).await?;
         self.stager.write(bytes).await
     }
 

@@ -352,7 +352,7 @@ impl Router {
                     secret: root.secret_key.clone(),
                     root: true,
                     tenant: 1,
-                    created_ms: minikv_base::env::clock::wall_ms(),
+                    created_ms: minikv_base::env::clock::cluster_ms(),
                     settings: Default::default(),
                 };
                 (root.access_key.clone(), Some(credential))

@@ -273,7 +273,8 @@ impl LeaderMemory {
         self.inner.lock().remote_pins.pin(stage, now, now + time);
     }
 
-    pub(crate) fn is_pinned(&self, stage: StageId) -> bool {
+    #[doc(hidden)]
+    pub fn is_pinned(&self, stage: StageId) -> bool {
         minikv_base::planted!("pins-ignored" => return false);
         let inner = self.inner.lock();
         let remote = inner.remote_pins.until.get(&stage);

@@ -258,7 +258,11 @@ impl Group {
             return known;
         }
         let found = self.find_leader(peers).await;
-        found.filter(|leader| *leader != self.replica.node)
+        let is_this = |leader: &NodeId| *leader == self.replica.node;
+        // If this node still leads, the caller must get its reason for rejecting the command.
+        found
+            .filter(|leader| !is_this(leader))
+            .or(known.filter(is_this))
     }
 
     /// Waits for a leader's response, but only while that node remains leader. After a leader

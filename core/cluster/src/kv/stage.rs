@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use minikv_base::env::clock;
 use minikv_base::ids::StageId;
 use minikv_base::types::{Bucket, Conditions, KvError, NewContent, Refusal, Staged, UploadId};
 use minikv_proto::append::take_lease;
@@ -173,15 +174,23 @@ impl Kv {
         match (threshold, request.declared) {
             (Some(threshold), None) => direct = Some(DirectPlan::Undecided { threshold }),
             (Some(threshold), Some(declared)) if declared > threshold => {
-                if let Some(memory) = drives.admit_run(declared).await
-                    && let Some((stage, pack)) = self.lease(plan, request, declared).await?
-                {
-                    let leased = DirectPlan::Leased {
-                        memory,
-                        pack,
-                        declared,
-                    };
-                    return Ok((stage, Some(leased)));
+                let (log, began) = (&self.inner.store.log, clock::now());
+                while let Some(memory) = drives.admit_run(declared).await {
+                    if let Some((stage, pack)) = self.lease(plan, request, declared).await? {
+                        let leased = DirectPlan::Leased {
+                            memory,
+                            pack,
+                            declared,
+                        };
+                        return Ok((stage, Some(leased)));
+                    }
+                    drop(memory);
+                    // The log of this node says nothing about the replicas of a remote group.
+                    if plan.route.group.is_remote()
+                        || !drives.space.wait_for_drives(log, declared, began).await?
+                    {
+                        break;
+                    }
                 }
                 drives.count_fallback();
                 plan.restart_timeout();

@@ -118,7 +118,7 @@ impl Kv {
                 number,
                 etag: part.etag,
                 size: part.size,
-                modified_ms: minikv_base::env::clock::wall_ms(),
+                modified_ms: minikv_base::env::clock::cluster_ms(),
                 meta: part.meta,
             }),
             other => Err(unexpected(&other)),

@@ -113,10 +113,13 @@ impl Drives {
         blocks: Range<u64>,
     ) -> Result<Buffer, FragmentError> {
         let read = self.read_or_decode(pack, slot, &blocks).await;
-        if read.is_ok()
-            || blocks.end - blocks.start == 1
-            || !matches!(read, Err(FragmentError::Damaged(_)))
-        {
+        let is_damaged = match read {
+            Ok(_) | Err(FragmentError::Busy(_)) => false,
+            Err(FragmentError::Damaged(_)) => true,
+            // The error of a missing drive hides those of damaged files.
+            Err(FragmentError::Unavailable(_)) => pack.row.slots.iter().any(|slot| slot.damaged),
+        };
+        if !is_damaged || blocks.end - blocks.start == 1 {
             return read;
         }
         // More than m fragments may each be corrupt in a different block.

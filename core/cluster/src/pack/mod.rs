@@ -25,6 +25,7 @@ mod run;
 mod space;
 mod stripe_memory;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
@@ -72,6 +73,10 @@ pub struct Drives {
     /// One permit for each read of about a MiB that downloads may start beyond their own share.
     pub(crate) reads_ahead: Arc<Semaphore>,
     pub space: SpaceGate,
+    /// The recovered groups whose rows have not been compared with the drives yet. Data that seems
+    /// lost may be in a newer pack.
+    #[doc(hidden)]
+    pub reattaching: RwLock<BTreeSet<GroupId>>,
     /// Reads that were decoded from parity since the process started.
     pub degraded_reads: AtomicU64,
 }
@@ -99,6 +104,7 @@ impl Drives {
                 (host::memory_bytes() >> 28).clamp(16, 1024) as usize
             )),
             space: SpaceGate::default(),
+            reattaching: RwLock::default(),
             degraded_reads: AtomicU64::new(0),
         }
     }

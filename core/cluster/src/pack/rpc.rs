@@ -335,6 +335,30 @@ impl Drives {
         read.await.map_err(|error| self.of_drive(drive, error))
     }
 
+    /// Whether a file that is appended to has an intact block at this offset.
+    #[doc(hidden)]
+    pub async fn has_block_at(
+        &self,
+        (drive, name): (DriveId, FragmentName),
+        offset: u64,
+    ) -> Result<bool, DriveError> {
+        let node = match self.route(drive).await? {
+            Route::Local(local) => return local.has_block_at(name, offset).await,
+            Route::Remote(node) => node,
+        };
+        let what = What::Read(wire::ReadBlocks {
+            file: Some(file_to_wire(drive, &name)),
+            block_bytes: PAGE_BLOCK_BYTES,
+            offset,
+            len: PAGE_BLOCK_BYTES,
+        });
+        match self.ask(node, what, ATTEMPT_TIMEOUT).await {
+            Ok(_) => Ok(true),
+            Err(DriveError::Damaged(_)) => Ok(false),
+            Err(error) => Err(self.of_drive(drive, error)),
+        }
+    }
+
     /// Serves another node's `file_len`.
     #[doc(hidden)]
     pub async fn serve_length(&self, file: wire::FragmentFile) -> Result<FileLength, DriveError> {

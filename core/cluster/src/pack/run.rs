@@ -79,12 +79,19 @@ impl RunReader {
                 Ok(bytes) => return Ok(bytes),
                 Err(error) => error,
             };
+            // Before the rows are read again, because the reattachment may end in between.
+            let is_reattaching = self.drives.reattaching.read().contains(&group.id);
             let revision = self.drives.map().settings.revision;
             // A drive may have moved to another node.
             let has_moved = self.drives.refresh_map().await?.settings.revision != revision;
             match self.relocate(group).await? {
                 Some(now) if has_moved || !now.pack.live_files().eq(at.pack.live_files()) => {
                     at = now
+                }
+                Some(_) if is_reattaching => {
+                    let why =
+                        "the store was recovered, and is still locating this object on its drives";
+                    return Err(KvError::Unavailable(why.to_owned()).into());
                 }
                 Some(_) => return Err(unreadable(&at, error).into()),
                 // The run was deleted and released.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use minikv_base::env::disk::Disk;
+use minikv_base::env::disk::{Disk, remove_or_set_aside};
 use minikv_base::ids::{ChunkId, PayloadId, StageId, VShard};
 use minikv_proto::peer::{self, payload};
 use minikv_state::read::{self, Reference};
@@ -265,7 +265,7 @@ pub fn remove_received(replica: &Replica) -> io::Result<()> {
     for file in disk.list(dir)? {
         disk.remove(&file.path)?;
     }
-    disk.remove(dir)
+    remove_or_set_aside(&**disk, dir)
 }
 
 fn forget_unnamed(replica: &Replica, upto: u64) -> Result<(), EngineError> {

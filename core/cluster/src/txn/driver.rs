@@ -87,7 +87,7 @@ where
     P: Fn() -> F,
     F: Future<Output = Result<GroupParts, KvError>>,
 {
-    let age_ms = clock::wall_ms();
+    let age_ms = clock::cluster_ms();
     for attempt in 0..MAX_ATTEMPTS {
         let parts = plan().await?;
         let (outcome, written) = attempt_once(router, coordinator, age_ms, parts).await?;
@@ -276,7 +276,7 @@ impl TxnAttempt {
             .unwrap_or_default();
         let body = Body::Pending(wire::Pending {
             txn: Some(self.txn.to_row()),
-            deadline_ms: clock::wall_ms() + DECISION_TIMEOUT.as_millis() as u64,
+            deadline_ms: clock::cluster_ms() + DECISION_TIMEOUT.as_millis() as u64,
             own: own.map(|own| own.part),
         });
         let ticket = self.ticket.lock().clone();

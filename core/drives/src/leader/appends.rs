@@ -91,6 +91,7 @@ impl Packer {
             needed,
             seed: writing.nonce,
         };
+        self.node.reclaim.lock().note_run(run.len);
         let packs = read::appendable_packs(&*group.replica.view(), vshard).map_err(unreadable)?;
         let (choice, offer) = {
             let mut offers = self.offers.lock();
@@ -102,7 +103,13 @@ impl Packer {
             }
         };
         let (scheme, drives) = match choice {
-            None => return Ok(offer),
+            None => {
+                // The writer is about to decide whether to wait for space.
+                self.node.reclaim.lock().note_short();
+                self.node.track_reclaiming(&space)?;
+                self.wake.maintain.notify_one();
+                return Ok(offer);
+            }
             Some(PackChoice::Idle(pack)) => {
                 self.check_for_lost_runs(&group, pack).await?;
                 return Ok(offer);

@@ -1,6 +1,6 @@
 //! Checks that an idle pack's files end where its row says, before the pack is leased, closed or dropped.
 //!
-//! A longer file proves that the group has lost the entries of a run. Each of those steps would
+//! A later block proves that the group has lost the entries of a run. Each of those steps would
 //! destroy that proof, and the run would then be truncated like the remains of a failed upload.
 //!
 //! Always true: a pack is checked at most once by each process, because a rollback of its group ends
@@ -17,7 +17,7 @@ use minikv_base::types::KvError;
 use minikv_cluster::group::Group;
 use minikv_proto::row::DriveState;
 use minikv_state::read::{self, StoredPack};
-use minikv_storage::drive::{DriveError, PAGE_BLOCK_BYTES};
+use minikv_storage::drive::PAGE_BLOCK_BYTES;
 use minikv_storage::engine::unreadable;
 
 use super::Packer;
@@ -68,7 +68,7 @@ impl Packer {
         )))
     }
 
-    /// Whether a file is longer than its row says. `None` if all of the pack's drives are lost.
+    /// Whether a file has a run that its row lacks. `None` if all of the pack's drives are lost.
     ///
     /// A drive can be rolled back with the data directory, so one file that fits proves nothing. If more
     /// than m do, too few are left to hold another run.
@@ -79,14 +79,19 @@ impl Packer {
             row.is_none_or(|row| matches!(row.state(), DriveState::Active | DriveState::Draining))
         };
         let files = pack.live_files().filter(|(drive, _)| may_respond(*drive));
-        let mut lengths: FuturesUnordered<_> = files.map(|file| drives.file_len(file)).collect();
         let committed = pack.committed_blocks() * u64::from(PAGE_BLOCK_BYTES);
+        let mut checks = FuturesUnordered::new();
+        for file in files {
+            checks.push(async move {
+                let has_block_at = move |offset| drives.has_block_at(file, offset);
+                rollback::has_later_run(drives.file_len(file).await, committed, has_block_at).await
+            });
+        }
         let (mut fitting, mut error) = (0, None);
-        while let Some(length) = lengths.next().await {
-            match length {
-                Ok(len) if len > Some(committed) => return Ok(Some(true)),
-                // A damaged file holds no run either.
-                Ok(_) | Err(DriveError::Damaged(_)) => fitting += 1,
+        while let Some(is_longer) = checks.next().await {
+            match is_longer {
+                Ok(true) => return Ok(Some(true)),
+                Ok(false) => fitting += 1,
                 Err(cause) => error = Some(cause),
             }
             if fitting > pack.layout.scheme.parity() {

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -19,19 +18,18 @@ use minikv_cluster::group::Group;
 use minikv_proto::entry::{Nothing, change_packs::Change};
 use minikv_proto::row::DriveState;
 use minikv_state::read::{self, StoredPack};
-use minikv_storage::drive::PackTrailer;
 use minikv_storage::engine::unreadable;
 use minikv_storage::erasure::Scheme;
 
 use super::reattach::ReattachBasis;
-use super::write::PackSource;
 use super::{FRESH, Packer, RECENT, members_and_tolerance};
 use crate::node::change_packs;
+use crate::plan::garbage::GarbagePolicy;
 use crate::plan::placement::{self, Purpose};
-use crate::plan::space::{PackRequest, SpaceUse};
-use crate::plan::tasks::{self, PackTasks, SlotMoves, TaskInputs};
+use crate::plan::space::{DriveSpace, SpaceUse};
+use crate::plan::tasks::{self, PackScan, PackTasks, SlotMoves, TaskInputs};
 use crate::plan::topology::Topology;
-use crate::plan::{health, outlook, scheme};
+use crate::plan::{capacity, health, outlook, scheme};
 
 /// No task of a round starts after this time.
 const ROUND_TIME: Duration = Duration::from_secs(20);
@@ -58,6 +56,7 @@ struct ScanBasis {
     topology: Topology,
     convert_to: Option<Scheme>,
     merges: bool,
+    garbage_threshold: u64,
 }
 
 /// Resolves to whether it made progress.
@@ -71,12 +70,10 @@ struct RoundResult {
 }
 
 impl RoundResult {
-    async fn run(&mut self, tasks: Vec<Task<'_>>) {
+    async fn run(&mut self, tasks: Vec<Task<'_>>, at_once: usize) {
         let deadline = clock::now() + ROUND_TIME;
         let in_time = tasks.into_iter().take_while(|_| clock::now() < deadline);
-        let mut results = stream::iter(in_time)
-            .buffer_unordered(CONCURRENT_TASKS)
-            .boxed();
+        let mut results = stream::iter(in_time).buffer_unordered(at_once).boxed();
         while let Some(result) = results.next().await {
             match result {
                 Ok(has_progress) => self.has_progress |= has_progress,
@@ -102,6 +99,7 @@ impl Packer {
         if let Err(error) = self.reattach_if_needed(&groups, &mut history).await {
             result.error = Some(error);
         }
+        let space = Arc::new(self.node.space_of(topology.clone()));
         let basis = ScanBasis {
             applied: groups
                 .iter()
@@ -109,15 +107,17 @@ impl Packer {
                 .collect(),
             convert_to: settled_scheme(&mut history, &topology),
             merges: !self.is_short_of_space(),
+            garbage_threshold: self.garbage_policy(&space).threshold(),
             topology,
         };
         if history.settled.as_ref() == Some(&basis) {
             return result.error.map_or(Ok(JobProgress::Idle), Err);
         }
         let began = clock::now();
-        let planned = self.scan(&groups, &basis).await?;
+        let scans = self.scan(&groups, &basis, &space).await?;
+        let is_settled = scans.iter().all(|(_, scan)| scan.tasks.is_empty());
+        let planned = self.select_rewrites(scans, &space);
         let rest = began.elapsed() * REST_PER_SCAN;
-        let is_settled = planned.iter().all(|(_, tasks)| tasks.is_empty());
         history.settled = is_settled.then_some(basis);
         if !is_settled {
             self.carry_out(&planned, &self.node.topology(FRESH).await?, &mut result)
@@ -135,13 +135,14 @@ impl Packer {
         &self,
         groups: &[Arc<Group>],
         basis: &ScanBasis,
-    ) -> Result<Vec<(Arc<Group>, PackTasks)>, KvError> {
+        space: &Arc<DriveSpace>,
+    ) -> Result<Vec<(Arc<Group>, PackScan)>, KvError> {
         let (mut planned, mut surveys) = (Vec::new(), Vec::new());
-        let space = Arc::new(self.node.space_of(basis.topology.clone()));
         for group in groups {
             let (view, space, id) = (group.replica.view(), space.clone(), group.id);
             let needed = members_and_tolerance(group, &space.topology)?.1;
-            let (convert_to, merges) = (basis.convert_to, basis.merges);
+            let (convert_to, merges, threshold) =
+                (basis.convert_to, basis.merges, basis.garbage_threshold);
             let (pack_bytes, seed) = (self.node.limits.pack_bytes, random::u64());
             let scanned = task::blocking(move || {
                 let topology = &space.topology;
@@ -153,19 +154,54 @@ impl Packer {
                     merges,
                     seed,
                 };
-                let tasks = tasks::plan(&*view, &inputs)?;
+                let scan = tasks::scan(&*view, &inputs, threshold)?;
                 let mut survey = health::survey(&*view, id, topology)?;
-                if outlook::is_stalled(&space, &tasks.repairs, needed) {
+                if outlook::is_stalled(&space, &scan.tasks.repairs, needed) {
                     survey.rebuilding_bytes = 0;
                 }
-                Ok((tasks, survey))
+                Ok((scan, survey))
             });
-            let (tasks, survey) = scanned.await.map_err(unreadable)?;
-            planned.push((group.clone(), tasks));
+            let (scan, survey) = scanned.await.map_err(unreadable)?;
+            planned.push((group.clone(), scan));
             surveys.push(survey);
         }
         *self.surveys.lock() = surveys;
         Ok(planned)
+    }
+
+    fn garbage_policy(&self, space: &DriveSpace) -> GarbagePolicy {
+        let surveys = self.surveys.lock().clone();
+        self.node.garbage_policy(space, &surveys)
+    }
+
+    /// Keeps the rewrites that are worth their cost now, comparing the packs of all groups.
+    fn select_rewrites(
+        &self,
+        scans: Vec<(Arc<Group>, PackScan)>,
+        space: &DriveSpace,
+    ) -> Vec<(Arc<Group>, PackTasks)> {
+        let empty = scans.iter().flat_map(|(_, scan)| &scan.tasks.empty);
+        for pack in empty.filter(|pack| pack.row.sealed) {
+            self.node.reclaim.lock().note_emptied(pack);
+        }
+        let candidates = scans.iter().flat_map(|(group, scan)| {
+            // Rewriting a pack whose files are then kept would only take space.
+            let kept_below = self.node.keeps_files_before(group);
+            scan.candidates()
+                .filter(move |pack| pack.id.0.incarnation >= kept_below)
+        });
+        let selected = self
+            .garbage_policy(space)
+            .select(candidates.collect(), |pack| {
+                space.can_repack(std::slice::from_ref(pack), space.topology.needed)
+            });
+        if !selected.is_empty() {
+            self.node.reclaim.lock().note_active();
+        }
+        let planned = scans.into_iter();
+        planned
+            .map(|(group, scan)| (group, scan.into_tasks(&selected)))
+            .collect()
     }
 
     async fn carry_out(
@@ -195,22 +231,39 @@ impl Packer {
                 moves.push(Box::pin(self.rebalance(group, pack, slots)));
             }
         }
-        repairs.sort_by_key(|(_, pack)| health::margin(topology, pack).unwrap_or(usize::MAX));
+        repairs.sort_by_key(|(_, pack)| {
+            let unreadable = if tasks::is_partly_readable(topology, pack) {
+                0
+            } else {
+                usize::MAX
+            };
+            health::margin(topology, pack).unwrap_or(unreadable)
+        });
         repacks.sort_by_key(|(rank, ..)| *rank);
+        // Rewrites that compete for the last free space would all fail.
+        let lens = repacks
+            .iter()
+            .map(|(_, _, packs)| packs.iter().map(StoredPack::attached_bytes).sum());
+        let free = capacity::fitting_bytes(topology, |drive| drive.free);
+        let fitting = free.checked_div(lens.max().unwrap_or(0)).unwrap_or(0);
+        let repacks_at_once = fitting.clamp(1, CONCURRENT_TASKS as u64) as usize;
         let repairs = repairs
             .into_iter()
             .map(|(group, pack)| Box::pin(self.repair(group, pack)) as Task);
         let repacks = repacks
             .into_iter()
             .map(|(_, group, packs)| Box::pin(self.repack(group, packs)) as Task);
-        let phases: [Vec<Task>; 3] = [repairs.collect(), repacks.collect(), moves];
+        let (repairs, repacks): (Vec<Task>, Vec<Task>) = (repairs.collect(), repacks.collect());
 
         let mut cleaned = RoundResult::default();
-        cleaned.run(cleanups).await;
-        for tasks in phases {
-            if !result.has_progress {
-                result.run(tasks).await;
-            }
+        cleaned.run(cleanups, CONCURRENT_TASKS).await;
+        result.run(repairs, CONCURRENT_TASKS).await;
+        // Uploads cannot wait for the end of a rebuild.
+        if !result.has_progress || self.node.drives().space.is_reclaiming() {
+            result.run(repacks, repacks_at_once).await;
+        }
+        if !result.has_progress {
+            result.run(moves, CONCURRENT_TASKS).await;
         }
         result.has_progress |= cleaned.has_progress;
         result.error = result.error.take().or(cleaned.error);
@@ -236,6 +289,11 @@ impl Packer {
         }
         minikv_base::planted!("stale-packs-kept" => if !pack.row.sealed { return Ok(false) });
         change_packs(group, pack.vshard, Some(pack.id), Change::Drop(Nothing {})).await?;
+        if pack.row.sealed {
+            let mut reclaim = self.node.reclaim.lock();
+            reclaim.budget.note_dropped(pack.layout.len);
+            reclaim.note_active();
+        }
         self.node
             .drives()
             .suggest_check(pack.live_files().collect())
@@ -289,8 +347,22 @@ impl Packer {
         Ok(true)
     }
 
-    async fn repair(&self, group: &Group, pack: &StoredPack) -> Result<bool, KvError> {
+    async fn repair(&self, group: &Arc<Group>, pack: &StoredPack) -> Result<bool, KvError> {
         let space = self.node.space(FRESH).await?;
+        let topology = &space.topology;
+        if health::margin(topology, pack).is_none() && tasks::is_hurt(topology, pack) {
+            return self.salvage(group, &space, pack).await;
+        }
+        self.rebuild(group, &space, pack).await
+    }
+
+    /// Replaces the fragments that are damaged, or on the wrong drives.
+    pub(super) async fn rebuild(
+        &self,
+        group: &Group,
+        space: &DriveSpace,
+        pack: &StoredPack,
+    ) -> Result<bool, KvError> {
         let topology = &space.topology;
         let needed = members_and_tolerance(group, topology)?.1;
         let moves = space.repair_moves(pack, needed, random::u64());
@@ -311,70 +383,6 @@ impl Packer {
         }
         moved.map(|()| true)
     }
-
-    /// Moves the runs of these packs into a new one. The old packs are dropped once they are released.
-    async fn repack(&self, group: &Arc<Group>, packs: &[StoredPack]) -> Result<bool, KvError> {
-        let space = self.node.space(FRESH).await?;
-        let topology = &space.topology;
-        let needed = members_and_tolerance(group, topology)?.1;
-        let (Some(target), Some(first)) = (scheme::target(topology), packs.first()) else {
-            return Ok(false);
-        };
-        // If the whole batch does not fit, one pack may, unless it was only to be merged.
-        let alone = packs.chunks(1).filter(|one| {
-            one[0].layout.scheme != target
-                || tasks::repack_purpose(topology, one) == Purpose::Maintenance
-        });
-        let Some(packs) = std::iter::once(packs)
-            .chain(alone)
-            .find(|packs| space.can_repack(packs, needed))
-        else {
-            return Ok(false);
-        };
-        let mut sources = Vec::new();
-        for pack in packs {
-            let revoke = tasks::is_hurt(topology, pack);
-            let Some(pack) = self.close_pack(group, pack, revoke).await? else {
-                continue;
-            };
-            let stored = if pack.is_appended() {
-                self.appended_runs(&pack).await?
-            } else {
-                self.trailer_of(&pack, topology).await?.0.runs
-            };
-            let (view, mut runs) = (group.replica.view(), Vec::new());
-            for run in stored {
-                let extent = read::extent(&*view, run.vshard, run.stage).map_err(unreadable)?;
-                if extent.is_some_and(|extent| extent.pack == pack.id) {
-                    runs.push(PackSource {
-                        run,
-                        from: Some(pack.id),
-                    });
-                }
-            }
-            // Moving only some runs would free nothing.
-            let is_readable = runs
-                .iter()
-                .all(|source| self.recently_unreadable(source.run.stage).is_none());
-            if !sources.is_empty() && sources.len() + runs.len() > PackTrailer::MAX_RUNS {
-                break;
-            }
-            if is_readable && runs.len() <= PackTrailer::MAX_RUNS {
-                sources.append(&mut runs);
-            }
-        }
-        let bytes: u64 = sources.iter().map(|source| source.run.len).sum();
-        let is_same = |pack: &StoredPack| pack.layout.scheme == target && pack.layout.len == bytes;
-        let is_one = |pack: &&StoredPack| sources.iter().all(|source| source.from == Some(pack.id));
-        if sources.is_empty() || packs.iter().find(is_one).is_some_and(is_same) {
-            return Ok(false);
-        }
-        let request = PackRequest::for_repack(topology, packs);
-        self.write_pack(group, first.vshard, sources, request)
-            .await?;
-        self.counters.repacked.fetch_add(bytes, Ordering::Relaxed);
-        Ok(true)
-    }
 }
 
 /// The scheme to convert packs to, unless it has just changed by itself.
@@ -389,6 +397,6 @@ fn settled_scheme(history: &mut MaintenanceHistory, topology: &Topology) -> Opti
         || topology
             .drives
             .values()
-            .any(|drive| drive.state == DriveState::Draining);
+            .any(|drive| drive.state == DriveState::Draining && drive.is_writable);
     target.filter(|_| is_asked_for || since.elapsed() >= SCHEME_SETTLES_AFTER)
 }

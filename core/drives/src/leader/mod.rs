@@ -11,6 +11,8 @@
 //! | `lost_runs` | checks that such a pack holds no run that its group has lost |
 //! | `release` | releases superseded locations, and tracks the space in the data directory |
 //! | `maintain` | drops, repairs, repacks and rebalances |
+//! | `repack` | rewrites packs as one |
+//! | `salvage` | saves what is readable of a pack with fewer than k intact fragments |
 //! | `moves` | rebuilds or moves fragments of one pack |
 //! | `copy_fragment` | copies one of them |
 //! | `reattach` | restores rows from fragment files after a recovery |
@@ -30,6 +32,8 @@ mod on_request;
 mod pack_loose;
 mod reattach;
 mod release;
+mod repack;
+mod salvage;
 mod small_objects;
 mod write;
 
@@ -71,6 +75,7 @@ pub(crate) struct Packer {
     writing: Mutex<BTreeSet<u64>>,
     offers: Mutex<appends::Offers>,
     checked: Mutex<lost_runs::CheckedPacks>,
+    salvages: Mutex<salvage::SalvageAttempts>,
     small_objects: Mutex<small_objects::SmallObjectPasses>,
     /// `DriveNode::bytes_transferred` at the last round of packing.
     transferred: AtomicU64,
@@ -134,6 +139,7 @@ impl Packer {
             writing: Mutex::default(),
             offers: Mutex::default(),
             checked: Mutex::default(),
+            salvages: Mutex::default(),
             small_objects: Mutex::default(),
             transferred: AtomicU64::new(0),
             memory: Semaphore::new(memory_mib as usize),

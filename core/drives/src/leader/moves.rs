@@ -123,6 +123,8 @@ impl Packer {
         self.counters
             .rebuilt
             .fetch_add(pack.file_len() * moves.len() as u64, Ordering::Relaxed);
+        self.node
+            .note_replaced(group, pack, moves.iter().map(|(slot, _)| *slot));
         let old = moves.iter().filter_map(|(slot, _)| pack.file(*slot));
         let is_online = |(drive, _): &(DriveId, _)| {
             topology

@@ -1,8 +1,9 @@
 //! Decides which loose runs are packed now.
 //!
 //! A shard is packed when it has enough loose bytes for a large pack. All shards are packed when a
-//! data directory fills up, when an operator asks for it, or when some run has waited too long. A
-//! quiet store therefore wakes its drives only a few times a day.
+//! data directory fills up, when loose data keeps a snapshot from fitting, when an operator asks for
+//! it, or when some run has waited too long. A quiet store therefore wakes its drives only a few
+//! times a day.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -67,7 +68,7 @@ impl Packer {
 
     /// Writes one pack for each shard that is due.
     pub(crate) async fn pack_loose(&self) -> Result<JobProgress, KvError> {
-        let (node, now_ms) = (&self.node, clock::wall_ms());
+        let (node, now_ms) = (&self.node, clock::cluster_ms());
         let mut shards: Vec<(Arc<Group>, VShard, row::Packing)> = Vec::new();
         for group in node.led_groups() {
             let loose = loose_shards(&*group.replica.view()).map_err(unreadable)?;
@@ -82,7 +83,11 @@ impl Packer {
         };
         let is_filling = !shards.is_empty() && node.is_any_filling(FILLING_NOTICED_WITHIN).await;
         let has_old = shards.iter().any(|(_, _, packing)| is_old(packing));
-        let packs_all = is_filling || (has_old && self.take_turn_to_pack_all());
+        let blocks_snapshots = node.snapshots.needs_packing.swap(false, Ordering::Relaxed);
+        if blocks_snapshots {
+            self.note_short_of_space();
+        }
+        let packs_all = is_filling || blocks_snapshots || (has_old && self.take_turn_to_pack_all());
         let mut due = Vec::new();
         for (group, vshard, packing) in shards {
             let is_flushed = match self.flush_mark(group.id) {
@@ -177,6 +182,8 @@ impl Packer {
             runs.truncate(runs.len() / 2);
             bytes = runs.iter().map(|source| source.run.len).sum();
         }
+        let longest = runs.iter().map(|source| source.run.len).max();
+        self.node.reclaim.lock().note_run(longest.unwrap_or(0));
         let request = PackRequest::for_loose(bytes, is_urgent);
         self.write_pack(&group, vshard, runs, request).await?;
         self.counters.packed.fetch_add(bytes, Ordering::Relaxed);

@@ -86,7 +86,7 @@ impl ReattachBasis {
 }
 
 impl Packer {
-    /// Reattaches if the drives report orphans, and the drives have changed.
+    /// Reattaches after a recovery, and if the drives report orphans and have changed.
     pub(super) async fn reattach_if_needed(
         &self,
         groups: &[Arc<Group>],
@@ -94,7 +94,9 @@ impl Packer {
     ) -> Result<(), KvError> {
         let reports = self.node.reports(RECENT).await;
         let mut drives = reports.values().flat_map(|report| &report.drives);
-        if !drives.any(|drive| drive.offline.is_empty() && drive.orphan_files > 0) {
+        let has_orphans = drives.any(|drive| drive.offline.is_empty() && drive.orphan_files > 0);
+        let reattaching = &self.node.drives().reattaching;
+        if !has_orphans && reattaching.read().is_empty() {
             return Ok(());
         }
         minikv_base::planted!("orphans-not-reattached" => return Ok(()));
@@ -104,6 +106,7 @@ impl Packer {
             if history.reattached.get(&group.id) != Some(&basis) {
                 self.reattach(group, &topology).await?;
                 history.reattached.insert(group.id, basis);
+                reattaching.write().remove(&group.id);
             }
         }
         Ok(())

@@ -8,7 +8,7 @@
 //!
 //! Always true:
 //! * a file is deleted or truncated only on a linearizable verdict of its group, from undamaged rows, that was
-//!   taken after the file was seen;
+//!   taken after the file was seen. An orphan stays, unless it was replaced (`recovery`);
 //! * a file is deleted only once the snapshots of the data directory no longer refer to it;
 //! * a fragment is reported as damaged only if the drive itself works;
 //! * between these checks the drive is not accessed, so a hard disk can sleep.
@@ -285,15 +285,24 @@ impl DriveChecker<'_> {
         let health = self.path.drive.health();
         // The drive is compared again once it is writable. One that is merely full needs the space now.
         let is_failing = health.read_only.is_some() && health.free > 0;
-        if is_failing || (keep.is_none() && self.is_deferred(name)) {
+        if is_failing {
             return Ok(false);
+        }
+        if keep.is_none() {
+            // No snapshot refers to an unfinished file.
+            self.path.drive.abandon(name).await.map_err(drive_failed)?;
+            if self.is_deferred(name) {
+                return Ok(false);
+            }
         }
         self.node.sync_log().await?;
         let discarded = match keep {
             Some(len) => self.path.drive.trim(name, len).await,
             None => self.path.drive.remove(name).await,
         };
-        discarded.map(|()| true).map_err(drive_failed)
+        discarded.map_err(drive_failed)?;
+        self.node.recovered.forget((self.id, name));
+        Ok(true)
     }
 
     async fn check(&self, name: FragmentName) -> Result<(), KvError> {
@@ -403,7 +412,13 @@ impl DriveChecker<'_> {
             Ok((verdicts.collect::<Result<BTreeMap<_, _>, _>>()?, expected))
         });
         // For each file with bytes that no row refers to: the length to keep, and their verdict.
-        let (verdicts, expected) = judged.await?;
+        let (mut verdicts, expected) = judged.await?;
+        for (name, excess) in &mut verdicts {
+            let is_replaced = |len: &u64| self.node.recovered.is_replaced((self.id, *name), *len);
+            if *excess == (None, FileVerdict::Orphan) && listed.get(name).is_some_and(is_replaced) {
+                excess.1 = FileVerdict::Garbage;
+            }
+        }
         let mut files = ShardFiles {
             bytes: listed.values().sum(),
             current: expected.keys().copied().collect(),

@@ -10,7 +10,8 @@
 //!
 //! What all of that misses, the group's `placer` rows show when a file is judged (`check`).
 //!
-//! Appends change no name. They show in a pack that is idle although its file is longer than its row.
+//! Appends change no name. They show in a pack that is idle although its file has more intact blocks
+//! than its row.
 //!
 //! Always true:
 //! * a group is compared with its newest file on a drive before any of its files there is deleted;
@@ -214,6 +215,29 @@ fn idle_file(one: &AppendablePack, drive: DriveId) -> Option<(FragmentName, u64)
     one.is_exact.then_some((name, committed))
 }
 
+/// Whether a file of this length holds part of a run after its `committed` bytes. A faulty drive can
+/// also lengthen a file, but the checksum of a block covers its pack, slot and offset.
+pub(crate) async fn has_later_run<F: Future<Output = Result<bool, DriveError>>>(
+    len: Result<Option<u64>, DriveError>,
+    committed: u64,
+    has_block_at: impl Fn(u64) -> F,
+) -> Result<bool, DriveError> {
+    let len = match len {
+        Ok(len) if len > Some(committed) => len.unwrap_or(committed),
+        // The comparison reports a damaged file, and the pack's other files are as long.
+        Ok(_) | Err(DriveError::Damaged(_)) => return Ok(false),
+        Err(error) => return Err(error),
+    };
+    let block = u64::from(PAGE_BLOCK_BYTES);
+    for offset in [committed, (len - 1) / block * block] {
+        match has_block_at(offset).await {
+            Ok(false) | Err(DriveError::Damaged(_)) => {}
+            found => return found,
+        }
+    }
+    Ok(false)
+}
+
 /// If the drive holds runs whose leases the group has lost, the incarnation that granted them.
 pub(super) async fn lost_appends(
     drive: &Drive,
@@ -221,10 +245,10 @@ pub(super) async fn lost_appends(
     group: &Group,
 ) -> Result<Option<u32>, KvError> {
     for (name, committed) in group.query(|view| idle_files(view, id)).await? {
-        match drive.file_len(name).await {
-            Ok(len) if len > Some(committed) => {}
-            // The comparison reports a damaged file, and the pack's other files are as long.
-            Ok(_) | Err(DriveError::Damaged(_)) => continue,
+        let has_block_at = |offset| drive.has_block_at(name, offset);
+        match has_later_run(drive.file_len(name).await, committed, has_block_at).await {
+            Ok(true) => {}
+            Ok(false) => continue,
             Err(error) => return Err(drive_failed(error)),
         }
         // A lease since the first read would have lengthened or closed the pack.

@@ -12,7 +12,7 @@ use minikv_storage::erasure::Scheme;
 use super::health::drive_of;
 use super::space::{DriveSpace, PackRequest, SpaceUse, fragment_len};
 use super::topology::DriveInfo;
-use super::{scheme, tasks};
+use super::{garbage, scheme, tasks};
 
 /// The most runs that append to the packs of one shard at once. All parts of an upload share a shard.
 pub(crate) const MAX_LEASES: usize = 64;
@@ -52,7 +52,7 @@ pub(crate) fn choose<'a>(
                 .all(|slot| drive_of(&available, pack, slot).is_some_and(takes_run))
             && Tolerance::of_pack(&domains, scheme.parity()).covers(run.needed)
             && !tasks::is_hurt(topology, pack)
-            && !(pack.row.sealed && tasks::is_worth_rewriting(topology, pack))
+            && !(pack.row.sealed && garbage::is_emptying(pack))
     };
     let idle = packs
         .iter()

@@ -45,7 +45,7 @@ pub fn must_move(topology: &Topology, pack: &StoredPack, slot: usize) -> bool {
     pack.row.slots[slot].damaged || !drive_of(topology, pack, slot).is_some_and(stays)
 }
 
-/// Whether a pack waits for lost drives to be replaced instead of being converted (`scheme::kept`).
+/// Whether a pack keeps its scheme instead of being converted (`scheme::tolerated`).
 pub(super) fn is_kept(topology: &Topology, pack: &StoredPack, kept: Option<Scheme>) -> bool {
     let is_counted = |slot| drive_of(topology, pack, slot).is_some_and(|drive| drive.is_counted);
     kept == Some(pack.layout.scheme) && (0..pack.row.slots.len()).all(is_counted)
@@ -84,7 +84,7 @@ pub fn survey(
         ..GroupSurvey::default()
     };
     let (target, mut uses) = (scheme::target(topology), BTreeMap::new());
-    let kept = scheme::kept(topology);
+    let kept = scheme::tolerated(topology);
     for owned in read::vshards(view)? {
         survey.loose_bytes +=
             read::packing(view, owned.vshard)?.map_or(0, |packing| packing.loose_bytes);
@@ -134,8 +134,10 @@ fn add_pack(
             used.rebuild_bytes += pack.file_len();
         }
         if drives.iter().filter(|other| other.id != drive).count() < scheme.data() {
-            // An upload in progress has an unknown length, but needs k drives too.
-            used.essential_bytes += bytes.max(is_leased.into());
+            // An upload in progress has an unknown length, but needs k drives too. With fewer, it has
+            // already failed.
+            let has_upload = is_leased && drives.len() >= scheme.data();
+            used.essential_bytes += bytes.max(has_upload.into());
         }
     }
     if bytes == 0 {

@@ -16,7 +16,7 @@ use super::placement::{self, Purpose};
 use super::scheme::{self, SchemeChoice};
 use super::space::{DriveSpace, SpaceUse, fragment_len, relieves};
 use super::topology::Topology;
-use super::{health, tasks};
+use super::{capacity, health, tasks};
 
 pub(crate) const ADD_SPACE: &str = "add a drive with `minikv drive add PATH`, or delete objects";
 
@@ -57,7 +57,7 @@ impl PackTotals {
 /// Whether some of these packs have fragments to rebuild or move, and none of those can be helped now.
 pub(crate) fn is_stalled(space: &DriveSpace, repairs: &[StoredPack], needed: Tolerance) -> bool {
     let topology = &space.topology;
-    let kept = scheme::kept(topology);
+    let kept = scheme::tolerated(topology);
     let is_stuck = |pack: &StoredPack| {
         let can_convert = || {
             scheme::target(topology) != Some(pack.layout.scheme)
@@ -86,26 +86,14 @@ pub(crate) fn discount_stalled(surveys: &mut [GroupSurvey], scanned: &[GroupSurv
     }
 }
 
-/// The bytes of fragments that would find no drive if all packs had this scheme. A drive holds at most
-/// one fragment of each pack, and a node or a zone only as many as may be lost with it.
+/// The bytes of fragments that would find no drive if all packs had this scheme.
 fn shortfall(available: &Topology, totals: &PackTotals, scheme: Scheme) -> u64 {
-    let per_slot = totals.packed_bytes / scheme.data() as u64;
-    let limit = |failures| {
-        let slots = scheme.parity().checked_div(failures);
-        per_slot * slots.unwrap_or(scheme.width()) as u64
-    };
-    let mut zones: BTreeMap<&str, BTreeMap<u64, u64>> = BTreeMap::new();
-    for drive in available.working() {
+    let drives = available.working().into_iter().map(|drive| {
         let used = totals.uses.get(&drive.id).map_or(0, |used| used.bytes);
-        let nodes = zones.entry(&drive.zone).or_default();
-        *nodes.entry(drive.node).or_default() += drive.free.saturating_add(used).min(per_slot);
-    }
-    let (per_node, per_zone) = (limit(available.needed.nodes), limit(available.needed.zones));
-    let placed = zones.values().map(|nodes| {
-        let of_nodes = nodes.values().map(|bytes| per_node.min(*bytes));
-        per_zone.min(of_nodes.sum())
+        (drive, drive.free.saturating_add(used))
     });
-    (per_slot * scheme.width() as u64).saturating_sub(placed.sum())
+    let per_slot = totals.packed_bytes / scheme.data() as u64;
+    capacity::unplaced(drives, scheme, available.needed, per_slot)
 }
 
 /// The space that the working drives lack to hold all packs, even with a narrower scheme. `None` if
@@ -170,7 +158,7 @@ fn repair_obstacle(space: &DriveSpace, totals: &PackTotals) -> Option<String> {
         None if !totals.is_stalled => return None,
         None if totals.unreadable_bytes > 0 => (
             "too few fragments are readable".to_owned(),
-            "bring the offline drives and nodes back",
+            "bring the offline drives and nodes back, or list the lost objects with `minikv verify` and delete them",
         ),
         None if scheme::writable(topology).is_none() => too_few_drives(topology),
         None => (

@@ -22,6 +22,7 @@ use minikv_state::packs::tolerance::Tolerance;
 use minikv_state::read::StoredPack;
 use minikv_storage::erasure::Scheme;
 
+use super::garbage;
 use super::health::{drive_of, must_move};
 use super::placement::{self, Purpose};
 use super::scheme;
@@ -100,6 +101,14 @@ impl PackRequest {
         }
     }
 
+    /// The readable runs of a pack that cannot be rebuilt. Its files stay, so this frees nothing.
+    pub(crate) fn for_salvage(len: u64) -> PackRequest {
+        PackRequest {
+            uses: (SpaceUse::Rebuilding, SpaceUse::Rebuilding),
+            ..PackRequest::for_loose(len, true)
+        }
+    }
+
     pub(crate) fn for_repack(topology: &Topology, packs: &[StoredPack]) -> PackRequest {
         let staying_bytes = |pack: &StoredPack| {
             let slots = (0..pack.row.slots.len()).filter(|slot| !must_move(topology, pack, *slot));
@@ -108,7 +117,7 @@ impl PackRequest {
         let repairs = packs.iter().filter_map(|pack| repair_use(topology, pack));
         let if_larger = repairs.fold(SpaceUse::Growing, SpaceUse::min);
         let if_larger = if_larger.max(SpaceUse::Rebuilding);
-        let has_garbage = packs.iter().any(tasks::has_garbage);
+        let has_garbage = packs.iter().any(garbage::has_garbage);
         let if_smaller = if has_garbage {
             SpaceUse::Reclaiming
         } else {

@@ -5,7 +5,7 @@
 //! * no move takes a pack below the tolerance that it needs, or lower than it already is;
 //! * a leased pack is touched only to repair it, and an appendable one is not merged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minikv_base::ids::{DriveId, PackId};
 use minikv_proto::entry::Domains;
@@ -15,13 +15,13 @@ use minikv_storage::drive::PackTrailer;
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::erasure::Scheme;
 
+use super::garbage::{self, has_garbage};
 use super::health::{drive_of, is_kept, margin, must_move};
 use super::placement::{self, Purpose, Spread, hash, rank};
 use super::topology::{DriveInfo, Topology};
+pub use crate::release_0_4::plan;
 
 const MAX_TASKS: usize = 256;
-/// Less garbage is never worth a rewrite.
-const MIN_GARBAGE_PERCENT: u64 = 5;
 /// This many packs of similar size are merged into one.
 const MERGED_AT_ONCE: usize = 16;
 
@@ -44,7 +44,7 @@ pub struct PackTasks {
     /// Packs without live bytes. They are dropped unless they are being written.
     pub empty: Vec<StoredPack>,
     /// Packs with unfinished writes: pending placements, which are abandoned unless they are being
-    /// written, or a run whose lease has ended without a claim.
+    /// written, or a run whose lease has ended without a claim. Also appendable packs to close.
     pub pending: Vec<StoredPack>,
     /// Packs with fragments to rebuild or move, those with the fewest fragments first.
     pub repairs: Vec<StoredPack>,
@@ -86,37 +86,53 @@ pub fn domains_of(topology: &Topology, pack: &StoredPack) -> Vec<Domains> {
     drives.map(|drive| topology.domains(drive)).collect()
 }
 
-/// The share of garbage, in percent, from which a pack is rewritten. It falls with the free space.
-fn garbage_threshold(topology: &Topology) -> u64 {
-    let online = topology.drives.values().filter(|drive| drive.is_online);
-    let (free, capacity) = online.fold((0, 1), |(free, all), drive| {
-        (
-            free + u128::from(drive.free),
-            all + u128::from(drive.capacity),
-        )
-    });
-    ((free * 100 / capacity) as u64).clamp(MIN_GARBAGE_PERCENT, 25)
-}
-
-pub(super) fn is_worth_rewriting(topology: &Topology, pack: &StoredPack) -> bool {
-    100 - live_percent(pack) >= garbage_threshold(topology)
-}
-
 /// Whether two packs like this one fit into one trailer. Each run takes over 16 bytes there.
 fn has_few_runs(pack: &StoredPack) -> bool {
     pack.row.trailer_len as usize / 16 <= PackTrailer::MAX_RUNS / 2
 }
 
-pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineError> {
+/// A group's tasks, and the packs whose garbage `garbage::GarbagePolicy` has yet to decide on.
+#[derive(Debug)]
+pub(crate) struct PackScan {
+    pub tasks: PackTasks,
+    only_for_garbage: BTreeSet<PackId>,
+}
+
+impl PackScan {
+    /// The packs that have no other reason to be rewritten than their garbage.
+    pub(crate) fn candidates(&self) -> impl Iterator<Item = &StoredPack> {
+        let packs = self.tasks.repacks.iter().flatten();
+        packs.filter(|pack| self.only_for_garbage.contains(&pack.id))
+    }
+
+    /// The tasks, with only these of the candidates.
+    pub(crate) fn into_tasks(mut self, selected: &BTreeSet<PackId>) -> PackTasks {
+        self.tasks.repacks.retain_mut(|batch| {
+            batch.retain(|pack| {
+                selected.contains(&pack.id) || !self.only_for_garbage.contains(&pack.id)
+            });
+            !batch.is_empty()
+        });
+        self.tasks
+    }
+}
+
+/// `threshold` is the garbage, in percent, from which a pack may be rewritten.
+pub(crate) fn scan(
+    view: &dyn View,
+    inputs: &TaskInputs,
+    threshold: u64,
+) -> Result<PackScan, EngineError> {
     let (topology, mut tasks) = (inputs.topology, PackTasks::default());
     let (mut repairs, mut repacks, mut healthy) = (
         Lowest(BTreeMap::new()),
         Lowest(BTreeMap::new()),
         Lowest(BTreeMap::new()),
     );
-    let (threshold, mut used) = (garbage_threshold(topology), BTreeMap::new());
+    let mut salvages = Lowest(BTreeMap::new());
+    let (mut only_for_garbage, mut used) = (BTreeSet::new(), BTreeMap::new());
     let shuffled = |PackId(id): PackId| hash(id.index, inputs.seed ^ u64::from(id.incarnation));
-    let kept = super::scheme::kept(topology);
+    let kept = super::scheme::tolerated(topology);
     for owned in read::vshards(view)? {
         let mut rewrites = Lowest(BTreeMap::new());
         let mut small: BTreeMap<u32, Vec<StoredPack>> = BTreeMap::new();
@@ -141,22 +157,31 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
                 *used.entry(drive).or_insert(0) += pack.file_len();
             }
             let (scheme, tie) = (pack.layout.scheme, shuffled(pack.id));
-            // An unreadable pack comes last: it can be repaired only if a damaged file is intact after all.
             let urgency = margin(topology, &pack).map_or(u64::MAX, |margin| margin as u64);
             let is_spread = Tolerance::of_pack(&domains_of(topology, &pack), scheme.parity())
                 .covers(inputs.needed);
             let is_converted = inputs.convert_to.is_some_and(|target| target != scheme)
                 && !is_kept(topology, &pack, kept);
             let is_hurt = is_hurt(topology, &pack);
-            if is_hurt || !(is_spread || is_converted) {
+            if is_partly_readable(topology, &pack) {
+                salvages.insert((0, tie), || pack.clone());
+            } else if is_hurt || !(is_spread || is_converted) {
                 repairs.insert((urgency, tie), || pack.clone());
             }
-            let live_share = live_percent(&pack);
+            let live_share = 100 - garbage::percent(&pack);
             if urgency == u64::MAX || (is_leased && !is_hurt) {
                 continue;
             } else if is_converted || 100 - live_share >= threshold {
                 let key = if is_hurt { urgency } else { 100 + live_share };
                 rewrites.insert((key, tie), || pack.clone());
+                if !is_converted {
+                    only_for_garbage.insert(pack.id);
+                }
+            } else if appending.is_some() && garbage::is_emptying(&pack) {
+                // It receives no more runs, and can be merged once it is closed.
+                if !is_closed && tasks.pending.len() < MAX_TASKS {
+                    tasks.pending.push(pack.clone());
+                }
             } else if inputs.merges
                 && appending.is_none()
                 && has_few_runs(&pack)
@@ -180,10 +205,18 @@ pub fn plan(view: &dyn View, inputs: &TaskInputs) -> Result<PackTasks, EngineErr
             repacks.insert(key, || batch);
         }
     }
-    tasks.repairs = repairs.0.into_values().collect();
+    // A list of their own, because they stay until their damaged objects are deleted.
+    tasks.repairs = repairs
+        .0
+        .into_values()
+        .chain(salvages.0.into_values())
+        .collect();
     tasks.repacks = repacks.0.into_values().collect();
     tasks.rebalance = rebalance(inputs, healthy.0.into_values(), used);
-    Ok(tasks)
+    Ok(PackScan {
+        tasks,
+        only_for_garbage,
+    })
 }
 
 /// Only a rewrite that frees space or leaves a bad drive may use the reserved space. A conversion or a
@@ -197,17 +230,19 @@ pub fn repack_purpose(topology: &Topology, packs: &[StoredPack]) -> Purpose {
     }
 }
 
-pub(super) fn has_garbage(pack: &StoredPack) -> bool {
-    100 - live_percent(pack) >= MIN_GARBAGE_PERCENT
+/// Whether k files are online, but fewer are intact. Most of their blocks usually are.
+pub(crate) fn is_partly_readable(topology: &Topology, pack: &StoredPack) -> bool {
+    let online = pack
+        .live_files()
+        .filter(|(drive, _)| topology.is_online(*drive));
+    margin(topology, pack).is_none()
+        && is_hurt(topology, pack)
+        && online.count() >= pack.layout.scheme.data()
 }
 
 /// Whether any fragment must be rebuilt or moved.
 pub(crate) fn is_hurt(topology: &Topology, pack: &StoredPack) -> bool {
     (0..pack.row.slots.len()).any(|slot| must_move(topology, pack, slot))
-}
-
-fn live_percent(pack: &StoredPack) -> u64 {
-    pack.attached_bytes().min(pack.layout.len) * 100 / pack.layout.len
 }
 
 /// Groups packs whose runs fit into one pack, each group under the key of its first.

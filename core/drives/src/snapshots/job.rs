@@ -174,6 +174,11 @@ impl SnapshotJob {
         };
         self.last = Some((began, clock::now() + rest));
         self.share(None);
+        // Loose data counts twice: once in the snapshot, and once for its packs.
+        if matches!(self.failure, Some(SnapshotError::NoSpace(missing)) if missing <= 2 * self.loose_bytes())
+        {
+            node.snapshots.needs_packing.store(true, Ordering::Relaxed);
+        }
         if let Some(SnapshotError::NoSpace(_) | SnapshotError::Drive(_)) = self.failure {
             if !self.copies.is_damaged {
                 // The next attempt may fit without the older snapshot.
@@ -376,13 +381,15 @@ impl SnapshotJob {
     /// leave the space for packing the loose data that they copy.
     fn space_for_packing(&self) -> u64 {
         let (node, health) = (&self.node, self.drive.health());
-        let loose = node
-            .data_dirs
-            .lock()
-            .get(&node.id)
-            .map(|dir| dir.loose_bytes);
-        let share = 2 * loose.unwrap_or(0) / node.drives().local_ids().len().max(1) as u64;
+        let share = 2 * self.loose_bytes() / node.drives().local_ids().len().max(1) as u64;
         working_space(health.free, health.fragment_bytes) / 2 + share
+    }
+
+    fn loose_bytes(&self) -> u64 {
+        let data_dirs = self.node.data_dirs.lock();
+        data_dirs
+            .get(&self.node.id)
+            .map_or(0, |dir| dir.loose_bytes)
     }
 
     /// Returns whether any was obsolete.

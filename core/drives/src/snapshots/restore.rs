@@ -204,7 +204,7 @@ async fn claim(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DirLock>, Snapshot
     let check = || {
         let names = disk.names(dir)?;
         let has = |name: &str| names.iter().any(|found| found == name);
-        let is_harmless = |name| [LOCK, KEY_RING, "lost+found"].iter().any(|ok| name == *ok);
+        let is_harmless = |name| [LOCK, KEY_RING].iter().any(|ok| name == *ok);
         let is_interrupted = has(MARKER) && !has(IDENTITY) && !has(&twin(IDENTITY));
         if is_interrupted || names.iter().map(|name| name.as_os_str()).all(is_harmless) {
             return Ok(());

@@ -65,7 +65,13 @@ pub(super) fn start(node: &Arc<Node>) {
     spawn(node, "mirror-repair", schedule, |node| async move {
         node.repair_from_twins().await.map(|()| JobProgress::Idle)
     });
-    let schedule = freeing_space(node, limits.sweep_every);
+    let (log, drives) = (Arc::downgrade(&node.log), Arc::downgrade(&node.drives));
+    let schedule = Schedule::every(limits.sweep_every).urgent_while(move || {
+        is_full(&log)
+            || drives
+                .upgrade()
+                .is_some_and(|drives| drives.needs_early_release())
+    });
     spawn(node, "sweep", schedule, |node| async move {
         sweep::round(&node.router, &node.sweep_limits()).await
     });

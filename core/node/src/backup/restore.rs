@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_base::env::disk::{DirLock, Disk, DiskPath, File, Open};
+use minikv_base::env::disk::{DirLock, Disk, DiskPath, File, Open, remove_all};
 use minikv_base::env::{Env, task};
 use minikv_base::ids::GroupId;
 use minikv_cluster::group::Group;
@@ -36,7 +36,6 @@ use super::items::{inline_of, runs_of};
 use super::onto_drives::{RestoreOntoDrives, RestoreSizes};
 use crate::boot::identity::{self, Identity};
 use crate::boot::number;
-use crate::cluster::group_data::remove_all;
 use crate::recover::written;
 use crate::start::{lock, make_directory, make_inner_directories};
 use crate::start_cleanup::{LOCK, NAMES, StartCleanup};
@@ -223,10 +222,9 @@ fn is_leftover(path: &Path) -> bool {
         )
 }
 
-/// The entries in `dir`, each with whether it is a directory. Excludes the lock, the marker and
-/// `lost+found`.
+/// The entries in `dir`, each with whether it is a directory. Excludes the lock and the marker.
 fn files_in(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
-    let stays = [LOCK, MARKER, "lost+found"];
+    let stays = [LOCK, MARKER];
     let all = disk.list(dir)?.into_iter();
     let files = all.filter(|entry| !stays.iter().any(|name| entry.path.ends_with(name)));
     Ok(files.map(|entry| (entry.path, entry.is_dir)).collect())

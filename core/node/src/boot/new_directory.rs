@@ -12,13 +12,12 @@ use minikv_base::env::disk::{DirEntry, Disk};
 use crate::start_cleanup::NAMES;
 
 /// Files allowed in an otherwise empty directory: the lock, drafts from a crashed first startup,
-/// the directory that mkfs creates, the key that the gateway uses to join a cluster, and the
-/// process ID that `minikv dev-cluster` records.
-const IGNORED: [&str; 7] = [
+/// the key that the gateway uses to join a cluster, and the process ID that `minikv dev-cluster`
+/// records.
+const IGNORED: [&str; 6] = [
     "lock",
     "identity.new",
     "identity.twin.new",
-    "lost+found",
     "node.pem",
     "node.pem.new",
     "pid",
@@ -70,6 +69,23 @@ pub fn contents(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<DirEntry>> {
 
 /// Whether a store can be made in this directory.
 pub(crate) fn is_new(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
-    let is_unused = |entry: &DirEntry| !is_reserved(entry) && is_empty_directory(disk, entry);
-    Ok(contents(disk, dir)?.iter().all(is_unused))
+    Ok(contents(disk, dir)?
+        .iter()
+        .all(|entry| is_unused(disk, entry)))
+}
+
+fn is_unused(disk: &dyn Disk, entry: &DirEntry) -> bool {
+    !is_reserved(entry) && is_empty_directory(disk, entry)
+}
+
+/// Names an entry of a directory that was rejected because it is not empty.
+pub fn describe_contents(disk: &dyn Disk, dir: &Path) -> String {
+    let entries = match contents(disk, dir) {
+        Ok(entries) => entries,
+        Err(error) => return format!("cannot list the directory ({error})"),
+    };
+    match entries.iter().min_by_key(|entry| is_unused(disk, entry)) {
+        Some(entry) => format!("found {:?}", entry.path.file_name().unwrap_or_default()),
+        None => "found files from an earlier start".to_owned(),
+    }
 }

@@ -46,7 +46,7 @@ impl ReplicationGuard {
     }
 }
 
-pub(super) fn is_sole_voter(group: &Group) -> bool {
+pub(crate) fn is_sole_voter(group: &Group) -> bool {
     let voters = group.raft().map(|raft| raft.voters()).unwrap_or_default();
     group.may_vote() && voters.into_iter().flatten().eq([group.replica.node])
 }

@@ -174,6 +174,9 @@ async fn advance(inner: &Inner, group: &Group, reports: &mut VoterReports) -> Op
     } else {
         reports.term()
     };
+    if term > own.max(reports.term()) {
+        tracing::info!(group = %group.id, from = own, to = term, "skipping Raft terms that an offline voter may have seen");
+    }
     if own < term
         && let Err(error) = raft.adopt_term(term).await
     {

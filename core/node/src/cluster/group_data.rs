@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use minikv_base::env::disk::Disk;
+use minikv_base::env::disk::remove_all;
 use minikv_base::env::task;
 use minikv_base::ids::GroupId;
 use minikv_storage::log::{Ack, LogError};
@@ -67,19 +67,4 @@ async fn acknowledged(queue: impl FnOnce(Ack) -> Result<(), LogError>) -> Result
     let (sender, written) = oneshot::channel();
     queue(Box::new(move |done| _ = sender.send(done)))?;
     written.await.unwrap_or(Ok(()))
-}
-
-/// Removes a directory and its contents, if it exists.
-pub(crate) fn remove_all(disk: &dyn Disk, dir: &Path) -> std::io::Result<()> {
-    let entries = match disk.list(dir) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        match entry.is_dir {
-            true => remove_all(disk, &entry.path)?,
-            false => disk.remove(&entry.path)?,
-        }
-    }
-    disk.remove(dir)
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use minikv_base::env::disk::{DirEntry, DirLock, Disk, File, Open, Space};
+use minikv_base::env::disk::{DirEntry, DirLock, Disk, File, Open, Space, is_system_entry};
 use minikv_base::env::{clock, sim};
 use rustix::io::Errno;
 
@@ -229,6 +229,7 @@ impl Disk for SimDisk {
             .state
             .cached
             .entries(number)
+            .filter(|(name, _)| !is_system_entry(name))
             .map(|(name, node)| entry(name, node))
             .collect()
     }

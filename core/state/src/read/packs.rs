@@ -347,6 +347,12 @@ pub(super) fn unreferenced_verdict(
     }
 }
 
+/// Whether the group has had a recovery or rollback, and still keeps the files from before it.
+pub fn awaits_purge(view: &dyn View) -> Result<bool, EngineError> {
+    let group = row::<row::Group>(view, &keys::the_group())?;
+    Ok(group.is_some_and(|group| group.incarnation > group.purged.max(1)))
+}
+
 /// Whether the group records which process placed each fragment.
 pub fn records_placers(view: &dyn View) -> Result<bool, EngineError> {
     Ok(view.get(&keys::placers_since())?.is_some())

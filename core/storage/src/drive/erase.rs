@@ -7,7 +7,7 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use minikv_base::env::disk::Disk;
+use minikv_base::env::disk::{Disk, remove_all};
 
 use super::label::{self, DriveContents};
 use super::name::FRAGMENTS;
@@ -22,7 +22,7 @@ pub async fn erase(disk: &dyn Disk, path: &Path, cluster: u128) -> io::Result<()
     }
     let _lock = disk.lock(&path.join(label::LOCK))?;
     for dir in [FRAGMENTS, TMP, super::SNAPSHOTS] {
-        remove_tree(disk, &path.join(dir))?;
+        remove_all(disk, &path.join(dir))?;
     }
     disk.sync_dir(path).await?;
     for name in [
@@ -38,19 +38,4 @@ pub async fn erase(disk: &dyn Disk, path: &Path, cluster: u128) -> io::Result<()
         }
     }
     disk.sync_dir(path).await
-}
-
-fn remove_tree(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
-    let entries = match disk.list(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        if entry.is_dir {
-            remove_tree(disk, &entry.path)?;
-        } else {
-            disk.remove(&entry.path)?;
-        }
-    }
-    disk.remove(dir)
 }

@@ -1,6 +1,6 @@
 //! The label that identifies a drive, and what else a directory may turn out to be.
 //!
-//! Always true: a directory that holds another program's files is never reported as empty.
+//! Always true: a directory that holds another program's data is never reported as empty.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ pub(super) const LOCK: &str = "lock";
 /// The data directory of a cluster member that was given only drives, on its first drive.
 pub const DATA_DIR_ON_DRIVE: &str = "minikv-data";
 /// What a drive may hold before it has a label.
-const IGNORED: [&str; 5] = ["lost+found", LOCK, "label.new", "mirror", DATA_DIR_ON_DRIVE];
+const IGNORED: [&str; 4] = [LOCK, "label.new", "mirror", DATA_DIR_ON_DRIVE];
 
 /// What is stored at a path.
 #[derive(Clone, PartialEq, Debug)]

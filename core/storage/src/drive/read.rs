@@ -159,6 +159,24 @@ impl Drive {
         .await
     }
 
+    /// Whether a file that is appended to has an intact block at this offset. Works before the drive
+    /// is attached.
+    #[doc(hidden)]
+    pub async fn has_block_at(&self, name: FragmentName, offset: u64) -> Result<bool, DriveError> {
+        let state = self.state.clone();
+        self.on_read_thread(Box::pin(async move {
+            let failed = |what| state.read_failed(name, what);
+            let file = state.open(&name).map_err(failed)?;
+            let mut block = vec![0; super::PAGE_BLOCK_BYTES as usize];
+            file.readable().await;
+            let len = file.read_at(&mut block, offset);
+            let len = len.map_err(|error| failed(error.to_string()))?;
+            let read = BlockRead::new(&name, super::PAGE_BLOCK_BYTES, offset);
+            Ok(read.check(&block, Ok(len)).is_ok())
+        }))
+        .await
+    }
+
     /// Reads the trailer as it is stored. It has passed verification.
     pub async fn read_trailer(&self, name: FragmentName) -> Result<Bytes, DriveError> {
         self.require_online()?;

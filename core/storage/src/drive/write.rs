@@ -92,7 +92,11 @@ fn remove_if_present(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 /// fsync makes it durable. One with files is durable, because they were added after that fsync.
 fn create_again_if_empty(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     if disk.names(directory).is_ok_and(|names| names.is_empty()) {
-        disk.remove(directory)?;
+        match disk.remove(directory) {
+            // It holds system entries, which are not listed.
+            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => {}
+            removed => removed?,
+        }
     }
     disk.create_dir_all(directory)
 }
@@ -207,6 +211,25 @@ impl Drive {
             remove_if_present(&*state.disk, &path).map_err(|error| state.write_failed(&error))?;
             state.note_freed(len.unwrap_or(0));
             Ok(())
+        }))
+        .await
+    }
+
+    /// Deletes what was written of an unfinished file, and rejects its later pieces. Does no I/O if
+    /// the file is not being written.
+    #[doc(hidden)]
+    pub async fn abandon(&self, name: FragmentName) -> Result<(), DriveError> {
+        let open = self.state.uploads.open.lock().get(&name).cloned();
+        let Some((_, upload)) = open else {
+            return Ok(());
+        };
+        let state = self.state.clone();
+        self.on_write_thread(Box::pin(async move {
+            let why = "the fragment is no longer needed".to_owned();
+            *upload.lock().await = Upload::Failed(DriveError::Unavailable(why));
+            let removed = remove_if_present(&*state.disk, &state.draft(&name));
+            removed.map_err(|error| state.write_failed(&error))?;
+            state.probe()
         }))
         .await
     }

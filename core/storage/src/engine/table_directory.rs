@@ -7,6 +7,8 @@
 use std::io;
 use std::path::Path;
 
+use minikv_base::env::disk::{RealDisk, remove_all};
+
 use super::EngineError;
 use super::database_engine::DatabaseOptions;
 use super::run_set::RunSet;
@@ -40,14 +42,14 @@ pub(super) fn open<D: Database>(
     let newest = found.pop();
     // Remove the older tables, which an install has replaced.
     for old in found {
-        std::fs::remove_dir_all(database.dir.join(old.to_string())).map_err(failed)?;
+        remove_all(&RealDisk, &database.dir.join(old.to_string())).map_err(failed)?;
     }
     if let Some(number) = newest {
         let dir = database.dir.join(number.to_string());
         if let Some(table) = DatabaseTable::open(&dir, database.cache_bytes, set)? {
             return Ok(table);
         }
-        std::fs::remove_dir_all(&dir).map_err(failed)?;
+        remove_all(&RealDisk, &dir).map_err(failed)?;
     }
     create_next(database, set)
 }

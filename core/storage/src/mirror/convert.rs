@@ -65,7 +65,7 @@ async fn move_files(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     write_labels(disk, &unfinished, dir.to_owned()).await?;
     disk.sync_dir(dir).await?;
 
-    names.retain(|name| !matches!(name.to_str(), Some(LOCK | UNFINISHED_MIRROR | "lost+found")));
+    names.retain(|name| !matches!(name.to_str(), Some(LOCK | UNFINISHED_MIRROR)));
     let (identity, rest): (Vec<_>, Vec<_>) = names
         .into_iter()
         .partition(|name| name == "identity" || name == "identity.twin");

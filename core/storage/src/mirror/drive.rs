@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use minikv_base::env::disk::{DirLock, Disk, File, Open};
+use minikv_base::env::disk::{DirLock, Disk, File, Open, remove_or_set_aside};
 use parking_lot::Mutex;
 
 use super::label::{BadLabel, DriveId, FILE_BYTES, Label};
@@ -33,7 +33,7 @@ pub(super) struct Contents {
     pub label: Option<Label>,
     /// The format of a label that this version cannot read.
     pub newer_format: Option<u32>,
-    /// An entry that minikv did not create.
+    /// An entry that minikv did not create, in a directory that no label shows to be ours.
     pub foreign: Option<OsString>,
     /// Whether the drive has a drive label, which is not the mirror's.
     pub is_formatted: bool,
@@ -72,11 +72,16 @@ pub(super) fn inspect(disk: &dyn Disk, drive: &Path) -> io::Result<Contents> {
     let mut contents = Contents::default();
     for name in if_found(disk.names(drive))?.unwrap_or_default() {
         match name.to_str() {
-            Some(MIRROR | LOCK | "tmp" | "lost+found") => {}
+            Some(MIRROR | LOCK | "tmp") => {}
             Some("fragments") => contents.has_fragments = true,
-            Some(name) if name.starts_with("label") => contents.is_formatted = true,
+            Some("label" | "label.twin" | "label.new" | "label.twin.new") => {
+                contents.is_formatted = true
+            }
             _ => contents.foreign = contents.foreign.or(Some(name)),
         }
+    }
+    if contents.is_formatted {
+        contents.foreign = None;
     }
     let dir = drive.join(MIRROR);
     for name in if_found(disk.names(&dir))?.unwrap_or_default() {
@@ -102,6 +107,9 @@ pub(super) fn inspect(disk: &dyn Disk, drive: &Path) -> io::Result<Contents> {
     contents.label = labels
         .into_iter()
         .max_by_key(|label| (label.layout.epoch, label.reserved));
+    if contents.label.is_some() {
+        contents.foreign = None;
+    }
     match unreadable {
         Some(error) if contents.label.is_none() => Err(error),
         _ => Ok(contents),
@@ -285,10 +293,16 @@ impl Drive {
         })
     }
 
-    /// Removes the mirror's directory. The leg must be gone.
+    /// Removes the labels, and the mirror's directory unless it has other files. The leg must be gone.
     pub(super) fn erase_labels(self: &Arc<Self>) -> Job<()> {
         self.job(|drive, dir| async move {
-            erase(&*drive.disk, &dir, &mut { usize::MAX })?;
+            for name in LABELS.into_iter().chain([LOCK]) {
+                if_found(drive.disk.remove(&dir.join(name)))?;
+            }
+            if !drive.disk.names(&dir)?.is_empty() {
+                return drive.disk.sync_dir(&dir).await;
+            }
+            remove_or_set_aside(&*drive.disk, &dir)?;
             drive.disk.sync_dir(&drive.path).await
         })
     }
@@ -305,7 +319,7 @@ fn erase(disk: &dyn Disk, dir: &Path, left: &mut usize) -> io::Result<bool> {
             *left -= 1;
         }
     }
-    disk.remove(dir)?;
+    remove_or_set_aside(disk, dir)?;
     Ok(true)
 }
 

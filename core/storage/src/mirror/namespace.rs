@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use minikv_base::env::disk::{DirEntry, DirLock, Disk, File, Open, Space};
+use minikv_base::env::disk::{DirEntry, DirLock, Disk, File, Open, Space, remove_or_set_aside};
 use rustix::io::Errno;
 
 use super::drive::Leg;
@@ -29,7 +29,9 @@ const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o777;
 
 fn remove_job(leg: &Arc<Leg>, path: &Path) -> Job<()> {
-    leg.job(path, |disk, path| async move { disk.remove(&path) })
+    leg.job(path, |disk, path| async move {
+        remove_or_set_aside(&*disk, &path)
+    })
 }
 
 pub(super) fn inode_at(names: &mut Names, path: &Path) -> Arc<Inode> {

@@ -11,6 +11,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use minikv_base::env::disk::is_system_entry;
 use minikv_base::env::task;
 use minikv_model::config::Environment;
 use minikv_server::atomic_file;
@@ -195,6 +196,9 @@ fn list(dir: &Path, folder: &str) -> io::Result<Files> {
     let mut files = Files::new();
     for entry in if_there(fs::read_dir(dir))?.into_iter().flatten() {
         let entry = entry?;
+        if is_system_entry(&entry.file_name()) {
+            continue;
+        }
         let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
         match if_there(entry.metadata())? {
             Some(found) if found.is_dir() => files.extend(list(&entry.path(), &name)?),

@@ -65,10 +65,19 @@ pub struct RestoreArgs {
     bucket: BackupBucketArgs,
 }
 
+/// Adds the entry that is in the way to the error of a restore.
+pub(crate) fn not_empty(dir: &std::path::Path, error: &dyn std::error::Error) -> Failure {
+    let found =
+        minikv_node::new_directory::describe_contents(&minikv_base::env::disk::RealDisk, dir);
+    Failure::new(Exit::Precondition, format!("{found}: {error}"))
+        .fix("specify a new directory: --data-dir DIR")
+}
+
 impl From<RestoreError> for Failure {
     fn from(error: RestoreError) -> Failure {
         match error {
-            RestoreError::NotEmpty(_) | RestoreError::Start(StartError::InUse { .. }) => {
+            RestoreError::NotEmpty(ref dir) => not_empty(dir, &error),
+            RestoreError::Start(StartError::InUse { .. }) => {
                 Failure::new(Exit::Precondition, chain(&error))
                     .fix("specify a new directory: --data-dir DIR")
             }

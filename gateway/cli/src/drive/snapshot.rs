@@ -114,10 +114,9 @@ async fn set(
 impl From<SnapshotRestoreError> for Failure {
     fn from(error: SnapshotRestoreError) -> Failure {
         let (exit, fix) = match &error {
-            SnapshotRestoreError::NotEmpty(_) => (
-                Exit::Precondition,
-                "specify a new directory: --data-dir DIR",
-            ),
+            SnapshotRestoreError::NotEmpty(dir) => {
+                return crate::backup::restore::not_empty(dir, &error);
+            }
             SnapshotRestoreError::InUse(_) => {
                 (Exit::Precondition, "stop the server, then run this again")
             }

@@ -6,6 +6,8 @@
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
+use minikv_base::env::disk::{Disk, RealDisk};
+
 use super::environment::Environment;
 use super::error::ConfigError;
 
@@ -69,8 +71,8 @@ fn split(path: &Path) -> Option<(&str, &Path)> {
 /// Whether the path is a file or a non-empty directory. An unreadable path also counts, because it
 /// might hold data.
 fn holds_data(path: &Path) -> bool {
-    match std::fs::read_dir(path) {
-        Ok(mut entries) => entries.next().is_some(),
+    match RealDisk.names(path) {
+        Ok(names) => !names.is_empty(),
         Err(error) if error.kind() == ErrorKind::NotFound => false,
         // Check that something exists, because the error may come from an unsearchable working
         // directory.

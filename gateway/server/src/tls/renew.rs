@@ -8,9 +8,10 @@
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use futures::future::{Either, select};
+use minikv_base::env::clock;
 use minikv_base::jobs::{Job, JobError, Jobs};
 use rustls::sign::CertifiedKey;
 use tokio::sync::Notify;
@@ -72,10 +73,7 @@ fn stamp(path: &Path) -> Option<Stamp> {
 }
 
 pub fn now() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_secs()
+    clock::cluster_ms() / 1_000
 }
 
 /// Whether the clock was set back so far that a certificate may not be valid yet. In Unix seconds.

@@ -8,6 +8,7 @@ use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{
     Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation, signature,
 };
+use minikv_base::env::clock;
 use ring::signature::{self as algorithms, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::{Map, Value};
 
@@ -126,6 +127,26 @@ pub(super) fn unverified_claims(token: &str) -> Result<TokenClaims, SignInError>
     jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(rejected)
 }
 
+/// `now` is in Unix seconds.
+fn check_dates(claims: &TokenClaims, now: u64) -> Result<(), Error> {
+    let date = |name: &str| {
+        let seconds = claims
+            .get(name)
+            .and_then(Value::as_f64)
+            .filter(|seconds| *seconds >= 0.0);
+        seconds
+            .map(|seconds| seconds.round() as u64)
+            .ok_or_else(|| ErrorKind::InvalidClaimFormat(name.to_owned()))
+    };
+    if date("exp")? < now.saturating_sub(LEEWAY_SECONDS) {
+        return Err(ErrorKind::ExpiredSignature.into());
+    }
+    if claims.contains_key("nbf") && date("nbf")? > now + LEEWAY_SECONDS {
+        return Err(ErrorKind::ImmatureSignature.into());
+    }
+    Ok(())
+}
+
 /// Returns `None` if none of the keys signed the token. Without `audience`, the caller must check it.
 pub(super) fn validate(
     token: &str,
@@ -140,7 +161,8 @@ pub(super) fn validate(
         return Err(rejected(ErrorKind::InvalidAlgorithm.into()));
     }
     let mut validation = Validation::new(header.alg);
-    (validation.leeway, validation.validate_nbf) = (LEEWAY_SECONDS, true);
+    // The library would read the machine's clock.
+    (validation.validate_exp, validation.validate_nbf) = (false, false);
     validation.set_issuer(&issuer_names(issuer));
     validation.set_required_spec_claims(&["exp", "iss", "sub"]);
     validation.validate_aud = audience.is_some();
@@ -163,7 +185,11 @@ pub(super) fn validate(
             Err(error) if *error.kind() == ErrorKind::InvalidAudience => {
                 return Err(mismatch(&unverified_claims(token)?, "aud", "the client ID"));
             }
-            result => return Ok(Some(result.map_err(rejected)?.claims)),
+            result => {
+                let claims = result.map_err(rejected)?.claims;
+                check_dates(&claims, clock::cluster_ms() / 1_000).map_err(rejected)?;
+                return Ok(Some(claims));
+            }
         }
     }
     Ok(None)

@@ -325,7 +325,7 @@ impl LdapConnection<'_> {
         let mut entries = self
             .search(base, scope, &fill(filter, pattern, ""), &attributes)
             .await?;
-        entries.retain(|entry| !entry.dn.is_empty() && !is_disabled(entry, clock::wall_ms()));
+        entries.retain(|entry| !entry.dn.is_empty() && !is_disabled(entry, clock::cluster_ms()));
         Ok(entries)
     }
 

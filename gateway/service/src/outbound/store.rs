@@ -420,7 +420,7 @@ impl RemoteStore {
                 0 => EMPTY_SHA256,
                 _ => ask.sha256.as_deref().unwrap_or(UNSIGNED_PAYLOAD),
             };
-            let now = clock::wall_ms() / 1_000;
+            let now = clock::cluster_ms() / 1_000;
             let signed = signer.sign(&parts.method, &parts.uri, &mut parts.headers, payload, now);
             signed.map_err(|cause| {
                 SendError::Token(format!("the request cannot be signed: {cause}"))

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use minikv_base::env::clock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -166,7 +167,8 @@ impl ServerCertVerifier for Verifier {
         if trusted.ahead.is_zero() && trusted.pinned.contains(end_entity) {
             return Ok(ServerCertVerified::assertion());
         }
-        let now = now.as_secs().saturating_add(trusted.ahead.as_secs());
+        let now = clock::corrected_ms().map_or(now.as_secs(), |ms| ms / 1_000);
+        let now = now.saturating_add(trusted.ahead.as_secs());
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
         let by_ca = self.by_ca.as_ref().ok_or(CertificateError::UnknownIssuer)?;
         match by_ca.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {

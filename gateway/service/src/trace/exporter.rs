@@ -200,7 +200,7 @@ impl Exporter {
             named: &*self.0.named,
             scheme: self.0.scheme,
             now: clock::now(),
-            now_unix_ms: clock::wall_ms(),
+            now_unix_ms: clock::cluster_ms(),
         };
         let body = Bytes::from(writer.message(requests).encode_to_vec());
         let mut headers = self.0.telemetry.headers.clone();

@@ -16,6 +16,7 @@
 mod memory;
 mod path;
 mod real;
+mod system_entries;
 
 use std::ffi::OsString;
 use std::io;
@@ -27,6 +28,7 @@ use futures::future::BoxFuture;
 pub use memory::MemoryDisk;
 pub use path::DiskPath;
 pub use real::RealDisk;
+pub use system_entries::{is_system_entry, remove_all, remove_or_set_aside};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Open {
@@ -75,7 +77,7 @@ pub trait Disk: Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file or an empty directory. Open handles stay readable.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Sorted by name.
+    /// Sorted by name. Omits what file systems and desktops leave behind, such as `lost+found`.
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
     /// The names in a directory, sorted. Faster than `list` on a cold disk, because it reads no
     /// inodes.

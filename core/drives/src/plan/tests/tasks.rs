@@ -260,6 +260,20 @@ fn packs_of_another_scheme_are_converted_and_degraded_ones_come_first() {
 }
 
 #[test]
+fn packs_are_not_converted_to_a_parity_that_they_never_had() {
+    let topology = cluster(&[12, 12, 0]);
+    let packs = [
+        pack(1, "2+2", GIB, &[1, 2, 13, 14]),
+        pack(2, "1+1", GIB, &[1, 13]),
+    ];
+    let inputs = TaskInputs {
+        convert_to: Some(scheme("3+3")),
+        ..inputs(&topology)
+    };
+    assert_eq!(repacks(&plan(&rows(&packs), &inputs).unwrap()), [[2]]);
+}
+
+#[test]
 fn small_packs_are_merged_sixteen_of_a_size_at_a_time() {
     let topology = Topology::uniform(1, 6);
     let mut packs: Vec<_> = (1..=15)

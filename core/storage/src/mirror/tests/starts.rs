@@ -151,6 +151,35 @@ fn drives_can_move_and_a_clean_stop_avoids_the_comparison() {
 }
 
 #[test]
+fn labeled_drives_are_used_whatever_else_they_hold() {
+    run(1, async {
+        let machine = stopped_store(4).await;
+        let files = [
+            "/.zfs/a",
+            "/notes",
+            "/mirror/notes",
+            "/mirror/data/@eaDir/a",
+        ];
+        for number in 1..=4 {
+            for file in files {
+                machine
+                    .disk(drive(number))
+                    .unwrap()
+                    .plant(file, b"x")
+                    .unwrap();
+            }
+        }
+        let mirror = open(&machine, 4).await;
+        assert_eq!(mirror.status().in_sync().len(), 3);
+        for copies in [2, 4] {
+            mirror.maintain(&drives(1..=4), copies).await.unwrap();
+            put(&mirror, &format!("file{copies}"), b"x").await.unwrap();
+        }
+        assert_equal_legs(&machine, &mirror, 4);
+    });
+}
+
+#[test]
 fn foreign_and_cloned_drives_are_left_alone() {
     run(1, async {
         let (machine, other) = (stopped_store(5).await, stopped_store(1).await);

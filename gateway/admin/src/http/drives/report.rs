@@ -187,6 +187,10 @@ impl From<ErasureStatus> for ErasureReport {
 pub struct ErasureResponse {
     #[serde(flatten)]
     pub report: ErasureReport,
+    /// About how many more bytes of objects fit on the drives. Absent if too few drives are online
+    /// for new packs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub available_bytes: Option<u64>,
     /// Why a rebuild, drain or conversion cannot finish and then, after a semicolon, what it needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
@@ -204,6 +208,7 @@ impl From<ErasureOverview> for ErasureResponse {
         report.packing_blocked |= overview.is_full;
         ErasureResponse {
             report,
+            available_bytes: overview.available_bytes,
             obstacle: overview.obstacle,
             data_dir_unprotected: overview.is_data_dir_unprotected,
             snapshots: overview.snapshots.map(|state| SnapshotReport {

@@ -242,7 +242,14 @@ pub(super) fn extra_cas(
         .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect())
         .map_err(|cause| unreadable(&dir, cause))?;
     let mut pem = String::new();
-    for path in paths.iter().filter(|path| path.is_file()) {
+    let is_system = |path: &Path| {
+        path.file_name()
+            .is_some_and(minikv_base::env::disk::is_system_entry)
+    };
+    for path in paths
+        .iter()
+        .filter(|path| path.is_file() && !is_system(path))
+    {
         let text = text_file::read(path, Syntax::Plain).map_err(|cause| unreadable(path, cause))?;
         // A file may also hold a private key, which must not be stored with the settings.
         for block in text.split_inclusive("-----END CERTIFICATE-----") {

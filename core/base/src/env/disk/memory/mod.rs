@@ -66,7 +66,7 @@ impl MemoryDisk {
                     found.extend(inside);
                     Node::Dir
                 }
-                Err(error) if is_dir && !path.ends_with("lost+found") => return Err(error),
+                Err(error) if is_dir => return Err(error),
                 Err(_) => Node::File(Arc::new(MemoryFile::over(other.clone(), path.clone(), len))),
             };
             disk.0.lock().insert(path, node);

@@ -112,6 +112,9 @@ impl Disk for RealDisk {
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
+            if super::is_system_entry(&entry.file_name()) {
+                continue;
+            }
             let metadata = match entry.metadata() {
                 // The entry was removed after it was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -131,6 +134,7 @@ impl Disk for RealDisk {
     fn names(&self, dir: &Path) -> io::Result<Vec<OsString>> {
         let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
         let mut names = names.collect::<io::Result<Vec<OsString>>>()?;
+        names.retain(|name| !super::is_system_entry(name));
         names.sort();
         Ok(names)
     }
