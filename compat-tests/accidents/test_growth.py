@@ -9,7 +9,7 @@ from harness import until
 from .cases import case
 from .disk import KIB, MIB, Disk
 from .lab import Lab, form_store
-from .node import Node, start_all
+from .node import Node
 from .objects import Objects
 from .stores import restore_snapshot
 
@@ -127,5 +127,7 @@ def nine_founders_get_32_groups(lab: Lab) -> None:
     nodes = [lab.member() for _ in range(9)]
     for node in nodes:
         node.options += ["--initial-nodes", ",".join(other.http for other in nodes)]
-    start_all(nodes)
-    assert len(nodes[-1].report("cluster")["groups"]) == 1 + 32
+        node.launch()
+    founder = min(nodes, key=lambda node: node.http)
+    founder.wait_until_ready()
+    assert len(founder.report("cluster?partial=true")["groups"]) == 1 + 32
