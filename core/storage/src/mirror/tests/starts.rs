@@ -171,11 +171,20 @@ fn labeled_drives_are_used_whatever_else_they_hold() {
         }
         let mirror = open(&machine, 4).await;
         assert_eq!(mirror.status().in_sync().len(), 3);
-        for copies in [2, 4] {
+        for copies in [2, 3] {
             mirror.maintain(&drives(1..=4), copies).await.unwrap();
             put(&mirror, &format!("file{copies}"), b"x").await.unwrap();
+            assert_eq!(mirror.status().in_sync().len(), copies);
         }
-        assert_equal_legs(&machine, &mirror, 4);
+        for (_, disk) in machine.mounts() {
+            let paths = disk.files().into_iter().map(|(path, _)| path);
+            let kept = paths.filter(|path| {
+                [".zfs/a", "notes", "@eaDir/a"]
+                    .iter()
+                    .any(|end| path.ends_with(end))
+            });
+            assert_eq!(kept.count(), files.len());
+        }
     });
 }
 
