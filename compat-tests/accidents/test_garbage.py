@@ -62,4 +62,4 @@ def status_shows_usable_space(lab: Lab, sizes: Sequence[int] = (100, 100, 100, 1
     node = store_on(lab, sizes, data_mib)
     usable = min(drive.free() for drive in node.drives) * data_fragments(node)
     assert 0.6 * usable < node.erasure()["available_bytes"] < 1.1 * usable
-    assert "for new objects" in node.command("erasure", "status")
+    assert "for new objects" in node.run("erasure", "status").stdout
