@@ -1,4 +1,4 @@
-"""Measures the bytes repacked per byte uploaded while backups come and go on one node with six drives.
+"""Measures the bytes repacked per byte uploaded while backups are added and pruned on one node with six drives.
 
   PYTHONPATH=compat-tests python3 bench/churn.py BINARY
 
