@@ -15,10 +15,18 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use super::EngineError;
+use super::gaps::{Gap, ViewGaps};
 use super::row::MemtableRow;
 use super::run_cursor::RunCursor;
 use super::run_writer::RowSource;
 use super::tree::TreeCursor;
+
+/// Consecutive tombstones that a scan steps over before it looks for a gap.
+const TOMBSTONES_BEFORE_GAP: u32 = 2;
+/// Stepping over fewer tombstones is cheaper than a seek.
+const MIN_REPORTED: u32 = 8;
+/// A long gap is reported in pieces, because the engine is locked while it checks one.
+const MAX_REPORTED: u32 = 256;
 
 pub enum MergeSource {
     Tree(TreeCursor),
@@ -86,6 +94,10 @@ pub struct MergeIterator {
     to: Vec<u8>,
     tombstones: bool,
     state: State,
+    gaps: Option<ViewGaps>,
+    /// Steps and skips so far.
+    #[cfg(test)]
+    pub(super) moves: usize,
 }
 
 enum State {
@@ -109,7 +121,17 @@ impl MergeIterator {
             to: to.to_vec(),
             tombstones,
             state: State::Fresh,
+            gaps: None,
+            #[cfg(test)]
+            moves: 0,
         }
+    }
+
+    /// An iterator without deleted keys that skips the view's gaps, and reports new ones.
+    pub(super) fn with_gaps(sources: Vec<MergeSource>, to: &[u8], gaps: ViewGaps) -> MergeIterator {
+        let mut rows = MergeIterator::new(sources, to, false);
+        rows.gaps = Some(gaps);
+        rows
     }
 
     fn compare(&self, a: usize, b: usize) -> Ordering {
@@ -121,6 +143,10 @@ impl MergeIterator {
 
     /// Advances every source past the smallest key.
     fn step(&mut self) -> Result<(), EngineError> {
+        #[cfg(test)]
+        {
+            self.moves += 1;
+        }
         let key = self.sources[self.order[0]].key();
         let same = 1 + self.order[1..]
             .iter()
@@ -149,6 +175,10 @@ impl MergeIterator {
         if let State::Ended = self.state {
             return Ok(());
         }
+        #[cfg(test)]
+        {
+            self.moves += 1;
+        }
         let MergeIterator { sources, order, .. } = self;
         let below = order
             .iter()
@@ -173,19 +203,62 @@ impl MergeIterator {
         &self.sources[self.order[0]]
     }
 
+    #[inline]
+    fn is_past_end(&self) -> bool {
+        self.order.is_empty() || (!self.to.is_empty() && *self.current().key() >= *self.to)
+    }
+
+    /// Moves from a tombstone to the next row, or past the end.
+    #[cold]
+    fn pass_tombstones(&mut self, gaps: &ViewGaps) -> Result<(), EngineError> {
+        // The gap ends right after its last tombstone, so that a queue's next key does not split it.
+        let (mut from, mut to) = (self.current().key().to_vec(), Vec::new());
+        let (mut steps, mut skips) = (0, 0);
+        while !self.is_past_end() && self.current().row().is_none() {
+            let key = self.current().key();
+            to.clear();
+            if let Some(end) = gaps.known.end_of(key) {
+                to.extend_from_slice(end);
+                self.skip_to(end)?;
+                skips += 1;
+            } else {
+                to.extend_from_slice(key);
+                to.push(0);
+                self.step()?;
+                steps += 1;
+            }
+            if steps == MAX_REPORTED {
+                gaps.report(Gap::new(&from, &to, steps));
+                from.clone_from(&to);
+                (steps, skips) = (0, 0);
+            }
+        }
+        if steps >= MIN_REPORTED || skips > 1 {
+            gaps.report(Gap::new(&from, &to, steps));
+        }
+        self.state = State::Fresh;
+        Ok(())
+    }
+
     fn next_row(&mut self) -> Result<bool, EngineError> {
+        let mut passed = 0;
         loop {
             match self.state {
                 State::Fresh => self.state = State::OnRow,
                 State::OnRow => self.step()?,
                 State::Ended => return Ok(false),
             }
-            if self.order.is_empty() || (!self.to.is_empty() && *self.current().key() >= *self.to) {
+            if self.is_past_end() {
                 self.state = State::Ended;
                 return Ok(false);
             }
             if self.tombstones || self.current().row().is_some() {
                 return Ok(true);
+            }
+            if passed < TOMBSTONES_BEFORE_GAP {
+                passed += 1;
+            } else if let Some(gaps) = self.gaps.clone() {
+                self.pass_tombstones(&gaps)?;
             }
         }
     }

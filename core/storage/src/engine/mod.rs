@@ -36,6 +36,7 @@ mod database_view;
 pub mod digest;
 pub mod export;
 pub mod filter;
+mod gaps;
 #[cfg(test)]
 mod golden_tests;
 pub mod incoming;

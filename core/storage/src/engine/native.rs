@@ -10,7 +10,7 @@
 //!
 //! Elsewhere: files (`run_store`), when a checkpoint is due (`group`), merging (`merge::Merger`).
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -20,6 +20,7 @@ use super::budget::{BudgetShare, OverlayBudget};
 use super::damage::{DamagedFile, RepairedFile};
 use super::digest::{delta, row_hash};
 use super::export::Export;
+use super::gaps::{Gap, GapSink, Gaps, ViewGaps};
 use super::incoming::ReceivedCheckpoint;
 use super::manifest::StoreKind;
 use super::memtable::{FreezePoint, Overlay};
@@ -33,13 +34,16 @@ use super::{
     BeforeDurable, CheckpointInfo, Engine, EngineBatch, EngineError, RowIter, View, on_env_thread,
 };
 
+/// A reported gap with more new rows is dropped, because excluding them blocks reads and writes.
+const MAX_WRITTEN_INTO_GAP: usize = 256;
+
 /// One group's rows.
 #[derive(Clone)]
 pub struct Native(Arc<Inner>);
 
 struct Inner {
     store: Arc<RunStore>,
-    overlay: RwLock<Overlay>,
+    recent: RwLock<Recent>,
     budget: BudgetShare,
     merger: Arc<Merger>,
     /// Serializes batches and freezes, so that a batch can read old rows before it locks out
@@ -47,6 +51,56 @@ struct Inner {
     writing: Mutex<()>,
     /// Serializes checkpoints and installs. Holds the number of the newest durable freeze.
     covered: tokio::sync::Mutex<u64>,
+}
+
+/// The memtable and its gaps, which change under one lock.
+struct Recent {
+    overlay: Overlay,
+    gaps: Gaps,
+    /// The memtable holds every change since the freeze with this number.
+    complete_since: u64,
+}
+
+impl Recent {
+    fn new(overlay: Overlay) -> Recent {
+        Recent {
+            complete_since: overlay.moments,
+            overlay,
+            gaps: Gaps::default(),
+        }
+    }
+
+    fn view_gaps(&self, sink: Weak<Inner>) -> ViewGaps {
+        ViewGaps {
+            known: self.gaps.clone(),
+            sink,
+            moment: self.overlay.moments,
+        }
+    }
+}
+
+impl GapSink for Inner {
+    /// Rows may have been written into the gap since the view was taken. The gap is kept only if
+    /// all of those are still in the memtable, and can thus be excluded.
+    fn report(&self, gap: Gap<'_>, moment: u64) {
+        let mut recent = self.recent.write();
+        if moment < recent.complete_since {
+            return;
+        }
+        let mut sources = Vec::new();
+        recent.overlay.add_sources(gap.from, &mut sources);
+        // This scan must not report, because the lock is held.
+        let written = MergeIterator::with_gaps(sources, gap.to, recent.view_gaps(Weak::new()));
+        let written: Result<Vec<_>, _> = written.take(MAX_WRITTEN_INTO_GAP + 1).collect();
+        let written = written.expect("reading the memtable cannot fail");
+        if written.len() > MAX_WRITTEN_INTO_GAP {
+            return;
+        }
+        recent.gaps.add(gap);
+        for (key, _) in written {
+            recent.gaps.exclude(&key);
+        }
+    }
 }
 
 impl Native {
@@ -65,7 +119,7 @@ impl Native {
         };
         Ok(Native(Arc::new(Inner {
             store,
-            overlay: RwLock::new(overlay),
+            recent: RwLock::new(Recent::new(overlay)),
             budget: BudgetShare::new(budget),
             merger,
             writing: Mutex::new(()),
@@ -84,7 +138,8 @@ impl Inner {
     fn old_hashes(&self, batch: &EngineBatch) -> Result<Vec<u128>, EngineError> {
         let mut hashes = vec![0; batch.changes.len()];
         let mut unknown = Vec::new();
-        let overlay = self.overlay.read();
+        let recent = self.recent.read();
+        let overlay = &recent.overlay;
         for (at, (key, _)) in batch.changes.iter().enumerate() {
             match (overlay.newest.get(key), overlay.find_frozen(key)) {
                 (Some(_), _) => {}
@@ -92,7 +147,7 @@ impl Inner {
                 (None, None) => unknown.push(at),
             }
         }
-        drop(overlay);
+        drop(recent);
         if unknown.is_empty() {
             return Ok(hashes);
         }
@@ -121,10 +176,13 @@ impl Inner {
             .iter()
             .map(|(key, row)| MemtableRow::new(key, row.as_deref(), &mut scratch))
             .collect();
-        let mut overlay = self.overlay.write();
+        let Recent { overlay, gaps, .. } = &mut *self.recent.write();
         let mut moved = 0u128;
         for (at, row) in rows.into_iter().enumerate() {
             let (key, new) = &batch.changes[at];
+            if new.is_some() {
+                gaps.exclude(key);
+            }
             let replaced = overlay.newest.insert(row);
             if !compute {
                 continue;
@@ -151,7 +209,7 @@ impl Inner {
 
     fn freeze(&self) -> FreezePoint {
         let _guard = self.writing.lock();
-        self.overlay.write().freeze()
+        self.recent.write().overlay.freeze()
     }
 
     async fn checkpoint(
@@ -166,7 +224,7 @@ impl Inner {
         if let Some(before) = before {
             before().await?;
         }
-        let layers = self.overlay.read().layers_up_to(moment.number);
+        let layers = self.recent.read().overlay.layers_up_to(moment.number);
         let sources = layers
             .iter()
             .map(|layer| MergeSource::Tree(layer.tree.seek(&[])))
@@ -195,9 +253,10 @@ impl Inner {
     }
 
     fn drop_layers(&self, moment: u64) -> Vec<Arc<super::memtable::Layer>> {
-        let mut overlay = self.overlay.write();
-        let gone = overlay.drop_layers(moment);
-        self.budget.set(overlay.bytes());
+        let mut recent = self.recent.write();
+        recent.complete_since = moment;
+        let gone = recent.overlay.drop_layers(moment);
+        self.budget.set(recent.overlay.bytes());
         gone
     }
 
@@ -206,18 +265,19 @@ impl Inner {
         let mut replaced = None;
         let publish = |slot: &RwLock<Arc<RunSet>>, set: Arc<RunSet>| {
             let _guard = self.writing.lock();
-            let mut overlay = self.overlay.write();
+            let mut recent = self.recent.write();
             // A checkpoint that was captured before the install must not overwrite the installed
             // rows' mark with its older mark.
-            *covered = overlay.moments;
-            minikv_base::planted!("install-keeps-old-overlay" => return keep_old_overlay(&mut overlay, slot, set));
+            *covered = recent.overlay.moments;
+            minikv_base::planted!("install-keeps-old-overlay" => return keep_old_overlay(&mut recent.overlay, slot, set));
             let new = Overlay {
                 applied: set.manifest().applied.clone(),
                 digest: set.manifest().digest,
-                moments: overlay.moments,
+                // Counts as a freeze, so that earlier views cannot report gaps.
+                moments: recent.overlay.moments + 1,
                 ..Overlay::default()
             };
-            replaced = Some(std::mem::replace(&mut *overlay, new));
+            replaced = Some(std::mem::replace(&mut *recent, Recent::new(new)));
             *slot.write() = set;
             self.budget.set(0);
         };
@@ -231,76 +291,77 @@ fn find(overlay: &Overlay, key: &[u8]) -> Option<Option<Bytes>> {
     overlay.find(key).map(|row| row.map(Bytes::copy_from_slice))
 }
 
-fn merged(
-    overlay: &Overlay,
-    set: &RunSet,
-    from: &[u8],
-    to: &[u8],
-) -> Result<MergeIterator, EngineError> {
-    let mut sources = Vec::with_capacity(2 + set.runs().len());
-    overlay.add_sources(from, &mut sources);
-    set.add_sources(from, to, true, &mut sources)?;
-    Ok(MergeIterator::new(sources, to, false))
-}
-
-fn scan(overlay: &Overlay, set: &RunSet, from: &[u8], to: &[u8]) -> RowIter<'static> {
-    match merged(overlay, set, from, to) {
-        Ok(merged) => Box::new(merged),
-        Err(error) => failed(error),
-    }
-}
-
 impl View for Native {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if let Some(known) = find(&self.0.overlay.read(), key) {
+        if let Some(known) = find(&self.0.recent.read().overlay, key) {
             return Ok(known);
         }
         Ok(self.0.store.set().find(key)?.flatten())
     }
 
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a> {
-        let (overlay, set) = self.moment();
-        scan(&overlay, &set, from, to)
+        self.moment().rows(from, to)
     }
 
     fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<MergeIterator, EngineError>> {
-        let (overlay, set) = self.moment();
-        Some(merged(&overlay, &set, from, to))
+        self.moment().merged(from, to)
     }
 }
 
 impl Native {
-    /// A consistent pair of memtable and SSTables: an install changes both under the memtable's
-    /// lock.
-    fn moment(&self) -> (Overlay, Arc<RunSet>) {
-        let overlay = self.0.overlay.read();
-        (overlay.clone(), self.0.store.set())
+    /// The memtable, gaps and SSTables are consistent: an install changes all under one lock.
+    fn moment(&self) -> NativeView {
+        let recent = self.0.recent.read();
+        NativeView {
+            overlay: recent.overlay.clone(),
+            set: self.0.store.set(),
+            gaps: recent.view_gaps(Arc::downgrade(&self.0)),
+        }
     }
 }
 
-struct NativeView(Overlay, Arc<RunSet>);
+struct NativeView {
+    overlay: Overlay,
+    set: Arc<RunSet>,
+    gaps: ViewGaps,
+}
+
+impl NativeView {
+    fn iterator(&self, from: &[u8], to: &[u8]) -> Result<MergeIterator, EngineError> {
+        let mut sources = Vec::with_capacity(2 + self.set.runs().len());
+        self.overlay.add_sources(from, &mut sources);
+        self.set.add_sources(from, to, true, &mut sources)?;
+        Ok(MergeIterator::with_gaps(sources, to, self.gaps.clone()))
+    }
+
+    fn rows(&self, from: &[u8], to: &[u8]) -> RowIter<'static> {
+        match self.iterator(from, to) {
+            Ok(merged) => Box::new(merged),
+            Err(error) => failed(error),
+        }
+    }
+}
 
 impl View for NativeView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        match find(&self.0, key) {
+        match find(&self.overlay, key) {
             Some(known) => Ok(known),
-            None => Ok(self.1.find(key)?.flatten()),
+            None => Ok(self.set.find(key)?.flatten()),
         }
     }
 
     fn scan<'a>(&'a self, from: &[u8], to: &[u8]) -> RowIter<'a> {
-        scan(&self.0, &self.1, from, to)
+        self.rows(from, to)
     }
 
     fn merged(&self, from: &[u8], to: &[u8]) -> Option<Result<MergeIterator, EngineError>> {
-        Some(merged(&self.0, &self.1, from, to))
+        Some(self.iterator(from, to))
     }
 }
 
 impl Engine for Native {
     fn view(&self) -> Box<dyn View> {
-        let (overlay, set) = self.moment();
-        Box::new(NativeView(overlay, set))
+        Box::new(self.moment())
     }
 
     fn write(&self, batch: EngineBatch) -> Result<(), EngineError> {
@@ -308,11 +369,11 @@ impl Engine for Native {
     }
 
     fn applied(&self) -> Option<Bytes> {
-        self.0.overlay.read().applied.clone()
+        self.0.recent.read().overlay.applied.clone()
     }
 
     fn digest(&self) -> u128 {
-        self.0.overlay.read().digest
+        self.0.recent.read().overlay.digest
     }
 
     fn overlay_bytes(&self) -> usize {

@@ -114,6 +114,17 @@ impl Node {
         }
     }
 
+    fn first_after(&self, key: &[u8]) -> Option<&MemtableRow> {
+        if self.is_leaf() {
+            return self
+                .rows
+                .get(self.find(key).map_or_else(|at| at, |at| at + 1));
+        }
+        self.children[self.child_of(key)..]
+            .iter()
+            .find_map(|child| child.first_after(key))
+    }
+
     fn rebuild_heads(&mut self) {
         self.skip = match (self.rows.first(), self.rows.last()) {
             (Some(first), Some(last)) => shared_prefix(first.key(), last.key()),
@@ -212,6 +223,11 @@ impl Tree {
             node = &node.children[node.child_of(key)];
         }
         node.find(key).ok().map(|at| &node.rows[at])
+    }
+
+    /// The first row whose key is greater than `key`.
+    pub(super) fn first_after(&self, key: &[u8]) -> Option<&MemtableRow> {
+        self.root.first_after(key)
     }
 
     /// Inserts a row. Returns the row or tombstone that it replaces, if any.
@@ -466,6 +482,9 @@ mod tests {
                 prop_assert_eq!(rows(tree, b""), expected);
                 let later: Vec<_> = model.range(from.clone()..).map(|(k, v)| (k.clone(), v.clone())).collect();
                 prop_assert_eq!(rows(tree, &from), later);
+                for (key, next) in model.keys().zip(model.keys().skip(1)) {
+                    prop_assert_eq!(tree.first_after(key).unwrap().key(), &next[..]);
+                }
                 for (key, value) in model {
                     prop_assert_eq!(tree.get(key).unwrap().value(), value.as_deref());
                 }

@@ -3,13 +3,14 @@
 //!
 //! `behavior`: what callers see. `faults`: crashes and damage. `databases`: databases that are
 //! stale, damaged or from another store at startup. (The simulated disk holds no databases, so in
-//! the other tests each open builds one from the SSTables.)
+//! the other tests each open builds one from the SSTables.) `tombstones`: scans of deleted ranges.
 
 #![allow(clippy::unwrap_used)]
 
 mod behavior;
 mod databases;
 mod faults;
+mod tombstones;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
