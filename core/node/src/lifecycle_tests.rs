@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use minikv_base::types::{
     Versioning,
 };
 use minikv_cluster::kv::Kv;
+use minikv_cluster::leader::lifecycle::Walker;
 use minikv_sim::{Latency, PowerCut, Scope, SimDisk, run};
 use minikv_state::cluster_version::ClusterVersion;
 
@@ -345,4 +347,39 @@ async fn entries_to_expire(version: ClusterVersion) -> u64 {
 fn expirations_share_entries_once_the_cluster_version_allows_it() {
     assert_eq!(run(1, entries_to_expire(ClusterVersion(9))), 4);
     assert_eq!(run(1, entries_to_expire(ClusterVersion(8))), 100);
+}
+
+#[test]
+fn empty_buckets_cost_one_row_a_day_and_nothing_in_other_rounds() {
+    run(1, async {
+        let (disk, mut options) = (super::sim_tests::disk(1), options());
+        options.lifecycle = None;
+        let node = Node::start(disk.env(), options).await.unwrap();
+        let (kv, walker) = (node.kv(), Walker::new(Arc::new(OneDay)));
+        for number in 0..10 {
+            with_rules(&kv, &format!("b{number}"), Versioning::Off).await;
+        }
+        let rows_read = || -> u64 {
+            let groups = node.router.groups.data().chain(node.router.directory());
+            groups
+                .map(|group| group.replica.rows_read.load(Ordering::Relaxed))
+                .sum()
+        };
+        for day in 1..=2 {
+            clock::sleep(Duration::from_millis(
+                DAY_MS - clock::wall_ms() % DAY_MS + 10,
+            ))
+            .await;
+            // A day's first round reads the 256 shards, and each bucket in three groups.
+            for most in [400, 9] {
+                let before = rows_read();
+                walker.round(&node.router).await.unwrap();
+                assert!(rows_read() - before <= most, "{}", rows_read() - before);
+                assert_eq!(walker.counts().walks, day * 20);
+            }
+        }
+        with_rules(&kv, "new", Versioning::Off).await;
+        walker.round(&node.router).await.unwrap();
+        assert_eq!(walker.counts().walks, 42);
+    });
 }

@@ -36,6 +36,11 @@ pub trait Rules: Send + Sync {
     /// of another.
     fn prefixes(&self) -> Vec<Bytes>;
 
+    /// False if no version can ever be due, which saves scanning them.
+    fn expires_versions(&self) -> bool {
+        true
+    }
+
     /// Whether a version must be deleted.
     fn due(&self, now_ms: u64, version: &StoredVersion<'_>) -> Option<Due>;
 

@@ -6,7 +6,7 @@
 //!                                                                                 └── pause <────┴─ one entry for up to 32
 //! ```
 //! Objects expire at the start of a day, so a bucket is walked once a day, and again if its state
-//! changes.
+//! changes. Other rounds read no buckets while group 0 is unchanged.
 //!
 //! Always true:
 //! * nothing is decided here: an entry names the version that the walk saw, and the state machine
@@ -27,16 +27,16 @@ use futures::future::join_all;
 use minikv_base::env::clock;
 use minikv_base::ids::{BucketId, GroupId, VShard};
 use minikv_base::types::lifecycle::{Lifecycle, LifecycleCounts, Rank, Rules, StoredVersion};
-use minikv_base::types::{Bucket, KvError, Refusal};
+use minikv_base::types::{KvError, Refusal};
 use minikv_proto::entry::{self as wire, expire::What};
 use minikv_state::apply_result::{ApplyResult, Done, TryAgain};
 use minikv_state::cluster_version::EXPIRE_BATCHES;
 use minikv_state::entry::{Body, crc64};
 use minikv_state::group_time::UntrustedPeriods;
-use minikv_state::keys::UploadName;
+use minikv_state::keys::{self, KeyRange, UploadName};
 use minikv_state::lifecycle::{MAX_EXPIRED, fits_batch};
 use minikv_state::read::{self, OwnedVshard};
-use minikv_storage::engine::unreadable;
+use minikv_storage::engine::{View, unreadable};
 use parking_lot::Mutex;
 
 use crate::group::Group;
@@ -65,7 +65,56 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Walker {
     lifecycle: Arc<dyn Lifecycle>,
     walked: Mutex<BTreeMap<(GroupId, BucketId), FinishedWalk>>,
+    last_round: Mutex<FinishedRound>,
     counts: Mutex<LifecycleCounts>,
+}
+
+#[derive(Default)]
+struct FinishedRound {
+    /// The applied index of group 0 before the buckets were read.
+    directory_index: Option<u64>,
+    /// The groups in which every bucket has been walked, and on which day.
+    days: BTreeMap<GroupId, u64>,
+}
+
+struct BucketWithRules {
+    id: BucketId,
+    epoch: u64,
+    rules: Arc<dyn Rules>,
+    prefixes: Vec<Bytes>,
+}
+
+/// The prefixes that a walk scans.
+#[derive(Default)]
+struct Scope<'a> {
+    versions: &'a [Bytes],
+    uploads: &'a [Bytes],
+}
+
+impl BucketWithRules {
+    fn walk_on(&self, day: u64) -> FinishedWalk {
+        FinishedWalk {
+            day,
+            epoch: self.epoch,
+        }
+    }
+
+    fn scope(&self, view: &dyn View) -> Result<Scope<'_>, KvError> {
+        let mut scope = Scope::default();
+        if self.prefixes.is_empty() {
+            return Ok(scope);
+        }
+        let usage = read::bucket_usage(view, self.id).map_err(unreadable)?;
+        if usage.versions + usage.markers + usage.reserved_versions > 0
+            && self.rules.expires_versions()
+        {
+            scope.versions = &self.prefixes;
+        }
+        if usage.uploads > 0 {
+            scope.uploads = &self.prefixes;
+        }
+        Ok(scope)
+    }
 }
 
 /// A finished walk of one bucket.
@@ -101,12 +150,11 @@ impl WalkOutcome {
 /// A walk of one bucket in one group.
 struct Walk<'a> {
     group: &'a Group,
-    bucket: &'a Bucket,
-    rules: &'a dyn Rules,
+    bucket: &'a BucketWithRules,
     now_ms: u64,
     /// Whether the cluster version allows `ExpireBatch`.
     may_batch: bool,
-    pace: Pace,
+    pace: &'a mut Pace,
 }
 
 impl Walker {
@@ -114,6 +162,7 @@ impl Walker {
         Walker {
             lifecycle,
             walked: Mutex::default(),
+            last_round: Mutex::default(),
             counts: Mutex::default(),
         }
     }
@@ -129,88 +178,169 @@ impl Walker {
 
     /// Walks through every bucket that was not walked today, in every group that this node leads.
     pub async fn round(&self, router: &Arc<Router>) -> Result<(), KvError> {
+        // Read before the buckets, so that a change in between causes another round.
+        let directory_index = directory_index(router).await;
+        if self.is_up_to_date(router, directory_index) {
+            return Ok(());
+        }
         let buckets = self.buckets(router).await?;
         self.walked
             .lock()
-            .retain(|(_, bucket), _| buckets.iter().any(|(known, _)| known.id == *bucket));
-        let mut first_error = None;
+            .retain(|(_, id), _| buckets.binary_search_by_key(id, |bucket| bucket.id).is_ok());
+        let mut finished = FinishedRound {
+            directory_index,
+            days: BTreeMap::new(),
+        };
+        let (mut pace, mut first_error) = (Pace::default(), None);
         for group in router.groups.data() {
-            for (bucket, rules) in &buckets {
-                let leads = group.leads();
-                if !leads || group.has_unreadable_rows() {
-                    break;
-                }
-                let Some(now_ms) = group.trusted_ms() else {
-                    break;
-                };
-                let walk = Walk {
-                    group: &group,
-                    bucket,
-                    rules: &**rules,
-                    now_ms,
-                    // `may_write` would raise the version of a single node, which prevents a rollback.
-                    may_batch: router.cluster_cache.version() >= EXPIRE_BATCHES,
-                    pace: Pace::default(),
-                };
-                if let Err(error) = self.visit(walk).await {
+            let Some(day) = self.today(&group) else {
+                continue;
+            };
+            for some in buckets.chunks(PAGE) {
+                if let Err(error) = self.visit(router, &group, some, &mut pace).await {
                     first_error.get_or_insert(error);
                 }
+            }
+            if buckets
+                .iter()
+                .all(|bucket| self.is_walked(&group, bucket, day))
+            {
+                finished.days.insert(group.id, day);
+            }
+        }
+        *self.last_round.lock() = finished;
+        first_error.map_or(Ok(()), Err)
+    }
+
+    /// Whether no bucket has changed since the last round, and that left nothing to do today.
+    fn is_up_to_date(&self, router: &Router, directory_index: Option<u64>) -> bool {
+        let last = self.last_round.lock();
+        let is_finished = |group: Arc<Group>| {
+            self.today(&group)
+                .is_none_or(|day| last.days.get(&group.id) == Some(&day))
+        };
+        directory_index.is_some()
+            && directory_index == last.directory_index
+            && router.groups.data().all(is_finished)
+    }
+
+    fn today(&self, group: &Group) -> Option<u64> {
+        Some(expiry_time_ms(group)? / (self.lifecycle.day().as_millis() as u64).max(1))
+    }
+
+    fn is_walked(&self, group: &Group, bucket: &BucketWithRules, day: u64) -> bool {
+        self.walked.lock().get(&(group.id, bucket.id)) == Some(&bucket.walk_on(day))
+    }
+
+    /// Walks those of `buckets` that were not walked today. All of them share one linearizable read,
+    /// which finds those that have nothing to scan.
+    async fn visit(
+        &self,
+        router: &Router,
+        group: &Group,
+        buckets: &[BucketWithRules],
+        pace: &mut Pace,
+    ) -> Result<(), KvError> {
+        let Some(day) = self.today(group) else {
+            return Ok(());
+        };
+        let due: Vec<_> = buckets
+            .iter()
+            .filter(|bucket| !self.is_walked(group, bucket, day))
+            .collect();
+        if due.is_empty() {
+            return Ok(());
+        }
+        let view = group.read().await?;
+        let started = clock::now();
+        let owned = read::vshards(&*view).map_err(unreadable)?;
+        let (mut occupied, mut first_error) = (Vec::new(), None);
+        for bucket in due {
+            match bucket.scope(&*view) {
+                Ok(Scope {
+                    versions: [],
+                    uploads: [],
+                }) => self.end_walk(group, bucket, day, WalkOutcome::Whole),
+                Ok(scope) => occupied.push((bucket, scope)),
+                Err(error) => _ = first_error.get_or_insert(error),
+            }
+        }
+        drop(view);
+        pace.worked(started.elapsed() + PAGE_COST);
+        pace.pause().await;
+        for (bucket, scope) in occupied {
+            let Some(now_ms) = expiry_time_ms(group) else {
+                break;
+            };
+            let walk = Walk {
+                group,
+                bucket,
+                now_ms,
+                // `may_write` would raise the version of a single node, which prevents a rollback.
+                may_batch: router.cluster_cache.version() >= EXPIRE_BATCHES,
+                pace,
+            };
+            match self.walk(walk, &owned, scope).await {
+                Ok(ended) => self.end_walk(group, bucket, day, ended),
+                Err(error) => _ = first_error.get_or_insert(error),
             }
         }
         first_error.map_or(Ok(()), Err)
     }
 
-    async fn visit(&self, walk: Walk<'_>) -> Result<(), KvError> {
-        let day_ms = (self.lifecycle.day().as_millis() as u64).max(1);
-        let this = FinishedWalk {
-            day: walk.now_ms / day_ms,
-            epoch: walk.bucket.epoch,
-        };
-        let at = (walk.group.id, walk.bucket.id);
-        if self.walked.lock().get(&at) == Some(&this) {
-            return Ok(());
-        }
-        let ended = self.walk(walk).await?;
+    fn end_walk(&self, group: &Group, bucket: &BucketWithRules, day: u64, ended: WalkOutcome) {
         if ended == WalkOutcome::Whole {
-            self.walked.lock().insert(at, this);
+            self.walked
+                .lock()
+                .insert((group.id, bucket.id), bucket.walk_on(day));
         }
         let mut counts = self.counts.lock();
         counts.walks += 1;
         counts.last_walk_ms = clock::wall_ms();
-        Ok(())
     }
 
-    /// The buckets with rules. They are read from group 0, which this node may not host.
-    async fn buckets(&self, router: &Router) -> Result<Vec<(Bucket, Arc<dyn Rules>)>, KvError> {
+    /// The buckets with rules, by ID. They are read from group 0, which this node may not host.
+    async fn buckets(&self, router: &Router) -> Result<Vec<BucketWithRules>, KvError> {
         let mut found = Vec::new();
         let mut trouble = Vec::new();
         for bucket in router.all_buckets().await? {
             match self.lifecycle.rules(&bucket) {
                 Ok(None) => {}
-                Ok(Some(rules)) => found.push((bucket, rules)),
+                Ok(Some(rules)) => found.push(BucketWithRules {
+                    id: bucket.id,
+                    epoch: bucket.epoch,
+                    prefixes: rules.prefixes(),
+                    rules,
+                }),
                 Err(what) => trouble.push(format!("bucket {}: {what}", bucket.name)),
             }
         }
         self.counts.lock().trouble = trouble;
+        found.sort_unstable_by_key(|bucket| bucket.id);
         Ok(found)
     }
 
-    async fn walk(&self, mut walk: Walk<'_>) -> Result<WalkOutcome, KvError> {
-        let view = walk.group.read().await?;
-        let owned = read::vshards(&*view).map_err(unreadable)?;
-        drop(view);
-        let prefixes = walk.rules.prefixes();
+    async fn walk(
+        &self,
+        mut walk: Walk<'_>,
+        owned: &[OwnedVshard],
+        scope: Scope<'_>,
+    ) -> Result<WalkOutcome, KvError> {
         let mut ended = WalkOutcome::Whole;
-        for owned in owned.into_iter().filter(|owned| !owned.frozen) {
-            for prefix in &prefixes {
+        for &owned in owned.iter().filter(|owned| !owned.frozen) {
+            for prefix in walk.occupied(owned.vshard, scope.versions, keys::currents)? {
                 ended = ended.and(self.versions(&mut walk, owned, prefix).await?);
-                if ended != WalkOutcome::Stale {
-                    ended = ended.and(self.uploads(&mut walk, owned, prefix).await?);
-                }
                 if ended == WalkOutcome::Stale {
                     return Ok(ended);
                 }
             }
+            for prefix in walk.occupied(owned.vshard, scope.uploads, keys::open_uploads)? {
+                ended = ended.and(self.uploads(&mut walk, owned, prefix).await?);
+                if ended == WalkOutcome::Stale {
+                    return Ok(ended);
+                }
+            }
+            walk.pace.pause().await;
         }
         Ok(ended)
     }
@@ -237,7 +367,7 @@ impl Walker {
                 PAGE,
                 &mut |seq, version| {
                     let aged = with_trusted_ages(*version, &periods, walk.now_ms);
-                    let Some(verdict) = walk.rules.due(walk.now_ms, &aged) else {
+                    let Some(verdict) = walk.bucket.rules.due(walk.now_ms, &aged) else {
                         return;
                     };
                     let what = match version.rank {
@@ -291,7 +421,7 @@ impl Walker {
             let page = page.map_err(unreadable)?;
             drop(view);
             let is_due = |(key, _, created_ms): &&(Bytes, UploadName, u64)| {
-                walk.rules.upload_is_due(
+                walk.bucket.rules.upload_is_due(
                     walk.now_ms,
                     key,
                     periods.age_from(*created_ms, walk.now_ms),
@@ -398,6 +528,22 @@ impl Walker {
     }
 }
 
+/// The applied index of group 0, if this node has a replica that is up to date.
+async fn directory_index(router: &Router) -> Option<u64> {
+    let directory = router.groups.find(GroupId::DIRECTORY)?;
+    // After an error the buckets are read, which tries other nodes and reports a failure.
+    directory.confirm_read().await.ok()?;
+    Some(directory.replica.applied())
+}
+
+/// The time by which objects expire, or `None` if this node must not expire any in the group.
+fn expiry_time_ms(group: &Group) -> Option<u64> {
+    if !group.leads() || group.has_unreadable_rows() {
+        return None;
+    }
+    group.trusted_ms()
+}
+
 fn count_removed(counts: &mut LifecycleCounts, expire: &wire::Expire) {
     match expire.what {
         Some(What::Newest(_)) => counts.objects += 1,
@@ -421,6 +567,21 @@ fn with_trusted_ages<'a>(
 }
 
 impl Walk<'_> {
+    /// The prefixes that have rows in a shard, as of the read that began the walk or later.
+    fn occupied<'p>(
+        &mut self,
+        vshard: VShard,
+        prefixes: &'p [Bytes],
+        rows: fn(VShard, BucketId, &[u8]) -> KeyRange,
+    ) -> Result<Vec<&'p Bytes>, KvError> {
+        let (started, view) = (clock::now(), self.group.replica.view());
+        let found = read::occupied_prefixes(&*view, prefixes, &|prefix| {
+            rows(vshard, self.bucket.id, prefix)
+        });
+        self.pace.worked(started.elapsed());
+        found.map_err(unreadable)
+    }
+
     /// A walk can take hours, and must not continue with a time that has since been corrected.
     fn has_valid_time(&self) -> bool {
         self.group

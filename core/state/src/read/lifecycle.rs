@@ -227,3 +227,26 @@ pub fn lifecycle_uploads(
     };
     super::rows(view, range, open).take(max).collect()
 }
+
+/// Those of `prefixes` whose ranges have rows. They must be sorted, and none a prefix of another.
+/// One seek passes any number of consecutive prefixes without rows.
+pub fn occupied_prefixes<'a>(
+    view: &dyn View,
+    mut prefixes: &'a [Bytes],
+    range_of: &dyn Fn(&[u8]) -> KeyRange,
+) -> Result<Vec<&'a Bytes>, EngineError> {
+    let mut occupied = Vec::new();
+    while let (Some(first), Some(last)) = (prefixes.first(), prefixes.last())
+        && let Some(row) = view.scan(&range_of(first).from, &range_of(last).to).next()
+    {
+        let (key, _) = row?;
+        let (passed, rest) = prefixes.split_at(
+            prefixes
+                .partition_point(|prefix| range_of(prefix).from <= key)
+                .max(1),
+        );
+        occupied.extend(passed.last().filter(|prefix| key < range_of(prefix).to));
+        prefixes = rest;
+    }
+    Ok(occupied)
+}

@@ -71,6 +71,11 @@ impl Rules for BucketRules {
         self.rules.prefixes().into_iter().map(bytes).collect()
     }
 
+    fn expires_versions(&self) -> bool {
+        let mut enabled = self.rules.rules.iter().filter(|rule| rule.enabled);
+        enabled.any(|rule| rule.expiration.is_some() || rule.noncurrent.is_some())
+    }
+
     fn due(&self, now_ms: u64, version: &StoredVersion<'_>) -> Option<Due> {
         let (key, day_ms) = (version.key, self.day_ms);
         if version.rank == Rank::LoneMarker {
