@@ -167,7 +167,7 @@ impl ApplyContext<'_> {
             .is_some_and(|version| version.seq == gone.seq);
         if was_newest {
             self.replace_timer(place, &mut current, 0)?;
-            current.version = self.newest_older(place)?;
+            current.version = self.newest_older(place, gone.seq)?;
             if let Some(uncovered) = &current.version {
                 self.ledger.delete(keys::older(
                     place.vshard,
@@ -200,9 +200,15 @@ impl ApplyContext<'_> {
         self.drop_version(place, gone)
     }
 
-    fn newest_older(&mut self, place: &WriteTarget) -> Result<Option<row::Version>, Stop> {
+    /// Starts at the newest version's sequence number, past the tombstones of all higher ones.
+    fn newest_older(
+        &mut self,
+        place: &WriteTarget,
+        newest_seq: u64,
+    ) -> Result<Option<row::Version>, Stop> {
         let range = keys::olders_of_key(place.vshard, place.bucket, &place.key);
-        match self.ledger.scan(&range, 1)?.pop() {
+        let first = keys::older(place.vshard, place.bucket, &place.key, newest_seq);
+        match self.ledger.scan_from(&range, &first, 1)?.pop() {
             Some((key, row)) => Ok(Some(decode(&key, row)?)),
             None => Ok(None),
         }

@@ -157,8 +157,19 @@ impl<'a> WriteSet<'a> {
         range: &KeyRange,
         limit: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
+        self.scan_from(range, &range.from, limit)
+    }
+
+    /// Like `scan`, if the caller knows that the range has no row before `first`. Counts the same
+    /// operations, because their number decides how much an entry does on every replica.
+    pub fn scan_from(
+        &mut self,
+        range: &KeyRange,
+        first: &[u8],
+        limit: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
         let mut found = Vec::new();
-        let mut stored = self.view.scan(&range.from, &range.to).peekable();
+        let mut stored = self.view.scan(first, &range.to).peekable();
         let mut touched = self
             .rows
             .range(RowKey::from(range.from.clone())..RowKey::from(range.to.clone()))

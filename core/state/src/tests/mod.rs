@@ -66,6 +66,8 @@ mod quota_shares;
 #[cfg(test)]
 mod replay;
 #[cfg(test)]
+mod scans;
+#[cfg(test)]
 mod sessions;
 #[cfg(test)]
 mod tags;
