@@ -76,7 +76,13 @@ impl Kv {
         extents: &[Extent],
     ) -> BoxStream<'static, Result<Bytes, ReadItemError>> {
         let drives = self.router().drives.clone();
-        let pieces = get::content(drives, group.clone(), extents.to_vec(), ReadSource::Cache);
+        let pieces = get::throttled_content(
+            drives,
+            group.clone(),
+            extents.to_vec(),
+            ReadSource::Cache,
+            self.is_throttled.clone(),
+        );
         let [
             Extent::Inline {
                 payload, wanted, ..
@@ -265,7 +271,15 @@ impl Kv {
     fn still_exists<'a>(&'a self, version: &'a Version) -> BoxFuture<'a, Result<bool, KvError>> {
         Box::pin(async move {
             let now = self.look_up_again(version).await?;
-            Ok(now.is_some_and(|now| now.content == version.content))
+            Ok(
+                now.is_some_and(|now| match (&now.content, &version.content) {
+                    // A ranged read lists only the parts that it needs.
+                    (Content::Upload { upload: now, .. }, Content::Upload { upload, .. }) => {
+                        now == upload
+                    }
+                    (now, content) => now == content,
+                }),
+            )
         })
     }
 

@@ -8,7 +8,7 @@ use minikv_model::object::get_plan::{GetPlan, ReadSelection};
 use minikv_model::object::record::ObjectRecord;
 use minikv_model::object::replica::is_replica;
 
-use crate::ops::authorize::{self, Actions, ResolvedBucket};
+use crate::ops::authorize::{self, Actions, AuthorizedBucket, ResolvedBucket};
 use crate::ops::encryption;
 use crate::ops::error::while_replaced;
 use crate::ops::lifecycle;
@@ -19,7 +19,7 @@ use crate::ops::{
     GetObject, OpContext, OpError, VersionError, VersionName, VersionReply, VersionResult,
     without_import,
 };
-use crate::store::{Bucket, Lock, Part, Revision, Version};
+use crate::store::{Bucket, Lock, MIN_INDEXED_PARTS, Part, PartSelector, Revision, Version};
 
 /// The object metadata in a GET or HEAD response.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,7 +111,7 @@ pub(super) fn permit_in<'a>(
 pub(super) struct FoundObject {
     pub version: Version,
     pub head: ObjectHead,
-    /// Loaded only if a part was requested.
+    /// If a part was requested: that part, or all of them.
     pub parts: Vec<Part>,
 }
 
@@ -136,11 +136,13 @@ pub(super) async fn find(
     let resumes = |condition: &IfRange| condition.holds(&tag, version.modified_ms);
     let is_resumed = request.if_range.as_ref().is_none_or(resumes);
 
-    let parts = match request.part {
-        Some(_) if version.parts > 0 => parts_of(bucket, &version).await?,
-        _ => Vec::new(),
-    };
-    let mut sizes = Vec::with_capacity(parts.len());
+    let (mut sizes, mut parts) = (Vec::new(), Vec::new());
+    if let Some(number) = request.part.filter(|_| version.parts > 0) {
+        let offset;
+        (offset, parts) = Box::pin(parts_around(bucket, &version, number)).await?;
+        // To the plan, all earlier parts are one, with a number that cannot be requested.
+        sizes.push((0, offset));
+    }
     let mut asked_part = None;
     for part in &parts {
         let record = part_record(part.number, &part.meta)?;
@@ -191,6 +193,26 @@ pub(super) async fn find(
         head,
         parts,
     })
+}
+
+/// The offset and rows of consecutive parts that include the one with this number, if it exists.
+async fn parts_around(
+    bucket: &AuthorizedBucket<'_>,
+    version: &Version,
+    number: u32,
+) -> Result<(u64, Vec<Part>), OpError> {
+    if version.parts < MIN_INDEXED_PARTS {
+        return Ok((0, parts_of(bucket, version).await?));
+    }
+    let window = bucket
+        .store()
+        .part_window(version, PartSelector::Number(number))
+        .await;
+    let key = String::from_utf8_lossy(&version.key);
+    match window.map_err(|error| OpError::reading(error, &bucket.name, &key))? {
+        Some(window) => Ok((window.offset, parts_of(bucket, &window.version).await?)),
+        None => Ok((0, Vec::new())),
+    }
 }
 
 fn check(

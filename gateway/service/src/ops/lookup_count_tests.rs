@@ -337,6 +337,73 @@ async fn upload_calls_look_up_each_item_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_the_first_ranged_read_looks_up_all_parts() {
+    use minikv_model::object::get_plan::RequestedRange;
+
+    use crate::store::{NewContent, NewPart, NewVersion};
+
+    let world = World::start().await;
+    let (ctx, who, kv) = (&world.ctx, &world.who, world.node.kv());
+    // The core accepts parts of any size.
+    let bucket = kv.bucket("locked").await.unwrap().unwrap();
+    let upload = kv.create_upload(&bucket, KEY.into(), Default::default(), Lock::default());
+    let upload = upload.await.unwrap().id;
+    let numbers: Vec<u32> = (1..30).filter(|number| number % 3 > 0).collect();
+    let mut whole = Vec::new();
+    for &number in &numbers {
+        let bytes = vec![number as u8; number as usize];
+        whole.extend_from_slice(&bytes);
+        let part = NewPart {
+            etag: "part".into(),
+            size: number.into(),
+            ..NewPart::default()
+        };
+        let content = NewContent::Inline(bytes.into());
+        kv.put_part(&bucket, KEY.into(), upload, number, part, content)
+            .await
+            .unwrap();
+    }
+    let new = NewVersion {
+        etag: "whole".into(),
+        size: whole.len() as u64,
+        ..NewVersion::default()
+    };
+    let counter = numbers.len() as u64;
+    kv.complete_upload(
+        &bucket,
+        KEY.into(),
+        upload,
+        counter,
+        &numbers,
+        new,
+        Conditions::default(),
+    )
+    .await
+    .unwrap();
+
+    for (first, expected) in (0..).zip(whole.windows(20)) {
+        let range = Some(RequestedRange::FromTo(first, first + 19));
+        let reply = get_object(
+            ctx,
+            who,
+            GetObject {
+                range,
+                ..get(KEY, None)
+            },
+        )
+        .await
+        .unwrap();
+        assert_eq!(reply.content.collect().await.unwrap(), expected);
+    }
+    assert_eq!(ctx.take_lookups().parts, 1);
+    let reply = get_object(ctx, who, get(KEY, Some(5))).await.unwrap();
+    assert_eq!((reply.head.plan.range, reply.head.parts), (7..12, Some(20)));
+    assert_eq!(reply.content.collect().await.unwrap(), vec![5; 5]);
+    assert!(get_object(ctx, who, get(KEY, Some(6))).await.is_err());
+    world.node.shutdown(Duration::from_secs(5)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bucket_calls_look_up_the_bucket_once() {
     let world = World::start().await;
     let (ctx, who) = (&world.ctx, &world.who);

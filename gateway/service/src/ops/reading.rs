@@ -11,14 +11,20 @@ use minikv_model::object::record::{ObjectRecord, PartRecord};
 
 use crate::ops::authorize::AuthorizedBucket;
 use crate::ops::{OpContext, OpError, encryption};
-use crate::store::{ContentBytes, KvError, Part, Stage, Unpacked, Unsealed, Version};
+use crate::store::{
+    ContentBytes, GatewayStore, KvError, MIN_INDEXED_PARTS, Part, PartSelector, Stage, Unpacked,
+    Unsealed, Version,
+};
+
+/// A read of up to this length needs no shared buffers.
+const SHORT_READ: u64 = 1 << 20;
 
 /// A version whose bytes are read.
 pub(super) struct Readable<'a> {
     pub bucket: &'a AuthorizedBucket<'a>,
     pub version: &'a Version,
     pub record: &'a ObjectRecord,
-    /// The version's parts. Empty if they have not been looked up yet.
+    /// The parts that have been looked up: none, all, or exactly those that are read.
     pub parts: &'a [Part],
     /// The client's key, already validated, if the version needs one.
     pub customer_key: Option<&'a CustomerKey>,
@@ -31,17 +37,72 @@ impl Readable<'_> {
         ctx: &'a OpContext,
         range: Range<u64>,
     ) -> BoxFuture<'a, Result<ContentBytes, OpError>> {
+        if self.needs_part_index(&range) {
+            return Box::pin(self.read_window(ctx, range));
+        }
+        self.read_parts(ctx, range)
+    }
+
+    fn is_plain(&self) -> bool {
+        self.record.encryption.is_none() && self.record.compression.is_none()
+    }
+
+    /// Without the index, a plain read scans the parts up to its range. An encrypted or compressed
+    /// read scans all parts.
+    fn needs_part_index(&self, range: &Range<u64>) -> bool {
+        let ends_early = || range.end < self.record.size(self.version.new.size);
+        self.version.parts >= MIN_INDEXED_PARTS
+            && (range.start > 0 || (!self.is_plain() && ends_early()))
+    }
+
+    /// Reads from only the parts that hold `range`.
+    async fn read_window(
+        &self,
+        ctx: &OpContext,
+        range: Range<u64>,
+    ) -> Result<ContentBytes, OpError> {
+        let selector = PartSelector::Bytes(range.clone());
+        let window = self
+            .bucket
+            .store()
+            .part_window(self.version, selector)
+            .await;
+        let Some(window) = window.map_err(|error| self.failed(error))? else {
+            return self.read_parts(ctx, range).await;
+        };
+        let readable = Readable {
+            version: &window.version,
+            ..*self
+        };
+        readable
+            .read_parts(ctx, range.start - window.offset..range.end - window.offset)
+            .await
+    }
+
+    fn read_parts<'a>(
+        &'a self,
+        ctx: &'a OpContext,
+        range: Range<u64>,
+    ) -> BoxFuture<'a, Result<ContentBytes, OpError>> {
         Box::pin(async move {
-            if self.record.encryption.is_none() && self.record.compression.is_none() {
-                let content = self.bucket.store().fetch(self.version, range).await;
+            let is_long = range.end - range.start > SHORT_READ;
+            let own_store = is_long.then(|| Box::new(self.bucket.download_store(ctx)));
+            let store = own_store.as_deref().unwrap_or(self.bucket.store());
+            if self.is_plain() {
+                let content = store.fetch(self.version, range).await;
                 return content.map_err(|error| self.failed(error));
             }
             // Boxed, so that the future for reading plain objects stays small.
-            Box::pin(self.decode(ctx, range)).await
+            Box::pin(self.decode(ctx, store, range)).await
         })
     }
 
-    async fn decode(&self, ctx: &OpContext, range: Range<u64>) -> Result<ContentBytes, OpError> {
+    async fn decode(
+        &self,
+        ctx: &OpContext,
+        store: &GatewayStore,
+        range: Range<u64>,
+    ) -> Result<ContentBytes, OpError> {
         let (version, record) = (self.version, self.record);
         let data_key = match &record.encryption {
             None => None,
@@ -62,7 +123,7 @@ impl Readable<'_> {
         let packed = || stretches.iter().map(PartLayout::packed).collect();
         let key = String::from_utf8_lossy(&version.key).into_owned();
 
-        let stored = self.bucket.store().stored(version);
+        let stored = store.stored(version);
         let content = match (data_key, record.compression) {
             (None, _) => Unpacked::new(stored, packed(), key).read(range).await,
             (Some(data_key), None) => {
@@ -83,13 +144,12 @@ impl Readable<'_> {
             return Ok(vec![PartLayout::of_object(record, version.new.size)]);
         }
         let looked_up;
-        let parts = match self.parts.is_empty() {
-            true => {
-                let parts = self.bucket.store().version_parts(version).await;
-                looked_up = parts.map_err(|error| self.failed(error))?;
-                &looked_up
-            }
-            false => self.parts,
+        let parts = if self.parts.len() == version.parts as usize {
+            self.parts
+        } else {
+            let parts = self.bucket.store().version_parts(version).await;
+            looked_up = parts.map_err(|error| self.failed(error))?;
+            &looked_up
         };
         let stretch = |part: &Part| {
             let stretch = PartLayout::of_part(part, record.encryption.is_some());

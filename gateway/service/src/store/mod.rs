@@ -15,8 +15,10 @@ pub mod lifecycle;
 mod lookup;
 mod md5;
 mod md5_stream;
+mod part_index;
 pub mod payload;
 mod scan;
+mod sleepers;
 mod staging;
 mod unpack;
 
@@ -33,6 +35,7 @@ pub(crate) use lookup::Lookups;
 use minikv_base::env::host;
 pub use minikv_base::ids::{BucketId, TenantId, UploadId, VersionId};
 use minikv_base::types::preserved::Preserved;
+use minikv_cluster::chunk::get::ThrottleCheck;
 use minikv_cluster::kv::Kv;
 pub use minikv_cluster::kv::{
     AccountId, Bucket, BucketLock, ChangeCause, ChangeFilter, ChangeKind, ChangesError, Check,
@@ -43,6 +46,7 @@ pub use minikv_cluster::kv::{
     TransactWrite, Upload, UploadsItem, UploadsRequest, Usage, Version, VersionSelector,
     Versioning, WriteBatch, Written,
 };
+pub(crate) use part_index::{MIN_INDEXED_PARTS, PartSelector};
 pub use scan::{Scanned, ScannedUploads, UploadPartList};
 pub use unpack::Unpacked;
 
@@ -53,6 +57,7 @@ pub struct GatewayStore {
     hashers: Arc<md5::Hashers>,
     /// Shared by all followers of the change feed.
     tail: Arc<feed::Tail>,
+    part_indexes: Arc<part_index::PartIndexes>,
     #[cfg(test)]
     lookups: Arc<parking_lot::Mutex<lookup::Lookups>>,
 }
@@ -63,6 +68,7 @@ impl GatewayStore {
             tail: Arc::new(feed::Tail::new(kv.clone())),
             kv,
             hashers: Arc::new(md5::Hashers::new(host::cores())),
+            part_indexes: Arc::default(),
             #[cfg(test)]
             lookups: Arc::default(),
         }
@@ -87,6 +93,13 @@ impl GatewayStore {
     pub(crate) fn preserving(&self, preserved: &Preserved) -> GatewayStore {
         GatewayStore {
             kv: self.kv.clone().preserving(preserved.clone()),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn with_throttle_check(&self, check: ThrottleCheck) -> GatewayStore {
+        GatewayStore {
+            kv: self.kv.clone().with_throttle_check(check),
             ..self.clone()
         }
     }
