@@ -119,8 +119,34 @@ step_unequal_drives() { MINIKV_UNEQUAL_SEEDS=0..300 simulation_tests --ignored d
 step accidents-overload full 30 simulator
 step_accidents_overload() { accident_tests --full overload:; }
 
+step accidents-rates full 15 simulator
+step_accidents_rates() { accident_tests --full rates:; }
+
+step accidents-limits full 30 simulator
+step_accidents_limits() {
+  accident_tests --full --jobs 2 limits:
+  bench/overload.sh "$release/minikv" --only node --memory 128
+  bench/overload.sh "$release/minikv" --only node --memory 256 --drives 6
+  bench/overload.sh "$release/minikv" --only gateway --memory 256 --drives 2
+}
+
 step accidents-growth full 30 simulator
 step_accidents_growth() { accident_tests --full --jobs 3 growth:; }
+
+step accidents-scans full 30 simulator
+step_accidents_scans() { accident_tests --full --jobs 1 scans:; }
+
+step accidents-pages full 30 simulator
+step_accidents_pages() { accident_tests --full --jobs 1 pages: idle:; }
+
+step accidents-queues full 30 simulator
+step_accidents_queues() { accident_tests --full --jobs 1 queues: backups:; }
+
+step accidents-tables full 30 simulator
+step_accidents_tables() { accident_tests --full --jobs 1 tables:; }
+
+step operation-costs full 30 simulator
+step_operation_costs() { PYTHONPATH=compat-tests with_clients python bench/operations.py "$release/minikv"; }
 
 step operator-properties full 30 simulator
 step_operator_properties() { for nodes in 1 2 3; do operator_test --nodes "$nodes" --properties 1 2 3; done; }

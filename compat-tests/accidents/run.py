@@ -17,7 +17,7 @@ from .lab import Lab, Unsupported, isolate
 from .objects import in_parallel
 
 # Those with the longest tests come first.
-TOPICS = ["growth", "restores", "clocks", "healing", "garbage", "space", "drives", "mirror", "direct", "snapshots", "links", "strays", "overload"]
+TOPICS = ["growth", "scans", "pages", "idle", "queues", "backups", "restores", "clocks", "healing", "garbage", "space", "drives", "mirror", "direct", "snapshots", "links", "strays", "tables", "limits", "overload", "rates"]
 EXIT_SKIPPED = 77
 
 
