@@ -41,6 +41,38 @@ async fn count(kv: &Kv, bucket: &Bucket, delimiter: &'static str) -> (usize, boo
     (page.items.len(), page.truncated)
 }
 
+#[test]
+fn large_metadata_shortens_pages_without_losing_keys() {
+    run(3, async {
+        let nodes = Nodes::five_with_three_replicas(2, |_| {}).await;
+        let kv = nodes.node(1).kv();
+        let bucket = make_bucket(&kv, "b").await;
+        for number in 0..150 {
+            let new = NewVersion {
+                meta: vec![b'm'; 16_000].into(),
+                ..new(1, "etag")
+            };
+            let (key, value) = (format!("{number:03}").into(), Bytes::from_static(b"x"));
+            let results = kv.put_small(&bucket, &[SmallPut { key, new, value }]).await;
+            assert!(matches!(results[..], [Some(Ok(_))]));
+        }
+        for versions in [false, true] {
+            let mut request = ListRequest {
+                max: 1000,
+                versions,
+                ..ListRequest::default()
+            };
+            let first = kv.list_bounded(&bucket, request.clone()).await.unwrap();
+            request.after = first.resume.unwrap().after;
+            let second = kv.list_bounded(&bucket, request).await.unwrap();
+            assert_eq!(
+                (first.items.len(), second.items.len(), second.truncated),
+                (132, 18, false)
+            );
+        }
+    });
+}
+
 fn has_index(node: &Node) -> bool {
     let mut groups = node.router.groups.data();
     groups.all(|group| key_index::is_complete(&*group.replica.view()).unwrap())

@@ -30,6 +30,8 @@ use crate::write_set::{damaged, decode};
 /// The maximum number of rows that one page reads, counting each seek as a row. At the limit, the page
 /// ends and says where to continue.
 pub(super) const MAX_ROWS_PER_PAGE: u32 = 20_000;
+/// A group's page ends with the line at which its keys, metadata and tags exceed this.
+pub(super) const MAX_BYTES_PER_PAGE: usize = 256 << 10;
 /// Keys that a source may skip before it reports its progress.
 pub(super) const MAX_KEYS_PASSED: u32 = 32;
 
@@ -59,6 +61,11 @@ pub(super) fn page_size(max: u32) -> usize {
     max.clamp(1, 1000) as usize
 }
 
+pub(super) fn line_bytes(line: &Line) -> usize {
+    let version = line.version.as_ref();
+    line.key.len() + version.map_or(0, |version| version.meta.len() + version.tags.len())
+}
+
 pub(super) fn prefix_line(prefix: Bytes) -> Line {
     Line {
         key: prefix,
@@ -84,6 +91,8 @@ pub(super) fn visible_row(
 /// The items of one shard, in key order.
 pub(super) trait ListSource {
     type Item;
+    /// What counts toward `MAX_BYTES_PER_PAGE`.
+    fn bytes(item: &Self::Item) -> usize;
     /// Returns the next step, and adds the number of rows read to `rows_read`.
     fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Self::Item>, Stopped>;
     /// Seeks past all keys that start with `prefix`.
@@ -143,7 +152,7 @@ pub(super) fn merge<S: ListSource>(
         truncated: false,
         passed: None,
     };
-    let mut rows_read = 0;
+    let (mut rows_read, mut bytes) = (0, 0);
     let mut heads: Heads = BinaryHeap::with_capacity(sources.len());
     let mut items: Vec<Option<S::Item>> = sources.iter().map(|_| None).collect();
     for at in 0..sources.len() {
@@ -161,7 +170,7 @@ pub(super) fn merge<S: ListSource>(
             continue;
         };
         let is_spent = rows_read > MAX_ROWS_PER_PAGE && !page.lines.is_empty();
-        if page.lines.len() == max || is_spent {
+        if page.lines.len() == max || is_spent || bytes > MAX_BYTES_PER_PAGE {
             page.truncated = true;
             return Ok(page);
         }
@@ -180,6 +189,7 @@ pub(super) fn merge<S: ListSource>(
             }
             continue;
         }
+        bytes += S::bytes(&item);
         page.lines.push(ListLine::Item(item));
         pull(sources, at, &mut items, &mut heads, &mut rows_read)?;
     }

@@ -13,7 +13,10 @@ use minikv_storage::engine::skip_scan::SkipScan;
 
 use super::key_index::KeyState;
 use super::keys::{self, KeyRange};
-use super::list::{MAX_ROWS_PER_PAGE, RollUp, Stopped, page_size, prefix_line, visible_row};
+use super::list::{
+    MAX_BYTES_PER_PAGE, MAX_ROWS_PER_PAGE, RollUp, Stopped, line_bytes, page_size, prefix_line,
+    visible_row,
+};
 use super::read::Decisions;
 use super::write_set::{damaged, decode};
 
@@ -33,7 +36,7 @@ impl IndexListing<'_> {
             return Ok(page);
         }
         let mut rows = SkipScan::new(self.view, &from, &to);
-        let (mut rows_read, mut skip_to) = (0, Vec::new());
+        let (mut rows_read, mut bytes, mut skip_to) = (0, 0, Vec::new());
         while let Some(found) = rows.next() {
             let (row_key, row) = found?;
             let state = KeyState::from_row(&row_key, &row)?;
@@ -58,7 +61,11 @@ impl IndexListing<'_> {
                 }
                 None => self.add_versions(&key, below_seq, max + 1, &mut page.lines)?,
             }
-            if page.lines.len() > max {
+            bytes += page.lines[lines_before..]
+                .iter()
+                .map(line_bytes)
+                .sum::<usize>();
+            if page.lines.len() > max || bytes > MAX_BYTES_PER_PAGE {
                 page.lines.truncate(max);
                 page.truncated = true;
                 break;
@@ -96,7 +103,7 @@ impl IndexListing<'_> {
         Ok(!lines.is_empty())
     }
 
-    /// Adds the key's listed versions, newest first, until there are `max` lines.
+    /// Adds the key's listed versions, newest first, until there are `max` lines or they fill a page.
     fn add_versions(
         &self,
         key: &Bytes,
@@ -129,14 +136,17 @@ impl IndexListing<'_> {
         if let Some(seq) = below_seq {
             range.from = keys::just_after(&keys::older(vshard, bucket, key, seq));
         }
+        let mut bytes = 0;
         for found in self.view.scan(&range.from, &range.to) {
-            if lines.len() >= max {
+            if lines.len() >= max || bytes > MAX_BYTES_PER_PAGE {
                 break;
             }
             let (row_key, row) = found?;
             let version: row::Version = decode(&row_key, row)?;
             if Some(version.seq) != seen.replaced_seq {
-                lines.push(line(version, lines.len()));
+                let line = line(version, lines.len());
+                bytes += line_bytes(&line);
+                lines.push(line);
             }
         }
         Ok(())

@@ -6,13 +6,15 @@
 //! * Nothing past the end of a group's page is listed, unless that was the group's last page. The
 //!   group's next page could hold items that sort earlier.
 //! * A prefix that several groups roll up is listed once.
-//! * A truncated page is followed by an item, except as described at `MAX_ROUNDS_WHEN_FULL`.
+//! * A truncated page is followed by an item, except as described at `MAX_ROUNDS_WHEN_FULL` and
+//!   `PageLimits`.
 
 use std::collections::VecDeque;
 
 use minikv_base::ids::VShard;
 use minikv_base::types::{ListItem, ListPage, ListPoint};
 
+use super::list::MAX_ROWS_PER_PAGE;
 use super::list_page::point_after;
 
 /// How many times the groups are queried to check whether an item follows a full page. Each query
@@ -20,7 +22,31 @@ use super::list_page::point_after;
 /// truncated even though no further item was found.
 const MAX_ROUNDS_WHEN_FULL: u32 = 8;
 
+/// What ends a page before it has the requested number of items.
+#[derive(Clone, Copy, Debug)]
+pub struct PageLimits {
+    /// Of keys, metadata and tags.
+    pub bytes: usize,
+    /// Rows that are not listed, such as delete markers. A page that ends for this reason may be empty.
+    pub skipped_rows: u64,
+}
+
+impl PageLimits {
+    pub const NONE: PageLimits = PageLimits {
+        bytes: usize::MAX,
+        skipped_rows: u64::MAX,
+    };
+    /// A thousand of the longest keys fit. Some clients mistake an empty page for the last one, so those
+    /// must be rare.
+    pub const CLIENT: PageLimits = PageLimits {
+        bytes: 2 << 20,
+        skipped_rows: 1_000_000,
+    };
+}
+
 pub struct Merge {
+    /// What remains of the limits.
+    left: PageLimits,
     max: usize,
     versions: bool,
     groups: Vec<GroupPages>,
@@ -49,12 +75,17 @@ impl Merge {
             resume: Some(from.clone()),
         };
         Merge {
+            left: PageLimits::NONE,
             max: max.max(1),
             versions,
             groups: (0..groups).map(begin).collect(),
             items: Vec::new(),
             rounds_when_full: 0,
         }
+    }
+
+    pub fn within(self, left: PageLimits) -> Merge {
+        Merge { left, ..self }
     }
 
     /// Items on the page so far.
@@ -67,6 +98,12 @@ impl Merge {
         let pages = &mut self.groups[group];
         pages.items.extend(page.items);
         pages.resume = if page.truncated { page.resume } else { None };
+        if pages.resume.as_ref().is_some_and(|at| at.after_hidden) {
+            self.left.skipped_rows = self
+                .left
+                .skipped_rows
+                .saturating_sub(MAX_ROWS_PER_PAGE.into());
+        }
     }
 
     /// Merges as far as the pages allow.
@@ -93,11 +130,18 @@ impl Merge {
                 })
                 .collect();
             let smallest = smallest.map(|(_, at)| at);
-            let is_full = self.items.len() == self.max;
+            let is_full = self.items.len() == self.max || self.left.bytes == 0;
             if is_full && smallest.is_some() {
                 return MergeStep::Page(self.page(true));
             }
             if !asks.is_empty() {
+                if self.left.skipped_rows == 0 {
+                    let mut page = self.page(true);
+                    // Only an empty page resumes at a hidden key, which may be within a listed prefix.
+                    let passed = asks.into_iter().map(|(_, point)| point);
+                    page.resume = page.resume.or(passed.min_by(|a, b| a.after.cmp(&b.after)));
+                    return MergeStep::Page(page);
+                }
                 if is_full {
                     if self.rounds_when_full == MAX_ROUNDS_WHEN_FULL {
                         return MergeStep::Page(self.page(true));
@@ -109,7 +153,10 @@ impl Merge {
             let Some(at) = smallest else {
                 return MergeStep::Page(self.page(false));
             };
-            self.items.extend(self.groups[at].items.pop_front());
+            if let Some(item) = self.groups[at].items.pop_front() {
+                self.left.bytes = self.left.bytes.saturating_sub(item_bytes(&item));
+                self.items.push(item);
+            }
         }
     }
 
@@ -135,6 +182,13 @@ impl Merge {
             truncated,
             resume,
         }
+    }
+}
+
+fn item_bytes(item: &ListItem) -> usize {
+    match item {
+        ListItem::Version(one) => one.key.len() + one.new.meta.len() + one.new.tags.len(),
+        ListItem::Prefix(prefix) => prefix.len(),
     }
 }
 

@@ -80,6 +80,10 @@ impl<'a> Uploads<'a> {
 impl ListSource for Uploads<'_> {
     type Item = Upload;
 
+    fn bytes(upload: &Upload) -> usize {
+        upload.key.len() + upload.meta.len()
+    }
+
     fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Upload>, Stopped> {
         let Some(found) = self.rows.next() else {
             return Ok(ListStep::End);

@@ -10,7 +10,7 @@ use minikv_storage::engine::{EngineError, View};
 
 use super::keys::{self, KeyRange};
 use super::list::{
-    ListLine, ListSource, ListStep, MAX_KEYS_PASSED, RollUp, Stopped, merge, page_size,
+    ListLine, ListSource, ListStep, MAX_KEYS_PASSED, RollUp, Stopped, line_bytes, merge, page_size,
     prefix_line, visible_row,
 };
 use super::list_page::GroupListing;
@@ -219,6 +219,10 @@ fn past_key(vshard: VShard, bucket: BucketId, key: &[u8]) -> (Bytes, Bytes) {
 
 impl ListSource for Versions<'_> {
     type Item = Line;
+
+    fn bytes(line: &Line) -> usize {
+        line_bytes(line)
+    }
 
     fn next(&mut self, rows_read: &mut u32) -> Result<ListStep<Line>, Stopped> {
         let mut passed = 0;

@@ -235,7 +235,9 @@ export async function listObjects(bucket, { prefix, after, folders = true, limit
   }
   // S3 returns objects and folders separately. Show folders first.
   entries.sort((one, other) => Number(other.folder) - Number(one.folder));
-  return { entries, next: text(found, "NextContinuationToken") || undefined };
+  const next = text(found, "NextContinuationToken") || undefined;
+  // A page among very many delete markers is empty without being the last.
+  return next && text(found, "KeyCount") === "0" ? listObjects(bucket, { prefix, after: next, folders, limit, signal }) : { entries, next };
 }
 
 /**

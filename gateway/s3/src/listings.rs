@@ -192,7 +192,7 @@ pub async fn list_objects_v2(
         max: input.max_keys,
         with_details: wants_details(call),
     };
-    let page = ops::list_objects(ctx, &call.caller, request).await?;
+    let page = ops::list_objects_v2(ctx, &call.caller, request).await?;
     let with_owner = input.fetch_owner.unwrap_or(false);
 
     let mut document = page_document(&page, with_owner);

@@ -11,7 +11,7 @@ use minikv_base::types::{
     Bucket, KvError, ListPage, ListPoint, ListRequest, UploadsItem, UploadsPage, UploadsRequest,
 };
 use minikv_state::cluster_version::KEY_INDEX;
-use minikv_state::list_merge::{Merge, MergeStep, covers_all};
+use minikv_state::list_merge::{Merge, MergeStep, PageLimits, covers_all};
 use minikv_state::list_page::GroupListing;
 use minikv_state::list_uploads;
 use minikv_state::read::{self, Decisions, Lookup};
@@ -37,6 +37,25 @@ const MAX_ROLLED_UP_REMOTE: usize = 32;
 impl Kv {
     /// One page of a bucket's keys or versions, in key order (versions of a key newest first).
     pub async fn list(&self, bucket: &Bucket, request: ListRequest) -> Result<ListPage, KvError> {
+        self.list_within(bucket, request, PageLimits::NONE).await
+    }
+
+    /// Like `list`, but bounded in bytes and rows, so a truncated page may be short or empty.
+    #[doc(hidden)]
+    pub async fn list_bounded(
+        &self,
+        bucket: &Bucket,
+        request: ListRequest,
+    ) -> Result<ListPage, KvError> {
+        self.list_within(bucket, request, PageLimits::CLIENT).await
+    }
+
+    async fn list_within(
+        &self,
+        bucket: &Bucket,
+        request: ListRequest,
+        limits: PageLimits,
+    ) -> Result<ListPage, KvError> {
         self.inner.store.repair_budget.note_request();
         let pressure = self.router().directory()?.pressure.clone();
         let _turn = pressure.listings.begin_listing().await?;
@@ -45,7 +64,9 @@ impl Kv {
             let mapped = groups.iter().map(|group| map.of_group(group.id).collect());
             let mapped: Vec<Vec<VShard>> = mapped.collect();
             if covers_all(&mapped)
-                && let Some(page) = self.list_once(&groups, &mapped, bucket, &request).await?
+                && let Some(page) = self
+                    .list_once(&groups, &mapped, bucket, &request, limits)
+                    .await?
             {
                 return Ok(page);
             }
@@ -63,6 +84,7 @@ impl Kv {
         mapped: &'a [Vec<VShard>],
         bucket: &'a Bucket,
         request: &'a ListRequest,
+        limits: PageLimits,
     ) -> BoxFuture<'a, Result<Option<ListPage>, KvError>> {
         Box::pin(async move {
             let max = request.max.clamp(1, 1000) as usize;
@@ -71,7 +93,7 @@ impl Kv {
                 after_version: request.after_version,
                 after_hidden: request.after_hidden,
             };
-            let mut merge = Merge::new(groups.len(), from, max, request.versions);
+            let mut merge = Merge::new(groups.len(), from, max, request.versions).within(limits);
             let is_slow_to_seek =
                 !request.delimiter.is_empty() && self.cluster_version() < KEY_INDEX;
             let deviations = if groups.iter().all(|group| group.others().is_none()) {

@@ -7,7 +7,7 @@ use minikv_base::ids::{BucketId, VShard};
 use minikv_base::types::{ListItem, ListPoint, ListRequest, Versioning};
 
 use super::world::*;
-use crate::list_merge::{Merge, MergeStep, covers_all};
+use crate::list_merge::{Merge, MergeStep, PageLimits, covers_all};
 use crate::list_versions;
 use crate::read::{Decisions, Lookup};
 
@@ -277,6 +277,39 @@ fn pages_of_several_groups_make_one_page() {
             }
         }
     }
+}
+
+#[test]
+fn page_among_endless_delete_markers_ends_where_the_slowest_group_is() {
+    let hidden = |number: usize| ListPoint {
+        after: format!("{number:03}").into(),
+        after_version: None,
+        after_hidden: true,
+    };
+    let mut merge = Merge::new(2, hidden(0), 1000, false).within(PageLimits::CLIENT);
+    for round in 1..=25 {
+        assert!(matches!(merge.step(), MergeStep::Ask(asks) if asks.len() == 2));
+        for group in 0..2 {
+            let resume = Some(hidden(round * (2 - group)));
+            merge.feed(
+                group,
+                minikv_base::types::ListPage {
+                    items: Vec::new(),
+                    truncated: true,
+                    resume,
+                },
+            );
+        }
+    }
+    let MergeStep::Page(page) = merge.step() else {
+        panic!("the page does not end")
+    };
+    assert!(
+        page.truncated
+            && page
+                .resume
+                .is_some_and(|at| at.after_hidden && at.after == "025")
+    );
 }
 
 fn merged_page(

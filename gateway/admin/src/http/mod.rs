@@ -35,6 +35,7 @@ pub mod groups;
 pub mod health;
 pub mod identity;
 mod into_route;
+mod list_memory;
 pub mod maintenance;
 pub mod metrics;
 pub mod openapi;
@@ -86,6 +87,7 @@ pub fn router(state: Arc<HttpState>, demo: Option<Demo>) -> Router {
     let signed = signed
         .fallback(async || refusal(StatusCode::NOT_FOUND, "NotFound", "no such path"))
         .method_not_allowed_fallback(other_methods)
+        .layer(from_fn_with_state(state.clone(), list_memory::limit))
         .layer(from_fn_with_state(state.clone(), gateways::left_to_nodes))
         .layer(from_fn_with_state(state.clone(), audit_target::resolve))
         .layer(from_fn_with_state(state.clone(), access::signed))

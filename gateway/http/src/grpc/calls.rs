@@ -9,6 +9,7 @@ use minikv_proto::kv::{
 };
 use minikv_service::kv::{self, KeyName, KvCallError, KvErrorKind};
 use minikv_service::ops;
+use minikv_service::tenancy::request_memory::MemoryNeed;
 
 use super::Call;
 use super::message::{checks, headers, outcome, replaces, revision, ttl, writes};
@@ -42,6 +43,13 @@ pub async fn get(call: Call, asked: GetRequest) -> Done<GetResponse> {
                 );
                 let refused = KvCallError::new(KvErrorKind::TooLarge, what);
                 return Err(refused.fix(format!("GET /kv/v1/{name} over HTTP")).into());
+            }
+            // The read itself has reserved the memory for a shorter value.
+            if size > ops::MAX_VALUE_BYTES {
+                MemoryNeed::values(size)
+                    .reserve()
+                    .await
+                    .map_err(KvCallError::from)?;
             }
             (found.head.clone(), found.collect(&name).await?)
         }

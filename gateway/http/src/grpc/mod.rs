@@ -18,6 +18,7 @@ mod calls;
 mod field_limit;
 mod health;
 mod message;
+mod message_memory;
 mod status;
 mod watch;
 
@@ -268,6 +269,7 @@ async fn received<M: Message + Default + 'static>(
         let what = "compressed messages are not supported; disable compression in the client";
         return Err(KvErrorResponse::new(status, "NotImplemented", what));
     }
+    let (body, memory) = message_memory::admit(parts.uri.path(), body, most).await?;
     let mut messages =
         Streaming::<M>::new_request(FieldLimitDecoder::default(), body, None, Some(most));
     let unread = |status: Status| match status.code() {
@@ -282,6 +284,7 @@ async fn received<M: Message + Default + 'static>(
     };
     let message = messages.message().await.map_err(unread)?;
     let another = messages.message().await.map_err(unread)?;
+    memory.reserve().await.map_err(KvCallError::from)?;
     match (message, another) {
         (Some(message), None) => Ok(message),
         _ => Err(KvErrorResponse::invalid(

@@ -22,6 +22,7 @@ pub mod call_record;
 mod caller;
 pub mod default_bucket;
 pub mod handlers;
+mod page;
 mod request;
 mod response;
 pub mod schema_rules;
@@ -257,12 +258,10 @@ pub async fn range(State(state): State<Arc<HttpState>>, request: Request) -> Res
             limit: asked.number("limit")?,
             with_values: asked.flag("values")?,
         };
-        let page = kv::range(call.ops(), &call.asker.caller, range).await?;
-        json(&Items {
-            items: page.items.into_iter().map(Item::of).collect(),
-            next: page.next,
-            watch: page.watch,
-        })
+        let kv::Page { items, next, watch } =
+            kv::range(call.ops(), &call.asker.caller, range).await?;
+        let items = items.into_iter().map(Item::of).collect();
+        Ok(page::respond(Items { items, next, watch }))
     })
     .await
 }
@@ -308,11 +307,14 @@ pub async fn several(State(state): State<Arc<HttpState>>, request: Request) -> R
             }
         };
         let items = items.into_iter().zip(keys);
-        json(&Several {
-            items: items
-                .map(|(item, key)| item.map_or_else(|| Item::absent(key), Item::of))
-                .collect(),
-        })
+        let items = items.map(|(item, key)| item.map_or_else(|| Item::absent(key), Item::of));
+        // Without tokens, this has the form of `Several`.
+        let page = Items {
+            items: items.collect(),
+            next: None,
+            watch: None,
+        };
+        Ok(page::respond(page))
     })
     .await
 }

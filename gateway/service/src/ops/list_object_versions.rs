@@ -15,6 +15,7 @@ use crate::ops::version::listed_record_of;
 use crate::ops::{OpContext, OpError, VersionName, authorize};
 use crate::store::{ListItem, ListRequest, VersionId, VersionSelector, Versioning};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::MemoryNeed;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ListVersions {
@@ -93,6 +94,7 @@ pub async fn list_versions_with_imports(
     )
     .await?;
     let page = page_size("max-keys", request.max)?;
+    MemoryNeed::listing(page.lines.into()).reserve().await?;
     let mut reply = VersionsReply {
         max: page.asked,
         owner: bucket.owner.clone(),
@@ -129,7 +131,7 @@ pub async fn list_versions_with_imports(
     };
     let scanned = bucket
         .store()
-        .scan(&bucket, scan)
+        .scan_bounded(&bucket, scan)
         .await
         .map_err(|error| OpError::kv(error, &bucket.name, ""))?;
     let (mut last, mut imports) = (None, Vec::with_capacity(scanned.items.len()));

@@ -12,6 +12,7 @@ use crate::ops::version::listed_record_of;
 use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{ListItem, ListRequest};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::MemoryNeed;
 
 /// Where a page starts.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -90,27 +91,57 @@ pub(super) fn page_size(name: &'static str, asked: Option<i32>) -> Result<PageSi
     PageSize::new(asked).ok_or_else(negative)
 }
 
+/// A truncated page is never empty, so its last name can serve as the marker.
 pub async fn list_objects(
     ctx: &OpContext,
     caller: &Caller,
     request: ListObjects,
 ) -> Result<ObjectsReply, OpError> {
+    list(ctx, caller, request, false).await
+}
+
+/// A truncated page may be empty. Only its token tells where to continue.
+pub async fn list_objects_v2(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: ListObjects,
+) -> Result<ObjectsReply, OpError> {
+    list(ctx, caller, request, true).await
+}
+
+async fn list(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: ListObjects,
+    may_be_empty: bool,
+) -> Result<ObjectsReply, OpError> {
     let bucket = authorize::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
     let page = page_size("max-keys", request.max)?;
+    MemoryNeed::listing(page.lines.into()).reserve().await?;
     let listing = ListingScope {
         purpose: "objects",
         bucket: bucket.id.0,
         prefix: &request.prefix,
         delimiter: &request.delimiter,
     };
-    let after = match request.start {
-        Start::Beginning => Bytes::new(),
-        Start::After(name) => name.into(),
-        Start::Token(token) => ctx
-            .tokens()
-            .open(listing, &token)
-            .ok_or(OpError::Token)?
-            .into(),
+    // Older versions must reject the token of a hidden key, because they would skip its whole prefix.
+    let hidden = ListingScope {
+        purpose: "objects-after-hidden",
+        ..listing
+    };
+    let (after, after_hidden) = match request.start {
+        Start::Beginning => (Bytes::new(), false),
+        Start::After(name) => (name.into(), false),
+        Start::Token(token) => match ctx.tokens().open(listing, &token) {
+            Some(after) => (after.into(), false),
+            None => (
+                ctx.tokens()
+                    .open(hidden, &token)
+                    .ok_or(OpError::Token)?
+                    .into(),
+                true,
+            ),
+        },
     };
     let mut reply = ObjectsReply {
         max: page.asked,
@@ -128,12 +159,17 @@ pub async fn list_objects(
         prefix: request.prefix.clone().into(),
         delimiter: request.delimiter.clone().into(),
         after,
+        after_hidden,
         max: page.lines,
         ..ListRequest::default()
     };
-    let scanned = bucket
-        .store()
-        .scan(&bucket, scan)
+    let store = bucket.store();
+    let scanned = if may_be_empty {
+        store.scan_once(&bucket, scan)
+    } else {
+        store.scan_bounded(&bucket, scan)
+    };
+    let scanned = scanned
         .await
         .map_err(|error| OpError::kv(error, &bucket.name, ""))?;
     reply.objects.reserve(scanned.items.len());
@@ -158,7 +194,8 @@ pub async fn list_objects(
     }
     if let Some(next) = scanned.next {
         reply.truncated = true;
-        reply.next_token = Some(ctx.tokens().seal(listing, &next.after));
+        let scope = if next.after_hidden { hidden } else { listing };
+        reply.next_token = Some(ctx.tokens().seal(scope, &next.after));
         reply.next_marker = Some(text(&next.after));
     }
     Ok(reply)

@@ -25,6 +25,8 @@ mod default_bucket;
 mod delete_bucket;
 mod delete_object;
 mod delete_objects;
+#[cfg(test)]
+mod dispatch_tests;
 mod drain;
 mod encryption;
 mod error;
@@ -50,6 +52,7 @@ mod notification;
 mod object_acl;
 mod object_lock;
 mod object_retention;
+mod pacing;
 mod plain_values;
 pub mod point_in_time;
 mod prepare_import;
@@ -122,7 +125,9 @@ pub use list_multipart_uploads::{ListUploads, UploadLine, UploadsReply, list_mul
 pub use list_object_versions::{
     ListVersions, VersionLine, VersionsReply, list_object_versions, list_versions_with_imports,
 };
-pub use list_objects::{ListObjects, ObjectLine, ObjectsReply, Start, list_objects};
+pub use list_objects::{
+    ListObjects, ObjectLine, ObjectsReply, Start, list_objects, list_objects_v2,
+};
 pub use list_parts::{ListParts, PartLine, PartsReply, list_parts};
 use minikv_model::auth::access_key::KeyStore;
 use minikv_model::auth::principal::Principal;
@@ -135,13 +140,17 @@ pub use object_lock::{get_object_lock_configuration, put_object_lock_configurati
 pub use object_retention::{
     get_object_legal_hold, get_object_retention, put_object_legal_hold, put_object_retention,
 };
+pub use pacing::public_owner;
 use parking_lot::RwLock;
 pub(crate) use plain_values::{PlainPut, PlainValues};
 pub use prepare_import::prepare_import;
 pub use public_access::{explain_public_access, public_access, public_buckets};
 pub use put_object::{PutObject, PutReply, put_object, put_object_with};
 pub use put_object_tagging::put_object_tagging;
-pub use quotas::{Quota, QuotaSubject, put_quota, usage, usage_of_tenants};
+pub use quotas::{
+    Quota, QuotaSubject, find_account, get_quota, put_quota, tenant_ids, usage, usage_of_tenant,
+    usage_of_tenants,
+};
 pub use range::{MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, RangeStart, range_objects};
 pub use rate_limits::{change_rate_limits, follow_rate_limits, rate_limits};
 pub use renew_object::{RenewObject, renew_object};
@@ -163,6 +172,8 @@ use crate::federation::Federation;
 use crate::outbound::Outbound;
 use crate::store::{Credentials, GatewayStore};
 use crate::tenancy::identity::{Identities, SharedRing};
+use crate::tenancy::memory_pool::Reservation;
+use crate::tenancy::page_memory::PageMemory;
 use crate::tenancy::rates::{RateLimits, Rates};
 
 /// The region reported in responses if none is configured.
@@ -191,6 +202,7 @@ struct Inner {
     logs: access_logs::AccessLogs,
     outbound: Outbound,
     replications: replication::Replications,
+    pages: PageMemory,
 }
 
 impl OpContext {
@@ -219,12 +231,23 @@ impl OpContext {
                 logs: access_logs::AccessLogs::default(),
                 outbound,
                 replications: replication::Replications::default(),
+                pages: PageMemory::default(),
             }),
             region: DEFAULT_REGION.into(),
             needs_region: false,
             rates: Arc::new(Rates::new(RateLimits::default())),
             default_ownership: Ownership::BucketOwnerEnforced,
         }
+    }
+
+    /// Waits for the memory to build a page of the admin API.
+    #[doc(hidden)]
+    pub async fn reserve_page(
+        &self,
+        caller: &Principal,
+        bytes: u64,
+    ) -> Result<Reservation, OpError> {
+        Ok(self.inner.pages.reserve(caller.tenant, bytes).await?)
     }
 
     pub fn with_default_ownership(mut self, ownership: Ownership) -> OpContext {

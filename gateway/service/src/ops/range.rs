@@ -24,6 +24,7 @@ use crate::ops::watch_objects::token_now;
 use crate::ops::{GetObject, OpContext, OpError, WatchToken, get_object};
 use crate::store::{ListItem, ListRequest, Revision, Version};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::MemoryNeed;
 
 /// Larger values are omitted from a page. Use a GET to stream them.
 pub const MAX_VALUE_BYTES: u64 = 1 << 20;
@@ -98,16 +99,23 @@ pub async fn range_objects(
         RangeStart::At(_) => token_now(&bucket).await.ok(),
         RangeStart::Token(_) => None,
     };
+    MemoryNeed::listing(request.max as u64).reserve().await?;
     let scan = ListRequest {
         prefix: request.prefix.clone().into(),
         after: after.into(),
         max: request.max.clamp(1, MAX_PAGE),
         ..ListRequest::default()
     };
-    let scanned = bucket.store().scan(&bucket, scan).await;
+    let scanned = bucket.store().scan_once(&bucket, scan).await;
     let scanned = scanned.map_err(|error| OpError::kv(error, &bucket.name, ""))?;
 
     let mut next = scanned.next.map(|next| next.after);
+    next.take_if(|after| {
+        request
+            .end
+            .as_ref()
+            .is_some_and(|end| **after >= *end.as_bytes())
+    });
     let mut versions: Vec<Version> = Vec::with_capacity(scanned.items.len());
     for item in scanned.items {
         let ListItem::Version(version) = item else {
@@ -119,6 +127,17 @@ pub async fn range_objects(
             break;
         }
         versions.push(*version);
+    }
+    if request.with_values {
+        let mut len = 0;
+        for version in &versions {
+            len += record_of(&bucket, version)?
+                .size(version.new.size)
+                .min(MAX_VALUE_BYTES);
+        }
+        MemoryNeed::values(len.min(MAX_PAGE_BYTES + MAX_VALUE_BYTES))
+            .reserve()
+            .await?;
     }
     let mut reply = RangeReply {
         watch,

@@ -29,10 +29,15 @@ use crate::store::{
     VersionSelector,
 };
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::memory_pool::Reservation;
 
 /// How often an idle watch reports its position.
 const TOKEN_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The size of a page while watchers that do not read hold all memory for larger ones.
+const SMALL_PAGE_BYTES: usize = 16 << 10;
+/// The approximate size of an event with its token, but without its key and metadata.
+const EVENT_BYTES: usize = 512;
 
 /// Marks a response that streams until the client disconnects. It holds no admission slot and
 /// counts as complete when it starts.
@@ -121,6 +126,9 @@ pub struct ObjectWatch {
     follower: Follower,
     /// The changes that were available when the watch started.
     first: Option<Vec<Followed>>,
+    /// For the last page, until the connection is ready for another.
+    memory: Option<Reservation>,
+    _watcher: Reservation,
 }
 
 /// Starts a watch. Fails if changes after the token are no longer retained.
@@ -130,6 +138,7 @@ pub async fn watch_objects(
     request: WatchObjects,
 ) -> Result<ObjectWatch, OpError> {
     let bucket = authorize::open(ctx, caller, Action::ListBucket, &request.bucket, None).await?;
+    let watcher = ctx.inner.pages.admit_watcher(caller.tenant)?;
     let after = match request.after {
         None => token_now(&bucket).await?,
         Some(token) if token.bucket == bucket.id => token,
@@ -147,6 +156,8 @@ pub async fn watch_objects(
         first: Some(first.map_err(|error| of_feed(error, &request.bucket))?),
         asked: request.bucket,
         follower,
+        memory: None,
+        _watcher: watcher,
     })
 }
 
@@ -162,15 +173,20 @@ impl ObjectWatch {
     /// due. `None` means that the watch has ended; to continue, start a new one with the last
     /// token.
     pub async fn next(&mut self, ctx: &OpContext) -> Result<Option<Changes>, OpError> {
-        let followed = match self.first.take() {
+        self.memory = None;
+        let mut followed = match self.first.take() {
             Some(first) => first,
             None => match clock::timeout(TOKEN_INTERVAL, self.follower.next()).await {
-                Err(_) => Vec::new(),
+                Err(_) => {
+                    self.follower.skip_unwanted();
+                    Vec::new()
+                }
                 Ok(Ok(Some(followed))) => followed,
                 Ok(Ok(None)) => return Ok(None),
                 Ok(Err(error)) => return Err(of_feed(error, &self.asked)),
             },
         };
+        self.fit_into_memory(ctx, &mut followed);
         let ends = self.caller.principal().ends_ms();
         if ends.is_some_and(|ends| ends <= ctx.now_ms()) {
             return Ok(None);
@@ -196,6 +212,26 @@ impl ObjectWatch {
             changes,
             token: self.token(self.follower.token().clone()),
         }))
+    }
+
+    /// Reserves memory for a large page. If there is none, most of its changes are read again later.
+    fn fit_into_memory(&mut self, ctx: &OpContext, page: &mut Vec<Followed>) {
+        let (mut bytes, mut small) = (0, 0);
+        for Followed { change, .. } in page.iter() {
+            small += usize::from(bytes < SMALL_PAGE_BYTES);
+            bytes += EVENT_BYTES + change.key.len() + change.meta.len();
+        }
+        if small == page.len() {
+            return;
+        }
+        self.memory = ctx
+            .inner
+            .pages
+            .try_reserve_for_watch(self.caller.tenant, bytes as u64);
+        if self.memory.is_none() {
+            page.truncate(small);
+            self.follower.rewind(page[small - 1].token.clone());
+        }
     }
 
     fn token(&self, after: FeedToken) -> WatchToken {

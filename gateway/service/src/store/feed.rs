@@ -1,7 +1,7 @@
 //! Follows the change feed. All followers that have caught up share one reader.
 //!
 //! ```text
-//!   feed of all groups ──> tail: one reader ──> each page to all caught-up followers ──> bucket, prefix
+//!   feed of all groups ──> tail: one reader ──> wakes the followers that want a change ──> pages
 //!          └─────────────> a follower that is behind reads the feed itself
 //! ```
 //! A thousand followers would otherwise read the same rows a thousand times after each write.
@@ -10,22 +10,23 @@
 //! * a follower gets every change after its token, and the changes to each key in order;
 //! * it joins the tail only after it has seen everything the tail has broadcast, and leaves the
 //!   tail if it misses a page;
+//! * a follower that has seen every page sleeps, and costs nothing until it wants a change;
 //! * without followers nothing is read.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use minikv_base::env::{clock, task};
+use minikv_base::env::{clock, memory, task};
 use minikv_cluster::kv::{
     ChangeFilter, ChangeNotifier, ChangesError, ChangesPage, FeedToken, KeyChange, Kv,
 };
 use parking_lot::Mutex;
-use tokio::sync::broadcast;
+use tokio::sync::broadcast::error::TryRecvError;
+use tokio::sync::{broadcast, oneshot};
 
 use super::GatewayStore;
+use super::sleepers::{SleeperKey, Sleepers};
 
-/// Changes read per page.
-const PAGE: usize = 1_000;
 /// The maximum number of pages by which a follower can lag behind the tail.
 const MAX_BEHIND: usize = 32;
 /// How often the tail checks whether it still has followers.
@@ -33,9 +34,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The pause before a follower that could not join the tail reads again.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(5);
-/// The tail's pause between pages, per follower. It limits all followers together to a small
-/// fraction of a core, whatever the write rate.
+/// The tail's pause between pages, per awake follower. It limits all followers together to a
+/// small fraction of a core, whatever the write rate.
 const PAUSE_PER_FOLLOWER: Duration = Duration::from_micros(50);
+
+/// Changes read per page. The tail keeps up to `MAX_BEHIND` pages, and a change can have 9 KiB.
+fn page_size() -> usize {
+    (memory::budget() / (2 << 20)).clamp(64, 1_000) as usize
+}
 
 /// Reads new changes once for all followers.
 pub(super) struct Tail {
@@ -47,6 +53,7 @@ struct State {
     /// Everything before this token has been broadcast.
     at: FeedToken,
     pages: broadcast::Sender<Arc<ChangesPage>>,
+    sleepers: Sleepers<oneshot::Sender<Wakeup>>,
     is_running: bool,
     /// No more followers are accepted.
     has_ended: bool,
@@ -54,11 +61,35 @@ struct State {
 
 type Pages = broadcast::Receiver<Arc<ChangesPage>>;
 
+/// The position before which a sleeper wanted nothing, and the pages from there on.
+type Wakeup = (FeedToken, Pages);
+
+impl State {
+    fn wake(&self, sleeper: oneshot::Sender<Wakeup>) {
+        // This cannot fail, because a follower removes its sleeper before it drops the receiver.
+        _ = sleeper.send((self.at.clone(), self.pages.subscribe()));
+    }
+}
+
+/// A follower's place among the sleepers.
+struct Sleep {
+    tail: Arc<Tail>,
+    key: SleeperKey,
+    wakeup: oneshot::Receiver<Wakeup>,
+}
+
+impl Drop for Sleep {
+    fn drop(&mut self) {
+        self.tail.state.lock().sleepers.by_key.remove(&self.key);
+    }
+}
+
 impl Tail {
     pub fn new(kv: Kv) -> Tail {
         let state = State {
             at: FeedToken::default(),
             pages: broadcast::Sender::new(MAX_BEHIND),
+            sleepers: Sleepers::new(),
             is_running: false,
             has_ended: false,
         };
@@ -87,6 +118,9 @@ impl Tail {
 
     /// Detaches the followers. Any that remain read the feed themselves and discover the cause.
     fn cut(state: &mut State) {
+        for sleeper in std::mem::take(&mut state.sleepers.by_key).into_values() {
+            state.wake(sleeper);
+        }
         state.pages = broadcast::Sender::new(MAX_BEHIND);
         state.is_running = false;
     }
@@ -95,7 +129,8 @@ impl Tail {
     /// tail.
     fn next(&self) -> Option<FeedToken> {
         let mut state = self.state.lock();
-        if state.pages.receiver_count() == 0 || state.has_ended {
+        let is_unused = state.pages.receiver_count() == 0 && state.sleepers.by_key.is_empty();
+        if is_unused || state.has_ended {
             Tail::cut(&mut state);
             return None;
         }
@@ -107,6 +142,11 @@ impl Tail {
         let mut state = self.state.lock();
         if page.next == state.at {
             return Duration::ZERO;
+        }
+        for change in &page.changes {
+            for sleeper in state.sleepers.take_matching(change.bucket, &change.key) {
+                state.wake(sleeper);
+            }
         }
         state.at = page.next.clone();
         let followers = state.pages.send(Arc::new(page)).unwrap_or_default();
@@ -120,7 +160,7 @@ async fn run(tail: Weak<Tail>, mut news: ChangeNotifier) {
     {
         let page = reader
             .kv
-            .changes(&from, &ChangeFilter::default(), PAGE)
+            .changes(&from, &ChangeFilter::default(), page_size())
             .await;
         let (pause, more) = match page {
             Ok(page) => {
@@ -156,8 +196,9 @@ pub struct Follower {
     tail: Arc<Tail>,
     filter: ChangeFilter,
     after: FeedToken,
-    /// `None` if the follower is behind and reads the feed itself.
+    /// `None` if the follower sleeps, or is behind and reads the feed itself.
     pages: Option<Pages>,
+    sleep: Option<Sleep>,
 }
 
 impl GatewayStore {
@@ -167,6 +208,7 @@ impl GatewayStore {
             filter,
             after,
             pages: None,
+            sleep: None,
         }
     }
 
@@ -184,9 +226,47 @@ impl Follower {
         &self.after
     }
 
+    /// Moves the token past the unwanted changes that were made while the follower slept.
+    pub(crate) fn skip_unwanted(&mut self) {
+        let Some(sleep) = &self.sleep else { return };
+        let state = self.tail.state.lock();
+        if state.sleepers.by_key.contains_key(&sleep.key) {
+            self.after = self.after.later(&state.at);
+        }
+    }
+
+    /// Takes the tail's next page. Otherwise the follower falls asleep, or leaves the tail if it has
+    /// missed a page.
+    fn next_page(&mut self) -> Option<Arc<ChangesPage>> {
+        // Under this lock, no page is broadcast before the follower is among the sleepers.
+        let mut state = self.tail.state.lock();
+        match self.pages.as_mut()?.try_recv() {
+            Ok(page) => return Some(page),
+            Err(TryRecvError::Empty) => {
+                let (sleeper, wakeup) = oneshot::channel();
+                let (tail, key) = (
+                    self.tail.clone(),
+                    state.sleepers.insert(&self.filter, sleeper),
+                );
+                drop(state);
+                self.sleep = Some(Sleep { tail, key, wakeup });
+            }
+            Err(TryRecvError::Closed | TryRecvError::Lagged(_)) => {}
+        }
+        self.pages = None;
+        None
+    }
+
+    /// Returns the changes after this token again.
+    pub(crate) fn rewind(&mut self, after: FeedToken) {
+        (self.after, self.pages) = (after, None);
+    }
+
     /// Reads the changes that are available now. There may be more.
     pub async fn read(&mut self) -> Result<Vec<Followed>, ChangesError> {
-        let page = self.tail.kv.changes(&self.after, &self.filter, PAGE);
+        self.skip_unwanted();
+        self.sleep = None;
+        let page = self.tail.kv.changes(&self.after, &self.filter, page_size());
         let page = page.await?;
         self.pages = match page.more {
             true => None,
@@ -197,14 +277,18 @@ impl Follower {
 
     /// Waits for changes. Returns `None` at shutdown. Cancellation safe.
     pub async fn next(&mut self) -> Result<Option<Vec<Followed>>, ChangesError> {
+        self.skip_unwanted();
         while !self.tail.has_ended() {
-            let (followed, pause) = match &mut self.pages {
-                Some(pages) => match pages.recv().await {
-                    Ok(page) => (self.take(&page), Duration::ZERO),
-                    Err(_) => {
-                        self.pages = None;
-                        continue;
-                    }
+            if let Some(sleep) = &mut self.sleep {
+                if let Ok((at, pages)) = (&mut sleep.wakeup).await {
+                    (self.after, self.pages) = (self.after.later(&at), Some(pages));
+                }
+                self.sleep = None;
+            }
+            let (followed, pause) = match self.pages {
+                Some(_) => match self.next_page() {
+                    Some(page) => (self.take(&page), Duration::ZERO),
+                    None => continue,
                 },
                 None => match self.read().await {
                     Ok(followed) if self.pages.is_none() => (followed, CATCH_UP_PAUSE),

@@ -1,7 +1,7 @@
 //! Assembles pages into a listing.
 //!
 //! The core limits the work per page, so a page may be short or even empty without being the last.
-//! Always true: a listing returned from here is either full or the last one.
+//! Always true: a page from `scan_bounded` is empty only if it is the last one.
 
 use futures::future::BoxFuture;
 use minikv_cluster::kv::{
@@ -36,30 +36,53 @@ pub struct UploadPartList {
 }
 
 impl GatewayStore {
-    /// Up to `request.max` entries, 1 to 1000.
+    /// Up to `request.max` entries, 1 to 1000. The page is either full or the last one, whatever its size.
     pub fn scan<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        request: ListRequest,
+    ) -> BoxFuture<'a, Result<Scanned, KvError>> {
+        Box::pin(async move {
+            let page = self.kv().list(bucket, request).await?;
+            Ok(Scanned {
+                items: page.items,
+                next: page.resume,
+            })
+        })
+    }
+
+    /// Like `scan`, but bounded in bytes. Only `next` tells whether more follow.
+    pub(crate) fn scan_bounded<'a>(
         &'a self,
         bucket: &'a Bucket,
         mut request: ListRequest,
     ) -> BoxFuture<'a, Result<Scanned, KvError>> {
         Box::pin(async move {
-            let max = request.max as usize;
-            let mut scanned = Scanned::default();
             loop {
-                let page = self.kv().list(bucket, request.clone()).await?;
-                scanned.items.extend(page.items);
-                match page.resume {
-                    Some(next) if scanned.items.len() < max => {
-                        request.max = (max - scanned.items.len()) as u32;
+                let scanned = self.scan_once(bucket, request.clone()).await?;
+                match scanned.next {
+                    Some(next) if scanned.items.is_empty() => {
                         (request.after, request.after_version) = (next.after, next.after_version);
                         request.after_hidden = next.after_hidden;
                     }
-                    next => {
-                        scanned.next = next;
-                        return Ok(scanned);
-                    }
+                    _ => return Ok(scanned),
                 }
             }
+        })
+    }
+
+    /// Bounded in rows too, for callers that can continue after an empty page.
+    pub(crate) fn scan_once<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        request: ListRequest,
+    ) -> BoxFuture<'a, Result<Scanned, KvError>> {
+        Box::pin(async move {
+            let page = self.kv().list_bounded(bucket, request).await?;
+            Ok(Scanned {
+                items: page.items,
+                next: page.resume,
+            })
         })
     }
 

@@ -3,9 +3,13 @@
 
 pub mod admission;
 pub mod audit;
+pub mod bandwidth;
 pub mod bucket;
 pub mod history;
 pub mod identity;
+pub mod memory_pool;
+pub mod page_memory;
 pub mod rates;
+pub mod request_memory;
 mod shares;
 pub mod tenant;

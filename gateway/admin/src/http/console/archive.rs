@@ -12,6 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
@@ -22,6 +23,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{BoxError, Extension};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future, stream};
+use minikv_base::env::clock;
+use minikv_base::env::memory;
 use minikv_cluster::kv::ContentStream;
 use minikv_model::auth::caller::{CallParams, Caller};
 use minikv_model::auth::canonical;
@@ -41,7 +44,9 @@ const MAX_SELECTED: usize = 1_000;
 /// A ZIP file ends with an index of all entries, which is held in memory until then.
 const MAX_OBJECTS: usize = 100_000;
 const MAX_KEY_BYTES: usize = 16 << 20;
-const MAX_DOWNLOADS: usize = 8;
+const MAX_DOWNLOADS: u64 = 8;
+/// The largest index takes about an eighth of this.
+const MEMORY_PER_DOWNLOAD: u64 = 256 << 20;
 const MAX_DOWNLOADS_PER_USER: usize = 2;
 const CONCURRENT_CHECKS: usize = 32;
 
@@ -50,14 +55,15 @@ static DOWNLOADS: Mutex<Vec<Weak<str>>> = Mutex::new(Vec::new());
 
 /// The download counts as running until the result is dropped.
 fn admit(user: &str) -> Result<Arc<str>, OpError> {
+    let most = (memory::budget() / MEMORY_PER_DOWNLOAD).clamp(1, MAX_DOWNLOADS) as usize;
     let mut running = DOWNLOADS.lock();
     running.retain(|download| download.strong_count() > 0);
     let own = running
         .iter()
         .filter(|download| download.upgrade().as_deref() == Some(user));
-    if own.count() >= MAX_DOWNLOADS_PER_USER || running.len() >= MAX_DOWNLOADS {
+    if own.count() >= MAX_DOWNLOADS_PER_USER || running.len() >= most {
         return Err(OpError::SlowDown(format!(
-            "at most {MAX_DOWNLOADS_PER_USER} ZIP downloads per user and {MAX_DOWNLOADS} per server can run at a time"
+            "at most {MAX_DOWNLOADS_PER_USER} ZIP downloads per user and {most} per server can run at a time"
         )));
     }
     let permit = Arc::from(user);
@@ -234,6 +240,7 @@ impl Archive {
             Ok(first) => stream::iter(first.map(Ok::<Bytes, String>)),
             Err(error) => return unreadable(&self.current, &error),
         };
+        let bandwidth = self.ctx.rates().bandwidth(&self.caller, self.caller.tenant);
         let rest = stream::try_unfold(self, |mut archive| async move {
             let next = archive.next_bytes().await;
             match next {
@@ -250,7 +257,8 @@ impl Archive {
             (CACHE_CONTROL, "no-store"),
             (CONTENT_DISPOSITION, disposition),
         ];
-        (headers, Body::from_stream(first.chain(rest))).into_response()
+        let paced = bandwidth.download.pace(first.chain(rest).boxed());
+        (headers, Body::from_stream(paced)).into_response()
     }
 
     async fn add_folder(&mut self, prefix: &str) -> Result<(), OpError> {
@@ -310,6 +318,9 @@ impl Archive {
                 return Ok(Some(zip.finish()?));
             };
             self.current.clone_from(&key);
+            while let Err(limited) = self.ctx.rates().take(&self.caller) {
+                clock::sleep(limited.0.min(Duration::from_secs(1))).await;
+            }
             let request = self.request(&key);
             let object = match ops::get_object(&self.ctx, &self.caller.again(), request).await {
                 // Deleted since it was selected.

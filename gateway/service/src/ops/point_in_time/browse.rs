@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
+use minikv_base::env::memory;
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
@@ -15,10 +16,11 @@ use crate::ops::version::listed_record_of;
 use crate::ops::version_name::client_id;
 use crate::ops::{OpContext, OpError};
 use crate::store::ListRequest;
+use crate::tenancy::request_memory::LISTING;
 
 /// Smaller than a full page, because each folder takes another listing.
 const PAGE: u32 = 250;
-const PARALLEL_FOLDERS: usize = 8;
+const MAX_PARALLEL_FOLDERS: u64 = 8;
 
 #[derive(Serialize, JsonSchema)]
 pub struct PastFolder {
@@ -45,6 +47,8 @@ pub fn browse_past<'a>(
     Box::pin(async move {
         let caller = PointInTime::caller(caller);
         let (_, bucket) = request.open(ctx, &caller, Some("/")).await?;
+        let parallel = (memory::budget() / (128 << 20)).clamp(1, MAX_PARALLEL_FOLDERS);
+        let _memory = ctx.reserve_page(&caller, parallel * LISTING).await?;
         let level = ListRequest {
             delimiter: "/".into(),
             ..request.listing(PAGE)
@@ -65,7 +69,7 @@ pub fn browse_past<'a>(
             .map(|folder| unless_empty(&bucket, folder, request.at_ms))
             .collect();
         let folders: Vec<_> = stream::iter(checks)
-            .buffered(PARALLEL_FOLDERS)
+            .buffered(parallel as usize)
             .try_collect()
             .await?;
         Ok(PastFolder {

@@ -104,7 +104,7 @@ async fn read_page(
     let failed = |error| OpError::kv(error, &bucket.name, "");
     let scanned = bucket
         .store()
-        .scan(bucket, request.clone())
+        .scan_bounded(bucket, request.clone())
         .await
         .map_err(failed)?;
     let (mut page, mut last_version) = (HistoryPage::default(), None);
@@ -147,7 +147,7 @@ async fn read_page(
         };
         for item in bucket
             .store()
-            .scan(bucket, older)
+            .scan_bounded(bucket, older)
             .await
             .map_err(failed)?
             .items

@@ -35,6 +35,7 @@ use crate::ops::version::{acl_of, record_of, tags_of};
 use crate::ops::version_name::client_id;
 use crate::ops::{OpContext, OpError};
 use crate::store::{Bucket, Conditions, Lock, NewVersion, Version, VersionSelector, Versioning};
+use crate::tenancy::request_memory::LISTING;
 
 const PARALLEL_KEYS: usize = 64;
 const GAP: &str = "The key was later written while versioning was not enabled, so its state at that time is unknown";
@@ -101,6 +102,7 @@ pub fn rewind<'a>(
     Box::pin(async move {
         let caller = PointInTime::caller(caller).writing_by(WriteMethod::Copy);
         let (bucket, listing) = request.open(ctx, &caller, None).await?;
+        let _memory = ctx.reserve_page(&caller, LISTING).await?;
         let started_ms = ctx.now_ms();
         let imported_from = if request.at_ms < bucket.created_ms {
             let start = listing.store().kv().history_start(bucket.id).await;

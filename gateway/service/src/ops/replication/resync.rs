@@ -164,7 +164,8 @@ impl ReplicationLink {
         cause: Cause<'_>,
     ) -> Result<u64, (Key, ReplicateError)> {
         let _turn = self.turn(key.name.as_bytes()).await;
-        let error = match self.bring_up(&key.name, &key.versions, cause).await {
+        let _slot = self.site.bulk.acquire().await;
+        let error = match Box::pin(self.bring_up(&key.name, &key.versions, cause)).await {
             Ok(sent) => return Ok(sent),
             Err(error) => error,
         };
@@ -263,7 +264,7 @@ impl ReplicationLink {
         let failed = |error: KvError| OpError::kv(error, &bucket.name, "");
         let scanned = opened
             .store()
-            .scan(&opened, request)
+            .scan_bounded(&opened, request)
             .await
             .map_err(failed)?;
         let versions = scanned.items.into_iter().filter_map(|item| match item {

@@ -1,0 +1,81 @@
+//! Makes the lists of the admin API wait for memory, so that only a few run at once on a small server.
+//!
+//! Always true: status and metrics never wait.
+//!
+//! Elsewhere: audit searches and point-in-time pages, which know their own sizes.
+
+use std::sync::Arc;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::{Request, State};
+use axum::http::{Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::Response;
+use minikv_model::auth::principal::Principal;
+use minikv_service::tenancy::memory_pool::Reservation;
+use minikv_service::tenancy::page_memory::until_sent;
+
+use super::access::Administrator;
+use super::routes::{GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
+use super::{HttpState, refusal};
+
+/// These return a whole table.
+const LISTS: [&str; 10] = [
+    GROUPS,
+    KEYS,
+    POLICIES,
+    SESSIONS,
+    TENANTS,
+    USERS,
+    "/admin/v1/buckets",
+    "/admin/v1/replication",
+    "/admin/v1/state",
+    "/admin/v1/usage",
+];
+/// Enough for several thousand entries.
+const LIST_BYTES: usize = 4 << 20;
+
+pub(super) async fn reserve(
+    state: &HttpState,
+    who: &Principal,
+    bytes: usize,
+) -> Result<Reservation, Response> {
+    let reserved = state.operations.reserve_page(who, bytes as u64).await;
+    reserved.map_err(|error| {
+        refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "SlowDown",
+            &error.to_string(),
+        )
+    })
+}
+
+/// Middleware for authenticated requests.
+pub(super) async fn limit(
+    State(state): State<Arc<HttpState>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Response> {
+    let is_list = request.method() == Method::GET && LISTS.contains(&request.uri().path());
+    let Some(by) = request
+        .extensions()
+        .get::<Administrator>()
+        .filter(|_| is_list)
+        .cloned()
+    else {
+        return Ok(next.run(request).await);
+    };
+    let memory = reserve(&state, &by.who, LIST_BYTES).await?;
+    let (parts, body) = next.run(request).await.into_parts();
+    let body = to_bytes(body, usize::MAX).await.map_err(|error| {
+        refusal(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "InternalError",
+            &error.to_string(),
+        )
+    })?;
+    Ok(Response::from_parts(
+        parts,
+        Body::from(until_sent(body, memory)),
+    ))
+}
