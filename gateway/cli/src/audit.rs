@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use http::Method;
 use minikv_model::object::dates;
+use minikv_service::tenancy::audit::pages::END;
 use minikv_service::tenancy::audit::record::Affected;
 use minikv_service::tenancy::audit::search::{AuditRecords, Search};
 use minikv_service::tenancy::audit::verify::Verified;
@@ -165,13 +166,16 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
                 last: Some(lines),
                 ..which.search()
             };
-            let mut shown = HashSet::new();
+            // The records of the previous poll, and those of all pages of this one.
+            let (mut shown, mut now) = (HashSet::new(), HashSet::new());
             // `seen_until` follows the server's clock once that is known, because the local clock
             // may be ahead.
             let mut seen_until = now_ms().saturating_sub(MAX_SKEW_MS);
             loop {
-                let found = find(&target, &search).await?;
-                let mut now = HashSet::new();
+                let found = match search.last {
+                    Some(count) => newest(&target, search.clone(), count).await?,
+                    None => find(&target, &search).await?,
+                };
                 for record in &found.records {
                     let time = record.pointer("/eventTime").and_then(Value::as_str);
                     let time = time.and_then(dates::parse_rfc3339);
@@ -187,11 +191,10 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
                 }
                 match found.next {
                     Some(next) => {
-                        shown.extend(now);
                         search.after = Some(next);
                     }
                     None => {
-                        shown = now;
+                        shown = std::mem::take(&mut now);
                         search.after = None;
                         search.since = Some(seen_until.saturating_sub(LATE_MS));
                         tokio::time::sleep(POLL_INTERVAL).await;
@@ -213,6 +216,27 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
             }
         }
     }
+}
+
+/// Collects the pages of the newest records. An older server sends them all at once.
+async fn newest(
+    target: &ConnectionArgs,
+    mut search: Search,
+    count: usize,
+) -> Result<AuditRecords, Failure> {
+    let mut records = Vec::new();
+    search.after = Some(END.to_owned());
+    while search.after.is_some() {
+        search.last = Some(count.saturating_sub(records.len()));
+        let mut older = find(target, &search).await?;
+        older.records.append(&mut records);
+        (records, search.after) = (older.records, older.next);
+    }
+    records.sort_by(|a, b| a["eventTime"].as_str().cmp(&b["eventTime"].as_str()));
+    Ok(AuditRecords {
+        records,
+        next: None,
+    })
 }
 
 pub(super) async fn find(

@@ -64,11 +64,11 @@ pub async fn run(args: ExplainArgs, output: Output) -> Result<(), Failure> {
             Err(failure) if failure.code.as_deref() == Some("NoAudit") => return Err(forgotten),
             found => found?,
         };
+        // The records of one request are stored together, but can fill several pages.
+        let is_past = found.records.is_empty() && !records.is_empty();
         records.extend(found.records);
         match found.next {
-            // Stop at the first page with a match, because the records of one request are stored
-            // together.
-            Some(next) if records.is_empty() => search.after = Some(next),
+            Some(next) if !is_past => search.after = Some(next),
             _ => break,
         }
     }

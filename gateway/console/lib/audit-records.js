@@ -66,6 +66,24 @@ const FORMATS = {
 };
 
 /**
+ * The newest matching records, newest first.
+ *
+ * @param {Record<string, string>} filters
+ * @param {number} count
+ * @param {AbortSignal} signal
+ */
+export async function newestRecords(filters, count, signal) {
+  /** @type {any[]} */
+  const found = [];
+  for (let after = "end"; after; ) {
+    const { records, next } = await ask("GET", `/admin/v1/audit?${new URLSearchParams({ ...filters, after, last: String(count - found.length) })}`, undefined, signal);
+    found.push(...records.reverse());
+    after = next;
+  }
+  return found;
+}
+
+/**
  * Saves all matching records as a file, oldest first.
  *
  * @param {Record<string, string>} filters

@@ -1,8 +1,7 @@
 // The audit trail: a live view, a search and its export.
 
 import { html, useCallback, useLayoutEffect, useRef, useState } from "../vendor/htm-preact.js";
-import { ask } from "../lib/api.js";
-import { exportRecords, recordResource, recordUser } from "../lib/audit-records.js";
+import { exportRecords, newestRecords, recordResource, recordUser } from "../lib/audit-records.js";
 import { Form } from "../lib/dialogs.js";
 import { SelectField, TextField } from "../lib/fields.js";
 import { counted, exactTime, localInputTime, visible } from "../lib/format.js";
@@ -12,6 +11,8 @@ import { Empty, Head, LoadStatus, Tag, tell, tellError, useLoad, useRepeat, useU
 
 /** How many records are shown at first, and after each "Show more". */
 const LIMITS = [200, 1000, 5000];
+/** How far the browser's clock may be ahead of the server's. */
+const MAX_SKEW_MS = 900_000;
 
 /**
  * The label of a record's action. The console's own routes get readable names.
@@ -80,7 +81,16 @@ function Export({ query, close }) {
 /** @param {{ query: Record<string, string>, isPaused: boolean, pause: () => void }} props */
 function Records({ query, isPaused, pause }) {
   const limit = useRef(LIMITS[0]);
-  const found = useLoad(async () => /** @type {any[]} */ ((await ask("GET", `/admin/v1/audit?${new URLSearchParams({ ...query, last: String(limit.current) })}`)).records).reverse(), []);
+  const left = useUnmountSignal();
+  // Once a search has reached the start of the trail, refreshes skip the part that had no matches.
+  const since = useRef(Number(query.since) || 0);
+  const found = useLoad(async () => {
+    const [count, began] = [limit.current, Date.now()];
+    const newest = await newestRecords({ ...query, since: String(since.current) }, count, left);
+    const oldest = newest.reduce((time, record) => Math.min(time, Date.parse(record.eventTime) || 0), began);
+    if (newest.length < count) since.current = Math.max(since.current, oldest - MAX_SKEW_MS);
+    return newest;
+  }, []);
   const follow = useCallback(async () => {
     // Records can arrive some seconds after their time.
     if (isPaused || Number(query.until) < Date.now() - 60_000) return;

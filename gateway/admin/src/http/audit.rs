@@ -6,28 +6,29 @@ use std::sync::Arc;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::Response;
-use minikv_cluster::kv::KvError;
+use axum::response::{IntoResponse, Response};
 use minikv_model::auth::claim::claimed_key;
+use minikv_model::auth::principal::Principal;
 use minikv_service::federation::RejectedUser;
+use minikv_service::tenancy::audit::pages::{self, READER_BYTES, SearchError};
 use minikv_service::tenancy::audit::record::{Identity, Parameters, Record, Traffic, cut};
 use minikv_service::tenancy::audit::search::{MAX_LAST, Search};
+use minikv_service::tenancy::page_memory::until_sent;
 
 use super::access::{Administrator, client_address};
 use super::audit_target::AuditTarget;
 use super::console::session;
 use super::identity::AdminContext;
+use super::list_memory::reserve;
 use super::wire::Query;
 use super::{HttpState, actions, answer, refusal};
 
-fn answered<T: serde::Serialize>(found: Result<T, KvError>) -> Response {
-    match found {
-        Ok(found) => answer(&found),
-        Err(error) => {
-            let status = StatusCode::SERVICE_UNAVAILABLE;
-            refusal(status, "ServiceUnavailable", &error.to_string())
-        }
-    }
+fn unavailable(error: impl ToString) -> Response {
+    refusal(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "ServiceUnavailable",
+        &error.to_string(),
+    )
 }
 
 fn turned_off() -> Response {
@@ -36,23 +37,39 @@ fn turned_off() -> Response {
 }
 
 pub async fn search(by: AdminContext, Query(search): Query<Search>) -> Response {
+    search_page(by, search).await.into_response()
+}
+
+async fn search_page(by: AdminContext, search: Search) -> Result<Response, Response> {
     if search.last.is_some_and(|last| last > MAX_LAST) {
         let why = format!(
             "at most the newest {MAX_LAST} records can be requested; use minikv audit search --since 7d to get all records"
         );
-        return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", &why);
+        return Err(refusal(StatusCode::BAD_REQUEST, "InvalidArgument", &why));
     }
-    match &by.state.audit {
-        Some(audit) => answered(audit.search(&search, by.who.only()).await),
-        None => turned_off(),
-    }
+    let audit = by.state.audit.as_ref().ok_or_else(turned_off)?;
+    let memory = reserve(&by.state, &by.who.who, pages::memory_bytes(&search)).await?;
+    let page = audit.search_page(&search, by.who.only()).await;
+    let page = page.map_err(|error| match error {
+        SearchError::TooLarge => refusal(
+            StatusCode::BAD_REQUEST,
+            "InvalidArgument",
+            &error.to_string(),
+        ),
+        SearchError::Kv(error) => unavailable(error),
+    })?;
+    let headers = [(header::CONTENT_TYPE, "application/json")];
+    Ok((headers, until_sent(page.into_json(), memory)).into_response())
 }
 
 pub async fn verify(State(state): State<Arc<HttpState>>) -> Response {
-    match &state.audit {
-        Some(audit) => answered(audit.verify().await),
-        None => turned_off(),
-    }
+    verify_trail(&state).await.into_response()
+}
+
+async fn verify_trail(state: &HttpState) -> Result<Response, Response> {
+    let audit = state.audit.as_ref().ok_or_else(turned_off)?;
+    let _memory = reserve(state, &Principal::root(""), READER_BYTES).await?;
+    Ok(answer(&audit.verify().await.map_err(unavailable)?))
 }
 
 /// Middleware that records requests in the audit trail. It wraps the signature check, so that

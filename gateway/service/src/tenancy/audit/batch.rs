@@ -8,7 +8,7 @@
 //! * keys sort by time, and a node never writes two objects with the same time;
 //! * a node's sequence numbers start at 1 and increase by one.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 
 use bytes::Bytes;
 use minikv_model::object::etag::hex;
@@ -127,6 +127,12 @@ pub fn lines(object: &[u8]) -> Result<String, Unreadable> {
     let mut limited = decoder.take(MAX_TEXT_BYTES);
     limited.read_to_string(&mut text).map_err(unreadable)?;
     Ok(text)
+}
+
+/// Like `lines`, for an object of any size: it is decompressed as it is read.
+pub(super) fn reader(object: &[u8]) -> std::io::Result<impl BufRead + Send> {
+    let (_, packed) = split(object).map_err(std::io::Error::other)?;
+    Ok(BufReader::new(zstd::Decoder::with_buffer(packed)?))
 }
 
 fn split(object: &[u8]) -> Result<(AuditBatchHeader, &[u8]), Unreadable> {

@@ -7,11 +7,11 @@ use std::time::Duration;
 use minikv_base::env::clock;
 use minikv_base::jobs::JobError;
 
-use super::Audit;
 use super::batch::Packed;
 use super::journal::Journal;
 use super::record::Lines;
 use super::writer::AuditBatch;
+use super::{Audit, DeferredRecords};
 
 /// How often queued records are written to the journal. A killed process loses the records of at
 /// most this interval.
@@ -22,6 +22,8 @@ const TICKS: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Text length at which a batch is closed early. Once compressed, it usually fits in one log entry.
 const MAX_TEXT: usize = 256 << 10;
+/// Text length at which the remaining requests of a tick are left to the next batch.
+const SPLIT_TEXT: usize = 1 << 20;
 
 /// Tracks the `AuditRecordsLost` markers, so that a dropped batch does not take their counts with it.
 #[derive(Default)]
@@ -59,6 +61,8 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
     let mut losses = LossMarkers::default();
     let mut is_losing = false;
     let mut has_failed = false;
+    // The requests that were taken from the queue, but are in no batch yet.
+    let mut taken = Vec::<DeferredRecords>::new().into_iter();
     loop {
         if has_failed {
             // Runs again without new records, to record the loss and to clear the job's error.
@@ -73,11 +77,15 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
         let (mut lines, mut file, mut seen) = (Lines::default(), None, 0);
         let mut buffered = Ok(());
         for _ in 0..TICKS {
-            if !inner.stopping.load(Ordering::Acquire) {
-                clock::sleep(TICK).await;
+            if taken.len() == 0 {
+                if !inner.stopping.load(Ordering::Acquire) {
+                    clock::sleep(TICK).await;
+                }
+                taken = std::mem::take(&mut *inner.waiting.lock()).into_iter();
             }
-            let told = std::mem::take(&mut *inner.waiting.lock());
-            for tell in told {
+            while lines.text().len() < SPLIT_TEXT
+                && let Some(tell) = taken.next()
+            {
                 tell(&mut lines);
             }
             lines.add_missing(now, "AuditRecordsLost", losses.unreported(audit.lost()));
@@ -97,7 +105,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
         }
         let left_out = lines.take_left_out();
         lines.add_missing(now, "RefusalsNotRecorded", left_out);
-        let is_last = inner.stopping.load(Ordering::Acquire);
+        let is_last = inner.stopping.load(Ordering::Acquire) && taken.len() == 0;
         let closed = Packed::new(lines.text());
         {
             let mut all = inner.closed.lock();
@@ -127,7 +135,7 @@ pub async fn run(audit: Audit, journal: Arc<Journal>) {
         has_failed = job.report(buffered).is_none();
         inner.is_closed.notify_one();
         // Records that arrived after the last check did not trigger a notification.
-        if is_last || !inner.waiting.lock().is_empty() {
+        if is_last || taken.len() > 0 || !inner.waiting.lock().is_empty() {
             inner.came.notify_one();
         }
         if is_last && inner.waiting.lock().is_empty() {

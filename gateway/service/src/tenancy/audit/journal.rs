@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use minikv_base::env::disk::{DiskPath, File, Open};
 
+use super::batch::Packed;
+
 pub struct Journal {
     dir: Option<DiskPath>,
     /// Ensures that a failure is logged only once.
@@ -22,7 +24,8 @@ pub struct Journal {
 /// A journal file left by an earlier process.
 pub struct Leftover {
     pub at_ms: u64,
-    pub text: Vec<u8>,
+    /// Compressed, because an outage can leave hundreds of megabytes of text.
+    pub packed: Packed,
 }
 
 impl Journal {
@@ -114,7 +117,8 @@ fn read(dir: &DiskPath) -> io::Result<Vec<Leftover>> {
         // The last line may be truncated.
         let end = text.iter().rposition(|byte| *byte == b'\n');
         text.truncate(end.map_or(0, |end| end + 1));
-        left.push(Leftover { at_ms, text });
+        let packed = Packed::new(&text)?;
+        left.push(Leftover { at_ms, packed });
     }
     left.sort_by_key(|one| one.at_ms);
     Ok(left)
@@ -141,8 +145,15 @@ mod tests {
         journal.append(&mut file, 5, b"{\"a\":2}\n{\"a\":").await;
         journal.append(&mut None, 3, b"{}\n").await;
         let (journal, left) = Journal::open(Some(&dir));
-        let left: Vec<_> = left.iter().map(|one| (one.at_ms, &*one.text)).collect();
-        assert_eq!(left, [(3, &b"{}\n"[..]), (5, b"{\"a\":1}\n{\"a\":2}\n")]);
+        let left: Vec<_> = left
+            .into_iter()
+            .map(|one| (one.at_ms, one.packed))
+            .collect();
+        let packed = |text: &[u8]| Packed::new(text).unwrap();
+        assert_eq!(
+            left,
+            [(3, packed(b"{}\n")), (5, packed(b"{\"a\":1}\n{\"a\":2}\n"))]
+        );
         journal.remove(3);
         journal.remove(5);
         assert!(Journal::open(Some(&dir)).1.is_empty());

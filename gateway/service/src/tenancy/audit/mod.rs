@@ -12,13 +12,14 @@
 //!   (`verify`);
 //! * no secret, signature or URL query is recorded.
 //!
-//! Elsewhere: the contents of a record (`record`), reading records (`search`), how long they are
-//! kept (`retention`).
+//! Elsewhere: the contents of a record (`record`), reading records (`search`, `pages`), how long
+//! they are kept (`retention`).
 
 pub mod batch;
 mod collector;
 mod journal;
 pub mod objects;
+pub mod pages;
 pub mod record;
 pub mod retention;
 pub mod search;

@@ -1,12 +1,17 @@
 //! Writes, reads and lists the trail's objects in the store.
 
 use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt};
 
 use super::batch::Name;
 use crate::store::{
     Bucket, Conditions, GatewayStore, KvError, ListItem, ListRequest, NewContent, NewVersion,
     Version,
 };
+
+/// How many objects are read at a time, and their total size.
+const READ_AHEAD: u64 = 16;
+const READ_AHEAD_BYTES: u64 = 1 << 20;
 
 pub async fn put(
     store: &GatewayStore,
@@ -38,6 +43,20 @@ pub async fn put(
 pub async fn read(store: &GatewayStore, version: &Version) -> Result<Bytes, KvError> {
     let content = store.fetch(version, 0..version.new.size).await?;
     content.collect().await
+}
+
+/// Reads the batches among these objects, in order.
+pub(super) fn read_batches(
+    store: &GatewayStore,
+    versions: Vec<Version>,
+) -> BoxStream<'_, (Name, Result<Bytes, KvError>)> {
+    let largest = versions.iter().map(|one| one.new.size).fold(1, u64::max);
+    let at_once = (READ_AHEAD_BYTES / largest).clamp(1, READ_AHEAD) as usize;
+    let reads = versions.into_iter().filter_map(move |version| {
+        let name = Name::parse(&version.key)?;
+        Some(async move { (name, read(store, &version).await) })
+    });
+    stream::iter(reads).buffered(at_once).boxed()
 }
 
 /// A page of the bucket's objects in key order. Empty at the end of the bucket.
@@ -86,6 +105,11 @@ impl<'a> Backwards<'a> {
             to_ms: u64::MAX,
             step_ms: FIRST_STEP_MS,
         }
+    }
+
+    /// Skips the objects after this time.
+    pub(super) fn skip_after(&mut self, at_ms: u64) {
+        self.to_ms = self.to_ms.min(at_ms.saturating_add(1));
     }
 
     /// Whether every object at or after this time has been returned.

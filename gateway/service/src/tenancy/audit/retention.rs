@@ -5,10 +5,12 @@
 //! chain. That start only moves forward, whichever node updates it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use minikv_base::jobs::{JobProgress, Schedule};
+use parking_lot::Mutex;
 
 use super::Audit;
 use super::batch::{self, ChainLink, Name};
@@ -16,6 +18,9 @@ use super::objects::{page, put, read};
 use crate::store::{Bucket, Conditions, GatewayStore, KvError, Refusal, Version, VersionSelector};
 
 const INTERVAL: Duration = Duration::from_secs(600);
+/// Without new records, retention runs once a day. Each removal causes a snapshot of the data
+/// directory, which wakes the drives.
+const IDLE_ROUNDS: u32 = 144;
 const DAY_MS: u64 = 86_400_000;
 
 /// How much of the trail is kept.
@@ -27,13 +32,21 @@ pub struct AuditRetention {
 
 pub(super) fn start(audit: Audit, keep: AuditRetention) {
     let jobs = audit.inner.store.kv().jobs().clone();
+    // The records written before the last complete round, and the rounds that may still be skipped.
+    let last = Arc::new(Mutex::new((0, 0)));
     jobs.spawn("audit-retention", Schedule::every(INTERVAL), move || {
-        let audit = audit.clone();
+        let (audit, last) = (audit.clone(), last.clone());
         async move {
+            let (written, (before, skips)) = (audit.written(), *last.lock());
+            if written == before && skips > 0 {
+                *last.lock() = (before, skips - 1);
+                return Ok(JobProgress::Idle);
+            }
             match tidy(&audit, keep).await {
                 // A rejection means that another node is doing the same work.
                 Ok(())
                 | Err(KvError::Refused(Refusal::PreconditionFailed | Refusal::NoSuchKey)) => {
+                    *last.lock() = (written, IDLE_ROUNDS - 1);
                     Ok(JobProgress::Idle)
                 }
                 Err(error) => Err(error.into()),

@@ -1,32 +1,16 @@
-//! Searches the trail by time, so that finding one hour does not read a whole year.
+//! Which records a search matches, and what a tenant may see of them. Pure.
+//!
+//! Elsewhere: reading the trail (`pages`).
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use futures::{StreamExt, TryStreamExt, stream};
-use minikv_base::ids::TenantId;
-use minikv_model::auth::principal::account_number;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::Audit;
-use super::batch::{self, Name};
-use super::objects::{Backwards, page, read};
 use super::record::Affected;
-use crate::store::{Bucket, KvError, Version};
 
-/// Objects that are read at a time.
-const AT_ONCE: usize = 16;
-/// Maximum objects read per response. With few matches, the response has few records and says where
-/// to continue.
-const MAX_OBJECTS: usize = 2_000;
-/// Approximate maximum records per response.
-const MAX_RECORDS: usize = 1_000;
-/// Maximum value of `last`. All of these records are held in memory at once.
+/// Maximum value of `last`.
 pub const MAX_LAST: usize = 10_000;
-/// An object is named for its start time, and holds records up to this much later.
-const SPAN_MS: u64 = 10_000;
 
 /// Filters for records. Any text may end with the wildcard `*`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -61,7 +45,8 @@ pub struct Search {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = MAX_LAST))]
     pub last: Option<usize>,
-    /// `next` from the previous response.
+    /// `next` from the previous response. To get `last` records in pages, newest page first, begin
+    /// with `end`, and reduce `last` by the records of each page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
 }
@@ -112,11 +97,6 @@ impl Search {
                 ],
             )
     }
-
-    fn is_over(&self, name: Name) -> bool {
-        self.until
-            .is_some_and(|until| name.at_ms > until.saturating_add(SPAN_MS))
-    }
 }
 
 fn matches(wanted: &str, text: Option<&str>) -> bool {
@@ -151,128 +131,47 @@ pub fn seen_by(account: &str, mut record: Value) -> Option<Value> {
 
 /// Which records are shown, and to whom.
 #[derive(Clone, Copy)]
-struct RecordFilter<'a> {
-    search: &'a Search,
+pub(super) struct RecordFilter<'a> {
+    pub search: &'a Search,
     /// If set, only this tenant's records are shown.
-    account: Option<&'a str>,
+    pub account: Option<&'a str>,
 }
 
 impl RecordFilter<'_> {
+    /// Texts that the line of every shown record contains. Most other lines need not be parsed.
+    pub fn required_texts(&self) -> Vec<&str> {
+        let Search {
+            bucket,
+            key,
+            user,
+            affected,
+            action,
+            outcome,
+            request,
+            ..
+        } = self.search;
+        let outcome = outcome.as_deref().map(|outcome| match outcome {
+            "ok" => "",
+            "refused" => "errorCode",
+            code => code,
+        });
+        let filters = [request, key, user, affected, bucket, action].map(Option::as_deref);
+        let texts = filters.into_iter().chain([outcome, self.account]).flatten();
+        let is_escaped = |one: char| one.is_control() || one == '"' || one == '\\';
+        texts
+            .map(|text| text.trim_end_matches('*'))
+            .filter(|text| !text.contains(is_escaped))
+            .collect()
+    }
+
     /// Hidden fields are not searched either.
-    fn shown(&self, record: Value) -> Option<Value> {
+    pub fn shown(&self, record: Value) -> Option<Value> {
         let record = match self.account {
             Some(account) => seen_by(account, record)?,
             None => record,
         };
         self.search.takes(&record).then_some(record)
     }
-}
-
-impl Audit {
-    /// `only`: restricts the results to what this tenant's administrators may see.
-    pub fn search<'a>(
-        &'a self,
-        search: &'a Search,
-        only: Option<TenantId>,
-    ) -> BoxFuture<'a, Result<AuditRecords, KvError>> {
-        Box::pin(async move {
-            let account = only.map(account_number);
-            let sight = RecordFilter {
-                search,
-                account: account.as_deref(),
-            };
-            let Some(bucket) = self.bucket().await? else {
-                return Ok(AuditRecords::default());
-            };
-            if let Some(last) = search.last {
-                return self.newest(&bucket, sight, last).await;
-            }
-            let mut after = match (&search.after, search.since) {
-                (Some(after), _) => Bytes::from(after.clone()),
-                (None, Some(since)) => Name::first_key(since.saturating_sub(SPAN_MS)),
-                (None, None) => Bytes::new(),
-            };
-            let (mut found, mut objects) = (AuditRecords::default(), 0);
-            while objects < MAX_OBJECTS && found.records.len() < MAX_RECORDS {
-                let versions = page(&self.inner.store, &bucket, after, 64).await?;
-                let Some(last) = versions.last() else {
-                    return Ok(sorted(found));
-                };
-                after = last.key.clone();
-                objects += versions.len();
-                let is_last = Name::parse(&after).is_none_or(|name| search.is_over(name));
-                found.records.extend(self.records(versions, sight).await?);
-                if is_last {
-                    return Ok(sorted(found));
-                }
-            }
-            found.next = Some(String::from_utf8_lossy(&after).into_owned());
-            Ok(sorted(found))
-        })
-    }
-
-    /// Searches backward until there are enough records.
-    async fn newest(
-        &self,
-        bucket: &Bucket,
-        sight: RecordFilter<'_>,
-        last: usize,
-    ) -> Result<AuditRecords, KvError> {
-        let mut found = AuditRecords::default();
-        let mut backwards = Backwards::new(&self.inner.store, bucket, self.now_ms());
-        let since = sight
-            .search
-            .since
-            .map(|since| since.saturating_sub(SPAN_MS));
-        while found.records.len() < last
-            && !since.is_some_and(|since| backwards.has_given(since))
-            && let Some(mut objects) = backwards.next().await?
-        {
-            while !objects.is_empty() && found.records.len() < last {
-                let newest = objects.split_off(objects.len().saturating_sub(AT_ONCE));
-                found.records.extend(self.records(newest, sight).await?);
-            }
-        }
-        let mut found = sorted(found);
-        found
-            .records
-            .drain(..found.records.len().saturating_sub(last));
-        Ok(found)
-    }
-
-    async fn records(
-        &self,
-        versions: Vec<Version>,
-        sight: RecordFilter<'_>,
-    ) -> Result<Vec<Value>, KvError> {
-        let is_over = |name| sight.search.is_over(name);
-        let objects = versions
-            .into_iter()
-            .filter(|version| Name::parse(&version.key).is_some_and(|name| !is_over(name)));
-        let reads = objects.map(|version| async move {
-            let object = match read(&self.inner.store, &version).await {
-                Ok(object) => object,
-                // The object has expired and been removed, or it is damaged, which `verify`
-                // reports.
-                Err(KvError::Refused(_) | KvError::Damaged(_)) => return Ok(Vec::new()),
-                Err(error) => return Err(error),
-            };
-            let lines = batch::lines(&object).unwrap_or_default();
-            let records = lines
-                .lines()
-                .filter_map(|line| serde_json::from_str(line).ok());
-            Ok(records.filter_map(|record| sight.shown(record)).collect())
-        });
-        let all: Vec<Vec<Value>> = stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
-        Ok(all.into_iter().flatten().collect())
-    }
-}
-
-/// Several nodes write at the same time.
-fn sorted(mut found: AuditRecords) -> AuditRecords {
-    let time = |record: &Value| record["eventTime"].as_str().map(str::to_owned);
-    found.records.sort_by_cached_key(time);
-    found
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use minikv_node::{Limits, Node, NodeOptions};
 
 use super::batch::{ChainLink, Name, Packed};
 use super::objects::Backwards;
-use super::search::Search;
+use super::pages::{END, SearchError, SearchLimits};
+use super::search::{AuditRecords, Search};
 use super::*;
 use crate::store::{Conditions, Version, VersionSelector};
 
@@ -206,4 +207,71 @@ async fn damaged_last_object_does_not_stop_the_trail() {
     assert_eq!((verified.objects, verified.records), (3, 2));
     assert_eq!(verified.problems.len(), 1, "{:?}", verified.problems);
     assert!(verified.problems[0].contains("cannot be read"));
+}
+
+const SMALL_PAGES: SearchLimits = SearchLimits {
+    returned_bytes: 100_000,
+    searched_bytes: 500_000,
+    objects: 100,
+};
+
+/// The counts in the records of each page.
+async fn counts_by_page(audit: &Audit, mut search: Search) -> Vec<Vec<u64>> {
+    let mut pages = Vec::new();
+    loop {
+        let json = audit
+            .search_within(&search, None, SMALL_PAGES)
+            .await
+            .unwrap()
+            .into_json();
+        assert!(json.len() < 102_000, "{}", json.len());
+        let AuditRecords { records, next } = serde_json::from_slice(&json).unwrap();
+        let counts = records
+            .iter()
+            .map(|one| one["requestParameters"]["count"].as_u64().unwrap());
+        pages.push(counts.collect());
+        if next.is_none() {
+            return pages;
+        }
+        (search.after, search.last) = (next, search.last.map(|last| last - records.len()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn burst_is_read_in_bounded_pages_in_both_directions() {
+    let world = World::start().await;
+    let keep = AuditRetention {
+        days: 1,
+        bytes: 1 << 30,
+    };
+    let audit = Audit::start(
+        GatewayStore::local(world.node.kv()),
+        world.node.id(),
+        None,
+        keep,
+    );
+    let now = audit.now_ms();
+    for count in 1..=12_000 {
+        audit.note(move |lines| lines.add_missing(now, "burst", count));
+    }
+    audit.stop(Duration::from_secs(60)).await;
+    assert!(objects(&audit).await.len() > 2, "the burst is split");
+
+    let mut search = Search::default();
+    assert_eq!(
+        counts_by_page(&audit, search.clone()).await.concat(),
+        Vec::from_iter(1..=12_000)
+    );
+    search.last = Some(7_000);
+    let at_once = audit.search_within(&search, None, SMALL_PAGES).await;
+    assert!(matches!(at_once, Err(SearchError::TooLarge)));
+    search.after = Some(END.to_owned());
+    let mut newest = counts_by_page(&audit, search.clone()).await;
+    newest.reverse();
+    assert_eq!(newest.concat(), Vec::from_iter(5_001..=12_000));
+    for mut search in [search, Search::default()] {
+        search.user = Some("nobody".to_owned());
+        let pages = counts_by_page(&audit, search).await;
+        assert!(pages.len() > 1 && pages.concat().is_empty());
+    }
 }

@@ -6,20 +6,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::{StreamExt, stream};
 use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Audit;
-use super::batch::{self, AuditBatchHeader, ChainLink, Name};
-use super::objects::{page, read};
+use super::batch::{self, AuditBatchHeader, ChainLink};
+use super::objects::{page, read_batches};
 use super::retention::begin;
 use crate::store::KvError;
 
-/// Objects that are read at a time.
-const AT_ONCE: usize = 16;
 /// Maximum problems that are listed individually.
 const MAX_TOLD: usize = 100;
 
@@ -61,11 +59,7 @@ impl Audit {
                     Some(last) => last.key.clone(),
                     None => return Ok(all),
                 };
-                let objects = versions.into_iter().filter_map(|version| {
-                    let name = Name::parse(&version.key)?;
-                    Some(async move { (name, read(store, &version).await) })
-                });
-                let mut objects = stream::iter(objects).buffered(AT_ONCE);
+                let mut objects = read_batches(store, versions);
                 while let Some((name, object)) = objects.next().await {
                     let mut chain = match chains.remove(&name.node) {
                         Some(chain) => chain,

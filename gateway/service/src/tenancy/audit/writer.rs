@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use minikv_base::env::clock;
+use minikv_base::env::{clock, memory};
 use minikv_base::ids::NodeId;
 
 use super::batch::{self, ChainLink, Name, Packed};
@@ -18,7 +18,7 @@ use super::{Audit, own_bucket};
 use crate::store::{Bucket, Conditions, GatewayStore, KvError, Version, VersionSelector};
 
 /// Maximum compressed bytes queued while the store is not accepting writes: a few hundred thousand
-/// records.
+/// records. A small server queues a sixteenth of its memory.
 const MAX_BYTES: usize = 16 << 20;
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -39,10 +39,13 @@ pub struct BatchQueue {
 impl From<Vec<Leftover>> for BatchQueue {
     fn from(left: Vec<Leftover>) -> BatchQueue {
         let mut closed = BatchQueue::default();
-        for Leftover { at_ms, text } in left {
-            if let Ok(packed) = Packed::new(&text) {
-                closed.push(AuditBatch { at_ms, packed });
-            }
+        for Leftover { at_ms, packed } in left {
+            // They are in memory already, so the limit does not apply.
+            closed.last_ms = closed.last_ms.max(at_ms);
+            closed.bytes += packed.size();
+            closed
+                .batches
+                .push_back(Arc::new(AuditBatch { at_ms, packed }));
         }
         closed
     }
@@ -52,7 +55,8 @@ impl BatchQueue {
     /// If the queue is full, drops the batch and returns its number of records.
     pub fn push(&mut self, batch: AuditBatch) -> Option<u64> {
         self.last_ms = self.last_ms.max(batch.at_ms);
-        if self.bytes + batch.packed.size() > MAX_BYTES {
+        let most = MAX_BYTES.min((memory::budget() / 16) as usize);
+        if self.bytes + batch.packed.size() > most {
             return Some(batch.packed.records);
         }
         self.bytes += batch.packed.size();
