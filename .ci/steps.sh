@@ -65,7 +65,7 @@ step_lint() {
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
   with_clients mypy --cache-dir /dev/null --strict compat-tests/{make_data,manual,metrics,recording,report,sso_recipes}.py packaging/helm/check.py \
     bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load,tables}.py
-  with_clients mypy --cache-dir /dev/null --strict compat-tests/kms compat-tests/permissions compat-tests/accidents bench/{churn,listings,overload}.py
+  with_clients mypy --cache-dir /dev/null --strict compat-tests/kms compat-tests/permissions compat-tests/accidents bench/operations*.py bench/{churn,idle,listings,overload}.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
   with_clients mypy --cache-dir /dev/null --strict compat-tests/history.py
   with_clients mypy --cache-dir /dev/null --strict compat-tests/brokers

@@ -10,7 +10,7 @@ import { Bar, Code, Empty, Failure, Head, Loading, Tag, useLoad, useRepeat } fro
 /** @typedef {import("../lib/findings.js").Finding} Finding */
 /** @typedef {{ choice: string, scheme: string | null, overhead: number | null, drive_tolerance: number, node_tolerance: number, data_dir_unprotected?: boolean, packing_blocked: boolean, packed_bytes: number, loose_bytes: number, degraded_bytes: number, unreadable_bytes: number, rebuilding_bytes: number, converting_bytes: number, findings: Finding[], drives: Drive[] }} Erasure */
 
-/** Each request reads the label of every drive and scans all packs. */
+/** Each request checks every drive and scans all packs. */
 const POLL_MS = 10_000;
 
 /** @type {Record<string, "good" | "bad">} */

@@ -4,10 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minikv_base::env::memory;
 use minikv_cluster::kv::Credentials;
 use minikv_model::config::{Engine, Fsync, LoadedConfig, SettingOrigin};
 use minikv_node::{EngineKind, FsyncPolicy, NodeOptions};
 use minikv_service::store::lifecycle::LifecycleEvaluator;
+
+use crate::resources::fitted;
+
+/// With fewer bytes in flight to the log, too few writes would share an fsync.
+const MIN_WINDOW_BYTES: usize = 8 << 20;
 
 pub fn node_options(loaded: &LoadedConfig) -> NodeOptions {
     let config = &loaded.config;
@@ -52,11 +58,21 @@ pub fn node_options(loaded: &LoadedConfig) -> NodeOptions {
         // A record can take at most half a segment, so 1 MiB frames would be rejected.
         options.limits.chunk_bytes = store.segment_mib << 17;
     }
-    options.limits.overlay_bytes = (store.overlay_mib as usize) << 20;
-    options.limits.block_cache_bytes = (store.block_cache_mib as usize) << 20;
+    let bytes = |key, mib: u32| fitted(loaded, key, (mib as usize) << 20, 1 << 20);
+    options.limits.overlay_bytes = bytes("store.overlay-mib", store.overlay_mib);
+    options.limits.block_cache_bytes = bytes("store.block-cache-mib", store.block_cache_mib);
+    for window in [
+        &mut options.limits.propose_window_bytes,
+        &mut options.limits.frame_window_bytes,
+    ] {
+        *window = memory::scaled(*window as usize).max(MIN_WINDOW_BYTES) as u32;
+    }
     options.limits.release_after = Duration::from_secs(store.release_after_seconds);
     options.limits.upload_expiry = Duration::from_secs(store.upload_expiry_days * 24 * 3600);
     options.limits.scrub_every = Duration::from_secs(store.scrub_days * 24 * 3600);
+    // A comparison must be able to wait for one of the scrub's 32 slices, or it would wake the disk.
+    let packs = &mut options.limits.packs;
+    packs.check_every = packs.check_every.max(options.limits.scrub_every / 24);
     let day = Duration::from_secs(store.lifecycle_day_seconds);
     if store.lifecycle_day_seconds < 86_400 {
         let seconds = store.lifecycle_day_seconds;

@@ -9,6 +9,7 @@ mod growth;
 mod hard_disks;
 mod healing;
 mod identity;
+mod idle;
 mod lifetimes;
 mod machine;
 mod misplaced;

@@ -86,6 +86,7 @@ impl RoundResult {
 impl Packer {
     pub(crate) async fn maintain(&self) -> Result<JobProgress, KvError> {
         let mut history = self.maintenance.lock().await;
+        self.salvages.lock().prune();
         let groups = self.node.led_groups();
         if groups.is_empty() {
             self.surveys.lock().clear();

@@ -44,6 +44,12 @@ pub(super) struct SalvageAttempts {
 }
 
 impl SalvageAttempts {
+    /// Forgets the packs whose next attempt is long overdue: they were deleted, or have another leader.
+    pub(super) fn prune(&mut self) {
+        self.packs
+            .retain(|_, (at, delay)| at.elapsed() < *delay + LONGEST_RETRY);
+    }
+
     /// Returns whether an attempt is due and, if so, records it.
     fn begin(&mut self, topology: &Topology, pack: PackId) -> bool {
         let online = topology.drives.values().filter(|drive| drive.is_online);
@@ -165,5 +171,30 @@ impl Packer {
             }
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minikv_base::ids::{GroupId, StageId};
+
+    use super::*;
+
+    #[test]
+    fn pack_that_is_no_longer_tried_is_forgotten() {
+        minikv_sim::run(1, async {
+            let pack = PackId(StageId {
+                group: GroupId(1),
+                incarnation: 1,
+                index: 1,
+            });
+            let mut attempts = SalvageAttempts::default();
+            attempts.packs.insert(pack, (clock::now(), LONGEST_RETRY));
+            for left in [1, 0] {
+                clock::sleep(LONGEST_RETRY + FIRST_RETRY).await;
+                attempts.prune();
+                assert_eq!(attempts.packs.len(), left);
+            }
+        });
     }
 }

@@ -3,7 +3,7 @@
 //! | when | which files | how |
 //! |---|---|---|
 //! | a read failed, or a leader has given a file up | that file | by its verdict; read completely if it is still needed |
-//! | the drive comes online, and once a day | all | by name and length |
+//! | the drive comes online, and about daily, with a slice of the scrub | all | by name and length |
 //! | spread over the scrub period (`scrub_pace`) | all | read completely, bypassing the page cache |
 //!
 //! Always true:
@@ -533,6 +533,15 @@ impl DriveChecker<'_> {
         }
         if next.is_multiple_of(SHARDS_PER_SLICE) {
             scrub.not_before = now + pace.min_interval();
+            let every = self.node.limits.check_every;
+            progress
+                .compared_at
+                .take_if(|at| pace.should_include(every, at.elapsed()));
+            self.node
+                .snapshots
+                .scrub_slices
+                .lock()
+                .insert(self.id, clock::wall_ms());
         }
         let rests =
             (next + 1).is_multiple_of(SHARDS_PER_SLICE) && pace.min_interval() >= SAVE_INTERVAL;

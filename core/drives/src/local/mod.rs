@@ -22,7 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
+use minikv_base::env::clock::{self, Instant};
 use minikv_base::env::task::JoinHandle;
 use minikv_base::ids::{DriveId, VShard};
 use minikv_proto::drive::{DriveReport, KnownDrives, NodeDrives};
@@ -31,6 +33,9 @@ use parking_lot::Mutex;
 
 use crate::node::DriveNode;
 use crate::snapshots::SnapshotPoint;
+
+/// Hard disks wait longer than this before they spin down.
+const IDLE_AFTER: Duration = Duration::from_secs(120);
 
 pub(crate) struct LocalDrives {
     node: Arc<DriveNode>,
@@ -55,6 +60,8 @@ pub(crate) struct DrivePath {
     /// Whether an operator has removed that drive.
     is_removed: AtomicBool,
     scrubbed_ms: AtomicU64,
+    /// The sum of the drive's counters, and when it was last in use.
+    last_use: Mutex<(u64, Instant)>,
     /// Files and bytes that are kept after a recovery or rollback.
     orphans: Mutex<BTreeMap<VShard, (u64, u64)>>,
     rollback: rollback::RollbackCheck,
@@ -81,6 +88,21 @@ pub(crate) fn path_text(path: &Path) -> String {
 impl DrivePath {
     fn stop_jobs(&self) {
         self.jobs.lock().drain(..).for_each(|job| job.abort());
+    }
+
+    /// Notices transfers and errors since the last call. Does no I/O.
+    pub(crate) fn track_use(&self) {
+        let (health, mut last) = (self.drive.health(), self.last_use.lock());
+        let counted = health.read_bytes + health.written_bytes + health.errors;
+        if counted != last.0 || health.offline.is_some() {
+            *last = (counted, clock::now());
+        }
+    }
+
+    /// Whether its disk may be asleep.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.track_use();
+        self.last_use.lock().1.elapsed() >= IDLE_AFTER
     }
 
     pub(crate) fn text(&self) -> String {
@@ -149,6 +171,7 @@ impl LocalDrives {
                 expected: AtomicU64::new(0),
                 is_removed: AtomicBool::new(false),
                 scrubbed_ms: AtomicU64::new(0),
+                last_use: Mutex::new((0, clock::now())),
                 orphans: Mutex::default(),
                 rollback: rollback::RollbackCheck::default(),
                 deferred: Mutex::default(),

@@ -12,6 +12,8 @@ const SLICES: u32 = 32;
 pub(super) const SHARDS_PER_SLICE: u32 = 256 / SLICES;
 /// A node that restarts often must still scrub.
 const MAX_START_DELAY: Duration = Duration::from_secs(3600);
+/// No disk sleeps between slices that are closer than this.
+const MIN_SLEEP: Duration = Duration::from_secs(120);
 
 pub(super) struct ScrubPace {
     slice: Duration,
@@ -36,6 +38,12 @@ impl ScrubPace {
     /// The least time between the starts of two slices.
     pub(super) fn min_interval(&self) -> Duration {
         self.slice / 2
+    }
+
+    /// Whether work that recurs `every` so often, and last ran `age` ago, should run with the slice that
+    /// begins now, because it would otherwise wake the disk before the next one.
+    pub(super) fn should_include(&self, every: Duration, age: Duration) -> bool {
+        (MIN_SLEEP..every).contains(&self.slice) && age + self.slice * 9 / 8 > every
     }
 
     /// The time until this shard is due, if the last scrub ended at `scrubbed_ms`.
@@ -68,6 +76,12 @@ mod tests {
                 "{pair:?}"
             );
         }
+    }
+
+    #[test]
+    fn daily_work_runs_with_the_last_slice_before_it_is_due() {
+        let pace = ScrubPace::new(14 * DAY, 1);
+        assert!(!pace.should_include(DAY, pace.slice) && pace.should_include(DAY, 2 * pace.slice));
     }
 
     #[test]

@@ -154,7 +154,7 @@ impl DriveManager {
                     "drive {number} was already removed; use `minikv drive add`"
                 ));
             }
-            let reports = self.probed_reports().await;
+            let reports = self.verified_reports().await;
             let is_online = report_of(&reports, old.node, DriveId(old.id))
                 .is_some_and(|report| report.offline.is_empty());
             if !is_online && !force {
@@ -277,7 +277,7 @@ impl DriveManager {
                 health.offline.or(health.read_only).unwrap_or_default()
             ));
         };
-        let reports = self.probed_reports().await;
+        let reports = self.verified_reports().await;
         let is_online = |row: &row::Drive| {
             report_of(&reports, row.node, DriveId(row.id))
                 .is_some_and(|report| report.offline.is_empty())
@@ -382,7 +382,9 @@ impl DriveManager {
         after
             .drives
             .insert(id, with_state(drive, DriveState::Draining));
-        let topology = self.node.topology_of(&after, &self.probed_reports().await);
+        let topology = self
+            .node
+            .topology_of(&after, &self.verified_reports().await);
         if !topology.is_online(id) {
             return Ok(());
         }
@@ -405,7 +407,7 @@ impl DriveManager {
         map: &DriveMap,
         drive: &row::Drive,
     ) -> Result<(), DriveCommandError> {
-        let topology = self.node.topology_of(map, &self.probed_reports().await);
+        let topology = self.node.topology_of(map, &self.verified_reports().await);
         let surveys = self.survey_all(&topology).await.complete()?;
         let uses = surveys
             .iter()

@@ -122,7 +122,7 @@ impl DriveManager {
         Box::pin(async move {
             let map = self.node.drives().reload_map().await?;
             let cluster = self.node.router.cluster_cache.with(ClusterState::clone);
-            let reports = self.probed_reports().await;
+            let reports = self.verified_reports().await;
             let before = Topology::new(&map, &cluster, &reports);
             let mut warnings = Vec::from_iter(change.replica_warning(&cluster, &before));
             if map.drives.is_empty() {
@@ -172,7 +172,7 @@ impl DriveManager {
             if !map.drives.values().any(|row| row.node == node) {
                 return Ok(0);
             }
-            let mut reports = self.probed_reports().await;
+            let mut reports = self.verified_reports().await;
             if reports.remove(&NodeId(node)).is_none() {
                 return Ok(0);
             }

@@ -145,6 +145,7 @@ impl DriveManager {
     /// Checks this node's drives, and returns those that work. Needs no quorum.
     pub fn online_drives(&self) -> BoxFuture<'_, Vec<DriveId>> {
         Box::pin(async move {
+            self.wake_drives().await;
             let drives = self.probed_report().await.drives.into_iter();
             let online = drives.filter(|report| report.offline.is_empty());
             online.map(|report| DriveId(report.drive)).collect()

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use minikv_base::env::clock;
+use minikv_base::ids::NodeId;
 use minikv_base::jobs::{JobError, JobProgress, Schedule};
 use minikv_base::types::KvError;
 use minikv_cluster::pack::error_answer;
@@ -45,6 +46,7 @@ use crate::leader::Packer;
 use crate::local::open::{Inspection, OpenDrivesError};
 use crate::local::{LocalDrives, known};
 use crate::node::{DriveNode, NodeContext};
+use crate::plan::topology::NodeReports;
 use crate::recovery::Recovered;
 
 const MONITOR_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,6 +54,8 @@ const MONITOR_INTERVAL: Duration = Duration::from_secs(5);
 const MIRROR_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a report waits for a drive's label. A drive that takes longer keeps its last state.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than the deadline of a read.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct DriveManager {
     node: Arc<DriveNode>,
@@ -205,6 +209,7 @@ impl DriveManager {
     async fn monitor(self: Arc<Self>) -> Result<JobProgress, JobError> {
         for path in self.local.paths() {
             path.drive.enforce_deadline();
+            path.track_use();
         }
         let registered = self
             .local
@@ -263,12 +268,16 @@ impl DriveManager {
         });
     }
 
-    /// Checks this node's drives, and then reports on them.
+    /// Checks this node's drives without waking idle ones, and then reports on them.
     async fn probed_report(&self) -> wire::NodeDrives {
         let paths = self.local.paths();
         let probes = paths.iter().map(|path| async move {
             // The outcome is part of the drive's health.
-            _ = clock::timeout(PROBE_TIMEOUT, path.drive.probe()).await;
+            if path.is_idle() {
+                _ = clock::timeout(PROBE_TIMEOUT, path.drive.probe_mount()).await;
+            } else {
+                _ = clock::timeout(PROBE_TIMEOUT, path.drive.probe()).await;
+            }
         });
         join_all(probes).await;
         if !self.local.unattached().is_empty() {
@@ -277,6 +286,44 @@ impl DriveManager {
         let mut report = self.local.report();
         self.report_data_dir(&mut report);
         report
+    }
+
+    /// Reads the labels of this node's idle drives, however long their disks take to spin up.
+    async fn wake_drives(&self) {
+        let mut paths = self.local.paths();
+        paths.retain(|path| path.is_idle());
+        // The outcome is part of each drive's health.
+        join_all(paths.iter().map(|path| path.drive.probe())).await;
+    }
+
+    /// Like `probed_reports`, for commands, which must not rely on an idle drive that died silently. The
+    /// request that wakes another node's drives also makes it compare their files with the rows.
+    async fn verified_reports(&self) -> NodeReports {
+        self.wake_drives().await;
+        let mut reports = self.probed_reports().await;
+        let mut requests = Vec::new();
+        for (&node, report) in &reports {
+            if node != self.node.id && !report.drives.is_empty() {
+                requests.push(async move { (node, self.report_after_waking(node).await) });
+            }
+        }
+        for (node, report) in join_all(requests).await {
+            reports.remove(&node);
+            reports.extend(report.map(|report| (node, report)));
+        }
+        reports
+    }
+
+    /// `None` if the node has gone offline.
+    async fn report_after_waking(&self, node: NodeId) -> Option<wire::NodeDrives> {
+        let ask = |what| self.node.drives().ask(node, what, WAKE_TIMEOUT);
+        ask(What::Check(wire::CheckFragments::default()))
+            .await
+            .ok()?;
+        ask(What::Report(wire::Report { probe: true }))
+            .await
+            .ok()?
+            .report
     }
 
     /// Serves a request from another node, or from this one.
@@ -322,10 +369,10 @@ impl DriveManager {
             }
             What::Purge(_) => answer.purged_groups = self.packer.purge().await.map_err(failed)?,
             What::Check(check) if check.files.is_empty() => {
-                self.local
-                    .paths()
-                    .iter()
-                    .for_each(|path| path.drive.suspect_everything());
+                for path in self.local.paths() {
+                    path.drive.suspect_everything();
+                }
+                self.wake_drives().await;
             }
             of_drive => return self.node.drives().serve(of_drive).await,
         }

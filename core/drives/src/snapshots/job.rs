@@ -3,7 +3,8 @@
 //! Each drive has its own job, so a slow or new one delays no other.
 //!
 //! Always true:
-//! * an idle store's drives are not accessed, except to verify the copies once per scrub period;
+//! * an idle store's drives are not accessed, except to verify the copies once per scrub period,
+//!   when the scrub has woken the drive;
 //! * a drive gives up its last snapshot only if the operator has turned snapshots off or excluded keys
 //!   that the rows contain, the store has replicas, or other drives have newer ones;
 //! * a damaged data directory replaces no snapshot.
@@ -226,8 +227,8 @@ impl SnapshotJob {
     }
 
     /// The time before which a copy must have been verified.
-    fn verified_after_ms(&self) -> u64 {
-        clock::wall_ms().saturating_sub(self.node.scrub_every.as_millis() as u64)
+    fn verified_after_ms(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.node.scrub_every.as_millis() as u64)
     }
 
     /// `None` if the newest snapshot will do.
@@ -240,7 +241,12 @@ impl SnapshotJob {
         let earliest = self.last.map(|(_, earliest)| earliest);
         let due = match newest {
             Some(newest) if !self.is_urgent(newest) => {
-                let due_ms = self.verified_after_ms();
+                let slice_ms = node.snapshots.scrub_slices.lock().get(&self.id).copied();
+                // A scrub that is stuck delays this by at most two of its 32 slices.
+                let now_ms = clock::wall_ms();
+                let overdue_ms = now_ms.saturating_sub((node.scrub_every / 16).as_millis() as u64);
+                let due_ms =
+                    self.verified_after_ms(slice_ms.unwrap_or(0).clamp(overdue_ms, now_ms));
                 let is_worth_it = newest.point < node.snapshot_point()
                     || self
                         .copies
@@ -268,7 +274,9 @@ impl SnapshotJob {
 
     async fn take(&mut self) -> Result<(), SnapshotError> {
         self.copies.has_files = true;
-        self.copies.check(self.verified_after_ms()).await?;
+        self.copies
+            .check(self.verified_after_ms(clock::wall_ms()))
+            .await?;
         let (mut manifest, capture) = loop {
             self.copies.remove_unused().await?;
             if self.node.snapshots.interval().is_zero() {

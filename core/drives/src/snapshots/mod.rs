@@ -63,6 +63,8 @@ pub(crate) struct Snapshots {
     /// When the newest snapshot was last seen to have all changes.
     current_at_ms: AtomicU64,
     started: Instant,
+    /// When each drive last began a slice of its scrub, in milliseconds since 1970.
+    pub scrub_slices: Mutex<BTreeMap<DriveId, u64>>,
     has_key_ring: AtomicBool,
     /// Set when a snapshot would have fit without the loose data.
     pub needs_packing: AtomicBool,
@@ -83,6 +85,7 @@ impl Snapshots {
             wanted: Mutex::default(),
             current_at_ms: AtomicU64::new(0),
             started: clock::now(),
+            scrub_slices: Mutex::default(),
             has_key_ring: AtomicBool::new(false),
             needs_packing: AtomicBool::new(false),
             wake: Notify::new(),

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use minikv_base::env::descriptors;
 use minikv_base::env::disk::{DirLock, Disk, Open};
 use minikv_base::ids::DriveId;
 use minikv_proto::drive::Label;
@@ -241,6 +242,19 @@ impl Drive {
             .await
     }
 
+    /// Like `probe`, but uses only what the kernel has in memory, so that a sleeping disk stays asleep.
+    /// It detects a drive that was unmounted, wiped or shut down, but not a device that died silently.
+    #[doc(hidden)]
+    pub async fn probe_mount(&self) -> Result<(), DriveError> {
+        self.measure_space().await?;
+        let state = self.state.clone();
+        self.on_read_thread(Box::pin(async move {
+            let label = state.disk.open(&state.path.join(label::LABEL), Open::Read);
+            label.map(drop).or_else(|_| state.probe())
+        }))
+        .await
+    }
+
     /// Asks for a file to be compared with the rows: it may be corrupt, or no longer needed.
     pub fn suspect(&self, name: FragmentName) {
         self.state.suspect(name);
@@ -289,6 +303,9 @@ impl Drive {
     ) -> Result<T, DriveError> {
         let finished = self.reads.run(READ_TIMEOUT, work).await;
         finished.unwrap_or_else(|| {
+            if descriptors::are_exhausted() {
+                return Err(no_descriptor());
+            }
             self.reads.take_overdue(READ_TIMEOUT);
             Err(self.read_timed_out())
         })
@@ -297,7 +314,7 @@ impl Drive {
     /// Takes the drive offline if a read hangs whose caller no longer waits for it, usually because it
     /// has read other fragments instead. Does no I/O.
     pub fn enforce_deadline(&self) {
-        if self.reads.take_overdue(READ_TIMEOUT) {
+        if !descriptors::are_exhausted() && self.reads.take_overdue(READ_TIMEOUT) {
             self.read_timed_out();
         }
     }
@@ -305,7 +322,7 @@ impl Drive {
     /// Whether a write is still running after its deadline. Does no I/O.
     #[doc(hidden)]
     pub fn has_hanging_write(&self) -> bool {
-        self.writes.is_busy_for(WRITE_TIMEOUT)
+        self.writes.is_busy_for(WRITE_TIMEOUT) && !descriptors::are_exhausted()
     }
 
     fn read_timed_out(&self) -> DriveError {
@@ -320,9 +337,16 @@ impl Drive {
         let (writes, state) = (self.writes.clone(), self.state.clone());
         async move {
             let finished = writes.run(WRITE_TIMEOUT, work).await;
+            if finished.is_none() && descriptors::are_exhausted() {
+                return Err(no_descriptor());
+            }
             finished.unwrap_or_else(|| Err(state.write_failed(&ErrorKind::TimedOut.into())))
         }
     }
+}
+
+fn no_descriptor() -> DriveError {
+    DriveError::Unavailable("the server has too many open files".to_owned())
 }
 
 fn unreadable(error: &io::Error) -> DriveError {

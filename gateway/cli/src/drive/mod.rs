@@ -36,7 +36,7 @@ pub struct DriveArgs {
 enum DriveCommand {
     /// List the drives of all nodes, with their state, usage, errors and rebuild progress
     #[command(
-        after_help = "Examples:\n  minikv drive ls\n  minikv drive ls --json | jq '.drives[] | select(.state != \"online\")'\n\nThe command reads the label of every drive, which wakes sleeping disks. `used` is the size of the drive's fragments, and `rebuild` is the part that has yet to be rebuilt on other drives or moved to them. `data dir` is what a copy or the snapshots of the data directory take up."
+        after_help = "Examples:\n  minikv drive ls\n  minikv drive ls --json | jq '.drives[] | select(.state != \"online\")'\n\nThe command does not wake sleeping disks. `used` is the size of the drive's fragments, and `rebuild` is the part that has yet to be rebuilt on other drives or moved to them. `data dir` is what a copy or the snapshots of the data directory take up."
     )]
     Ls {
         #[command(flatten)]
