@@ -45,6 +45,8 @@ mod hint_file;
 #[cfg(test)]
 mod identity_tests;
 #[cfg(test)]
+mod index_tests;
+#[cfg(test)]
 mod jobs_tests;
 #[cfg(test)]
 mod lifecycle_tests;

@@ -9,7 +9,6 @@ use minikv_base::types::Usage;
 use minikv_base::types::lifecycle::LifecycleCounts;
 use minikv_cluster::group::{Group, MemberStatus};
 use minikv_cluster::leader::lifecycle::Walker;
-use minikv_state::read;
 use minikv_storage::engine::damage::RepairedFile;
 use minikv_storage::engine::run_store::BytesWritten;
 use minikv_storage::log::{Stream, StreamMetrics};
@@ -229,10 +228,7 @@ impl Node {
 
     fn group_status(&self, group: &Group) -> GroupStatus {
         let raft = group.raft().map(|raft| raft.status());
-        let mut usage = Usage::default();
-        for (_, row) in read::usages(&*group.replica.view()).unwrap_or_default() {
-            usage.add(&Usage::of_row(&row));
-        }
+        let usage = group.replica.usage().unwrap_or_default();
         GroupStatus {
             id: group.id,
             ready: trouble(group).is_none(),

@@ -14,20 +14,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_base::env::clock;
 use minikv_base::ids::TenantId;
-use minikv_base::types::{Bucket, IdentityChange, KvError, Refusal, Tenant};
+use minikv_base::types::{AccountId, Bucket, IdentityChange, KvError, Limit, Refusal, Tenant};
+use minikv_proto::rates::TenantRates;
 use minikv_proto::{entry as wire, row};
 use minikv_state::apply_result::Done;
 use minikv_state::cluster_version::{ClusterVersion, VersionRow};
 use minikv_state::entry::Body;
 use minikv_state::identity::{TABLE, VERSION};
-use minikv_state::read;
+use minikv_state::{keys, read};
 use minikv_storage::engine::{EngineError, View};
 use minikv_storage::log::WriteKind;
 
-use super::Outcome;
+use super::{Outcome, lookup, rates};
 use crate::group::cluster_cache::ClusterState;
 use crate::group::forward::too_new;
 use crate::shard::router::Router;
+use crate::store::index_catalog::{DirectoryIndex, IndexTerm};
 
 /// How long to wait for a single node to raise the cluster version.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,6 +80,53 @@ impl IdentityView<'_> {
     pub fn buckets(&self) -> Result<Vec<Bucket>, EngineError> {
         read::buckets(self.view, "").collect()
     }
+
+    /// Like `all`, but may omit rows that have none of the terms. `prefix` begins with the index's ID.
+    #[doc(hidden)]
+    pub fn candidates(
+        &self,
+        index: DirectoryIndex,
+        prefix: &[u8],
+        terms: &[IndexTerm],
+    ) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
+        lookup::identities(self.view, index, prefix, terms)
+    }
+
+    /// Visits the keys that `all` would return.
+    #[doc(hidden)]
+    pub fn each_key(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), EngineError> {
+        let range = keys::opaques_of(TABLE, prefix);
+        for found in self.view.scan(&range.from, &range.to) {
+            visit(&found?.0[range.from.len()..]);
+        }
+        Ok(())
+    }
+
+    #[doc(hidden)]
+    pub fn tenant_named(&self, name: &str) -> Result<Option<Tenant>, EngineError> {
+        lookup::tenant_id(self.view, name)?.map_or(Ok(None), |id| self.tenant(id))
+    }
+
+    #[doc(hidden)]
+    pub fn bucket(&self, name: &str) -> Result<Option<Bucket>, EngineError> {
+        read::bucket_by_name(self.view, name)
+    }
+
+    /// Sorted by name.
+    #[doc(hidden)]
+    pub fn buckets_of(&self, tenant: TenantId) -> Result<Vec<Bucket>, EngineError> {
+        lookup::buckets_of(self.view, tenant)
+    }
+
+    #[doc(hidden)]
+    pub fn limit(&self, account: AccountId) -> Result<Limit, EngineError> {
+        Ok(Limit::of_row(&read::deal(self.view, account)?))
+    }
+
+    #[doc(hidden)]
+    pub fn rates(&self, tenant: TenantId) -> Result<TenantRates, EngineError> {
+        rates::of_tenant(self.view, tenant)
+    }
 }
 
 fn tenant_of_row(tenant: row::DirectoryTenant) -> Tenant {
@@ -112,7 +161,7 @@ impl Router {
         look: impl Fn(&IdentityView<'_>) -> Result<T, EngineError>,
     ) -> Result<T, KvError> {
         self.directory()?
-            .query(|view| look(&IdentityView { view }))
+            .query_indexed(|view| look(&IdentityView { view }))
             .await
     }
 
@@ -137,7 +186,7 @@ impl Router {
                 };
                 Ok((planned, at))
             };
-            let (planned, at) = self.directory()?.query(look).await?;
+            let (planned, at) = self.directory()?.query_indexed(look).await?;
             let (change, result) = planned?;
             let Some(body) = body_of(change, &at) else {
                 return Ok(result);
@@ -172,13 +221,10 @@ impl Router {
         match self.directory_command(body, WriteKind::Ordinary).await {
             Ok(Outcome::Done(Done::Number(id))) => Ok(Some(TenantId(id))),
             Ok(other) => Err(super::unexpected(&other)),
-            Err(KvError::Refused(Refusal::Unsupported(why))) => {
-                let tenants = self.directory()?.query(read::tenants).await?;
-                match tenants.iter().any(|tenant| tenant.name == name) {
-                    true => Ok(None),
-                    false => Err(Refusal::Unsupported(why).into()),
-                }
-            }
+            Err(KvError::Refused(Refusal::Unsupported(why))) => match self.tenant_id(name).await? {
+                Some(_) => Ok(None),
+                None => Err(Refusal::Unsupported(why).into()),
+            },
             Err(error) => Err(error),
         }
     }

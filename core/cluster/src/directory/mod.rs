@@ -11,11 +11,12 @@
 //! * Bucket state is pushed in full, and a group accepts only a higher epoch.
 
 pub mod identity;
+pub(crate) mod lookup;
 mod quota_allocate;
 mod quota_usage;
 mod rates;
 pub mod secrets;
-mod tables;
+pub(crate) mod tables;
 
 use std::sync::Arc;
 
@@ -61,9 +62,8 @@ impl Router {
 
     /// All buckets of a tenant, sorted by name.
     pub async fn buckets(&self, tenant: TenantId) -> Result<Vec<Bucket>, KvError> {
-        let mut buckets = self.all_buckets().await?;
-        buckets.retain(|bucket| bucket.tenant == tenant);
-        Ok(buckets)
+        self.select_buckets(tenant, lookup::BucketSelection::ALL)
+            .await
     }
 
     /// The buckets of all tenants, sorted by name. They are read in pages because a read through
@@ -289,12 +289,17 @@ impl Router {
 
     // ---- tenants, credentials ----
 
+    async fn tenant_id(&self, name: &str) -> Result<Option<TenantId>, KvError> {
+        self.directory()?
+            .query(|view| lookup::tenant_id(view, name))
+            .await
+    }
+
     /// The tenant with this name, which is created if it does not exist.
     pub(crate) async fn ensure_tenant(self: &Arc<Self>, name: &str) -> Result<TenantId, KvError> {
         for _ in 0..MAX_REPLANS {
-            let tenants = self.directory()?.query(read::tenants).await?;
-            if let Some(tenant) = tenants.iter().find(|tenant| tenant.name == name) {
-                return Ok(TenantId(tenant.id));
+            if let Some(id) = self.tenant_id(name).await? {
+                return Ok(id);
             }
             let tenant = row::DirectoryTenant {
                 name: name.to_owned(),

@@ -11,6 +11,7 @@ use minikv_proto::rates::TenantRates;
 use minikv_state::cluster_version::TENANT_RATES;
 use minikv_state::entry::Body;
 use minikv_state::read;
+use minikv_storage::engine::{EngineError, View};
 use minikv_storage::log::WriteKind;
 use prost::Message;
 
@@ -18,6 +19,11 @@ use super::Outcome;
 use crate::shard::router::Router;
 
 const TABLE: u8 = 11;
+
+pub(super) fn of_tenant(view: &dyn View, tenant: TenantId) -> Result<TenantRates, EngineError> {
+    let row = read::opaque(view, TABLE, &tenant.0.to_be_bytes())?.unwrap_or_default();
+    TenantRates::decode(row.value).map_err(|_| super::lookup::malformed("a tenant's rate limits"))
+}
 
 impl Router {
     pub(crate) async fn tenant_rates(&self) -> Result<BTreeMap<TenantId, TenantRates>, KvError> {

@@ -116,7 +116,8 @@ impl Group {
                 ..answer.rows
             });
         }
-        let view = self.read().await?;
+        self.confirm_read().await?;
+        let view = self.replica.indexed_view();
         let RowsResponse { mut rows, is_full } = rows_of(&*view, &asked).map_err(unreadable)?;
         rows.applied = self.replica.applied();
         if is_full {

@@ -122,17 +122,43 @@ impl RemoteRead<'_> {
 impl Group {
     /// A linearizable read of the group, wherever its replicas are. `look` may be called several
     /// times.
-    pub async fn query<T>(
+    pub fn query<T>(
+        &self,
+        look: impl Fn(&dyn View) -> Result<T, EngineError>,
+    ) -> impl Future<Output = Result<T, KvError>> {
+        self.query_view::<false, T>(look)
+    }
+
+    /// Like `query`, with the directory's indexes.
+    pub(crate) fn query_indexed<T>(
+        &self,
+        look: impl Fn(&dyn View) -> Result<T, EngineError>,
+    ) -> impl Future<Output = Result<T, KvError>> {
+        self.query_view::<true, T>(look)
+    }
+
+    /// A view that is taken after a linearizable one is linearizable too.
+    fn local_view<const INDEXED: bool>(&self, confirmed: Box<dyn View>) -> Box<dyn View> {
+        if INDEXED {
+            self.replica.indexed_view()
+        } else {
+            confirmed
+        }
+    }
+
+    async fn query_view<const INDEXED: bool, T>(
         &self,
         look: impl Fn(&dyn View) -> Result<T, EngineError>,
     ) -> Result<T, KvError> {
         let Some(others) = self.others() else {
             let view = self.read().await?;
-            return look(&*view).map_err(unreadable);
+            return look(&*self.local_view::<INDEXED>(view)).map_err(unreadable);
         };
         // This function is compiled for each caller, so the waiting is done in ones that are not.
         let mut remote = match self.read_source(others).await? {
-            ReadSource::Local(view) => return look(&*view).map_err(unreadable),
+            ReadSource::Local(view) => {
+                return look(&*self.local_view::<INDEXED>(view)).map_err(unreadable);
+            }
             ReadSource::Remote(local) => Box::new(RemoteRead {
                 group: self,
                 others,
@@ -148,7 +174,7 @@ impl Group {
                 (Err(error), _) => Err(unreadable(error)),
             };
             if let Some(view) = remote.advance(missing).await? {
-                return look(&*view).map_err(unreadable);
+                return look(&*self.local_view::<INDEXED>(view)).map_err(unreadable);
             }
         }
     }

@@ -16,6 +16,7 @@ mod aborted_upload;
 mod bucket_cache;
 mod change_notifier;
 pub mod changes;
+mod directory_changes;
 mod get;
 mod head_many;
 mod imported;
@@ -38,6 +39,7 @@ use std::time::Duration;
 pub use bucket_cache::{BucketCache, CachedBucket};
 use bytes::Bytes;
 pub use change_notifier::ChangeNotifier;
+pub use directory_changes::DirectoryChanges;
 use futures::future::BoxFuture;
 use minikv_base::ids::{BucketId, TenantId};
 use minikv_base::jobs::Jobs;
@@ -57,9 +59,12 @@ pub use transact::MAX_INLINE_TOGETHER;
 pub use write_batch::WriteBatch;
 
 use self::change_notifier::FeedWatcher;
+use crate::chunk::get::ThrottleCheck;
 pub use crate::directory::identity::IdentityView;
+pub use crate::directory::lookup::BucketSelection;
 use crate::shard::router::Router;
 use crate::store::LocalStore;
+pub use crate::store::index_catalog::{DirectoryIndex, IndexTerm};
 use crate::txn::driver;
 
 /// A handle to the store through one node. Cheap to clone.
@@ -70,6 +75,7 @@ pub struct Kv {
     origin: Bytes,
     /// Set if the versions that this handle writes are imported.
     preserved: Option<Arc<Preserved>>,
+    is_throttled: Option<ThrottleCheck>,
 }
 
 /// Decides whether a write is still allowed after the bucket's state has changed.
@@ -93,6 +99,7 @@ impl Kv {
             recheck: None,
             origin: Bytes::new(),
             preserved: None,
+            is_throttled: None,
         }
     }
 
@@ -105,6 +112,7 @@ impl Kv {
             recheck: Some(recheck),
             origin: self.origin.clone(),
             preserved: self.preserved.clone(),
+            is_throttled: self.is_throttled.clone(),
         }
     }
 
@@ -112,6 +120,19 @@ impl Kv {
     /// Takes effect from cluster version 7.
     pub fn with_origin(self, origin: Bytes) -> Kv {
         Kv { origin, ..self }
+    }
+
+    /// Returns a handle whose transfers leave the shared buffers to others while `check` returns true.
+    #[doc(hidden)]
+    pub fn with_throttle_check(self, check: ThrottleCheck) -> Kv {
+        Kv {
+            is_throttled: Some(check),
+            ..self
+        }
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.is_throttled.as_ref().is_some_and(|check| check())
     }
 
     fn origin(&self) -> Bytes {
@@ -194,6 +215,34 @@ impl Kv {
     /// All buckets of a tenant, sorted by their names.
     pub async fn buckets(&self, tenant: TenantId) -> Result<Vec<Bucket>, KvError> {
         self.router().buckets(tenant).await
+    }
+
+    /// Some of a tenant's buckets.
+    #[doc(hidden)]
+    pub async fn select_buckets(
+        &self,
+        tenant: TenantId,
+        selection: BucketSelection<'_>,
+    ) -> Result<Vec<Bucket>, KvError> {
+        self.router().select_buckets(tenant, selection).await
+    }
+
+    /// Like `all_buckets`, but may omit buckets that lack the term.
+    #[doc(hidden)]
+    pub async fn bucket_candidates(
+        &self,
+        index: DirectoryIndex,
+        term: IndexTerm,
+    ) -> Result<Vec<Bucket>, KvError> {
+        self.router()
+            .bucket_candidates(index, term, BucketSelection::ALL)
+            .await
+    }
+
+    /// Lets this node build the index when a read asks for it.
+    #[doc(hidden)]
+    pub fn define_index(&self, index: DirectoryIndex) {
+        self.inner.store.index_catalog.add(index);
     }
 
     /// The buckets of all tenants, sorted by their names.

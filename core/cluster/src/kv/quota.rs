@@ -14,6 +14,9 @@ use minikv_storage::engine::{EngineError, View};
 
 use super::Kv;
 
+/// Accounts per read, which may go through another node.
+const ACCOUNT_PAGE: usize = 1_024;
+
 /// The usage reported by one group.
 type UsageOf<Id> = Result<Vec<(Id, row::Usage)>, EngineError>;
 
@@ -63,15 +66,48 @@ impl Kv {
             };
             let (buckets, deals) = directory.query(look).await?;
             let used = self.sum_up(read::usages).await?;
+            let mut by_id: BTreeMap<TenantId, &mut TenantUsage> =
+                all.iter_mut().map(|tenant| (tenant.id, tenant)).collect();
             for bucket in buckets {
                 // A tenant created since the first read appears in the next call.
-                if let Some(tenant) = all.iter_mut().find(|tenant| tenant.id == bucket.tenant) {
+                if let Some(tenant) = by_id.get_mut(&bucket.tenant) {
                     tenant.buckets.push(BucketUsage {
                         id: bucket.id,
                         usage: used.get(&bucket.id).copied().unwrap_or_default(),
                         limit: limit_of(&deals, AccountId::Bucket(bucket.id)),
                         name: bucket.name,
                     });
+                }
+            }
+            Ok(all)
+        })
+    }
+
+    /// The usage and the limit of each account.
+    #[doc(hidden)]
+    pub fn quotas<'a>(
+        &'a self,
+        accounts: &'a [AccountId],
+    ) -> BoxFuture<'a, Result<Vec<(Usage, Limit)>, KvError>> {
+        Box::pin(async move {
+            let (directory, groups) = (self.router().directory()?, self.router().data_groups()?);
+            let mut all = Vec::with_capacity(accounts.len());
+            for page in accounts.chunks(ACCOUNT_PAGE) {
+                let deals = |view: &dyn View| page.iter().map(|of| read::deal(view, *of)).collect();
+                let deals: Vec<row::Deal> = directory.query(deals).await?;
+                let used = |view: &dyn View| {
+                    page.iter()
+                        .map(|of| Ok(read::account(view, *of)?.1))
+                        .collect()
+                };
+                let used: Vec<Vec<row::Usage>> =
+                    try_join_all(groups.iter().map(|group| group.query(used))).await?;
+                for (at, deal) in deals.iter().enumerate() {
+                    let mut sum = Usage::default();
+                    for of_group in &used {
+                        sum.add(&Usage::of_row(&of_group[at]));
+                    }
+                    all.push((sum, Limit::of_row(deal)));
                 }
             }
             Ok(all)

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use minikv_base::env::clock;
-use minikv_base::ids::{PayloadId, StageId};
+use minikv_base::ids::{GroupId, PayloadId, StageId};
 use minikv_base::types::AccountId;
 use minikv_base::types::content::ChunkRun;
 use minikv_proto::entry::ShortDone;
@@ -214,9 +214,16 @@ impl<'a> Round<'a> {
         }
         let replica = self.replica;
         let changes = self.rows.into_changes();
+        if replica.id == GroupId::DIRECTORY {
+            let index = self.mark.at.map_or(0, |at| at.index);
+            replica
+                .recent_keys
+                .lock()
+                .record(replica.applied(), index, &changes);
+        }
         {
             let mut mark = replica.mark.lock();
-            replica.engine.write(EngineBatch {
+            replica.write(EngineBatch {
                 changes,
                 applied: minikv_base::planted!(
                     "applied-mark-behind",

@@ -30,7 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use minikv_base::env::clock::{self, Instant};
 use minikv_base::ids::{GroupId, NodeId, PayloadId};
-use minikv_base::types::AccountId;
+use minikv_base::types::{AccountId, Usage};
 use minikv_proto::row;
 use minikv_state::apply::Dropped;
 use minikv_storage::engine::{Engine, EngineError, View};
@@ -51,10 +51,12 @@ mod apply;
 mod checkpoints;
 #[cfg(feature = "count-rows")]
 mod counted_view;
+mod indexes;
 mod payload_set;
 mod peer_error;
 pub mod peers;
 mod pending;
+mod recent_keys;
 pub mod snapshot_receiver;
 pub(crate) mod snapshot_sender;
 
@@ -118,6 +120,9 @@ pub struct Replica {
     /// Where a leader's checkpoint is received.
     pub snapshot_dir: SnapshotDir,
     installs: AtomicU64,
+    indexes: indexes::Indexes,
+    /// The last result of `usage`, with the digest of the rows.
+    usage: Mutex<Option<(u128, Usage)>>,
     mark: Mutex<AppliedMark>,
     /// The index of `mark`, readable without a lock.
     applied: AtomicU64,
@@ -135,6 +140,8 @@ pub struct Replica {
     /// In group 0: accounts with a recent quota allocation. The groups may not have their shares
     /// yet.
     pub dealt: Mutex<BTreeSet<AccountId>>,
+    /// In group 0: the rows that changed last.
+    pub(crate) recent_keys: Mutex<recent_keys::RecentKeys>,
     /// Notified when a key's TTL starts.
     pub timer_set: Notify,
     /// Why this replica has stopped applying entries.
@@ -173,6 +180,8 @@ impl Replica {
             outgoing_snapshots: OutgoingSnapshots::default(),
             snapshot_dir,
             installs: AtomicU64::new(0),
+            indexes: indexes::Indexes::default(),
+            usage: Mutex::default(),
             applied: AtomicU64::new(mark.at.map_or(0, |at| at.index)),
             applied_entries: AtomicU64::new(0),
             applied_more: Notify::new(),
@@ -182,6 +191,7 @@ impl Replica {
             repair_queue: RepairQueue::default(),
             searches: Searches::default(),
             dealt: Mutex::default(),
+            recent_keys: Mutex::default(),
             timer_set: Notify::new(),
             stop_reason: Mutex::default(),
             is_stopped: AtomicBool::new(false),
@@ -240,6 +250,22 @@ impl Replica {
             rows: self.rows_read.clone(),
         });
         view
+    }
+
+    /// The usage of all tenants in this group. It is added up again only after a change.
+    pub fn usage(&self) -> Result<Usage, EngineError> {
+        let before = self.applied_and_digest();
+        if let Some((_, known)) = self.usage.lock().filter(|(digest, _)| *digest == before.1) {
+            return Ok(known);
+        }
+        let mut usage = Usage::default();
+        for (_, row) in minikv_state::read::tenant_usages(&*self.view())? {
+            usage.add(&Usage::of_row(&row));
+        }
+        if self.applied_and_digest() == before {
+            *self.usage.lock() = Some((before.1, usage));
+        }
+        Ok(usage)
     }
 
     pub fn limits(&self) -> CheckpointLimits {
@@ -367,8 +393,10 @@ impl Replica {
         self.store.log.sync().await.map_err(io::Error::other)?;
         let places = &self.store.places;
         places.change(received.payloads).map_err(io::Error::other)?;
+        self.indexes.suspend();
         let installed = self.engine.install(received.prepared).await;
         installed.map_err(io::Error::other)?;
+        self.indexes.resume();
         let index = mark.at.map_or(0, |at| at.index);
         *self.mark.lock() = mark;
         let before = self.applied.swap(index, Ordering::AcqRel);

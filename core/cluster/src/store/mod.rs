@@ -40,6 +40,7 @@ use self::stage_watch::StageWatch;
 
 pub mod damage;
 pub mod frames;
+pub(crate) mod index_catalog;
 mod lost_segments;
 pub mod repair_budget;
 pub mod repair_queue;
@@ -57,6 +58,7 @@ pub struct LocalStore {
     pub places: LocationIndex,
     pub damage: DamageNotes,
     pub repair_budget: RepairBudget,
+    pub(crate) index_catalog: index_catalog::IndexCatalog,
     /// All groups on this node, tracked because the locations of their unapplied entries are not
     /// recorded yet. The references are weak: the groups hold this store, and a cycle would keep a
     /// stopped node from being freed.
@@ -124,6 +126,7 @@ impl LocalStore {
             places,
             damage: DamageNotes::default(),
             repair_budget: RepairBudget::default(),
+            index_catalog: index_catalog::IndexCatalog::new(),
             groups: RwLock::default(),
             recovered: Mutex::default(),
             arriving: AtomicUsize::new(0),

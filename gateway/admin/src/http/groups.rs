@@ -32,7 +32,7 @@ pub struct UserGroups {
 pub async fn list(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<UserGroups> {
     let groups = by
         .directory()
-        .groups(by.rights(), of.tenant.as_deref())
+        .hinted_groups(by.rights(), of.tenant.as_deref(), &by.hint)
         .await?;
     Ok(Json(UserGroups { groups }))
 }

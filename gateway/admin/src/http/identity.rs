@@ -26,7 +26,7 @@ use minikv_service::tenancy::identity::access_keys::{CreatedKey, KeyChange, KeyS
 use minikv_service::tenancy::identity::change::{ChangeError, StatusChange, UserRef};
 use minikv_service::tenancy::identity::groups::GroupRef;
 use minikv_service::tenancy::identity::list::{
-    KeyLine, PolicyDocument, PolicyLine, TenantLine, UserLine,
+    KeyLine, ListHint, PolicyDocument, PolicyLine, TenantLine, UserLine,
 };
 use minikv_service::tenancy::identity::minio_attachments::{AttachmentChange, PolicyHolder};
 use minikv_service::tenancy::identity::rights::Rights;
@@ -309,6 +309,8 @@ pub struct AdminContext {
     pub(super) address: Option<IpAddr>,
     /// Whether the client uses TLS, to this server or to a trusted proxy.
     pub(super) is_secure: bool,
+    /// From MinIO's admin API, which often needs only one item of a listing.
+    pub(super) hint: ListHint,
 }
 
 impl AdminContext {
@@ -372,6 +374,7 @@ impl FromRequestParts<Arc<HttpState>> for AdminContext {
         Ok(AdminContext {
             state: state.clone(),
             who,
+            hint: parts.extensions.get().cloned().unwrap_or_default(),
             address: client_address(&parts.extensions),
             is_secure: Transport::of(&parts.extensions, state.gate.speaks_tls()).0,
         })
@@ -404,7 +407,9 @@ pub async fn delete_tenant(by: AdminContext, Path(name): Path<String>) -> Answer
 // ---- users ----
 
 pub async fn users(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<Users> {
-    let users = by.directory().users(by.rights(), of.tenant.as_deref());
+    let users = by
+        .directory()
+        .hinted_users(by.rights(), of.tenant.as_deref(), &by.hint);
     Ok(Json(Users {
         users: users.await?,
     }))
@@ -482,14 +487,14 @@ pub async fn access_keys(by: AdminContext, Query(of): Query<OfUser>) -> Answer<A
             "you can list only your own access keys".to_owned(),
         ));
     }
-    let listed = by
-        .directory()
-        .access_keys(by.rights(), tenant.as_deref(), user.as_deref());
+    let listed = by.directory().hinted_access_keys(
+        by.rights(),
+        tenant.as_deref(),
+        user.as_deref(),
+        &by.hint,
+    );
     let mut access_keys = listed.await?;
-    let mut days = by.state.last_used.days().await;
-    for key in &mut access_keys {
-        key.last_used = days.remove(&key.access_key);
-    }
+    by.state.last_used.annotate(&mut access_keys).await;
     Ok(Json(AccessKeys { access_keys }))
 }
 
@@ -574,7 +579,9 @@ pub async fn edit_access_key(
 // ---- policies ----
 
 pub async fn policies(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<Policies> {
-    let policies = by.directory().policies(by.rights(), of.tenant.as_deref());
+    let policies = by
+        .directory()
+        .hinted_policies(by.rights(), of.tenant.as_deref(), &by.hint);
     Ok(Json(Policies {
         policies: policies.await?,
     }))

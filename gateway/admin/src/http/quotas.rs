@@ -16,8 +16,9 @@ use axum::response::Response;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
 use minikv_service::ops::{self, OpError, QuotaSubject};
-use minikv_service::store::{Limit, TenantUsage, Usage};
+use minikv_service::store::{AccountId, Limit, TenantUsage, Usage};
 use minikv_service::tenancy::history::HistoryScope;
+use minikv_service::tenancy::identity::list::ListHint;
 use minikv_service::tenancy::tenant::own_name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -117,14 +118,34 @@ impl Kind {
 
 /// The usage visible to a caller: all tenants, or its own tenant with tenant-local bucket names.
 async fn seen(by: &AdminContext) -> Result<Vec<TenantUsage>, OpError> {
-    let mut tenants = ops::usage(&by.state.operations, &root()).await?;
-    if let Some(own) = by.who.only() {
-        tenants.retain(|tenant| tenant.id == own);
+    let ctx = &by.state.operations;
+    if by.who.only().is_none() && !matches!(by.hint, ListHint::OwnTenant) {
+        return ops::usage(ctx, &root()).await;
+    }
+    let mut tenants = Vec::from_iter(ops::usage_of_tenant(ctx, &root(), by.who.who.tenant).await?);
+    if by.who.only().is_some() {
         for bucket in tenants.iter_mut().flat_map(|tenant| &mut tenant.buckets) {
             bucket.name = own_name(&bucket.name).to_owned();
         }
     }
     Ok(tenants)
+}
+
+/// The account that the caller knows by this name, if the caller may see it.
+async fn seen_account(by: &AdminContext, kind: Kind, name: &str) -> Result<AccountId, Response> {
+    let name = match (kind, own_namespace(by)) {
+        (Kind::Buckets, Some(tenant)) => format!("{tenant}/{name}"),
+        _ => name.to_owned(),
+    };
+    match ops::find_account(&by.state.operations, &root(), &kind.named(name)).await {
+        Ok(Some((account, tenant))) if by.rights().reaches(tenant) => Ok(account),
+        Ok(_) => Err(unknown(kind)),
+        Err(error) => Err(refused(&error)),
+    }
+}
+
+fn own_namespace(by: &AdminContext) -> Option<&str> {
+    by.who.only().and(by.who.who.own_names.as_deref())
 }
 
 pub async fn usage(by: AdminContext) -> Response {
@@ -164,28 +185,32 @@ pub struct UsagePoint {
     pub since: Option<u64>,
 }
 
-pub async fn history(by: AdminContext, Query(of): Query<HistoryOf>) -> Response {
-    let tenants = match seen(&by).await {
-        Ok(tenants) => tenants,
-        Err(error) => return refused(&error),
-    };
-    let whose = match (&of.tenant, &of.bucket) {
-        (None, None) => HistoryScope::Tenants(tenants.iter().map(|tenant| tenant.id).collect()),
-        (Some(name), None) => match tenants.iter().find(|tenant| tenant.name == *name) {
-            Some(tenant) => HistoryScope::Tenants(vec![tenant.id]),
-            None => return unknown(Kind::Tenants),
-        },
-        (None, Some(name)) => {
-            let mut buckets = tenants.iter().flat_map(|tenant| &tenant.buckets);
-            match buckets.find(|bucket| bucket.name == *name) {
-                Some(bucket) => HistoryScope::Bucket(bucket.id),
-                None => return unknown(Kind::Buckets),
-            }
+async fn history_scope(by: &AdminContext, of: &HistoryOf) -> Result<HistoryScope, Response> {
+    let account = match (&of.tenant, &of.bucket, by.who.only()) {
+        (None, None, None) => {
+            let all = ops::tenant_ids(&by.state.operations, &root()).await;
+            return all
+                .map(HistoryScope::Tenants)
+                .map_err(|error| refused(&error));
         }
-        (Some(_), Some(_)) => {
+        (None, None, Some(own)) => AccountId::Tenant(own),
+        (Some(name), None, _) => seen_account(by, Kind::Tenants, name).await?,
+        (None, Some(name), _) => seen_account(by, Kind::Buckets, name).await?,
+        (Some(_), Some(_), _) => {
             let why = "specify either tenant or bucket, not both";
-            return refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why);
+            return Err(refusal(StatusCode::BAD_REQUEST, "InvalidArgument", why));
         }
+    };
+    Ok(match account {
+        AccountId::Tenant(id) => HistoryScope::Tenants(vec![id]),
+        AccountId::Bucket(id) => HistoryScope::Bucket(id),
+    })
+}
+
+pub async fn history(by: AdminContext, Query(of): Query<HistoryOf>) -> Response {
+    let whose = match history_scope(&by, &of).await {
+        Ok(whose) => whose,
+        Err(response) => return response,
     };
     let is_of_all = of == HistoryOf::default() && by.who.only().is_none();
     let points = by.state.usage_history.lock().points(&whose);
@@ -202,23 +227,16 @@ pub async fn history(by: AdminContext, Query(of): Query<HistoryOf>) -> Response 
 }
 
 pub async fn get(by: AdminContext, Path((kind, name)): Path<(Kind, String)>) -> Response {
-    let tenants = match seen(&by).await {
-        Ok(tenants) => tenants.into_iter().map(Tenant::from),
-        Err(error) => return refused(&error),
-    };
     // `mc quota` uses the bucket's full name in the directory.
-    let own_names = by.who.only().and(by.who.who.own_names.as_deref());
-    let own = own_names.and_then(|tenant| name.strip_prefix(tenant)?.strip_prefix('/'));
+    let own = own_namespace(&by).and_then(|tenant| name.strip_prefix(tenant)?.strip_prefix('/'));
     let name = own.unwrap_or(&name);
-    let found = match kind {
-        Kind::Tenants => tenants
-            .map(|tenant| tenant.quota)
-            .find(|quota| quota.name == *name),
-        Kind::Buckets => tenants
-            .flat_map(|tenant| tenant.buckets)
-            .find(|quota| quota.name == *name),
-    };
-    found.map_or_else(|| unknown(kind), |found| answer(&found))
+    match seen_account(&by, kind, name).await {
+        Ok(account) => {
+            let found = ops::get_quota(&by.state.operations, &root(), account, name).await;
+            answered(kind, found.map(Some))
+        }
+        Err(response) => response,
+    }
 }
 
 /// Responds with the updated quota.

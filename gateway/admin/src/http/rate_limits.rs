@@ -55,11 +55,10 @@ impl TenantRateLimits {
 }
 
 pub async fn list(by: AdminContext) -> Response {
-    let mut tenants = match ops::rate_limits(&by.state.operations, &root()).await {
+    let tenants = match ops::rate_limits(&by.state.operations, &root(), by.who.only()).await {
         Ok(tenants) => tenants,
         Err(error) => return refused(&error),
     };
-    tenants.retain(|(tenant, _)| by.who.only().is_none_or(|own| own == tenant.id));
     let limits = |(tenant, rates): (minikv_cluster::kv::Tenant, _)| {
         TenantRateLimits::new(tenant.name, rates)
     };

@@ -2,11 +2,13 @@
 //!
 //! Always true: these calls neither show nor change a user's login, the key with the user's name.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use minikv_model::auth::policy::Dialect;
 use minikv_model::object::dates;
-use minikv_service::tenancy::identity::list::KeyLine;
+use minikv_service::tenancy::identity::list::{KeyLine, ListHint};
 use minikv_service::tenancy::identity::rows::ROOT_USER;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -92,20 +94,22 @@ fn is_never(expiration: &str) -> bool {
     dates::parse_rfc3339(expiration) == Some(0)
 }
 
-async fn service_accounts(admin: &Admin) -> Result<Vec<KeyLine>, MinioAdminError> {
-    let mut keys = all(admin).await?;
+async fn service_accounts(admin: &Admin, hint: ListHint) -> Result<Vec<KeyLine>, MinioAdminError> {
+    let mut keys = listed(admin, hint).await?;
     keys.retain(|key| key.access_key != key.user);
     Ok(keys)
 }
 
-async fn all(admin: &Admin) -> Result<Vec<KeyLine>, MinioAdminError> {
+async fn listed(admin: &Admin, hint: ListHint) -> Result<Vec<KeyLine>, MinioAdminError> {
     admin
-        .list(&admin.path(&["access-keys"]), "access_keys")
+        .list(&admin.path(&["access-keys"]).with_hint(hint), "access_keys")
         .await
 }
 
 async fn find(admin: &Admin, access_key: &str) -> Result<KeyLine, MinioAdminError> {
-    let mut keys = service_accounts(admin).await?.into_iter();
+    let mut keys = service_accounts(admin, ListHint::named(access_key))
+        .await?
+        .into_iter();
     keys.find(|key| key.access_key == access_key)
         .ok_or_else(|| {
             let words = format!(
@@ -116,7 +120,7 @@ async fn find(admin: &Admin, access_key: &str) -> Result<KeyLine, MinioAdminErro
 }
 
 async fn has_login(admin: &Admin, user: &str) -> Result<bool, MinioAdminError> {
-    let keys = all(admin).await?;
+    let keys = listed(admin, ListHint::named(user)).await?;
     Ok(keys
         .iter()
         .any(|key| key.access_key == user && key.user == user))
@@ -278,12 +282,14 @@ fn owner(admin: &Admin, named: &str) -> String {
 /// The keys of one user, by default the caller.
 pub async fn of_user(admin: &Admin, user: &str) -> Result<Vec<Value>, MinioAdminError> {
     let user = owner(admin, user);
-    Ok(service_accounts(admin)
-        .await?
-        .iter()
-        .filter(|key| key.user == user)
-        .map(|key| described(admin, key))
-        .collect())
+    Ok(
+        service_accounts(admin, ListHint::OwnedBy([user.clone()].into()))
+            .await?
+            .iter()
+            .filter(|key| key.user == user)
+            .map(|key| described(admin, key))
+            .collect(),
+    )
 }
 
 /// Lists the keys of the specified users, of all users, or of the caller.
@@ -304,7 +310,12 @@ pub async fn list_by_user(
         .collect();
     // A user who may manage only its own keys cannot list users.
     let known = if wants_all || wanted.iter().any(|name| *name != own) {
-        users::all(admin)
+        let hint = if wants_all {
+            ListHint::All
+        } else {
+            ListHint::Named(wanted.iter().cloned().collect())
+        };
+        users::listed(admin, hint)
             .await
             .map_err(MinioAdminError::with_minio_denial)?
     } else {
@@ -312,8 +323,7 @@ pub async fn list_by_user(
     };
     if wants_all {
         wanted = known.iter().map(|user| user.name.clone()).collect();
-    }
-    if let Some(unknown) = wanted
+    } else if let Some(unknown) = wanted
         .iter()
         .find(|name| **name != own && known.iter().all(|user| user.name != **name))
     {
@@ -326,13 +336,24 @@ pub async fn list_by_user(
     // Temporary keys are not in the directory.
     let with_keys = !["users-only", "sts-only"].contains(&asked.get("listType"));
     let keys = if with_keys {
-        service_accounts(admin).await?
+        let hint = if wants_all {
+            ListHint::All
+        } else {
+            ListHint::OwnedBy(wanted.iter().cloned().collect())
+        };
+        service_accounts(admin, hint).await?
     } else {
         Vec::new()
     };
+    let mut by_user: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    for key in &keys {
+        by_user
+            .entry(&key.user)
+            .or_default()
+            .push(described(admin, key));
+    }
     let of = |user: String| {
-        let keys = keys.iter().filter(|key| key.user == user);
-        let keys: Vec<Value> = keys.map(|key| described(admin, key)).collect();
+        let keys = by_user.get(user.as_str()).map_or(&[][..], Vec::as_slice);
         (
             admin.shown_name(&user),
             json!({ "serviceAccounts": keys, "stsKeys": [] }),

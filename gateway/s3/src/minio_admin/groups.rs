@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use minikv_service::tenancy::identity::groups::GroupLine;
+use minikv_service::tenancy::identity::list::ListHint;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -19,12 +20,14 @@ struct MembershipChange {
     is_remove: bool,
 }
 
-pub async fn all(admin: &Admin) -> Result<Vec<GroupLine>, MinioAdminError> {
-    admin.list(&admin.path(&["groups"]), "groups").await
+pub async fn listed(admin: &Admin, hint: ListHint) -> Result<Vec<GroupLine>, MinioAdminError> {
+    admin
+        .list(&admin.path(&["groups"]).with_hint(hint), "groups")
+        .await
 }
 
 pub async fn find(admin: &Admin, name: &str) -> Result<GroupLine, MinioAdminError> {
-    all(admin)
+    listed(admin, ListHint::named(name))
         .await?
         .into_iter()
         .find(|group| group.name == name)
@@ -36,7 +39,7 @@ pub async fn find(admin: &Admin, name: &str) -> Result<GroupLine, MinioAdminErro
 }
 
 pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
-    let names: Vec<String> = all(admin)
+    let names: Vec<String> = listed(admin, ListHint::All)
         .await?
         .into_iter()
         .map(|group| group.name)
@@ -69,14 +72,19 @@ pub async fn update(admin: &Admin, text: &[u8]) -> Result<AdminReply, MinioAdmin
     if is_remove && members.is_empty() {
         return send(admin, Method::DELETE, &["groups", &group]).await;
     }
-    let known = users::all(admin).await?;
+    let known = users::listed(admin, ListHint::Named(members.iter().cloned().collect())).await?;
     if let Some(unknown) = members
         .iter()
         .find(|name| known.iter().all(|user| user.name != **name))
     {
         return Err(users::not_found(unknown));
     }
-    if !is_remove && all(admin).await?.iter().all(|known| known.name != group) {
+    if !is_remove
+        && listed(admin, ListHint::named(&group))
+            .await?
+            .iter()
+            .all(|known| known.name != group)
+    {
         let new = json!({ "name": group, "tenant": admin.tenant });
         admin.create("groups", &new).await?;
     }

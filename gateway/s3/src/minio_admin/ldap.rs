@@ -33,7 +33,7 @@ impl UserSource {
             .as_deref()
             .ok_or_else(|| MinioAdminError::invalid(NEEDS_PROVIDER))?;
         // Only a caller who may list users may search the directory.
-        users::all(admin).await?;
+        admin.may_list("users").await?;
         let dn = admin
             .federation
             .dn_of(provider, user)

@@ -33,7 +33,6 @@ use ldap::UserSource;
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
 use minikv_service::ops::OpContext;
 use minikv_service::tenancy::identity::minio_names::MinioPolicyNames;
-use minikv_service::tenancy::identity::rights::Rights;
 pub use port::AdminPort;
 use port::{Admin, MinioAdminError};
 use serde::de::DeserializeOwned;
@@ -287,13 +286,8 @@ async fn done(
         )
     })?;
     let (key, asked, body) = verified(parts, leftover, ctx).await?;
-    let who = Rights {
-        who: key.principal(),
-        all_tenants: false,
-    };
-    let tenants = ctx.identities().tenants(who).await;
-    let own = tenants.map_err(unavailable)?;
-    let own = own.into_iter().next().map(|tenant| tenant.name);
+    let own = ctx.identities().tenant_name(key.principal().tenant).await;
+    let own = own.map_err(unavailable)?;
     let mut headers = HeaderMap::new();
     headers.insert(HOST, HeaderValue::from_static("localhost"));
     if let Some(agent) = parts
@@ -346,8 +340,7 @@ async fn run(
     // Decrypting a body takes 64 MiB and significant CPU time, so reject unauthorized callers
     // first.
     let opened = async |what: &str| {
-        let path = admin.path(&[what]);
-        admin.ask(Method::GET, &path, Bytes::new()).await?;
+        admin.may_list(what).await?;
         decrypted(&admin.key, body.clone()).await
     };
     let dialect = async || match admin.port.dialect {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use minikv_model::auth::policy::{Dialect, builtin};
 use minikv_model::object::dates;
-use minikv_service::tenancy::identity::list::{PolicyDocument, PolicyLine};
+use minikv_service::tenancy::identity::list::{ListHint, PolicyDocument, PolicyLine};
 use minikv_service::tenancy::identity::minio_names;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -92,8 +92,10 @@ fn difference(names: &[String], without: &[String]) -> Vec<String> {
 }
 
 /// The policies available to users of the caller's tenant.
-async fn all(admin: &Admin) -> Result<Vec<PolicyLine>, MinioAdminError> {
-    admin.list(&admin.path(&["policies"]), "policies").await
+async fn listed(admin: &Admin, hint: ListHint) -> Result<Vec<PolicyLine>, MinioAdminError> {
+    admin
+        .list(&admin.path(&["policies"]).with_hint(hint), "policies")
+        .await
 }
 
 /// The path of a policy: in the tenant if it is defined there, otherwise the default location for
@@ -124,7 +126,7 @@ async fn text(admin: &Admin, name: &str) -> Result<String, MinioAdminError> {
 /// Lists the policy documents, keyed by name.
 pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
     let mut names = BTreeSet::from(builtin::ALSO_IN_MINIO.map(str::to_owned));
-    for policy in all(admin).await? {
+    for policy in listed(admin, ListHint::All).await? {
         if !policy.built_in {
             names.insert(admin.policy_names.shown(&policy.name));
         }
@@ -157,8 +159,9 @@ pub async fn put(
     text: Bytes,
     dialect: Dialect,
 ) -> Result<AdminReply, MinioAdminError> {
-    let all = all(admin).await?;
     let mut stored = admin.policy_names.for_writing(name);
+    let hint = ListHint::Named([stored.clone(), minio_names::qualified(name)].into());
+    let all = listed(admin, hint).await?;
     // A policy such as `minio-admin` may be unrelated to `admin`, and is then not overwritten.
     let is_import = builtin::ALSO_IN_MINIO.contains(&name)
         && all.iter().any(|policy| {
@@ -180,8 +183,9 @@ pub async fn put(
 
 /// As in MinIO, removing a missing policy succeeds.
 pub async fn remove(admin: &Admin, name: &str) -> Result<AdminReply, MinioAdminError> {
-    let all = all(admin).await?;
-    if let Some(stored) = admin.policy_names.stored(name) {
+    let stored = admin.policy_names.stored(name);
+    let all = listed(admin, ListHint::named(stored.unwrap_or(name))).await?;
+    if let Some(stored) = stored {
         let done = admin
             .ask(Method::DELETE, &place(admin, &all, stored), Bytes::new())
             .await;
@@ -364,7 +368,28 @@ pub async fn entities(
     asked: &AdminQuery,
     source: UserSource,
 ) -> Result<AdminReply, MinioAdminError> {
-    let (mut users, mut groups) = (users::all(admin).await?, groups::all(admin).await?);
+    let named = |kind| {
+        asked
+            .all(kind)
+            .into_iter()
+            .map(|name| admin.stored_name(name))
+    };
+    let is_by_name =
+        asked.get("policy").is_empty() && named("user").chain(named("group")).next().is_some();
+    let hint = |names| {
+        if is_by_name {
+            ListHint::Named(names)
+        } else {
+            ListHint::All
+        }
+    };
+    let mut users = users::listed(admin, hint(named("user").collect())).await?;
+    let wanted = users
+        .iter()
+        .flat_map(|user| user.groups.clone())
+        .chain(named("group"))
+        .collect();
+    let mut groups = groups::listed(admin, hint(wanted)).await?;
     users.retain(|user| source.includes(admin, &user.name));
     groups.retain(|group| source.includes(admin, &group.name));
     for user in &mut users {

@@ -15,6 +15,7 @@ use minikv_model::auth::canonical;
 use minikv_model::auth::policy::Dialect;
 use minikv_model::object::etag::hex;
 use minikv_service::federation::Federation;
+use minikv_service::tenancy::identity::list::ListHint;
 use minikv_service::tenancy::identity::minio_names::MinioPolicyNames;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -130,6 +131,7 @@ impl Admin {
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
+        request.extensions_mut().insert(path.1.clone());
         let answer = (self.port.send)(request).await;
         let value = serde_json::from_slice(answer.body()).unwrap_or(Value::Null);
         if answer.status().is_success() {
@@ -179,6 +181,14 @@ impl Admin {
         })
     }
 
+    /// Fails unless the caller may list this collection.
+    pub async fn may_list(&self, collection: &str) -> Result<(), MinioAdminError> {
+        let path = self
+            .path(&[collection])
+            .with_hint(ListHint::Named([].into()));
+        self.ask(Method::GET, &path, Bytes::new()).await.map(drop)
+    }
+
     /// A path under `/admin/v1/`, scoped to the caller's tenant.
     pub fn path(&self, names: &[&str]) -> Path {
         Path::of(names).and("tenant", &self.tenant)
@@ -186,8 +196,8 @@ impl Admin {
 }
 
 /// A path of the admin port, with a query.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Path(String);
+#[derive(Clone, Debug)]
+pub struct Path(String, ListHint);
 
 impl Path {
     pub fn of(names: &[&str]) -> Path {
@@ -196,7 +206,12 @@ impl Path {
             path.push('/');
             canonical::encode_into(&mut path, name, false);
         }
-        Path(path)
+        Path(path, ListHint::All)
+    }
+
+    /// Lets a listing omit what the caller does not need.
+    pub fn with_hint(self, hint: ListHint) -> Path {
+        Path(self.0, hint)
     }
 
     pub fn and(mut self, name: &str, value: &str) -> Path {

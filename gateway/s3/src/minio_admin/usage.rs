@@ -12,6 +12,7 @@ use minikv_model::object::dates;
 use minikv_service::ops::{self, ListBuckets, OpContext, OpError};
 use minikv_service::store::Versioning;
 use minikv_service::tenancy::bucket::BucketRef;
+use minikv_service::tenancy::identity::list::ListHint;
 use minikv_service::tenancy::tenant::own_name;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -33,7 +34,8 @@ struct UsageLine {
 
 impl UsageLine {
     async fn of_tenant(admin: &Admin) -> Result<UsageLine, MinioAdminError> {
-        let tenants: Vec<UsageLine> = admin.list(&Path::of(&["usage"]), "tenants").await?;
+        let path = Path::of(&["usage"]).with_hint(ListHint::OwnTenant);
+        let tenants: Vec<UsageLine> = admin.list(&path, "tenants").await?;
         Ok(tenants
             .into_iter()
             .find(|tenant| tenant.name == admin.tenant)

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use minikv_model::auth::external_name::provider_of;
 use minikv_model::config::users::is_access_key;
-use minikv_service::tenancy::identity::list::UserLine;
+use minikv_service::tenancy::identity::list::{ListHint, UserLine};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -22,12 +22,14 @@ struct NewUser {
     status: String,
 }
 
-pub async fn all(admin: &Admin) -> Result<Vec<UserLine>, MinioAdminError> {
-    admin.list(&admin.path(&["users"]), "users").await
+pub async fn listed(admin: &Admin, hint: ListHint) -> Result<Vec<UserLine>, MinioAdminError> {
+    admin
+        .list(&admin.path(&["users"]).with_hint(hint), "users")
+        .await
 }
 
 pub async fn find(admin: &Admin, name: &str) -> Result<UserLine, MinioAdminError> {
-    let mut users = all(admin).await?.into_iter();
+    let mut users = listed(admin, ListHint::named(name)).await?.into_iter();
     users
         .find(|user| user.name == name)
         .ok_or_else(|| not_found(name))
@@ -69,7 +71,7 @@ fn described(admin: &Admin, user: &UserLine) -> Value {
 }
 
 pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
-    let users = all(admin).await?;
+    let users = listed(admin, ListHint::All).await?;
     let users = users
         .iter()
         .map(|user| (user.name.clone(), described(admin, user)));
@@ -96,7 +98,10 @@ pub async fn add(admin: &Admin, name: &str, text: &[u8]) -> Result<AdminReply, M
         access_keys::set_secret(admin, name, &new.secret_key).await?;
         return Ok(AdminReply::Nothing(StatusCode::OK));
     }
-    let known = all(admin).await?.into_iter().find(|user| user.name == name);
+    let known = listed(admin, ListHint::named(name))
+        .await?
+        .into_iter()
+        .find(|user| user.name == name);
     let is_new = known.is_none() && create(admin, name, &policies).await?;
     match access_keys::set_secret(admin, name, &new.secret_key).await {
         Err(refusal) if is_new => return Err(take_back(admin, name, refusal).await),

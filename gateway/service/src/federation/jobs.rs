@@ -1,5 +1,5 @@
 //! Background work on the leader of group 0: checks LDAP users against their directory, and removes
-//! expired sessions.
+//! expired sessions and the rows of deleted users.
 //!
 //! Always true: only a response from the directory changes a user. While the directory is
 //! unreachable, users keep their access, and the job is reported as failing.
@@ -65,6 +65,10 @@ impl Federation {
                     if this.kv.led_directory().is_some() {
                         this.identities
                             .remove_expired_sessions()
+                            .await
+                            .map_err(JobError::transient)?;
+                        this.identities
+                            .remove_orphans_if_due()
                             .await
                             .map_err(JobError::transient)?;
                     }

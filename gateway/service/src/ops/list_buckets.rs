@@ -1,5 +1,6 @@
 //! ListBuckets: the buckets of the caller's tenant that the caller may list, sorted by name.
 
+use minikv_cluster::kv::BucketSelection;
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::object::token::ListingScope;
@@ -74,37 +75,50 @@ pub async fn list_buckets(
     {
         return Ok(BucketsPage::default());
     }
-    let mut all = service
-        .store()
-        .kv()
-        .buckets(caller.tenant)
-        .await
-        .map_err(|error| OpError::kv(error, "", ""))?;
-    all.retain(|bucket| match shown {
+    let filter = &|bucket: &Bucket| match shown {
         BucketVisibility::All => true,
         BucketVisibility::Listable | BucketVisibility::ListableByKey => {
             service.may(Action::ListBucket, bucket)
         }
         BucketVisibility::Usable => service.may_browse(bucket),
-    });
-    if matches!(
-        shown,
-        BucketVisibility::Usable | BucketVisibility::ListableByKey
-    ) && all.is_empty()
+    };
+    let kv = service.store().kv();
+    let failed = |error| OpError::kv(error, "", "");
+    let namespace = service.directory_name("")?;
+    let after = after.unwrap_or_default();
+    let page = BucketSelection {
+        prefix: &format!("{namespace}{}", request.prefix),
+        after: &format!("{namespace}{}", String::from_utf8_lossy(&after)),
+        filter,
+        max: max.saturating_add(1),
+    };
+    let mut buckets = kv
+        .select_buckets(caller.tenant, page)
+        .await
+        .map_err(failed)?;
+    if buckets.is_empty()
+        && matches!(
+            shown,
+            BucketVisibility::Usable | BucketVisibility::ListableByKey
+        )
     {
-        return Err(OpError::Denied);
+        let any = BucketSelection {
+            filter,
+            max: 1,
+            ..BucketSelection::ALL
+        };
+        if kv
+            .select_buckets(caller.tenant, any)
+            .await
+            .map_err(failed)?
+            .is_empty()
+        {
+            return Err(OpError::Denied);
+        }
     }
-    let all = all.into_iter().map(|bucket| Bucket {
-        name: own_name(&bucket.name).to_owned(),
-        ..bucket
-    });
-    let wanted = all.filter(|bucket| {
-        bucket.name.starts_with(&request.prefix)
-            && after
-                .as_ref()
-                .is_none_or(|after| bucket.name.as_bytes() > after.as_slice())
-    });
-    let mut buckets: Vec<Bucket> = wanted.collect();
+    for bucket in &mut buckets {
+        bucket.name = own_name(&bucket.name).to_owned();
+    }
     let more = buckets.len() > max;
     buckets.truncate(max);
     let last = buckets.last().filter(|_| more);

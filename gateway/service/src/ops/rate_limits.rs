@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::jobs::{JobProgress, Schedule};
-use minikv_cluster::kv::{Kv, TENANT_RATES, Tenant, TenantRates};
+use minikv_cluster::kv::{IdentityView, Kv, TENANT_RATES, Tenant, TenantRates};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use tokio::sync::Notify;
 
 use crate::ops::{OpContext, OpError, quotas};
-use crate::store::KvError;
+use crate::store::{KvError, TenantId};
 use crate::tenancy::rates::{RateChange, Rates};
 use crate::tenancy::tenant::is_system;
 
@@ -23,26 +23,30 @@ fn failed(error: KvError) -> OpError {
     OpError::kv(error, "", "")
 }
 
-async fn tenants(kv: &Kv) -> Result<Vec<(Tenant, TenantRates)>, OpError> {
-    let tenants = kv.identities(|view| view.tenants()).await.map_err(failed)?;
-    let rates = kv.tenant_rates().await.map_err(failed)?;
-    let tenants = tenants
-        .into_iter()
-        .filter(|tenant| !is_system(&tenant.name));
-    let with_rates = tenants.map(|tenant| {
-        let rates = rates.get(&tenant.id).copied().unwrap_or_default();
-        (tenant, rates)
-    });
-    Ok(with_rates.collect())
-}
-
-/// The tenants that have limits, sorted by name.
+/// The tenants that have limits, sorted by name. `only` selects one of them.
 pub async fn rate_limits(
     ctx: &OpContext,
     caller: &Caller,
+    only: Option<TenantId>,
 ) -> Result<Vec<(Tenant, TenantRates)>, OpError> {
-    let store = quotas::open(ctx, caller, Action::ReadUsage).await?;
-    let mut tenants = tenants(store.kv()).await?;
+    let kv = quotas::open(ctx, caller, Action::ReadUsage).await?.kv();
+    let ids = match only {
+        Some(id) => vec![id],
+        None => kv
+            .tenant_rates()
+            .await
+            .map_err(failed)?
+            .into_keys()
+            .collect(),
+    };
+    let look = |view: &IdentityView<'_>| {
+        let mut tenants = Vec::new();
+        for id in &ids {
+            tenants.extend(view.tenant(*id)?.zip(Some(view.rates(*id)?)));
+        }
+        Ok(tenants)
+    };
+    let mut tenants = kv.identities(look).await.map_err(failed)?;
     tenants.retain(|(_, rates)| *rates != TenantRates::default());
     tenants.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
     Ok(tenants)
@@ -56,8 +60,11 @@ pub async fn change_rate_limits(
     change: RateChange,
 ) -> Result<Option<TenantRates>, OpError> {
     let kv = quotas::open(ctx, caller, Action::ManageQuotas).await?.kv();
-    let tenants = tenants(kv).await?;
-    let Some((tenant, old)) = tenants.into_iter().find(|(one, _)| one.name == tenant) else {
+    let look = |view: &IdentityView<'_>| match view.tenant_named(tenant)? {
+        Some(found) if !is_system(tenant) => Ok(Some((view.rates(found.id)?, found))),
+        _ => Ok(None),
+    };
+    let Some((old, tenant)) = kv.identities(look).await.map_err(failed)? else {
         return Ok(None);
     };
     let new = change

@@ -11,8 +11,8 @@
 //!   log, `minikv target ls`);
 //! * without targets, the only work is reading two empty tables.
 //!
-//! Other ways of sending changes, such as replication, implement `delivery_queue::Receiver` and let `runner`
-//! start it.
+//! Other ways of sending changes, such as replication, implement `delivery_queue::Receiver` and
+//! `dispatcher::Subscriptions`.
 //!
 //! Elsewhere: the rules (`object::notification`), who may set them (`ops`), the event format
 //! (`object::s3_event`).
@@ -24,6 +24,7 @@ pub mod client;
 pub mod copy;
 pub(crate) mod definition;
 pub mod delivery_queue;
+pub(crate) mod dispatcher;
 mod notifier;
 pub mod progress;
 pub mod proxy;
@@ -31,14 +32,18 @@ mod redirect;
 mod request;
 pub mod retry;
 mod rules;
+mod rules_cache;
 mod runner;
 mod sender;
 pub mod site;
+pub(crate) mod slots;
+pub(crate) mod sources;
 pub mod stall;
 pub mod store;
 pub mod targets;
 pub mod tenants;
 pub mod trust;
+pub(crate) mod watermark;
 pub mod xml;
 
 use std::collections::BTreeMap;
@@ -53,7 +58,7 @@ use delivery_queue::DeliveryCounts;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{Kv, KvError, SharedTable};
 use parking_lot::Mutex;
-use rules::{ByTarget, NotificationRulesCache, by_target};
+use rules::{ByTarget, by_target};
 use schemars::JsonSchema;
 use secrecy::{ExposeSecret, SecretString};
 use sender::Sender;
@@ -76,7 +81,6 @@ pub struct Outbound {
 struct Inner {
     kv: Kv,
     ring: SharedRing,
-    rules: Arc<NotificationRulesCache>,
     /// By target.
     counts: Mutex<BTreeMap<String, Arc<DeliveryCounts>>>,
     brokers: OnceLock<ConnectBroker>,
@@ -126,9 +130,9 @@ pub struct Delivered {
 
 impl Outbound {
     pub fn new(kv: Kv, ring: SharedRing) -> Outbound {
+        kv.define_index(sources::INDEX);
         Outbound {
             inner: Arc::new(Inner {
-                rules: Arc::new(NotificationRulesCache::new(kv.clone())),
                 kv,
                 ring,
                 counts: Mutex::default(),
@@ -220,7 +224,7 @@ impl Outbound {
             if known.is_none() && revision == 0 {
                 return Err(targets::not_found(self, name).await);
             }
-            let all = self.rules().await?;
+            let all = self.rules(Some(name)).await?;
             if let Some(sources) = all.get(name)
                 && !is_forced
             {
@@ -237,8 +241,10 @@ impl Outbound {
     }
 
     /// Works on any node.
-    async fn rules(&self) -> Result<ByTarget, KvError> {
-        Ok(by_target(&self.inner.kv.all_buckets().await?))
+    async fn rules(&self, target: Option<&str>) -> Result<ByTarget, KvError> {
+        Ok(by_target(
+            &sources::notifying(&self.inner.kv, target).await?,
+        ))
     }
 
     /// Sorted by name.

@@ -265,7 +265,7 @@ impl Outbound {
         for _ in 0..MAX_TRIES {
             let known = kv.shared_row(TABLE, name.as_bytes()).await?;
             let known = known.ok_or_else(|| not_found(name))?;
-            let mut used = self.replicated().await?.into_iter();
+            let mut used = self.replicated(Some(name)).await?.into_iter();
             if let Some((bucket, _)) = used.find(|(_, to)| to.site == name)
                 && !is_forced
             {
@@ -281,15 +281,16 @@ impl Outbound {
         Err(too_fast().into())
     }
 
-    /// Each replicated bucket with its destinations.
-    async fn replicated(&self) -> Result<Vec<(String, Destination)>, KvError> {
+    /// Each replicated bucket with its destinations. With `site`, those of other sites may be omitted.
+    async fn replicated(&self, site: Option<&str>) -> Result<Vec<(String, Destination)>, KvError> {
         let mut all = Vec::new();
-        for bucket in self.inner.kv.all_buckets().await? {
+        for bucket in super::sources::replicated(&self.inner.kv, site).await? {
             let rules = Replication::of_settings(&bucket.settings).ok().flatten();
+            let first = all.len();
             for rule in rules.unwrap_or_default().rules {
                 let Ok(to) = rule.destination() else { continue };
                 let line = (bucket.name.clone(), to);
-                if !all.contains(&line) {
+                if !all[first..].contains(&line) {
                     all.push(line);
                 }
             }
@@ -303,7 +304,7 @@ impl Outbound {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
-        let used = self.replicated().await?;
+        let used = self.replicated(None).await?;
         let line = |(name, row): (Bytes, Bytes)| {
             let name = String::from_utf8_lossy(&name).into_owned();
             let site = Site::decode(&row);

@@ -154,7 +154,7 @@ pub async fn list(outbound: &Outbound) -> Result<Vec<TargetDetails>, KvError> {
     if rows.is_empty() {
         return Ok(Vec::new());
     }
-    let mut all = outbound.rules().await?;
+    let mut all = outbound.rules(None).await?;
     let mut progress: BTreeMap<_, _> = progress::all(kv).await?.into_iter().collect();
     let details = rows.into_iter().map(|(name, row)| {
         let name = String::from_utf8_lossy(&name).into_owned();

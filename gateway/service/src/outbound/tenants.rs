@@ -34,13 +34,10 @@ impl AllowedTenants {
         if names.is_empty() {
             return Ok(AllowedTenants::default());
         }
-        let known = kv.identities(|view| view.tenants()).await?;
         let mut allowed = BTreeMap::new();
         for name in names {
-            let Some(tenant) = known
-                .iter()
-                .find(|tenant| tenant.name == *name && !is_system(name))
-            else {
+            let found = kv.identities(|view| view.tenant_named(name)).await?;
+            let Some(tenant) = found.filter(|_| !is_system(name)) else {
                 return Err(ChangeError::Invalid(format!(
                     "tenant `{name}` does not exist; `minikv tenant ls` lists all tenants"
                 )));

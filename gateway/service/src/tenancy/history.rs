@@ -191,8 +191,8 @@ impl History {
                     bucket
                 }
                 HistoryScope::Tenants(ids) => {
-                    let changed = sample.tenants.iter();
-                    tenants.extend(changed.filter(|(id, _)| ids.contains(&TenantId(**id))));
+                    let changed = |id: &TenantId| sample.tenants.get_key_value(&id.0);
+                    tenants.extend(ids.iter().filter_map(changed));
                     let add = |sum: StoredUsage, one: &StoredUsage| {
                         StoredUsage(sum.0 + one.0, sum.1 + one.1)
                     };

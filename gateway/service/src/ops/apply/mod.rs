@@ -15,6 +15,7 @@ mod buckets;
 mod diff;
 mod export;
 mod identities;
+mod named;
 mod plan;
 mod snapshot;
 mod targets;
@@ -76,12 +77,10 @@ pub async fn apply_state(
     audit: Option<&Audit>,
 ) -> Result<Vec<AppliedChange>, ChangeError> {
     let kv = open(ctx, caller).await?;
-    let has_quotas = state.tenants.iter().any(|tenant| tenant.quota.is_some())
-        || state.buckets.iter().any(|bucket| bucket.quota.is_some());
     let (mut applied, mut shortest, mut stalled) = (Vec::new(), usize::MAX, 0);
     'planning: while stalled < MAX_STALLED_PLANS {
         let (steps, version) =
-            Planner::new(ctx, Snapshot::read(kv, has_quotas).await?).plan(state)?;
+            Planner::new(ctx, Snapshot::read_declared(kv, state).await?).plan(state)?;
         if options.existing == ExistingItems::Reject
             && let Some(step) = steps.iter().find(|step| !step.change.created)
         {

@@ -11,6 +11,7 @@ use super::runner::{LinkSpec, wanted};
 use super::worker::wants;
 use crate::ops::OpContext;
 use crate::outbound::progress;
+use crate::outbound::watermark::{self, Watermark};
 use crate::tenancy::identity::change::ChangeError;
 
 /// Counting stops at this limit.
@@ -46,22 +47,27 @@ pub struct LinkLine {
 /// Sorted by bucket and destination.
 pub async fn links(ctx: &OpContext) -> Result<Vec<LinkLine>, ChangeError> {
     let kv = ctx.outbound().kv();
+    let watermark = Watermark::read(kv, watermark::LINKS).await?;
     let mut lines = Vec::new();
-    for (name, wanted) in wanted(kv.all_buckets().await?) {
-        lines.push(line(ctx, &name, &wanted).await?);
+    for (name, wanted) in wanted(crate::outbound::sources::replicated(kv, None).await?) {
+        lines.push(line(ctx, &name, &wanted, &watermark).await?);
     }
     lines.sort_by(|one, other| one.bucket.cmp(&other.bucket));
     Ok(lines)
 }
 
-async fn line(ctx: &OpContext, name: &str, wanted: &LinkSpec) -> Result<LinkLine, ChangeError> {
+async fn line(
+    ctx: &OpContext,
+    name: &str,
+    wanted: &LinkSpec,
+    watermark: &Watermark,
+) -> Result<LinkLine, ChangeError> {
     let kv = ctx.outbound().kv();
     let row = kv.shared_row(report::TABLE, name.as_bytes()).await?;
     let report = row
         .map(|row| Report::decode(&row.value))
         .unwrap_or_default();
-    let (progress, _) = progress::read(kv, name).await?;
-    let progress = progress.unwrap_or_default();
+    let (progress, _) = watermark.resume(kv, name).await?;
     let (waiting, since_ms) = waiting(kv, wanted, &progress).await?;
     // An unusable site has no delivery queue to report the error.
     let error = match ctx
@@ -125,17 +131,14 @@ async fn waiting(
 /// destinations.
 pub async fn start_resync(ctx: &OpContext, bucket: &str) -> Result<usize, ChangeError> {
     let kv = ctx.outbound().kv();
-    let links = wanted(kv.all_buckets().await?).into_iter();
-    let links: Vec<_> = links
-        .filter(|(_, link)| link.bucket.name == bucket)
-        .collect();
+    let links = wanted(kv.bucket(bucket).await?.into_iter().collect());
     if links.is_empty() {
         return Err(ChangeError::NotFound(format!(
             "no bucket {bucket} is replicated; list replicated buckets with minikv replication status, or add rules with PutBucketReplication"
         )));
     }
     let now_ms = ctx.now_ms();
-    for (name, _) in &links {
+    for name in links.keys() {
         Report::change(kv, name, |report| report.begin_resync(now_ms, true)).await?;
     }
     ctx.replications().look();

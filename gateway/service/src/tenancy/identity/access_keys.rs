@@ -15,6 +15,7 @@ use super::change::{
     ChangeError, Planned, StatusChange, UserRef, bad_name, dialect_for, is_own, managed_key,
     managed_key_owner, parse,
 };
+use super::indexes::{KEYS, KeyOwner, keys_of};
 use super::list::Listed;
 use super::rights::Rights;
 use super::sealed::Sealed;
@@ -130,7 +131,7 @@ impl Identities {
                 if !is_own(by, &user) || !user.self_service_keys {
                     refuse!(Denied, "you may no longer manage your own access keys");
                 }
-                if rows::keys(view)?
+                if keys_of(view, KEYS, &[KeyOwner::User(tenant.id, who.name)])?
                     .iter()
                     .filter(|(_, key)| key.user_id == user.id)
                     .count()
@@ -154,7 +155,10 @@ impl Identities {
                     );
                 }
             }
-            if rows::key_of(view, &access_key)?.is_some() {
+            // The row of a deleted user's key may still exist.
+            if let Some(old) = rows::key_of(view, &access_key)?
+                && rows::owner_of(view, &old)?.is_some()
+            {
                 return Ok(Err(taken(&access_key)));
             }
             let key = rows::Key {

@@ -184,10 +184,7 @@ pub(super) fn tenant(
 ) -> Result<Result<Tenant, ChangeError>, EngineError> {
     let found = match name {
         None => view.tenant(by.who.tenant)?,
-        Some(name) => {
-            let mut all = view.tenants()?.into_iter();
-            all.find(|tenant| tenant.name == name && !is_system(name))
-        }
+        Some(name) => view.tenant_named(name)?.filter(|_| !is_system(name)),
     };
     Ok(match found {
         Some(tenant) if by.reaches(tenant.id) => Ok(tenant),

@@ -20,10 +20,10 @@ use super::change::{
     ChangeError, Delegation, Planned, StatusChange, UserRef, check_new_name, managed_user, tenant,
     without_duplicates,
 };
-use super::list::{Listed, Names, only};
+use super::list::{ListHint, Listed, Names, only};
 use super::permissions::StoredUser;
 use super::rights::Rights;
-use super::{Identities, rows};
+use super::{Identities, indexes, rows};
 
 /// Every request evaluates the policies of all of a user's groups.
 pub(crate) const MAX_GROUPS_PER_USER: usize = 256;
@@ -75,16 +75,14 @@ pub(super) fn managed_members(
     group: &str,
 ) -> Listed<Vec<String>> {
     let (mut delegation, mut members) = (Delegation::new(view, by), Vec::new());
-    for (_, name, row) in rows::users(view, Some(tenant))? {
+    for (_, name, row) in indexes::members(view, Some(tenant), &[group].into())? {
         let user = StoredUser {
             tenant,
             name: &name,
             row: &row,
         };
-        if user.groups(None).iter().any(|name| name == group) {
-            settled!(delegation.user(user)?);
-            members.push(name);
-        }
+        settled!(delegation.user(user)?);
+        members.push(name);
     }
     Ok(Ok(members))
 }
@@ -213,11 +211,27 @@ impl Identities {
         by: Rights<'_>,
         of: Option<&str>,
     ) -> Result<Vec<GroupLine>, ChangeError> {
+        self.hinted_groups(by, of, &ListHint::All).await
+    }
+
+    #[doc(hidden)]
+    pub async fn hinted_groups(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+        hint: &ListHint,
+    ) -> Result<Vec<GroupLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Result<_, EngineError> {
-            let (of, names) = (settled!(only(view, by, of)?), Names::read(view, by)?);
+            let (of, mut names) = (settled!(only(view, by, of)?), Names::new(view, by));
+            let groups = hint.read(view, of, rows::group, rows::groups)?;
+            let members = indexes::members(
+                view,
+                of,
+                &groups.iter().map(|(_, name, _)| name.as_str()).collect(),
+            )?;
             let mut lines = BTreeMap::new();
-            for (id, name, group) in rows::groups(view, of)? {
-                let Some(tenant) = names.get(id) else {
+            for (id, name, group) in groups {
+                let Some(tenant) = names.get(id)? else {
                     continue;
                 };
                 let line = GroupLine {
@@ -230,7 +244,7 @@ impl Identities {
                 };
                 lines.insert((id, name), line);
             }
-            for (tenant, name, row) in rows::users(view, of)? {
+            for (tenant, name, row) in members {
                 let user = StoredUser {
                     tenant,
                     name: &name,

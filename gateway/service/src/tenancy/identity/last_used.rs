@@ -24,6 +24,7 @@ use minikv_model::object::etag::hex;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
+use super::list::KeyLine;
 use super::rows;
 use crate::store::{Conditions, GatewayStore, KvError, Refusal, VersionSelector};
 use crate::tenancy::audit::{self, objects};
@@ -36,6 +37,8 @@ const OBJECT: &[u8] = b"last-used";
 
 /// The day on which each access key was last used, in days since 1970.
 type Days = BTreeMap<String, u64>;
+/// With the object's ETag, which is `None` if the object does not exist yet.
+type StoredDays = (Arc<Days>, Option<String>);
 
 /// See the module documentation. Cheap to clone.
 #[derive(Clone)]
@@ -46,6 +49,8 @@ pub struct LastUsed {
     pub(super) seen: Arc<Mutex<Days>>,
     /// Uses that this node has written. Past days are dropped.
     written: Arc<Mutex<Days>>,
+    /// The object as it was last read.
+    stored: Arc<Mutex<StoredDays>>,
 }
 
 impl LastUsed {
@@ -70,6 +75,7 @@ impl LastUsed {
             keys,
             seen: Arc::default(),
             written: Arc::default(),
+            stored: Arc::default(),
         }
     }
 
@@ -94,13 +100,13 @@ impl LastUsed {
     fn add<'a>(&'a self, new: &'a Days) -> BoxFuture<'a, Result<bool, KvError>> {
         Box::pin(async move {
             let bucket = audit::own_bucket(self.store.kv()).await?;
-            let (mut days, etag) = self.read().await?;
-            let before = days.clone();
+            let (before, etag) = self.read().await?;
+            let mut days = Days::clone(&before);
             merge(&mut days, new);
             let keys = self.store.kv().identities(rows::keys).await?;
             let keys: BTreeSet<String> = keys.into_iter().map(|(key, _)| key).collect();
             days.retain(|key, _| keys.contains(key));
-            if days == before {
+            if days == *before {
                 return Ok(true);
             }
             let mut unchanged = Conditions::default();
@@ -124,21 +130,34 @@ impl LastUsed {
     /// The day on which each key was last used, formatted like `2026-12-24`. A key is absent if
     /// that day is unknown.
     pub async fn days(&self) -> BTreeMap<String, String> {
+        let mut days = Days::clone(&*self.refresh().await);
+        merge(&mut days, &self.seen.lock());
+        days.into_iter()
+            .map(|(key, day)| (key, date(day)))
+            .collect()
+    }
+
+    /// Sets `last_used` of these keys.
+    #[doc(hidden)]
+    pub async fn annotate(&self, keys: &mut [KeyLine]) {
+        let stored = self.refresh().await;
+        let seen = self.seen.lock();
+        for key in keys {
+            let day = stored.get(&key.access_key).max(seen.get(&key.access_key));
+            key.last_used = day.copied().map(date);
+        }
+    }
+
+    /// Updates `seen`, and returns the stored days if they are readable.
+    async fn refresh(&self) -> Arc<Days> {
         self.look();
-        let mut days = match self.read().await {
+        match self.read().await {
             Ok((days, _)) => days,
             Err(error) => {
                 tracing::debug!(%error, "cannot read the last-used dates of access keys");
-                Days::new()
+                Arc::default()
             }
-        };
-        merge(&mut days, &self.seen.lock());
-        let named = days.into_iter().map(|(key, day)| {
-            let mut text = dates::rfc3339(day * DAY_MS);
-            text.truncate("2026-12-24".len());
-            (key, text)
-        });
-        named.collect()
+        }
     }
 
     /// Records today as the last-used day of each key that a request has marked as used.
@@ -154,10 +173,9 @@ impl LastUsed {
         }
     }
 
-    /// The days that all nodes have written, and the object's ETag, which is `None` if the object
-    /// does not exist yet.
-    async fn read(&self) -> Result<(Days, Option<String>), KvError> {
-        let none = (Days::new(), None);
+    /// The days that all nodes have written.
+    async fn read(&self) -> Result<StoredDays, KvError> {
+        let none = StoredDays::default();
         let Some(bucket) = self.store.kv().bucket(audit::BUCKET).await? else {
             return Ok(none);
         };
@@ -165,11 +183,23 @@ impl LastUsed {
         let Some(version) = self.store.version(&bucket, OBJECT, &which).await? else {
             return Ok(none);
         };
+        let known = self.stored.lock().clone();
+        if known.1.as_ref() == Some(&version.new.etag) {
+            return Ok(known);
+        }
         let text = objects::read(&self.store, &version).await?;
         // An unreadable object is rewritten.
         let days = serde_json::from_slice(&text).unwrap_or_default();
-        Ok((days, Some(version.new.etag)))
+        let stored = (Arc::new(days), Some(version.new.etag));
+        self.stored.lock().clone_from(&stored);
+        Ok(stored)
     }
+}
+
+fn date(day: u64) -> String {
+    let mut text = dates::rfc3339(day * DAY_MS);
+    text.truncate("2026-12-24".len());
+    text
 }
 
 fn merge(days: &mut Days, new: &Days) {

@@ -13,9 +13,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::change::{ChangeError, Delegation, parse, scope, tenant};
+use super::indexes::{self, KEYS, KeyOwner, keys_of};
 use super::permissions::StoredUser;
 use super::rights::Rights;
-use super::rows::{self, ALL_TENANTS};
+use super::rows::{self, ALL_TENANTS, TenantRows};
 use super::{Identities, PolicyText, policy_text};
 use crate::tenancy::tenant::is_system;
 
@@ -113,20 +114,91 @@ pub struct PolicyDocument {
 
 pub(super) type Listed<T> = Result<Result<T, ChangeError>, EngineError>;
 
-/// Names of the tenants that the caller sees.
-pub(super) struct Names(Vec<(TenantId, String)>);
+/// The part of a listing that a caller in this process needs. It may get more.
+#[derive(Clone, Debug, Default)]
+pub enum ListHint {
+    #[default]
+    All,
+    Named(BTreeSet<String>),
+    /// The access keys of these users.
+    OwnedBy(BTreeSet<String>),
+    /// The usage of the caller's tenant.
+    OwnTenant,
+}
 
-impl Names {
-    pub(super) fn read(view: &IdentityView<'_>, by: Rights<'_>) -> Result<Names, EngineError> {
-        let seen = view.tenants()?.into_iter();
-        let seen = seen.filter(|tenant| by.reaches(tenant.id) && !is_system(&tenant.name));
-        Ok(Names(seen.map(|tenant| (tenant.id, tenant.name)).collect()))
+impl ListHint {
+    pub fn named(name: &str) -> ListHint {
+        ListHint::Named([name.to_owned()].into())
     }
 
-    pub(super) fn get(&self, id: TenantId) -> Option<String> {
-        let mut names = self.0.iter();
-        let (_, name) = names.find(|(tenant, _)| *tenant == id)?;
-        Some(name.clone())
+    /// Reads the named rows with `one`, or else all rows with `all`.
+    pub(super) fn read<T>(
+        &self,
+        view: &IdentityView<'_>,
+        of: Option<TenantId>,
+        one: impl Fn(&IdentityView<'_>, TenantId, &str) -> Result<Option<T>, EngineError>,
+        all: impl Fn(&IdentityView<'_>, Option<TenantId>) -> TenantRows<T>,
+    ) -> TenantRows<T> {
+        let (ListHint::Named(names), Some(tenant)) = (self, of) else {
+            return all(view, of);
+        };
+        let mut found = Vec::new();
+        for name in names {
+            found.extend(one(view, tenant, name)?.map(|row| (tenant, name.clone(), row)));
+        }
+        Ok(found)
+    }
+
+    /// Includes keys of deleted users, and named keys of other tenants.
+    fn keys(
+        &self,
+        view: &IdentityView<'_>,
+        of: Option<TenantId>,
+    ) -> Result<Vec<(String, rows::Key)>, EngineError> {
+        match (self, of) {
+            (_, None) => rows::keys(view),
+            (ListHint::All | ListHint::OwnTenant, Some(of)) => {
+                keys_of(view, KEYS, &[KeyOwner::Tenant(of)])
+            }
+            (ListHint::OwnedBy(users), Some(of)) => {
+                let owners: Vec<_> = users.iter().map(|user| KeyOwner::User(of, user)).collect();
+                keys_of(view, KEYS, &owners)
+            }
+            (ListHint::Named(ids), Some(_)) => {
+                let mut found = Vec::new();
+                for id in ids.iter().filter(|id| !rows::is_session(id)) {
+                    found.extend(rows::key_of(view, id)?.map(|key| (id.clone(), key)));
+                }
+                Ok(found)
+            }
+        }
+    }
+}
+
+/// Names of the tenants that the caller sees. Each is read once.
+pub(super) struct Names<'a> {
+    view: &'a IdentityView<'a>,
+    by: Rights<'a>,
+    known: BTreeMap<TenantId, Option<String>>,
+}
+
+impl<'a> Names<'a> {
+    pub(super) fn new(view: &'a IdentityView<'a>, by: Rights<'a>) -> Names<'a> {
+        Names {
+            view,
+            by,
+            known: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn get(&mut self, id: TenantId) -> Result<Option<String>, EngineError> {
+        if let Some(name) = self.known.get(&id) {
+            return Ok(name.clone());
+        }
+        let name = self.view.tenant(id)?.map(|tenant| tenant.name);
+        let name = name.filter(|name| self.by.reaches(id) && !is_system(name));
+        self.known.insert(id, name.clone());
+        Ok(name)
     }
 }
 
@@ -153,12 +225,16 @@ impl Identities {
     /// Sorted by ID.
     pub async fn tenants(&self, by: Rights<'_>) -> Result<Vec<TenantLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Listed<Vec<TenantLine>> {
-            let users = rows::users(view, None)?;
-            let seen = view.tenants()?.into_iter();
-            let seen = seen.filter(|tenant| by.reaches(tenant.id) && !is_system(&tenant.name));
+            let own = (!by.all_tenants).then_some(by.who.tenant);
+            let users = rows::count_users(view, own)?;
+            let seen = match own {
+                Some(own) => Vec::from_iter(view.tenant(own)?),
+                None => view.tenants()?,
+            };
+            let seen = seen.into_iter().filter(|tenant| !is_system(&tenant.name));
             let line = seen.map(|tenant| TenantLine {
                 account: minikv_model::auth::principal::account_number(tenant.id),
-                users: users.iter().filter(|(of, ..)| *of == tenant.id).count(),
+                users: users.get(&tenant.id).copied().unwrap_or(0),
                 created: dates::rfc3339(tenant.created_ms),
                 name: tenant.name,
             });
@@ -173,16 +249,31 @@ impl Identities {
         by: Rights<'_>,
         of: Option<&str>,
     ) -> Result<Vec<UserLine>, ChangeError> {
+        self.hinted_users(by, of, &ListHint::All).await
+    }
+
+    #[doc(hidden)]
+    pub async fn hinted_users(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+        hint: &ListHint,
+    ) -> Result<Vec<UserLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Listed<Vec<UserLine>> {
             let of = settled!(only(view, by, of)?);
-            let (names, mut delegation) = (Names::read(view, by)?, Delegation::new(view, by));
+            let (mut names, mut delegation) = (Names::new(view, by), Delegation::new(view, by));
             let mut keys: BTreeMap<String, usize> = BTreeMap::new();
-            for (_, key) in rows::keys(view)? {
+            let users = hint.read(view, of, rows::user, rows::users)?;
+            let their_keys = match hint {
+                ListHint::Named(_) => keys_of(view, KEYS, &indexes::owners(&users))?,
+                _ => ListHint::All.keys(view, of)?,
+            };
+            for (_, key) in their_keys {
                 *keys.entry(key.user_id).or_default() += 1;
             }
             let mut lines = Vec::new();
-            for (id, name, row) in rows::users(view, of)? {
-                let Some(tenant) = names.get(id) else {
+            for (id, name, row) in users {
+                let Some(tenant) = names.get(id)? else {
                     continue;
                 };
                 let user = StoredUser {
@@ -220,31 +311,63 @@ impl Identities {
         of: Option<&str>,
         user: Option<&str>,
     ) -> Result<Vec<KeyLine>, ChangeError> {
+        self.hinted_access_keys(by, of, user, &ListHint::All).await
+    }
+
+    #[doc(hidden)]
+    pub async fn hinted_access_keys(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+        user: Option<&str>,
+        hint: &ListHint,
+    ) -> Result<Vec<KeyLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Listed<Vec<KeyLine>> {
             let of = settled!(only(view, by, of)?);
-            let (names, mut users) = (Names::read(view, by)?, rows::users(view, of)?);
             let root = rows::User::root();
-            if of.is_none_or(|of| of == DEFAULT_TENANT) && by.who.is_owner(&root.id) {
-                users.push((DEFAULT_TENANT, rows::ROOT_USER.to_owned(), root));
-            }
-            if let Some(name) = user
-                && !users
-                    .iter()
-                    .any(|(of, user, _)| by.reaches(*of) && user == name)
-            {
-                let words = format!("there is no user {name}; list users with minikv user ls");
-                return Ok(Err(ChangeError::NotFound(words)));
-            }
-            // The rows of a deleted user's keys may still exist.
-            let ids: BTreeSet<&String> = users.iter().map(|(_, _, user)| &user.id).collect();
-            let keys = rows::keys(view)?.into_iter();
-            let keys = keys.filter(|(_, key)| {
-                ids.contains(&key.user_id) && user.is_none_or(|user| user == key.user)
-            });
-            let line = keys.filter_map(|(access_key, key)| {
-                Some(KeyLine {
+            let sees_root = of.is_none_or(|of| of == DEFAULT_TENANT) && by.who.is_owner(&root.id);
+            let keys = match user {
+                None => hint.keys(view, of)?,
+                Some(rows::ROOT_USER) if sees_root => keys_of(
+                    view,
+                    KEYS,
+                    &[KeyOwner::User(DEFAULT_TENANT, rows::ROOT_USER)],
+                )?,
+                Some(name) => {
+                    let users = indexes::users_named(view, of, name)?;
+                    if users.is_empty() {
+                        refuse!(
+                            NotFound,
+                            "there is no user {name}; list users with minikv user ls"
+                        );
+                    }
+                    keys_of(view, KEYS, &indexes::owners(&users))?
+                }
+            };
+            // One scan is cheaper than a read for each key.
+            let is_everything = of.is_none() && user.is_none();
+            let scanned = if is_everything {
+                rows::users(view, None)?
+            } else {
+                Vec::new()
+            };
+            let mut live: BTreeSet<String> =
+                scanned.into_iter().map(|(.., user)| user.id).collect();
+            let (mut names, mut lines) = (Names::new(view, by), Vec::new());
+            for (access_key, key) in keys {
+                let is_seen = of.is_none_or(|of| of.0 == key.tenant)
+                    && (sees_root || key.user != rows::ROOT_USER);
+                let Some(tenant) = names.get(TenantId(key.tenant))?.filter(|_| is_seen) else {
+                    continue;
+                };
+                // The rows of a deleted user's keys may still exist.
+                if !live.contains(&key.user_id) && rows::owner_of(view, &key)?.is_none() {
+                    continue;
+                }
+                live.insert(key.user_id);
+                lines.push(KeyLine {
                     access_key,
-                    tenant: names.get(TenantId(key.tenant))?,
+                    tenant,
                     user: key.user,
                     enabled: key.enabled,
                     created: dates::rfc3339(key.created_ms),
@@ -254,9 +377,9 @@ impl Identities {
                     policy: key.policy,
                     name: key.name,
                     description: key.description,
-                })
-            });
-            Ok(Ok(line.collect()))
+                });
+            }
+            Ok(Ok(lines))
         };
         self.list(look).await
     }
@@ -267,9 +390,19 @@ impl Identities {
         by: Rights<'_>,
         of: Option<&str>,
     ) -> Result<Vec<PolicyLine>, ChangeError> {
+        self.hinted_policies(by, of, &ListHint::All).await
+    }
+
+    #[doc(hidden)]
+    pub async fn hinted_policies(
+        &self,
+        by: Rights<'_>,
+        of: Option<&str>,
+        hint: &ListHint,
+    ) -> Result<Vec<PolicyLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Listed<Vec<PolicyLine>> {
             let of = settled!(only(view, by, of)?);
-            let names = Names::read(view, by)?;
+            let mut names = Names::new(view, by);
             let built_in = builtin::ALL.iter().map(|builtin| PolicyLine {
                 name: builtin.name.to_owned(),
                 tenant: None,
@@ -279,29 +412,37 @@ impl Identities {
                 dialect: Dialect::Aws,
                 dialect_difference: None,
             });
-            let put = rows::policies(view, None)?.into_iter();
-            let put = put
-                .filter(|(tenant, ..)| *tenant == ALL_TENANTS || of.is_none_or(|of| *tenant == of));
-            let put = put.filter_map(|(tenant, name, row)| {
+            let mut put = hint.read(
+                view,
+                of.and(Some(ALL_TENANTS)),
+                rows::policy,
+                rows::policies,
+            )?;
+            if of.is_some() {
+                put.extend(hint.read(view, of, rows::policy, rows::policies)?);
+            }
+            let mut lines: Vec<PolicyLine> = built_in.collect();
+            for (id, name, row) in put {
+                let tenant = names.get(id)?;
+                if tenant.is_none() && id != ALL_TENANTS {
+                    continue;
+                }
                 // An unreadable policy is still listed, so that it can be found.
                 let policy = parse(row.text.as_bytes(), row.dialect).ok();
                 let may_give = policy
                     .as_ref()
                     .is_some_and(|policy| by.covers(policy).is_ok());
-                Some(PolicyLine {
+                lines.push(PolicyLine {
                     name,
-                    tenant: match tenant {
-                        ALL_TENANTS => None,
-                        tenant => Some(names.get(tenant)?),
-                    },
+                    tenant,
                     built_in: false,
                     about: None,
                     may_give,
                     dialect: row.dialect,
                     dialect_difference: policy.and_then(|policy| policy.dialect_difference()),
-                })
-            });
-            Ok(Ok(built_in.chain(put).collect()))
+                });
+            }
+            Ok(Ok(lines))
         };
         self.list(look).await
     }

@@ -15,7 +15,7 @@ use super::change::{
 };
 use super::groups::{GroupRef, grantable_group, managed_members};
 use super::rights::Rights;
-use super::{Identities, minio_names, rows};
+use super::{Identities, indexes, minio_names, rows};
 
 #[derive(Clone, Copy)]
 pub enum PolicyHolder<'a> {
@@ -117,9 +117,14 @@ fn unmark(
     Ok(Ok((change, ())))
 }
 
-/// Whether the holder of a marker was deleted. `marker` is its key without the first byte.
+/// The row key of a marker's user or group. `marker` is its key without the first byte.
+pub(super) fn holder_of(marker: &[u8]) -> Option<&[u8]> {
+    marker.splitn(2, |byte| *byte == b' ').nth(1)
+}
+
+/// Whether the holder of a marker was deleted.
 fn is_orphan(view: &IdentityView<'_>, marker: &[u8]) -> Result<bool, EngineError> {
-    match marker.splitn(2, |byte| *byte == b' ').nth(1) {
+    match holder_of(marker) {
         Some(holder) => Ok(view.get(holder)?.is_none()),
         None => Ok(false),
     }
@@ -159,11 +164,18 @@ impl Identities {
         Ok(())
     }
 
-    /// Removes the markers of deleted users and groups.
-    pub(super) async fn remove_orphaned_markers(&self) -> Result<(), ChangeError> {
+    /// Removes the markers of one deleted user or group, or of all.
+    pub(super) async fn remove_orphaned_markers(
+        &self,
+        holder: Option<&[u8]>,
+    ) -> Result<(), ChangeError> {
         let find = |view: &IdentityView<'_>| -> Result<Vec<Bytes>, EngineError> {
             let mut orphans = Vec::new();
-            for (marker, _) in view.all(MARKER_ROWS)? {
+            let markers = match holder {
+                Some(holder) => indexes::markers_of(view, holder)?,
+                None => view.all(MARKER_ROWS)?,
+            };
+            for (marker, _) in markers {
                 if is_orphan(view, &marker)? {
                     orphans.push(marker);
                 }

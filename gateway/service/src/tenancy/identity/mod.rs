@@ -34,6 +34,7 @@ macro_rules! refuse {
 pub mod access_keys;
 pub mod change;
 pub mod groups;
+mod indexes;
 pub mod last_used;
 pub mod list;
 pub mod minio_attachments;
@@ -54,6 +55,7 @@ pub mod users;
 
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, IdentityView, Kv, KvError};
@@ -97,6 +99,8 @@ pub struct Identities {
     kv: Kv,
     keys: Arc<KeyStore>,
     ring: SharedRing,
+    /// When all keys and markers were last checked for deleted owners.
+    swept_ms: Arc<AtomicU64>,
 }
 
 /// An access key and its related rows, read from one view. Its policies are not parsed yet.
@@ -115,7 +119,15 @@ enum PolicyText {
 
 impl Identities {
     pub fn new(kv: Kv, keys: Arc<KeyStore>, ring: SharedRing) -> Identities {
-        Identities { kv, keys, ring }
+        for index in indexes::ALL {
+            kv.define_index(index);
+        }
+        Identities {
+            kv,
+            keys,
+            ring,
+            swept_ms: Arc::default(),
+        }
     }
 
     /// Verifies a signature with `check`, which looks up its key in the given `KeyLookup`. If the key is

@@ -14,7 +14,7 @@ use super::change::{
 };
 use super::rights::Rights;
 use super::rows::{self, ALL_TENANTS};
-use super::{Identities, minio_names, policy_text};
+use super::{Identities, indexes, minio_names, policy_text};
 
 impl Identities {
     /// The dialect of new policies that arrive through MinIO's admin API, unless the server is
@@ -120,29 +120,14 @@ impl Identities {
                 return Ok(Err(no_policy(name)));
             };
             settled!(covers_stored(by, name, &old));
-            let users = rows::users(view, (of != ALL_TENANTS).then_some(of))?;
-            let mut users = users.iter();
-            if let Some((tenant, user, _)) =
-                users.find(|(_, _, user)| user.policies.iter().any(|has| has == name))
-            {
-                let tenant = view.tenant(*tenant)?.map(|tenant| tenant.name);
+            let holder = indexes::policy_holder(view, (of != ALL_TENANTS).then_some(of), name)?;
+            if let Some((kind, tenant, holder)) = holder {
+                let tenant = view.tenant(tenant)?.map(|tenant| tenant.name);
                 let tenant = tenant.unwrap_or_default();
                 refuse!(
                     InUse,
-                    "user {user} of tenant {tenant} has the policy {name}; detach it first: minikv policy detach {name} --user {user} --tenant {tenant}"
+                    "{kind} {holder} of tenant {tenant} has the policy {name}; detach it first: minikv policy detach {name} --{kind} {holder} --tenant {tenant}"
                 );
-            }
-            for (tenant, group, row) in rows::groups(view, (of != ALL_TENANTS).then_some(of))? {
-                if row.policies.iter().any(|has| has == name) {
-                    let tenant = view
-                        .tenant(tenant)?
-                        .map(|tenant| tenant.name)
-                        .unwrap_or_default();
-                    refuse!(
-                        InUse,
-                        "group {group} of tenant {tenant} has the policy {name}; detach it first: minikv policy detach {name} --group {group} --tenant {tenant}"
-                    );
-                }
             }
             for (provider, row) in rows::providers(view)? {
                 if (of == ALL_TENANTS || of.0 == row.tenant)

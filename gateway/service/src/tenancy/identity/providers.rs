@@ -18,6 +18,7 @@ use secrecy::{ExposeSecret, SecretString};
 use sha2::{Digest, Sha256};
 
 use super::change::{ChangeError, Delegation, tenant};
+use super::indexes::KeyOwner;
 use super::rights::Rights;
 use super::{Identities, rows};
 
@@ -190,6 +191,6 @@ impl Identities {
             })
             .await?;
         }
-        self.remove_dead_keys().await
+        self.remove_dead_keys(Some(KeyOwner::Provider(name))).await
     }
 }

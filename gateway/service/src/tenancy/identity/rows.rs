@@ -19,8 +19,8 @@ use bytes::Bytes;
 use minikv_base::env::random;
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{
-    ClusterVersion, EXTERNAL_USER_ROWS, EngineError, GROUPS_AND_PROVIDERS, IdentityView,
-    SESSION_ROWS,
+    ClusterVersion, DirectoryIndex, EXTERNAL_USER_ROWS, EngineError, GROUPS_AND_PROVIDERS,
+    IdentityView, IndexTerm, SESSION_ROWS,
 };
 use minikv_model::auth::external_name;
 use minikv_model::auth::policy::Dialect;
@@ -31,6 +31,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::indexes::{EXTERNAL_USERS, GROUPS, USERS};
 use super::minio_attachments::follow;
 use super::sealed::Sealed;
 
@@ -357,17 +358,39 @@ pub fn policy(
     get(view, &policy_key(tenant, name), || format!("policy {name}"))
 }
 
-/// The rows of a kind, of one tenant or of all: tenant, name and row.
-fn all<T: DeserializeOwned>(
+/// Tenant, name and row.
+pub(super) type TenantRows<T> = Result<Vec<(TenantId, String, T)>, EngineError>;
+
+/// The start of the keys of a kind, of one tenant or of all.
+fn prefix(kind: u8, of: Option<TenantId>) -> Bytes {
+    of.map_or_else(
+        || Bytes::copy_from_slice(&[kind]),
+        |tenant| key(kind, tenant, ""),
+    )
+}
+
+/// The rows of an index's kind. With terms, rows that have none of them may be omitted.
+fn candidates<T: DeserializeOwned>(
     view: &IdentityView<'_>,
-    kind: u8,
+    index: DirectoryIndex,
+    of: Option<TenantId>,
+    terms: Option<&[IndexTerm]>,
+    what: &str,
+) -> TenantRows<T> {
+    let prefix = prefix(index.id(), of);
+    let found = match terms {
+        Some(terms) => view.candidates(index, &prefix, terms)?,
+        None => view.all(&prefix)?,
+    };
+    decode_all(found, of, what)
+}
+
+/// Decodes the rows that were found under `prefix`.
+fn decode_all<T: DeserializeOwned>(
+    found: Vec<(Bytes, Bytes)>,
     of: Option<TenantId>,
     what: &str,
-) -> Result<Vec<(TenantId, String, T)>, EngineError> {
-    let prefix = match of {
-        Some(tenant) => key(kind, tenant, ""),
-        None => Bytes::copy_from_slice(&[kind]),
-    };
+) -> TenantRows<T> {
     let row = |(rest, row): (Bytes, Bytes)| {
         let (tenant, name) = match of {
             Some(tenant) => (tenant, &rest[..]),
@@ -380,7 +403,22 @@ fn all<T: DeserializeOwned>(
         let row = decode(&format!("{what} {name}"), &row)?;
         Ok((tenant, name, row))
     };
-    view.all(&prefix)?.into_iter().map(row).collect()
+    found.into_iter().map(row).collect()
+}
+
+/// The number of users of one tenant, or of each.
+pub(super) fn count_users(
+    view: &IdentityView<'_>,
+    of: Option<TenantId>,
+) -> Result<BTreeMap<TenantId, usize>, EngineError> {
+    let mut counts = BTreeMap::new();
+    for kind in [b'u', EXTERNAL_USER_ROWS] {
+        view.each_key(&prefix(kind, of), &mut |rest| {
+            let in_key = rest.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
+            *counts.entry(of.unwrap_or(TenantId(in_key))).or_default() += 1;
+        })?;
+    }
+    Ok(counts)
 }
 
 /// The users of a tenant, or of all.
@@ -388,8 +426,16 @@ pub fn users(
     view: &IdentityView<'_>,
     of: Option<TenantId>,
 ) -> Result<Vec<(TenantId, String, User)>, EngineError> {
-    let mut users = all::<User>(view, b'u', of, "user")?;
-    users.extend(all::<User>(view, EXTERNAL_USER_ROWS, of, "user")?);
+    user_candidates(view, of, None)
+}
+
+pub(super) fn user_candidates(
+    view: &IdentityView<'_>,
+    of: Option<TenantId>,
+    terms: Option<&[IndexTerm]>,
+) -> TenantRows<User> {
+    let mut users = candidates::<User>(view, USERS, of, terms, "user")?;
+    users.extend(candidates(view, EXTERNAL_USERS, of, terms, "user")?);
     users.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     for (tenant, name, row) in &mut users {
         follow(
@@ -408,7 +454,15 @@ pub fn groups(
     view: &IdentityView<'_>,
     of: Option<TenantId>,
 ) -> Result<Vec<(TenantId, String, Group)>, EngineError> {
-    let mut groups = all::<Group>(view, b'g', of, "group")?;
+    group_candidates(view, of, None)
+}
+
+pub(super) fn group_candidates(
+    view: &IdentityView<'_>,
+    of: Option<TenantId>,
+    terms: Option<&[IndexTerm]>,
+) -> TenantRows<Group> {
+    let mut groups = candidates::<Group>(view, GROUPS, of, terms, "group")?;
     for (tenant, name, row) in &mut groups {
         follow(
             view,
@@ -426,13 +480,12 @@ pub fn policies(
     view: &IdentityView<'_>,
     of: Option<TenantId>,
 ) -> Result<Vec<(TenantId, String, PolicyRow)>, EngineError> {
-    all(view, b'p', of, "policy")
+    decode_all(view.all(&prefix(b'p', of))?, of, "policy")
 }
 
-/// The rows of a kind whose keys have no tenant.
-fn all_named<T: DeserializeOwned>(
-    view: &IdentityView<'_>,
-    kind: u8,
+/// Decodes rows whose keys have no tenant.
+pub(super) fn decode_named<T: DeserializeOwned>(
+    found: Vec<(Bytes, Bytes)>,
     what: &str,
 ) -> Result<Vec<(String, T)>, EngineError> {
     let row = |(name, row): (Bytes, Bytes)| {
@@ -440,7 +493,7 @@ fn all_named<T: DeserializeOwned>(
         let row = decode(&format!("{what} {name}"), &row)?;
         Ok((name, row))
     };
-    view.all(&[kind])?.into_iter().map(row).collect()
+    found.into_iter().map(row).collect()
 }
 
 /// The rows of all users, groups, policies, access keys and providers, by key.
@@ -456,11 +509,11 @@ pub(crate) fn all_encoded(view: &IdentityView<'_>) -> Result<BTreeMap<Bytes, Byt
 
 /// All access keys, except sign-in sessions.
 pub fn keys(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {
-    all_named(view, b'k', "access key")
+    decode_named(view.all(b"k")?, "access key")
 }
 
 pub fn sessions(view: &IdentityView<'_>) -> Result<Vec<(String, Key)>, EngineError> {
-    all_named(view, SESSION_ROWS, "session")
+    decode_named(view.all(&[SESSION_ROWS])?, "session")
 }
 
 /// The start of the IDs of a user's sessions.
@@ -476,7 +529,7 @@ pub(super) fn sessions_of(view: &IdentityView<'_>, user: &User) -> Result<Vec<Ke
 }
 
 pub fn providers(view: &IdentityView<'_>) -> Result<Vec<(String, Provider)>, EngineError> {
-    all_named(view, b'i', "identity provider")
+    decode_named(view.all(b"i")?, "identity provider")
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ use sha2::{Digest, Sha256};
 use super::Identities;
 use super::access_keys::{CreatedKey, draw_secret};
 use super::change::{ChangeError, Delegation, Planned};
+use super::indexes::{self, KeyOwner, SESSIONS};
 use super::list::{Listed, Names, only};
 use super::permissions::StoredUser;
 use super::providers::StoredProvider;
@@ -132,12 +133,9 @@ fn admit(view: &IdentityView<'_>, user: StoredUser<'_>, key_claims: Option<&Clai
 
 /// Moving a directory entry changes its DN, and must not shed the restrictions of its user.
 fn check_not_moved(view: &IdentityView<'_>, new: StoredUser<'_>, origin: &str) -> Listed<()> {
-    for (_, name, old) in rows::users(view, Some(new.tenant))? {
+    for (_, name, old) in indexes::users_from(view, new.tenant, origin)? {
         let is_same = external_name::provider_of(&name) == external_name::provider_of(new.name)
-            && old
-                .external
-                .as_ref()
-                .is_some_and(|known| !origin.is_empty() && known.origin == origin);
+            && !origin.is_empty();
         if is_same && old.has_settings() {
             refuse!(
                 Denied,
@@ -325,13 +323,20 @@ impl Identities {
         user: Option<&str>,
     ) -> Result<Vec<SessionLine>, ChangeError> {
         let look = |view: &IdentityView<'_>| -> Listed<Vec<SessionLine>> {
-            let (of, names) = (settled!(only(view, by, of)?), Names::read(view, by)?);
-            let mut lines = Vec::new();
-            for (id, key) in rows::sessions(view)? {
-                if of.is_none_or(|of| of.0 == key.tenant)
-                    && user.is_none_or(|user| user == key.user)
-                    && !self.has_expired(key.expires_ms)
-                    && let Some(tenant) = names.get(TenantId(key.tenant))
+            let of = settled!(only(view, by, of)?);
+            let sessions = match (of, user) {
+                (_, Some(user)) => indexes::keys_of(
+                    view,
+                    SESSIONS,
+                    &indexes::owners(&indexes::users_named(view, of, user)?),
+                )?,
+                (Some(of), None) => indexes::keys_of(view, SESSIONS, &[KeyOwner::Tenant(of)])?,
+                (None, None) => rows::sessions(view)?,
+            };
+            let (mut names, mut lines) = (Names::new(view, by), Vec::new());
+            for (id, key) in sessions {
+                if !self.has_expired(key.expires_ms)
+                    && let Some(tenant) = names.get(TenantId(key.tenant))?
                     && rows::owner_of(view, &key)?.is_some()
                 {
                     lines.push(SessionLine {

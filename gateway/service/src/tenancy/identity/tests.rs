@@ -335,3 +335,72 @@ async fn existing_store_keeps_the_aws_dialect_after_an_upgrade() {
         node.shutdown(Duration::from_secs(5)).await;
     }
 }
+
+/// An unreadable row fails every request that reads it.
+#[tokio::test]
+async fn requests_about_one_user_read_no_other_user() {
+    let world = World::start().await;
+    let (here, by, kv) = (&world.gateways[0], world.by(), world.node.kv());
+    let key = world.key().await;
+    let other = rows::user_key(TenantId(1), "other");
+    let put = |_: &IdentityView<'_>| {
+        let change = minikv_cluster::kv::IdentityChange::Put(other.clone(), "?".into());
+        Ok(Ok::<_, KvError>((change, ())))
+    };
+    kv.change_identity(put).await.unwrap();
+    let (of, hint) = (Some("default"), list::ListHint::named("alice"));
+    here.users(by, of).await.unwrap_err();
+    assert_eq!(here.tenants(by).await.unwrap()[0].users, 2);
+    assert_eq!(
+        here.hinted_users(by, of, &hint).await.unwrap()[0].access_keys,
+        1
+    );
+    let listed = here.access_keys(by, of, Some("alice")).await.unwrap();
+    assert_eq!(listed[0].access_key, key.access_key);
+    world.end().await;
+}
+
+/// The first deletion starts building the index, and later ones use it.
+#[tokio::test]
+async fn deleting_a_user_removes_the_rows_of_its_keys() {
+    let world = World::start().await;
+    let ([here, there], kv) = (&world.gateways, world.node.kv());
+    for _ in 0..3 {
+        let key = world.key().await;
+        enter(there, &key).await.unwrap();
+        here.change_user(world.by(), ALICE, StatusChange::Delete)
+            .await
+            .unwrap();
+        assert!(kv.identities(rows::keys).await.unwrap().is_empty());
+        let again = NewUser {
+            tenant: None,
+            name: "alice",
+            policies: &[],
+        };
+        here.create_user(world.by(), again).await.unwrap();
+        assert!(enter(there, &key).await.is_err());
+    }
+    world.end().await;
+}
+
+#[tokio::test]
+async fn sweep_removes_the_keys_of_an_interrupted_deletion() {
+    let world = World::start().await;
+    let (here, kv) = (&world.gateways[0], world.node.kv());
+    world.key().await;
+    let delete = |_: &IdentityView<'_>| {
+        let change =
+            minikv_cluster::kv::IdentityChange::Delete(rows::user_key(TenantId(1), "alice"));
+        Ok(Ok::<_, KvError>((change, ())))
+    };
+    kv.change_identity(delete).await.unwrap();
+    assert_eq!(
+        here.access_keys(world.by(), Some("default"), None)
+            .await
+            .unwrap(),
+        []
+    );
+    here.remove_orphans_if_due().await.unwrap();
+    assert!(kv.identities(rows::keys).await.unwrap().is_empty());
+    world.end().await;
+}

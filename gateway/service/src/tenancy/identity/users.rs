@@ -3,6 +3,8 @@
 //! Always true: deleting a user invalidates its keys in the same entry, because they refer to the
 //! user's ID, which is never reused. Their rows are removed later.
 
+use std::sync::atomic::Ordering;
+
 use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView};
 use minikv_model::auth::principal::DEFAULT_TENANT;
@@ -13,9 +15,13 @@ use super::change::{
     ChangeError, Planned, StatusChange, UserRef, bad_name, check_new_name, managed_user,
     may_pass_on, only_own_tenant, tenant, without_duplicates,
 };
+use super::indexes::{KEYS, KeyOwner, keys_of};
 use super::rights::Rights;
 use super::{Identities, rows};
 use crate::tenancy::tenant::TenantSettings;
+
+/// How often to look for rows that interrupted deletions have left behind.
+const SWEEP_INTERVAL_MS: u64 = 86_400_000;
 
 pub struct NewUser<'a> {
     /// None: the caller's tenant.
@@ -62,8 +68,7 @@ impl Identities {
             }
             let users = rows::users(view, Some(tenant.id))?.len();
             let policies = rows::policies(view, Some(tenant.id))?.len();
-            let buckets = view.buckets()?.into_iter();
-            let buckets = buckets.filter(|bucket| bucket.tenant == tenant.id).count();
+            let buckets = view.buckets_of(tenant.id)?.len();
             if users + policies + buckets > 0 {
                 refuse!(
                     InUse,
@@ -127,7 +132,7 @@ impl Identities {
         who: UserRef<'_>,
         life: StatusChange,
     ) -> Result<(), ChangeError> {
-        let plan = |view: &IdentityView<'_>| -> Planned<()> {
+        let plan = |view: &IdentityView<'_>| -> Planned<TenantId> {
             let (tenant, mut user) = settled!(managed_user(view, by, who)?);
             let key = rows::user_key(tenant.id, who.name);
             // The next sign-in would create the user again, without its restrictions.
@@ -151,18 +156,34 @@ impl Identities {
                     IdentityChange::Put(key, rows::encode(&user))
                 }
             };
-            Ok(Ok((change, ())))
+            Ok(Ok((change, tenant.id)))
         };
-        self.change(&plan).await?;
-        if life == StatusChange::Delete {
-            // The keys are already invalid. Any rows left now are removed when the next user is
-            // deleted.
-            if let Err(error) = self.remove_dead_keys().await {
-                tracing::debug!(%error, "keys of deleted users were not removed");
-            }
-            if let Err(error) = self.remove_orphaned_markers().await {
-                tracing::debug!(%error, "attachment markers of deleted users were not removed");
-            }
+        let tenant = self.change(&plan).await?;
+        if life == StatusChange::Delete
+            && let Err(error) = self.remove_rows_of(tenant, who.name).await
+        {
+            // The keys are already invalid. The next sweep removes their rows.
+            self.swept_ms.store(0, Ordering::Relaxed);
+            tracing::debug!(%error, "keys or attachment markers of deleted users were not removed");
+        }
+        Ok(())
+    }
+
+    /// Removes the keys and markers of a deleted user.
+    async fn remove_rows_of(&self, tenant: TenantId, user: &str) -> Result<(), ChangeError> {
+        self.remove_dead_keys(Some(KeyOwner::User(tenant, user)))
+            .await?;
+        self.remove_orphaned_markers(Some(&rows::user_key(tenant, user)))
+            .await
+    }
+
+    /// Sweeps all keys and markers for those of deleted users and groups.
+    pub(crate) async fn remove_orphans_if_due(&self) -> Result<(), ChangeError> {
+        let now_ms = self.kv.now_ms();
+        if now_ms.abs_diff(self.swept_ms.load(Ordering::Relaxed)) >= SWEEP_INTERVAL_MS {
+            self.remove_dead_keys(None).await?;
+            self.remove_orphaned_markers(None).await?;
+            self.swept_ms.store(now_ms, Ordering::Relaxed);
         }
         Ok(())
     }
@@ -198,10 +219,17 @@ impl Identities {
         .await
     }
 
-    pub(super) async fn remove_dead_keys(&self) -> Result<(), ChangeError> {
+    pub(super) async fn remove_dead_keys(
+        &self,
+        of: Option<KeyOwner<'_>>,
+    ) -> Result<(), ChangeError> {
         let find = |view: &IdentityView<'_>| -> Result<_, EngineError> {
             let mut dead = Vec::new();
-            for (id, key) in rows::keys(view)? {
+            let keys = match of {
+                Some(owner) => keys_of(view, KEYS, &[owner])?,
+                None => rows::keys(view)?,
+            };
+            for (id, key) in keys {
                 if rows::owner_of(view, &key)?.is_none() {
                     dead.push((id, key));
                 }
