@@ -31,10 +31,11 @@ def sign(address: str, service: str, method: str, url: str, headers: dict[str, s
     path, _, query = url.partition("?")
     query = "&".join(f"{name}={quote(value, safe='')}" for name, value in sorted(parse_qsl(query, keep_blank_values=True)))
     date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now))
-    headers = headers | {"host": address, "x-amz-date": date, "x-amz-content-sha256": "UNSIGNED-PAYLOAD"}
+    payload = headers.get("x-amz-content-sha256", "UNSIGNED-PAYLOAD")
+    headers = headers | {"host": address, "x-amz-date": date, "x-amz-content-sha256": payload}
     names, scope = ";".join(sorted(headers)), f"{date[:8]}/us-east-1/{service}/aws4_request"
     lines = "".join(f"{name}:{value}\n" for name, value in sorted(headers.items()))
-    digest = hashlib.sha256(f"{method}\n{path}\n{query}\n{lines}\n{names}\nUNSIGNED-PAYLOAD".encode()).hexdigest()
+    digest = hashlib.sha256(f"{method}\n{path}\n{query}\n{lines}\n{names}\n{payload}".encode()).hexdigest()
     key = f"AWS4{user[1]}".encode()
     for part in scope.split("/"):
         key = hmac.digest(key, part.encode(), "sha256")
@@ -48,6 +49,8 @@ def send(
 ) -> Response:
     if body and service == "s3":
         headers = headers | {"content-md5": b64encode(hashlib.md5(body).digest()).decode()}
+    if body and url.startswith("/admin/"):
+        headers = headers | {"x-amz-content-sha256": hashlib.sha256(body).hexdigest()}
     target, headers = sign(address, service, method, url, headers, now, user)
     connection = http.client.HTTPConnection(address, timeout=timeout)
     try:

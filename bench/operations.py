@@ -1,0 +1,105 @@
+"""Compares the server's CPU time for every operation in a small store, and in one with ten times the unrelated items.
+
+  PYTHONPATH=compat-tests python3 bench/operations.py BINARY [SCENARIO...]
+
+The items are tenants, buckets, objects, users, groups, access keys, policies, quotas, rules, targets and sites. The run fails if an
+operation of the route tables has no call, or if its cost grows over 1.5 times as much as its response.
+WHOLE_STORE and EVERY_SHARD list the exceptions.
+
+It measures the usual cost on one node, not rare work such as building an index. It omits what has no row in those tables:
+gRPC, watches, browser forms, websites, S3 Control, the console and most of STS. Needs the Python packages minio and cryptography.
+"""
+
+import argparse
+import os
+import re
+import sys
+from pathlib import Path
+
+from accidents.lab import Lab, form_store, isolate
+from accidents.node import Node
+from operations_calls import SCENARIOS, Scenario
+from operations_store import Peers, Samples, Store
+
+GROWTH, TOLERANCE = 10, 1.5
+# A scenario gets another batch of rounds as long as one of its calls is over the limit.
+ROUNDS, BATCHES = 5, 4
+# Calls to which no item is unrelated.
+WHOLE_STORE = {"auditVerify": "checks every record", "usageHistory": "adds up all tenants", "minio:Info": "counts all buckets"}
+# These miss the tolerance, and get twice that limit: they seek in all 256 shards, and a seek is slower in a larger engine.
+EVERY_SHARD = {"ListObjectVersions", "ListMultipartUploads", "rewindBucket", "drives", "erasure", "changeImpact", "flushDrives"}
+
+
+def routed_operations(node: Node) -> set[str]:
+    """The OpenAPI document is generated from the route table of the HTTP port."""
+    source = Path(__file__).resolve().parent.parent / "gateway/s3/src"
+    tables = [
+        re.findall(r'\broute\(\s*"(\w+)"', (source / "route_table.rs").read_text()),
+        [f"minio:{name}" for name in re.findall(r"\bCall::(\w+)", (source / "minio_admin/mod.rs").read_text())],
+        [operation["operationId"] for methods in node.report("openapi.json")["paths"].values() for operation in methods.values()],
+    ]
+    assert all(tables), "a route table has changed its form"
+    return {name for table in tables for name in table}
+
+
+def reason_to_grow(name: str, small: Samples, large: Samples) -> str:
+    if name in EVERY_SHARD:
+        return "seeks in every shard"
+    return "larger response" if large.response_bytes > TOLERANCE * small.response_bytes else WHOLE_STORE.get(name, "")
+
+
+def is_too_costly(name: str, small: Samples, large: Samples) -> bool:
+    growth = GROWTH if name in WHOLE_STORE else max(1, large.response_bytes / max(1, small.response_bytes))
+    return large.cost > small.cost * TOLERANCE * growth * (2 if name in EVERY_SHARD else 1)
+
+
+def measure(scenario: Scenario, small: Store, large: Store) -> list[tuple[str, Samples, Samples]]:
+    for store in small, large:
+        store.samples.clear()
+    for _ in range(BATCHES):
+        for store in [small, large] * ROUNDS:
+            store.reconnect()
+            scenario(store)
+        results = [(name, samples, large.samples[name]) for name, samples in small.samples.items()]
+        if not any(is_too_costly(*result) for result in results):
+            break
+    return results
+
+
+def start(lab: Lab, drives: int) -> Node:
+    node = lab.member(drives)
+    form_store(node)
+    return node
+
+
+def main() -> int:
+    scenarios = {scenario.__name__: scenario for scenario in SCENARIOS}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=os.path.abspath)
+    parser.add_argument("only", metavar="SCENARIO", nargs="*", help=", ".join(scenarios))
+    parser.add_argument("--tenants", type=int, default=50, help="unrelated tenants in the small store (default: 50)")
+    options = parser.parse_intermixed_args()
+    if unknown := set(options.only) - set(scenarios):
+        parser.error(f"there is no scenario {min(unknown)}")
+    isolate()
+    with Lab(options.binary) as lab:
+        peers = Peers(start(lab, 0))
+        stores = [Store(start(lab, 3), peers, size) for size in (options.tenants, GROWTH * options.tenants)]
+        routed, called, failures = routed_operations(stores[0].node), set(), []
+        print(f"{'CPU time in ms':46}{'small':>8}{'large':>8}{'ratio':>7}")
+        for scenario in options.only or scenarios:
+            for name, small, large in measure(scenarios[scenario], *stores):
+                called.add(name.split()[0])
+                note = f"only as a rejection ({small.status})" if small.status >= 400 else reason_to_grow(name, small, large)
+                if is_too_costly(name, small, large):
+                    failures.append(name)
+                    note = f"FAIL {note}"
+                print(f"{name:46}{small.cost:8.2f}{large.cost:8.2f}{large.cost / small.cost:7.1f}  {note}".rstrip(), flush=True)
+    if not options.only:
+        failures += [f"{name} has no call" for name in sorted(routed - called)]
+    print(f"{len(routed & called)} of {len(routed)} operations called, {len(failures)} failures", *failures, sep="\n  ")
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
