@@ -1,7 +1,10 @@
 """Overloads one node, and a gateway in front of three nodes, while a quiet tenant sends 25 small PUTs and 25 GETs per second.
 
 Each load runs alone with the clients that saturate two cores, and then with ten times as many. In the row `stalled`, the clients
-of `get-large` stay as they are, and 500 downloads that read nothing are added.
+of `get-large` stay as they are, and 500 downloads that read nothing are added. The row `idle` adds 10,000 idle connections.
+
+With --memory, each server runs in a cgroup, and the last column is its anonymous memory and socket buffers instead of its RSS.
+The exit status is 1 if a server has exited, or if there was an error other than SlowDown.
 Run `cargo build --release -p minikv -p s3load` first.
 """
 
@@ -9,6 +12,7 @@ import argparse
 import json
 import os
 import subprocess
+import sys
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -47,6 +51,7 @@ LOADS = {
     "put": Load("--op put --size 4KiB", 64),
     "put-large": Load("--op put --size 2MiB", 16),
     "stalled": GET_LARGE,
+    "idle": GET_LARGE,
 }
 
 
@@ -61,21 +66,29 @@ def finish(process: "subprocess.Popen[str]") -> Result:
     return result
 
 
-def row(name: str, entry: Node, nodes: list[Node], seconds: int) -> str:
+def used_mib(node: Node) -> int:
+    assert node.is_running(), f"{node} has exited"
+    return node.cgroup.used_mib() if node.cgroup else memory_mib(node, "VmRSS")
+
+
+def print_row(name: str, entry: Node, nodes: list[Node], seconds: int) -> int:
+    """Returns the number of errors other than SlowDown."""
     load, timing = LOADS[name], f"--warmup 0 --duration {seconds}"
     peak = finish(start(entry, ROOT, f"{load.options} {timing} --concurrency {load.clients}"))
     terms_before = terms(nodes[0])
     with ExitStack() as stack:
+        if name == "idle":
+            stack.enter_context(stalled_downloads(entry, "/data?location", 10_000))
         timing_of_quiet = f"--duration {seconds + (FILL_SECONDS if name == 'stalled' else 0)} --rate 25 --concurrency 8 --size 4KiB"
         quiet = [start(entry, QUIET, f"{op} {timing_of_quiet}") for op in ("--op put", "--op get --objects 10 --prefix read/ --no-preload")]
         if name == "stalled":
             stack.enter_context(stalled_downloads(entry, "/data/huge", 500))
             time.sleep(FILL_SECONDS)
-        clients = load.clients * (1 if name == "stalled" else 10)
+        clients = load.clients * (1 if name in ("stalled", "idle") else 10)
         noisy = start(entry, ROOT, f"{load.options} {timing} --concurrency {clients}")
         memory = [0, 0]
         while noisy.poll() is None:
-            memory = [max(memory[0], memory_mib(entry, "VmRSS")), max(memory[1], *(memory_mib(node, "VmRSS") for node in nodes))]
+            memory = [max(memory[0], used_mib(entry)), max(memory[1], *map(used_mib, nodes))]
             time.sleep(0.2)
         over, others = finish(noisy), [finish(process) for process in quiet]
     cells = [
@@ -87,12 +100,13 @@ def row(name: str, entry: Node, nodes: list[Node], seconds: int) -> str:
         str(sum(terms(nodes[0])) - sum(terms_before)),
         str(memory[0]) if entry in nodes else f"{memory[0]}; {memory[1]}",
     ]
-    errors = [result["first_error"] for result in (peak, over, *others) if "first_error" in result]
-    return f"| {name} | {' | '.join(cells)} | {errors[0] if errors else ''}"
+    errors = [result["first_error"] for result in (peak, over, *others) if result["errors"] > result["errors_throttled"]]
+    print(f"| {name} | {' | '.join(cells)} | {errors[0] if errors else ''}", flush=True)
+    return sum(int(result["errors"] - result["errors_throttled"]) for result in (peak, over, *others))
 
 
 def prepare(lab: Lab, has_gateway: bool, drives: int, settle: int) -> tuple[Node, list[Node]]:
-    nodes = [lab.member(drives) for _ in range(3 if has_gateway else 1)]
+    nodes = [lab.member(drives) for _ in range(3)] if has_gateway else [lab.node_with_directories(drives)]
     form_store(*nodes)
     formed = time.monotonic()
     add_quiet_tenant(nodes[0])
@@ -118,14 +132,17 @@ def main() -> None:
     parser.add_argument("--drives", type=int, default=0, help="per node (default: 0)")
     parser.add_argument("--seconds", type=int, default=8, help="per measurement (default: 8)")
     parser.add_argument("--settle", type=int, default=20, metavar="SECONDS", help="time for leaders to spread (default: 20)")
-    args = parser.parse_args()
+    parser.add_argument("--memory", type=int, default=0, metavar="MIB", help="limit each server's memory; needs root")
+    args, errors = parser.parse_args(), 0
     for setup in [args.only] if args.only else ["node", "gateway"]:
         print(f"\n| {setup} | Requests/s | Overloaded | SlowDown; other errors | Quiet p99 of PUT; GET (ms) | Quiet errors | Elections | Memory (MiB) |")
         print("|---" * 8 + "|")
         with Lab(args.binary) as lab:
+            lab.memory_mib = args.memory
             entry, nodes = prepare(lab, setup == "gateway", args.drives, args.settle)
             for name in args.load or LOADS:
-                print(row(name, entry, nodes, args.seconds), flush=True)
+                errors += print_row(name, entry, nodes, args.seconds)
+    sys.exit(errors > 0)
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ from typing import Self
 
 from harness import free_ports, poll, until
 
+from .cgroup import MemoryCgroup
 from .client import ACCESS, SECRET
 from .disk import Disk, execute
 from .node import Node
@@ -47,6 +48,8 @@ class Lab:
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.home), "MINIKV_ROOT_ACCESS_KEY": ACCESS, "MINIKV_ROOT_SECRET_KEY": SECRET}
         self.nodes: list[Node] = []
         self.disks: list[Disk] = []
+        # The limit for each node that is created later. 0 means none.
+        self.memory_mib = 0
 
     def __enter__(self) -> Self:
         return self
@@ -60,6 +63,8 @@ class Lab:
         finally:
             for node in self.nodes:
                 node.kill()
+                if node.cgroup:
+                    node.cgroup.remove()
             for disk in self.disks:
                 disk.unmount()
         if has_failed:
@@ -106,7 +111,28 @@ class Lab:
 
     def node(self) -> Node:
         self.nodes.append(Node(self.binary, self.home, f"node-{len(self.nodes) + 1}", self.ports, self.environment))
+        if self.memory_mib:
+            self.confine(self.nodes[-1])
         return self.nodes[-1]
+
+    def confine(self, node: Node) -> None:
+        try:
+            node.cgroup = MemoryCgroup(f"{self.home.name}-{node}", self.memory_mib)
+        except OSError as error:
+            raise Unsupported(f"cannot create a memory cgroup: {error}") from error
+        # As in a container, the pages of the binary count too. They are charged to their first reader.
+        node.binary = shutil.copy(self.binary, str(self.home / f"minikv-{node}"))
+        with Path(node.binary).open("rb") as copy:
+            os.fsync(copy)
+            os.posix_fadvise(copy.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def node_with_directories(self, drives: int) -> Node:
+        """A single node on plain directories: one, or drives that also hold the data directory."""
+        node = self.node()
+        node.options = [str(node.root / f"drive-{number}") for number in range(drives or 1)]
+        for path in node.options:
+            Path(path).mkdir()
+        return node
 
     def node_with_disks(self, drives: int, mib: int, fs: str = "ext4", separate: bool = False) -> Node:
         """A single node whose data directory is mirrored on its drives, or on a `separate` disk."""

@@ -14,6 +14,7 @@ from typing import Any
 
 from harness import Server, poll, responds, until
 
+from .cgroup import MemoryCgroup
 from .client import Response, send
 from .disk import Disk, copy_files
 
@@ -29,6 +30,7 @@ class Node(Server):
         self.options: list[str] = []
         self.drives: list[Disk] = []
         self.data_disk: Disk | None = None
+        self.cgroup: MemoryCgroup | None = None
         self.root.mkdir()
         self.set_clock(0)
 
@@ -46,6 +48,7 @@ class Node(Server):
 
     def launch(self, *arguments: str, wrapper: Sequence[str] = ()) -> None:
         assert not self.is_running(), f"{self} is already running"
+        wrapper = [*self.cgroup.wrapper, *wrapper] if self.cgroup else wrapper
         self.spawn(self.binary, *self.options, *self.storage_options(), *arguments, wrapper=wrapper)
 
     def start(self, *arguments: str) -> None:

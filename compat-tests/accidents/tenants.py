@@ -3,6 +3,7 @@
 import http.client
 import json
 import re
+import resource
 import socket
 import time
 from collections.abc import Iterator
@@ -41,11 +42,11 @@ def add_gateway(lab: Lab, node: Node) -> Node:
     return gateway
 
 
-def add_keys(node: Node, numbers: range, folders: int) -> None:
+def add_keys(node: Node, numbers: range, folders: int, digits: int = 10) -> None:
     """Writes tiny objects to the bucket `data`, spread over `folders` as s3load spreads them."""
 
     def batch(first: int) -> None:
-        writes = [{"put": f"data/f{number % folders:03}/{number:010}", "value": "x"} for number in range(first, min(first + 1000, numbers.stop))]
+        writes = [{"put": f"data/f{number % folders:03}/{number:0{digits}}", "value": "x"} for number in range(first, min(first + 1000, numbers.stop))]
         response = node.require("POST", "/kv/v1/_batch", json.dumps({"do": writes}).encode())
         assert b'"error"' not in response.body, response.body[:500]
 
@@ -56,6 +57,8 @@ def add_keys(node: Node, numbers: range, folders: int) -> None:
 def stalled_downloads(node: Node, url: str, count: int) -> Iterator[list[http.client.HTTPConnection]]:
     """Sends GETs whose responses are not read yet."""
     target, headers = sign(node.s3, "s3", "GET", url, {}, time.time(), ROOT)
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(most, 1 << 16), most))
     with ExitStack() as stack:
         connections = [http.client.HTTPConnection(node.s3, timeout=180) for _ in range(count)]
         for connection in connections:
@@ -75,3 +78,9 @@ def memory_mib(node: Node, field: str = "VmHWM") -> int:
 def terms(node: Node) -> list[int]:
     """These change with every election."""
     return [group["term"] for group in node.report("status")["groups"]]
+
+
+def assert_only_slow_down(responses: list[Response]) -> None:
+    failed = [response for response in responses if not response.ok and b"SlowDown" not in response.body]
+    assert not failed, f"{len(failed)} of {len(responses)} requests failed, such as {failed[0]}"
+    assert any(response.ok for response in responses), "every request was rejected"

@@ -15,7 +15,7 @@ from .disk import MIB
 from .lab import Lab
 from .node import Node
 from .objects import in_parallel
-from .tenants import add_gateway, add_keys, add_quiet_tenant, as_quiet, memory_mib, stalled_downloads, terms
+from .tenants import add_gateway, add_keys, add_quiet_tenant, as_quiet, assert_only_slow_down, memory_mib, stalled_downloads, terms
 
 
 def cluster_with_gateway(lab: Lab, drives: int = 0) -> tuple[list[Node], Node]:
@@ -38,12 +38,6 @@ def cpu_load_without_election(busy_per_core: int, node: Node) -> Iterator[None]:
             stack.callback(process.kill)
         yield
     assert (after := terms(node)) == before, f"the terms changed from {before} to {after}"
-
-
-def assert_only_slow_down(responses: list[Response]) -> None:
-    failed = [response for response in responses if not response.ok and b"SlowDown" not in response.body]
-    assert not failed, f"{len(failed)} of {len(responses)} requests failed, such as {failed[0]}"
-    assert any(response.ok for response in responses), "every request was rejected"
 
 
 @case(one_key={"query": "list-type=2&max-keys=1"}, versions={"query": "versions&delimiter=/"})

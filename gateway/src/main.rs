@@ -1,5 +1,6 @@
 //! The `minikv` binary: everything is in the library, so that tests can reach it.
 
+use std::ffi::{c_int, c_long};
 use std::process::ExitCode;
 
 const _: () = assert!(
@@ -10,10 +11,24 @@ const _: () = assert!(
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+#[expect(unsafe_code, reason = "the `mimalloc` crate has no call for options")]
+// SAFETY: this is the declaration in mimalloc.h. The function checks its arguments, and stores a number.
+unsafe extern "C" {
+    safe fn mi_option_set_default(option: c_int, value: c_long);
+}
+
+/// mimalloc keeps freed pages for a second by default, which can double the memory under load.
+fn return_freed_memory_sooner() {
+    const MI_OPTION_PURGE_DELAY: c_int = 15;
+    const MILLISECONDS: c_long = 10;
+    mi_option_set_default(MI_OPTION_PURGE_DELAY, MILLISECONDS);
+}
+
 fn main() -> ExitCode {
-    // With huge pages, the allocator's arenas use 82 MiB when idle; without them, 43 MiB, at the
-    // same CPU cost per operation. A kernel that lacks this call has no huge pages to disable.
+    // With huge pages, the allocator's arenas use 39 MiB more when idle, at the same CPU cost per
+    // operation. A kernel that lacks this call has no huge pages to disable.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
+    minikv_base::env::memory::on_small_budget(return_freed_memory_sooner);
     minikv::cli::main()
 }

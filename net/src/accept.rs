@@ -17,8 +17,8 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use minikv_base::env::clock;
 use minikv_base::env::net::TrafficClass;
+use minikv_base::env::{clock, descriptors};
 use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -46,7 +46,7 @@ pub(crate) async fn accept(
     listener: TcpListener,
     admission: Arc<dyn JoinAdmission>,
 ) {
-    let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+    let handshakes = Arc::new(Semaphore::new(descriptors::share(MAX_HANDSHAKES, 16)));
     let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
     loop {
         let Ok(place) = handshakes.clone().acquire_owned().await else {
@@ -55,7 +55,7 @@ pub(crate) async fn accept(
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                // Most likely too many open files, which is temporary.
+                descriptors::report_if_exhausted(&error);
                 tracing::warn!(%error, "failed to accept a connection from a node");
                 clock::sleep(Duration::from_millis(100)).await;
                 continue;

@@ -8,6 +8,8 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::env::memory;
+
 /// Space for the other fields of a message that carries a frame.
 const MESSAGE_OVERHEAD: usize = 1 << 10;
 
@@ -141,7 +143,9 @@ impl Drop for Buffer {
     fn drop(&mut self) {
         let Some(home) = self.home else { return };
         let mut spare = home.spare.lock();
-        if spare.len() < home.max_spare {
+        if spare.len()
+            < memory::scaled(home.max_spare).div_ceil(if memory::is_small() { 2 } else { 1 })
+        {
             spare.push(std::mem::take(&mut self.memory));
         }
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use minikv_base::env::disk::Disk;
-use minikv_base::env::{Env, host};
+use minikv_base::env::{Env, descriptors, host, memory};
 use minikv_base::ids::GroupId;
 use minikv_cluster::group::Group;
 use minikv_cluster::group::checkpoint::Backpressure;
@@ -78,6 +78,7 @@ fn log_options(options: &NodeOptions, overlay: u64) -> LogOptions {
     let limits = &options.limits;
     // A mirror gives up on a hanging drive by itself, so requests wait for that instead of failing.
     let failover = MAX_LAG * 4 * u32::from(options.drives.mirror.is_some());
+    let usual = LogOptions::default();
     LogOptions {
         fsync: options.fsync,
         segment_bytes: limits.segment_bytes,
@@ -86,7 +87,9 @@ fn log_options(options: &NodeOptions, overlay: u64) -> LogOptions {
         stall_timeout: limits.stall_timeout + failover,
         meta_queue_bytes: limits.propose_window_bytes,
         blob_queue_bytes: limits.frame_window_bytes,
-        ..LogOptions::default()
+        cache_bytes: memory::scaled(usual.cache_bytes),
+        open_segments: descriptors::share(usual.open_segments, 32),
+        ..usual
     }
 }
 

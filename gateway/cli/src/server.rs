@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::builder::{NonEmptyStringValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use minikv_base::env::host;
 use minikv_model::config::settings::{Setting, settings};
 use minikv_model::config::sources::ConfigArguments;
 use minikv_model::config::{Environment, SettingOrigin, load, minio};
@@ -252,7 +253,12 @@ pub fn run(command: ServerCommand, output: Output) -> Result<(), Failure> {
     if ready == Ready::Silent && loaded.origin("log") == SettingOrigin::Default {
         loaded.config.log = "warn".to_owned();
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    serve::resources::set_memory_budget(&loaded);
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(host::cores());
+    }
+    let runtime = builder
         .enable_all()
         .build()
         .map_err(|cause| Failure::io("cannot start", &cause))?;

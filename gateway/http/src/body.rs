@@ -10,8 +10,10 @@ use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
+use minikv_service::kv::KvCallError;
 use minikv_service::ops::drain_body;
 use minikv_service::store::payload::{PayloadError, PayloadSource};
+use minikv_service::tenancy::request_memory::MemoryNeed;
 use parking_lot::Mutex;
 
 /// Holds a request body until it is read, and the unread remainder afterward.
@@ -35,6 +37,22 @@ impl Upload {
             upload: self.clone(),
             body: None,
         }
+    }
+
+    /// Waits for the memory to collect up to `most` bytes of the body.
+    pub(crate) async fn reserve(
+        &self,
+        most: usize,
+        need: fn(u64) -> MemoryNeed,
+    ) -> Result<(), KvCallError> {
+        let len = self
+            .0
+            .lock()
+            .as_ref()
+            .and_then(|unread| unread.body.size_hint().upper());
+        Ok(need(len.unwrap_or(u64::MAX).min(most as u64))
+            .reserve()
+            .await?)
     }
 
     /// Reads the whole body. Returns `None` if it is longer than `most`.

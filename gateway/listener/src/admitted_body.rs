@@ -1,13 +1,15 @@
 //! The response body of a request that has an admission slot.
 //!
-//! Always true: the slot is released when the body is sent or abandoned. A body of several frames
-//! trades it for a download slot if one is free, because it will mostly wait for its client.
+//! Always true: the slot is released when the body is sent or abandoned. The request's memory stays
+//! reserved until the connection has also sent the frames that it buffers.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use minikv_service::tenancy::memory_pool::Reservation;
 
 use super::admission::AdmissionSlot;
 use super::pacer::Pacer;
@@ -17,12 +19,30 @@ pub struct AdmittedBody<B> {
     /// `None` if the request was rejected, or needs no slot.
     slot: Option<AdmissionSlot>,
     pacer: Pacer,
+    /// Taken from the slot with the first frame.
+    memory: Option<Arc<[Reservation]>>,
+}
+
+struct ReservedData {
+    data: Bytes,
+    _memory: Arc<[Reservation]>,
+}
+
+impl AsRef<[u8]> for ReservedData {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
 }
 
 impl<B> AdmittedBody<B> {
     pub(crate) fn new(inner: B, slot: Option<AdmissionSlot>) -> AdmittedBody<B> {
         let pacer = Pacer::default();
-        AdmittedBody { inner, slot, pacer }
+        AdmittedBody {
+            inner,
+            slot,
+            pacer,
+            memory: None,
+        }
     }
 }
 
@@ -34,17 +54,32 @@ impl<B: Body<Data = Bytes> + Unpin> Body for AdmittedBody<B> {
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        let AdmittedBody { inner, slot, pacer } = self.get_mut();
+        let AdmittedBody {
+            inner,
+            slot,
+            pacer,
+            memory,
+        } = self.get_mut();
         loop {
             if let Some(piece) = ready!(pacer.poll_piece(cx)) {
                 return Poll::Ready(Some(Ok(piece)));
             }
-            let (frame, slot) = match (ready!(Pin::new(&mut *inner).poll_frame(cx)), &*slot) {
+            let (mut frame, slot) = match (ready!(Pin::new(&mut *inner).poll_frame(cx)), &*slot) {
                 (Some(Ok(frame)), Some(slot)) => (frame, slot),
                 (other, _) => return Poll::Ready(other),
             };
-            if inner.size_hint().lower() > 0 {
-                slot.begin_download();
+            if memory.is_none() {
+                let whole = frame.data_ref().filter(|_| inner.is_end_stream());
+                let reserved = slot.begin_response(whole.map(|data| data.len() as u64));
+                *memory = (!reserved.is_empty()).then(|| reserved.into());
+            }
+            if let Some(memory) = memory {
+                frame = frame.map_data(|data| {
+                    Bytes::from_owner(ReservedData {
+                        data,
+                        _memory: memory.clone(),
+                    })
+                });
             }
             if let Some(frame) = pacer.hold(frame, slot.download_limit()) {
                 return Poll::Ready(Some(Ok(frame)));

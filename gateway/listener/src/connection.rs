@@ -8,8 +8,10 @@
 //!   response;
 //! * a response sent before the request body was fully read has `connection: close` and ends the
 //!   connection;
+//! * an idle connection has no buffers, and closes if a new client needs its slot;
 //! * once the server is draining, a connection without a request closes immediately;
-//! * a write that has started is completed and recorded, even if the client disconnects.
+//! * a write that has started is completed and recorded, even if the client disconnects. Only a long
+//!   throttled copy is canceled (`minikv_s3::long_copy`).
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -27,17 +29,17 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use minikv_base::env::clock;
+use minikv_base::env::{clock, memory};
 use minikv_model::config::Limits;
 use minikv_model::object::dates::http_date;
 use minikv_s3::access_log_format::TlsParameters;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::body::{BodyError, ClientBody, GuardedBody};
 use super::boxed_handler::BoxedHandler;
 use super::connection_rejection::{ResponsesOnly, to_bad_head};
+use super::connection_slots::ConnectionSlots;
 use super::http2;
-use super::listener::ConnectionSlots;
 use super::shutdown::{Phase, Stop};
 use super::socket::Socket;
 use super::timeouts::{Activity, Timeout};
@@ -47,13 +49,17 @@ use super::timeouts::{Activity, Timeout};
 const MAX_HEAD_BYTES: usize = 64 << 10;
 /// The read buffer of a connection. hyper's default limit of 400 KiB would take 80 MiB for 200 uploads.
 const MAX_BUFFER_BYTES: usize = 128 << 10;
+/// The same with a small memory budget. It then also limits the head.
+const SMALL_BUFFER_BYTES: usize = 32 << 10;
 /// Maximum header lines per request. S3 limits only bytes, and 2 KB of user metadata can hold at
 /// most 1049 distinct names. hyper allocates space for the maximum on every request, which costs a
 /// tenth as much as a whole HEAD request. A connection therefore starts with hyper's default limit
 /// of 100.
 const MAX_HEADERS: usize = 1100;
 /// How often the timeouts of a connection are checked.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A connection without a request for this long counts as idle.
+pub(super) const IDLE_AFTER: Duration = Duration::from_millis(500);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles requests. Cloned for each connection.
@@ -135,6 +141,25 @@ async fn send_last<S: AsyncRead + AsyncWrite + Unpin>(mut socket: Socket<S>, ans
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, sending).await;
 }
 
+/// Waits for the first bytes of the next request. `None` if the connection should close instead.
+async fn wait_for_request<S: AsyncRead + Unpin>(
+    socket: &mut Socket<S>,
+    timeout: Duration,
+    stop: &mut Stop,
+    slots: &ConnectionSlots,
+) -> Option<Vec<u8>> {
+    let mut first = [0; 64];
+    let len = {
+        let reading = pin!(tokio::time::timeout(timeout, socket.read(&mut first)));
+        let (stopped, evicted) = (pin!(stop.reached(Phase::Draining)), pin!(slots.evicted()));
+        match select(reading, select(stopped, evicted)).await {
+            Either::Left((Ok(Ok(len @ 1..)), _)) => len,
+            _ => return None,
+        }
+    };
+    Some(first[..len].to_vec())
+}
+
 /// Serves requests until the client, a timeout or server shutdown ends the connection.
 pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     stream: S,
@@ -184,7 +209,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
     http.timer(TokioTimer::new())
         .header_read_timeout(None)
         .max_header_size(MAX_HEAD_BYTES)
-        .max_buf_size(MAX_BUFFER_BYTES);
+        .max_buf_size(memory::scaled(MAX_BUFFER_BYTES).max(SMALL_BUFFER_BYTES));
     let mut connection = http.serve_connection(TokioIo::new(socket), service);
     let mut takes_many_headers = false;
 
@@ -251,6 +276,34 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin, H: Handler>(
             Event::Stop => {
                 Pin::new(&mut connection).graceful_shutdown();
                 next_phase = Phase::Cut;
+            }
+            Event::CheckTimeouts
+                if next_phase == Phase::Draining
+                    && activity.is_idle_for(IDLE_AFTER)
+                    && !activity.owes_answer()
+                    && !activity.has_unread_body() =>
+            {
+                let http1::Parts {
+                    io,
+                    read_buf,
+                    service,
+                    ..
+                } = connection.into_parts();
+                let mut socket = io.into_inner().into_inner();
+                // Even an empty slice would keep hyper's buffer allocated.
+                let mut unread = read_buf.trim_ascii_start().to_vec();
+                drop(read_buf);
+                if unread.is_empty() {
+                    let Some(first) = wait_for_request(&mut socket, idle, &mut stop, &crowd).await
+                    else {
+                        return send_last(socket, &[]).await;
+                    };
+                    unread = first;
+                } else {
+                    activity.bytes_received();
+                }
+                let socket = ResponsesOnly::new(socket, activity.clone(), unread.into());
+                connection = http.serve_connection(TokioIo::new(socket), service);
             }
             Event::CheckTimeouts => match activity.expired(head, idle) {
                 None => {}

@@ -6,7 +6,8 @@
 //! Always true:
 //! * the HTTP/1.1 limits apply: slow request body, unread response, oversized request head;
 //! * an idle connection stays open while its client responds to pings, so that a channel does not
-//!   have to reconnect. When connection slots run low, the HTTP/1.1 idle timeout applies;
+//!   have to reconnect. When connection slots run low, the HTTP/1.1 idle timeout applies, and when
+//!   none is free, it closes;
 //! * once the server is draining, the client is told to send no more requests, and running requests
 //!   are completed;
 //! * a write that has started is completed and recorded, even if the client disconnects.
@@ -30,6 +31,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use minikv_base::env::memory;
 use minikv_model::config::Limits;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -37,8 +39,8 @@ use tokio::time::Instant;
 
 use super::body::{ClientBody, GuardedBody};
 use super::boxed_handler::BoxedHandler;
-use super::connection::{CHECK_INTERVAL, Handler, RunToCompletion, correct_date};
-use super::listener::ConnectionSlots;
+use super::connection::{CHECK_INTERVAL, Handler, IDLE_AFTER, RunToCompletion, correct_date};
+use super::connection_slots::ConnectionSlots;
 use super::shutdown::{Phase, Stop};
 use super::socket::Socket;
 use super::timeouts::Activity;
@@ -50,6 +52,8 @@ const MAX_STREAMS: u32 = 128;
 const MAX_HEAD_BYTES: u32 = 16 << 10;
 /// Bytes of a response passed to hyper at a time.
 const PIECE: usize = 64 << 10;
+/// Bytes of requests that a client may send before they are read.
+const WINDOW: usize = 1 << 20;
 /// How long to wait for a ping response.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -96,6 +100,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     http.timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(MAX_HEAD_BYTES)
+        .initial_connection_window_size(memory::scaled(WINDOW).max(2 * PIECE) as u32)
         .max_send_buf_size(PIECE)
         .keep_alive_interval(idle)
         .keep_alive_timeout(PING_TIMEOUT);
@@ -126,7 +131,8 @@ pub async fn run<S: AsyncRead + AsyncWrite + Unpin>(
         if is_stop {
             next_phase = Phase::Cut;
         }
-        let is_idle = activity.expired(head, idle).is_some() && crowd.is_dense();
+        let is_idle = (activity.expired(head, idle).is_some() && crowd.is_dense())
+            || (activity.is_idle_for(IDLE_AFTER) && crowd.is_full());
         if (is_stop || is_idle) && told.is_none() {
             connection.as_mut().graceful_shutdown();
             told = Some(Instant::now());

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, HttpBody, to_bytes};
 use bytes::Bytes;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response, StatusCode, Version};
@@ -13,12 +13,17 @@ use minikv_http::peer::Peer;
 use minikv_s3::access_log_format::TlsParameters;
 use minikv_service::admin_error::refusal;
 use minikv_service::ops::OpContext;
+use minikv_service::tenancy::request_memory::NoMemory;
 use tower::ServiceExt;
 
 use super::body::ClientBody;
 use super::connection::Handler;
 use super::forwarded;
 use super::kv_port::KvPort;
+
+/// A shorter body of an admin or console request never waits for memory.
+const MAX_SMALL_BODY: u64 = 32 << 10;
+const MAX_COLLECTED_BODY: u64 = 4 << 20;
 
 #[derive(Clone)]
 pub struct HttpPort {
@@ -105,6 +110,25 @@ impl Handler for HttpPort {
             return self.kv.answer(request, peer, self.secured, route).await;
         }
         forwarded::annotate(&mut request, peer.ip(), &self.kv.proxies, self.secured);
+        let len = request
+            .body()
+            .size_hint()
+            .upper()
+            .unwrap_or(u64::MAX)
+            .min(MAX_COLLECTED_BODY);
+        let _memory = if len > MAX_SMALL_BODY {
+            let Some(memory) = Box::pin(self.kv.admission.reserve_unauthenticated(2 * len)).await
+            else {
+                return refusal(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "SlowDown",
+                    &NoMemory.to_string(),
+                );
+            };
+            Some(memory)
+        } else {
+            None
+        };
         self.route(request.map(Body::new), peer).await
     }
 }

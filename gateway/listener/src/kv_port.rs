@@ -19,6 +19,7 @@ use minikv_s3::access_log_format::TlsParameters;
 use minikv_s3::audited::{AuditedCaller, Auditor, ChangedKey, RequestSummary};
 use minikv_s3::error::ErrorCode;
 use minikv_service::ops::UnboundedResponse;
+use minikv_service::tenancy::request_memory;
 use minikv_service::trace::Requests;
 
 use super::admission::RequestLimiter;
@@ -94,7 +95,7 @@ impl KvPort {
         request.extensions_mut().insert(place.clone());
         let asked = RequestSummary::of(&request, secured);
         let uri = request.uri().clone();
-        let mut response = route(request.map(Body::new)).await;
+        let mut response = request_memory::charged_to(&place, route(request.map(Body::new))).await;
         if place.was_rejected() {
             self.metrics.slow_down();
         }
@@ -114,8 +115,15 @@ impl KvPort {
             }
         };
         let mut measure = measure.answered(audited);
+        if let Some(owner) = measure.public_owner() {
+            self.auditor
+                .ops
+                .rates()
+                .limit_anonymous(&place, owner)
+                .await;
+        }
         if response.extensions().get::<UnboundedResponse>().is_some() {
-            place.lend();
+            place.begin_unbounded_response();
             measure.ends_here();
         }
         response.map(|body| Body::new(Measured::admitted(body, measure, Some(place))))

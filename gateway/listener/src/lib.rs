@@ -13,6 +13,7 @@ pub mod body;
 mod boxed_handler;
 pub mod connection;
 mod connection_rejection;
+pub mod connection_slots;
 pub mod endpoint;
 mod forwarded;
 mod http2;

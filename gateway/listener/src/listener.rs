@@ -6,7 +6,7 @@
 //!   up;
 //! * once the server is draining, no connection is accepted.
 //!
-//! Elsewhere: HTTP on a connection (`connection`), TLS (`tls`).
+//! Elsewhere: the limits (`connection_slots`), HTTP on a connection (`connection`), TLS (`tls`).
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
+use minikv_base::env::{descriptors, memory};
 use minikv_model::config::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,15 +26,16 @@ use tokio_rustls::server::TlsStream;
 use super::boxed_handler::BoxedHandler;
 use super::connection::{self, Handler};
 use super::connection_rejection::slow_down;
+use super::connection_slots::ConnectionSlot;
+pub use super::connection_slots::ConnectionSlots;
 use super::http2;
 use super::shutdown::{Phase, Stop};
 use super::tls::{self, Tls};
 
-/// The maximum number of over-limit connections that are sent a rejection at a time. Any more are
-/// closed without a response.
-const MAX_REFUSED: usize = 256;
-/// A connection above the limit waits this long for another one to end.
-const PLACE_TIMEOUT: Duration = Duration::from_millis(100);
+/// A connection above the limit waits this long for another one to end, or to become idle.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection whose TLS handshake takes longer counts as idle.
+const SLOW_HANDSHAKE: Duration = Duration::from_secs(1);
 /// How long a rejected connection has to send its request and read the response.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -49,82 +51,73 @@ pub async fn serve<H: Handler>(
     tls: Option<Tls>,
     mut stop: Stop,
 ) {
-    let places = Arc::new(Semaphore::new(limits.connections as usize));
-    let refusals = Arc::new(Semaphore::new(MAX_REFUSED));
-    let crowd = ConnectionSlots {
-        places: places.clone(),
-        few: (limits.connections as usize).div_ceil(4),
-    };
+    let slots = ConnectionSlots::new(limits.connections as usize);
+    let excess = Arc::new(Semaphore::new(slots.max_excess()));
     let limits = Arc::new(limits);
     loop {
-        let accepted =
-            match select(pin!(stop.reached(Phase::Draining)), pin!(listener.accept())).await {
-                Either::Left(_) => return,
-                Either::Right((accepted, _)) => accepted,
-            };
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(cause) => {
-                // Out of file descriptors, or the client has already disconnected. The next accept
-                // may succeed.
-                tracing::warn!(%cause, "cannot accept a connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            }
-        };
-        if configure(&stream).is_err() {
-            continue;
-        }
-        let entry = match places.clone().try_acquire_owned() {
-            Ok(place) => Entry::Place(place),
-            Err(_) => match refusals.clone().try_acquire_owned() {
-                Ok(refusal) => Entry::Wait(places.clone(), refusal),
-                Err(_) => continue,
-            },
+        let next = pin!(accept(&listener, &slots, &excess));
+        let (stream, peer, entry) = match select(pin!(stop.reached(Phase::Draining)), next).await {
+            Either::Left(_) => return,
+            Either::Right((accepted, _)) => accepted,
         };
         let (handler, limits, stop) = (handler.clone(), limits.clone(), stop.clone());
-        let crowd = crowd.clone();
-        let tls = tls.clone();
+        let (slots, tls) = (slots.clone(), tls.clone());
         tokio::spawn(async move {
-            let _place = match entry {
-                Entry::Place(place) => place,
-                Entry::Wait(places, refusal) => {
-                    match tokio::time::timeout(PLACE_TIMEOUT, places.acquire_owned()).await {
-                        Ok(Ok(place)) => place,
-                        _ => {
-                            if tls.is_none() {
-                                refuse(stream).await;
-                            }
-                            drop(refusal);
-                            return;
-                        }
+            let _slot = match entry {
+                Entry::Admitted(slot) => slot,
+                Entry::Excess(_permit, timeout) => {
+                    match tokio::time::timeout(timeout, slots.take()).await {
+                        Ok(slot) => slot,
+                        // Boxed like the handshake, to keep the task of an idle connection small.
+                        Err(_) => return Box::pin(refuse(stream, tls)).await,
                     }
                 }
             };
-            speak(stream, peer, handler, &limits, tls, stop, crowd).await;
+            speak(stream, peer, handler, &limits, tls, stop, slots).await;
         });
-    }
-}
-
-/// Tracks how many connection slots are free.
-#[derive(Clone)]
-pub struct ConnectionSlots {
-    places: Arc<Semaphore>,
-    few: usize,
-}
-
-impl ConnectionSlots {
-    /// Whether slots are so scarce that idle connections should be closed.
-    pub fn is_dense(&self) -> bool {
-        self.places.available_permits() < self.few
     }
 }
 
 /// How a connection gets its slot.
 enum Entry {
-    Place(OwnedSemaphorePermit),
-    /// No slot was free. The connection may wait for one, and is rejected if none becomes free.
-    Wait(Arc<Semaphore>, OwnedSemaphorePermit),
+    Admitted(ConnectionSlot),
+    /// No slot was free. The connection is rejected unless it gets one within this time.
+    Excess(OwnedSemaphorePermit, Duration),
+}
+
+async fn accept(
+    listener: &TcpListener,
+    slots: &ConnectionSlots,
+    excess: &Arc<Semaphore>,
+) -> (TcpStream, SocketAddr, Entry) {
+    let (stream, peer) = loop {
+        match listener.accept().await {
+            Ok((stream, peer)) if configure(&stream).is_ok() => break (stream, peer),
+            // The client has already disconnected.
+            Ok(_) => {}
+            Err(cause) => {
+                descriptors::report_if_exhausted(&cause);
+                tracing::warn!(%cause, "cannot accept a connection");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    };
+    if let Some(slot) = slots.try_take() {
+        return (stream, peer, Entry::Admitted(slot));
+    }
+    // Only half of the excess waits long, so that a flood is rejected quickly.
+    let is_flood = excess.available_permits() <= slots.max_excess() / 2;
+    let timeout = if is_flood {
+        SLOT_TIMEOUT / 100
+    } else {
+        SLOT_TIMEOUT
+    };
+    let permit = excess.clone().acquire_owned().await;
+    (
+        stream,
+        peer,
+        Entry::Excess(permit.expect("the semaphore is never closed"), timeout),
+    )
 }
 
 /// One type for plain and encrypted connections, so that hyper is not compiled for each.
@@ -142,7 +135,8 @@ async fn speak<H: Handler>(
     let (stream, is_http2) = match tls {
         None => (ClientStream::Left(stream), false),
         Some(tls) => {
-            let Some(stream) = handshake(&tls, stream, peer, &mut stop).await else {
+            let Some(stream) = Box::pin(handshake(&tls, stream, peer, &mut stop, &crowd)).await
+            else {
                 return;
             };
             if let Some(secured) = tls::secured(&stream) {
@@ -160,15 +154,20 @@ async fn speak<H: Handler>(
     connection::run(stream, peer, handler, limits, stop, crowd).await;
 }
 
-/// Returns `None` if the handshake fails or the server starts to drain.
+/// Returns `None` if the handshake fails, a new client needs the slot, or the server starts to drain.
 async fn handshake(
     tls: &Tls,
     stream: TcpStream,
     peer: SocketAddr,
     stop: &mut Stop,
+    slots: &ConnectionSlots,
 ) -> Option<TlsStream<TcpStream>> {
+    let evicted = pin!(async {
+        tokio::time::sleep(SLOW_HANDSHAKE).await;
+        slots.evicted().await;
+    });
     match select(
-        pin!(stop.reached(Phase::Draining)),
+        select(pin!(stop.reached(Phase::Draining)), evicted),
         pin!(tls.accept(stream)),
     )
     .await
@@ -181,8 +180,12 @@ async fn handshake(
 }
 
 /// Responds with SlowDown and closes the connection.
-async fn refuse(mut stream: TcpStream) {
+async fn refuse(stream: TcpStream, tls: Option<Tls>) {
     let answered = async {
+        let mut stream = match tls {
+            None => ClientStream::Left(stream),
+            Some(tls) => ClientStream::Right(Box::new(tls.accept(stream).await?)),
+        };
         // Clients ignore a response that arrives before they send their request.
         let mut request = [0; 4 << 10];
         if stream.read(&mut request).await? == 0 {
@@ -202,8 +205,15 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
     // The kernel would otherwise take 4 MiB for each stalled download. A few hundred of them exhaust
     // `tcp_mem`, and then all connections lose packets. Data in flight is not limited.
     #[cfg(target_os = "linux")]
-    if let Err(cause) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(256 << 10) {
+    if let Err(cause) = socket2::SockRef::from(stream)
+        .set_tcp_notsent_lowat(memory::scaled(256 << 10).max(128 << 10) as u32)
+    {
         tracing::debug!(%cause, "cannot limit the unsent data of a connection");
+    }
+    // A container pays for its sockets. The kernel would buffer several MiB for each upload that waits.
+    if memory::is_small() {
+        socket2::SockRef::from(stream)
+            .set_recv_buffer_size(memory::scaled(512 << 10).max(64 << 10))?;
     }
     // Nagle's algorithm and delayed ACKs together add 40 ms to small responses.
     stream.set_nodelay(true)
@@ -385,7 +395,11 @@ mod tests {
             ..Limits::default()
         })
         .await;
-        let first = TcpStream::connect(addr).await.unwrap();
+        let mut first = TcpStream::connect(addr).await.unwrap();
+        first
+            .write_all(b"PUT / HTTP/1.1\r\nhost: h\r\ncontent-length: 1\r\n\r\n")
+            .await
+            .unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
         let mut second = TcpStream::connect(addr).await.unwrap();
         second
@@ -408,6 +422,40 @@ mod tests {
                 break;
             }
         }
+    }
+
+    const LAST_REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: h\r\nconnection: close\r\n\r\n";
+
+    #[tokio::test]
+    async fn idle_connection_makes_way_for_a_new_client() {
+        let (addr, _stopper) = server(Limits {
+            connections: 1,
+            ..Limits::default()
+        })
+        .await;
+        let mut idle = TcpStream::connect(addr).await.unwrap();
+        let mut new = TcpStream::connect(addr).await.unwrap();
+        new.write_all(LAST_REQUEST).await.unwrap();
+        assert_eq!(said(&mut idle).await, "");
+        assert!(said(&mut new).await.ends_with("0 bytes"));
+    }
+
+    /// An idle connection frees its buffers, which may hold the start of a pipelined request.
+    #[tokio::test]
+    async fn request_after_a_pause_loses_no_byte() {
+        let (addr, _stopper) = server(Limits::default()).await;
+        let client = async |sent_early: usize| {
+            let mut stream = TcpStream::connect(addr).await.unwrap();
+            let (early, late) = LAST_REQUEST.split_at(sent_early);
+            stream
+                .write_all(&[b"GET / HTTP/1.1\r\nhost: h\r\n\r\n", early].concat())
+                .await
+                .unwrap();
+            tokio::time::sleep(2 * connection::CHECK_INTERVAL).await;
+            stream.write_all(late).await.unwrap();
+            said(&mut stream).await.matches("HTTP/1.1 200").count()
+        };
+        assert_eq!(tokio::join!(client(0), client(7)), (2, 2));
     }
 
     /// During shutdown, the server completes the in-flight request, closes the idle connection and

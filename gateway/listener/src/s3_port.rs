@@ -35,6 +35,7 @@ use minikv_s3::access_log_format::TlsParameters;
 use minikv_s3::audited::{Auditor, RequestSummary};
 use minikv_s3::error::{name_region, refusal};
 use minikv_s3::host::Hosts;
+use minikv_s3::long_copy::LateOutcome;
 use minikv_s3::minio_admin::{AdminPort, Recorded};
 use minikv_s3::reply_body::ReplyBody;
 use minikv_s3::service::{S3Options, S3Service};
@@ -43,6 +44,7 @@ use minikv_service::ops::{self, CreateBucketCall, OpContext, OpError, UnboundedR
 use minikv_service::store::GatewayStore;
 use minikv_service::tenancy::audit::Audit;
 use minikv_service::tenancy::rates::RateLimits;
+use minikv_service::tenancy::request_memory;
 use minikv_service::trace::Requests;
 
 use super::admission::{AdmissionSlot, RequestLimiter};
@@ -353,15 +355,22 @@ impl S3Port {
             }
             let asked = RequestSummary::of(&request, self.secured);
             let mut response = match &self.website {
-                None => self.service.handle(request).await,
-                Some(website) => website.handle(&request.into_parts().0).await,
+                None => request_memory::charged_to(place, self.service.handle(request)).await,
+                Some(website) => {
+                    let head = request.into_parts().0;
+                    request_memory::charged_to(place, website.handle(&head)).await
+                }
             };
             if place.was_rejected() {
                 self.metrics.slow_down();
             }
-            measure.learn(&response);
-            if response.extensions().get::<Recorded>().is_none() {
-                audited = self.auditor.ended(asked, &mut response);
+            if let Some(outcome) = response.extensions().get::<LateOutcome>() {
+                measure.learn_later(outcome.clone(), self.auditor.clone(), asked);
+            } else {
+                measure.learn(&response);
+                if response.extensions().get::<Recorded>().is_none() {
+                    audited = self.auditor.ended(asked, &mut response);
+                }
             }
             response
         } else {
@@ -376,8 +385,13 @@ impl S3Port {
             refused
         };
         let mut measure = measure.answered(audited);
+        if let (Some(owner), Some(slot)) = (measure.public_owner(), &place) {
+            self.ops.rates().limit_anonymous(slot, owner).await;
+        }
         if response.extensions().get::<UnboundedResponse>().is_some() {
-            place.iter().for_each(AdmissionSlot::lend);
+            place
+                .iter()
+                .for_each(AdmissionSlot::begin_unbounded_response);
             measure.ends_here();
         }
         response.map(|body| {

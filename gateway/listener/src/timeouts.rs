@@ -4,7 +4,7 @@
 //! hyper has a single timeout for "no request yet" and "partial head". An idle keep-alive
 //! connection should get a minute, but a client that sends its head byte by byte should not. So the
 //! socket records when bytes arrive, the handler records when a request is running, and the
-//! connection's task checks both every few seconds.
+//! connection's task checks both every second.
 //!
 //! ```text
 //!   idle ──first byte──> head ──whole head──> request ──response sent──> idle
@@ -106,6 +106,11 @@ impl Activity {
 
     pub fn owes_answer(&self) -> bool {
         self.owes_answer.load(Ordering::Relaxed)
+    }
+
+    /// Whether no request has been in progress for this long.
+    pub(crate) fn is_idle_for(&self, time: Duration) -> bool {
+        self.expired(time, time) == Some(Timeout::Idle)
     }
 
     pub fn expired(&self, head: Duration, idle: Duration) -> Option<Timeout> {

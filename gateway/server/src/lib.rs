@@ -35,6 +35,7 @@ mod process;
 mod providers;
 mod ready;
 pub mod reload;
+pub mod resources;
 pub mod service_manager;
 mod services;
 mod sockets;
@@ -120,8 +121,7 @@ async fn start_and_serve(
     let kms = Kms::new(loaded.kms.clone())?;
     // Read before anything is started, so that a wrong path is reported immediately.
     let certificate = Certificate::from_files(config)?;
-    let descriptors = descriptors::raise_limit();
-    descriptors::reserve(descriptors);
+    let descriptors = resources::apply_limits(&loaded);
     // Bind first and accept last: a port in use is reported before the recovery, and clients that
     // connect during the recovery wait instead of failing.
     let sockets = Sockets::bind(config).await?;
@@ -148,6 +148,7 @@ async fn start_and_serve(
             return Ok(());
         }
     };
+    resources::warn_about_memory(&loaded, cluster.is_some());
     let store = OpenStore::open(&loaded, data_dir, cluster).await?;
     match config.role {
         ServerRole::Node => {

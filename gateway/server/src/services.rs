@@ -21,7 +21,7 @@ use crate::kms::change::RingChange;
 use crate::open_store::OpenStore;
 use crate::s3_port::S3Port;
 use crate::sockets::Addresses;
-use crate::{ServeError, keyring};
+use crate::{ServeError, keyring, resources};
 
 pub(crate) struct Services {
     pub root: Credentials,
@@ -47,7 +47,7 @@ impl Services {
         };
         let ring = open_key_ring(store, &kms).await?;
         let metrics = Arc::new(Metrics::default());
-        let admission = RequestLimiter::new(config.limits.requests_in_flight);
+        let admission = RequestLimiter::new(resources::request_slots(store.loaded));
         let audit = config.audit.then(|| start_audit(store));
         let requests = start_tracing(store, addresses.tls);
         let s3_port = S3Port::new(
@@ -84,7 +84,7 @@ impl Services {
 async fn open_key_ring(store: &OpenStore<'_>, kms: &Kms) -> Result<KeyRing, ServeError> {
     let (data_dir, named) = (&store.data_dir.root, store.config().keyring.as_deref());
     let mut ring = if store.shares_key_ring() {
-        keyring_sync::synchronize(&store.node.kv(), store.files(), kms)
+        keyring_sync::synchronize_at_startup(&store.node.kv(), store.files(), kms)
             .await?
             .ring
     } else {

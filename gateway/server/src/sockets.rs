@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use minikv_base::env::descriptors;
 use minikv_listener::endpoint::Endpoint;
 use minikv_model::config::{Config, ListenAddr, ServerRole};
 use tokio::net::TcpListener;
@@ -74,6 +75,7 @@ impl Sockets {
         http_port: HttpPort,
         tls: Option<Tls>,
     ) -> OpenPorts {
+        descriptors::wait_from_now_on();
         let limits = &config.limits;
         let s3_port = s3_port.with_http(http_port.clone());
         let (s3, s3_stop) = stopper();

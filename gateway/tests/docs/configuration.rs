@@ -159,6 +159,7 @@ const TOPICS: [Topic; 17] = [
     Topic {
         title: "Client limits",
         keys: &[
+            "limits.memory-mib",
             "limits.connections",
             "limits.requests-in-flight",
             "limits.key-requests-per-second",

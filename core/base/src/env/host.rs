@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+pub use super::memory::budget as memory_bytes;
 use super::{sim, task};
 
 /// `timedatectl show` reads the same properties, but prints the time as a local date.
@@ -77,41 +78,16 @@ fn parse_ntp_time_ms(output: &str) -> Option<u64> {
     Some(micros.parse::<u64>().ok()? / 1_000)
 }
 
-/// The memory of a simulated machine, and of one that does not report its own.
-const USUAL_MEMORY: u64 = 16 << 30;
+/// Each thread has a heap of its own, so a small container on a large machine uses fewer cores.
+const MEMORY_PER_CORE: u64 = 32 << 20;
 
-static MEMORY: LazyLock<u64> = LazyLock::new(|| {
-    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    let cgroups = read("/proc/self/cgroup");
-    let own = cgroups.lines().find_map(|line| line.strip_prefix("0::"));
-    let limits = [
-        format!("/sys/fs/cgroup{}/memory.max", own.unwrap_or_default()),
-        "/sys/fs/cgroup/memory.max".to_owned(),
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
-    ];
-    lowest_memory(&read("/proc/meminfo"), &limits.map(|path| read(&path)))
-});
-
-/// The bytes of memory that this process may use: the machine's, or its container's limit.
-pub fn memory_bytes() -> u64 {
-    if sim::active() { USUAL_MEMORY } else { *MEMORY }
-}
-
-/// The cores that this process may use. A simulated machine has two.
+/// The cores that this process uses. A simulated machine has two.
 pub fn cores() -> usize {
     if sim::active() {
         return 2;
     }
-    std::thread::available_parallelism().map_or(2, usize::from)
-}
-
-fn lowest_memory(meminfo: &str, limits: &[String]) -> u64 {
-    let installed = meminfo.lines().find_map(|line| {
-        let kib = line.strip_prefix("MemTotal:")?.strip_suffix("kB")?;
-        kib.trim().parse::<u64>().ok()?.checked_mul(1024)
-    });
-    let limits = limits.iter().filter_map(|limit| limit.trim().parse().ok());
-    limits.fold(installed.unwrap_or(USUAL_MEMORY), u64::min)
+    let available = std::thread::available_parallelism().map_or(2, usize::from);
+    available.min((memory_bytes() / MEMORY_PER_CORE) as usize)
 }
 
 /// Whether the address is known not to belong to this machine. Sends nothing.
@@ -139,18 +115,6 @@ fn may_share_clock(address: IpAddr, is_container: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn memory_is_the_lowest_of_the_machine_and_its_limits() {
-        let meminfo = "MemTotal:        4194304 kB\nMemFree:  1 kB\n";
-        let memory = |meminfo, limits: [&str; 2]| lowest_memory(meminfo, &limits.map(String::from));
-        assert_eq!(memory(meminfo, ["max\n", ""]), 4 << 30);
-        assert_eq!(
-            memory(meminfo, ["9223372036854771712\n", "536870912\n"]),
-            512 << 20
-        );
-        assert_eq!(memory("", ["", ""]), USUAL_MEMORY);
-    }
 
     #[test]
     fn ntp_time_needs_both_the_status_and_the_time() {

@@ -10,8 +10,10 @@
 //! Disk and network are *handles*, because every simulated node has its own.
 
 pub mod clock;
+pub mod descriptors;
 pub mod disk;
 pub mod host;
+pub mod memory;
 pub mod net;
 pub mod random;
 pub mod runtime;

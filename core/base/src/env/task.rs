@@ -184,7 +184,10 @@ where
         clippy::disallowed_methods,
         reason = "the one place that hands out blocking work"
     )]
-    let handle = runtime.spawn_blocking(work);
+    let handle = runtime.spawn_blocking(|| {
+        super::descriptors::MAY_BLOCK.set(true);
+        work()
+    });
     match handle.await {
         Ok(output) => output,
         Err(error) => match error.try_into_panic() {

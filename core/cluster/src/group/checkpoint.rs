@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use minikv_base::env::clock;
+use minikv_base::env::{clock, memory};
 use minikv_base::jobs::{Job, JobError, Jobs};
 use minikv_base::types::KvError;
 use minikv_storage::engine::budget::OverlayBudget;
@@ -163,7 +163,13 @@ impl Checkpoints {
             _ => self.make_for_places().await,
         };
         if self.budget.is_over() {
-            clock::sleep(STILL_OVER_DELAY).await;
+            // Small memtables fill up sooner.
+            let percent = if made.is_ok() {
+                memory::scaled(100)
+            } else {
+                100
+            };
+            clock::sleep(STILL_OVER_DELAY * percent as u32 / 100).await;
         }
         result.and(made)
     }

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use minikv_base::env::memory;
 use minikv_base::steps::{self, WaitStep};
 use minikv_base::types::{Bucket, KvError};
 use minikv_state::read;
@@ -89,7 +90,7 @@ impl BucketCache {
         if entries.position != Some(position) || entries.buckets.contains_key(&bucket.name) {
             return;
         }
-        if entries.bytes > MAX_BYTES {
+        if entries.bytes > memory::scaled(MAX_BYTES).max(2 << 20) {
             entries.clear();
         }
         entries.bytes += ENTRY_BYTES + bucket.settings.len();

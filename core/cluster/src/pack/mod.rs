@@ -29,7 +29,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
-use minikv_base::env::host;
+use minikv_base::env::memory;
 use minikv_base::ids::{DriveId, GroupId, NodeId, StageId};
 use minikv_storage::drive::Drive;
 use parking_lot::RwLock;
@@ -101,7 +101,7 @@ impl Drives {
             hedging: Hedging::default(),
             direct: DirectWrites::default(),
             reads_ahead: Arc::new(Semaphore::new(
-                (host::memory_bytes() >> 28).clamp(16, 1024) as usize
+                ((memory::budget() >> 28) as usize).clamp(memory::scaled(32).min(16), 1024),
             )),
             space: SpaceGate::default(),
             reattaching: RwLock::default(),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt};
-use minikv_base::env::clock;
+use minikv_base::env::{clock, task};
 use minikv_storage::engine::{CheckpointInfo, EngineError};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
@@ -68,6 +68,22 @@ impl StateMachine {
         let driver = replica.new_driver();
         StateMachine { replica, driver }
     }
+
+    /// Frees the memtable in the middle of a backlog, which openraft would not interrupt for a
+    /// checkpoint. openraft does not learn of this one, so it purges the log only after the next.
+    async fn checkpoint_now(&self) -> io::Result<()> {
+        let replica = self.replica.clone();
+        let Some(writing) = replica
+            .drive(self.driver)
+            .map(|_driving| replica.begin_checkpoint())
+        else {
+            return Ok(());
+        };
+        let ended = task::spawn(async move { replica.checkpoint_ended(writing.await) });
+        ended
+            .await
+            .map_err(|error| io::Error::other(error.to_string()))
+    }
 }
 
 /// An applied mark in openraft's types.
@@ -123,6 +139,9 @@ impl RaftStateMachine<Types> for StateMachine {
         let mut entries = entries.fuse();
         let mut next = entries.next().await;
         while let Some(first) = next.take() {
+            if replica.is_far_over_budget() {
+                self.checkpoint_now().await?;
+            }
             let mut answers: Vec<(Option<Responder>, RaftResponse)> = Vec::new();
             let mut item = Some(first);
             let (mut unread, mut unapplied) = (None, None);

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, stream};
 use minikv_base::env::clock::{self, Instant};
-use minikv_base::env::task;
+use minikv_base::env::{memory, task};
 use minikv_base::ids::{GroupId, NodeId, PackId, VShard};
 use minikv_base::jobs::JobProgress;
 use minikv_base::types::KvError;
@@ -146,7 +146,10 @@ impl Packer {
             return Ok(JobProgress::Idle);
         }
         let shards = self.small_objects.lock().current.as_mut().map(|pass| {
-            let rest = pass.shards.len().saturating_sub(CONCURRENT_SHARDS);
+            let rest = pass
+                .shards
+                .len()
+                .saturating_sub(memory::scaled(CONCURRENT_SHARDS));
             (pass.shards.split_off(rest), pass.min_bytes)
         });
         let (shards, min_bytes) = shards.unwrap_or_default();

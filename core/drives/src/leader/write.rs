@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{try_join, try_join_all};
 use futures::stream::BoxStream;
-use minikv_base::env::{host, task};
+use minikv_base::env::{memory, task};
 use minikv_base::ids::{DriveId, PackId, VShard};
 use minikv_base::types::KvError;
 use minikv_base::types::content::ChunkRun;
@@ -46,7 +46,9 @@ pub(super) struct PackSource {
 
 /// The budget in MiB for the buffers of all packs that this node writes.
 pub(super) fn memory_mib() -> u32 {
-    (host::memory_bytes() >> 20).div_ceil(32).clamp(192, 2048) as u32
+    (memory::budget() >> 20)
+        .div_ceil(32)
+        .clamp(memory::scaled(192) as u64, 2048) as u32
 }
 
 /// A pack whose files an entry has named.
@@ -231,6 +233,10 @@ impl Packer {
         let mut encoder = PackEncoder::new(pack.id, layout);
         let mut previous = (0, Vec::new());
         for stripe in 0..layout.stripes() {
+            // Without the memory for two stripes, one is written before the next is read.
+            if mib == self.memory_mib {
+                write_all(previous.0, std::mem::take(&mut previous.1)).await?;
+            }
             let encoded = async {
                 let end = stripe * layout.full_stripe() + layout.stripe_len(stripe);
                 if let Err(fault) = reader.read_until(end).await {

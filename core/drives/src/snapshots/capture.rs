@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use minikv_base::env::descriptors;
 use minikv_base::env::disk::{Disk, File, Open};
 use minikv_proto::snapshot::SmallFile;
 use minikv_storage::engine::manifest::{CURRENT, CurrentFile, EngineManifest};
@@ -104,7 +105,7 @@ pub(super) fn capture(
     let large: Vec<LargeFile> = segments.chain(listing.tables.iter().cloned()).collect();
     let missing: Vec<&LargeFile> = large.iter().filter(|file| !is_copied(file)).collect();
     let mut opened = BTreeMap::new();
-    for file in missing.iter().take(MAX_OPEN_FILES) {
+    for file in missing.iter().take(descriptors::share(MAX_OPEN_FILES, 8)) {
         opened.insert(file.path.clone(), open(node, file)?);
     }
     let is_complete = opened.len() == missing.len();

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use minikv_base::env::host;
+use minikv_base::env::memory;
 use minikv_base::env::net::TrafficClass;
 use minikv_proto::control;
 use minikv_proto::peer::ask;
@@ -29,7 +29,8 @@ pub(super) struct Busy;
 
 impl Default for HandlerBudget {
     fn default() -> HandlerBudget {
-        let bytes = (host::memory_bytes() / 32).clamp(64 << 20, 512 << 20) as usize;
+        let min = memory::scaled(64 << 20).max(16 << 20);
+        let bytes = ((memory::budget() / 32) as usize).clamp(min, 512 << 20);
         HandlerBudget {
             bulk: Arc::new(Semaphore::new(bytes)),
             other: Arc::new(Semaphore::new(bytes / 2)),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minikv_base::buffers::{Buffer, BufferPool};
 use minikv_base::env::disk::{File, Open};
-use minikv_base::env::{clock, task};
+use minikv_base::env::{clock, descriptors, task};
 use minikv_base::ids::VShard;
 use parking_lot::Mutex;
 
@@ -52,7 +52,8 @@ impl OpenFiles {
         let mut recent = self.0.lock();
         let oldest = recent.files.iter().min_by_key(|(_, (_, used))| *used);
         let evicted = oldest.map(|(name, _)| *name);
-        let evicted = evicted.filter(|_| recent.files.len() >= MAX_OPEN_FILES);
+        let evicted =
+            evicted.filter(|_| recent.files.len() >= descriptors::share(MAX_OPEN_FILES, 128));
         let evicted = evicted.and_then(|name| recent.files.remove(&name));
         let uses = recent.uses;
         recent.files.insert(name, (file, uses));

@@ -91,6 +91,10 @@ impl BudgetShare {
         }
     }
 
+    pub(super) fn budget(&self) -> &OverlayBudget {
+        &self.budget
+    }
+
     pub fn held(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }

@@ -390,6 +390,12 @@ impl LocationIndex {
         }
     }
 
+    /// The budget that the index shares with the memtables of all groups.
+    #[doc(hidden)]
+    pub fn overlay_budget(&self) -> &OverlayBudget {
+        self.0.budget.budget()
+    }
+
     /// Bytes in memory that a checkpoint would free.
     pub fn overlay_bytes(&self) -> usize {
         self.0.budget.held()

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use minikv_base::env::disk::File;
+use minikv_base::env::memory;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
@@ -361,8 +362,8 @@ impl MirroredFile {
         let waiting: usize = mirror.damaged.iter().map(|inode| inode.patch_bytes()).sum();
         let mut state = self.inode.state.lock();
         let is_current = state.begun == ended && !state.patches.contains(&patch);
-        let fits =
-            waiting + patch.bytes.len() <= MAX_PATCH_BYTES && state.patches.len() < MAX_PATCHES;
+        let fits = waiting + patch.bytes.len() <= memory::scaled(MAX_PATCH_BYTES)
+            && state.patches.len() < MAX_PATCHES;
         if !is_current || patch.bytes.is_empty() || !fits {
             return;
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use minikv_base::env::{clock, sim, task};
+use minikv_base::env::{clock, descriptors, sim, task};
 use parking_lot::{Condvar, Mutex};
 
 use super::MAX_LAG;
@@ -178,6 +178,9 @@ impl<T: Send + 'static> Pending<T> {
             return Some(Duration::MAX);
         }
         let now = clock::now();
+        if descriptors::are_exhausted() {
+            self.expires = None;
+        }
         let expires = self.expires.get_or_insert(now + self.deadline.after);
         let working = self.results.iter().flatten().filter(works).count();
         let mut jobs = self.results.iter().zip(&self.tokens);

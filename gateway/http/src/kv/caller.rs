@@ -26,7 +26,9 @@ use minikv_model::auth::caller::{Caller, RequestFacts, SignatureInfo, Transport}
 use minikv_model::auth::principal::Principal;
 use minikv_model::auth::{access_key, basic, canonical, claim};
 use minikv_model::object::checksum::Claims;
+use minikv_service::ops::public_owner;
 use minikv_service::tenancy::rates::RequestCost;
+use minikv_service::tenancy::request_memory::MemoryNeed;
 
 use super::KvErrorResponse;
 use super::anonymous_port::KvPortPrincipal;
@@ -83,8 +85,12 @@ pub(crate) async fn admit(
     let query = query.map_err(|error| KvErrorResponse::invalid(error.to_string()))?;
     let now = gate::now();
     let proven = prove(state, parts, &query, upload, now).await?;
+    let bucket = || Some(super::request::name(parts).ok()?.bucket);
+    let owner = public_owner(&state.operations, &proven.principal, bucket).await;
     let rates = state.operations.rates();
-    let admitted = rates.admit(parts, &proven.principal, cost(api)).await;
+    let admitted = rates
+        .admit(parts, &proven.principal, owner, cost(api))
+        .await;
     admitted.map_err(|error| {
         let seconds = error.0.as_secs() + 1;
         KvErrorResponse::new(
@@ -253,6 +259,12 @@ async fn verify(
         }
         // The hash of the body was signed and not sent, so the whole body is needed to verify the signature.
         false => {
+            let need = if parts.method == http::Method::PUT {
+                MemoryNeed::body
+            } else {
+                MemoryNeed::document
+            };
+            upload.reserve(MAX_DOCUMENT, need).await?;
             let body = upload.take_whole(MAX_DOCUMENT).await;
             let body = body.map_err(|error| KvErrorResponse::invalid(error.to_string()))?;
             let body = body.ok_or_else(|| {

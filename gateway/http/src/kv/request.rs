@@ -24,6 +24,7 @@ use minikv_model::object::record::ContentHeaders;
 use minikv_service::kv::{
     Get, KeyName, KvCallError, KvErrorKind, Revision, WritePrecondition, parse_ttl,
 };
+use minikv_service::tenancy::request_memory::MemoryNeed;
 use serde::de::DeserializeOwned;
 
 use super::{KvErrorResponse, KvHttpCall};
@@ -289,6 +290,7 @@ impl KvHttpCall {
         most: usize,
     ) -> Result<T, KvErrorResponse> {
         let most = most_for(&self.asker.caller, most);
+        self.upload.reserve(most, MemoryNeed::document).await?;
         let body = self.upload.collect(most).await;
         let body =
             body.map_err(|error| KvCallError::new(KvErrorKind::Incomplete, error.to_string()))?;

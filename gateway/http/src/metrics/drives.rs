@@ -47,7 +47,7 @@ const DRIVE_GAUGES: [Definition<DriveReport, Option<u64>>; 7] = [
     ),
     (
         "minikv_drive_orphan_bytes",
-        "Size of the files that are kept after a recovery or rollback until minikv drive purge deletes them",
+        "Size of the files, including rewritten packs, that are kept after a recovery or rollback until minikv drive purge deletes them",
         |drive| Some(drive.orphan_bytes),
     ),
     (

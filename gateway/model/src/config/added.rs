@@ -46,6 +46,10 @@ added_settings! {
     ///
     /// Set it on every node and gateway.
     "auto-encryption" => auto_encryption: bool = false,
+    /// Memory budget, from which the limits on connections, requests, buffers and caches are derived. 0 means the cgroup's limit, or else the RAM.
+    ///
+    /// Below 2 GiB, the defaults of requests-in-flight, overlay-mib and block-cache-mib shrink in proportion.
+    "limits.memory-mib" => memory_mib: u32 = 0,
     /// URL of the Vault or OpenBao server whose transit engine protects the key ring, such as https://vault.example.org:8200.
     ///
     /// With http://, master keys cross the network in plain text. Proxies and redirects are not used. See docs/key-management.md.

@@ -131,7 +131,7 @@ documented! {
     ///
     /// Differences and changes of up to 10% are ignored.
         pub weight: u32,
-        /// Number of Raft groups that hold the data, from 1 to 64. Use 32 for more than 8 nodes, and 64 for more than 32.
+        /// Number of Raft groups that hold the data, from 1 to 64. Use 32 for more than 8 nodes, and 64 for more than 32; initial-nodes does so by default.
         ///
         /// The setting applies only when a store is created, and cannot be changed later.
         pub groups: u32,
@@ -245,11 +245,13 @@ documented! {
     #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "kebab-case", deny_unknown_fields)]
     pub struct Limits {
-        /// Maximum concurrent connections per port. Additional connections receive SlowDown and are closed.
+        /// Maximum concurrent connections per port. A further one replaces an idle connection, or receives SlowDown.
+///
+/// A low limit on open files reduces it, and a small memory budget reduces the default.
         pub connections: u32,
         /// Maximum concurrent S3 requests. Tenants share them, and a request waits up to 10 s for its tenant's turn before it receives SlowDown.
         ///
-        /// Uploads that are waiting for a slow client do not count. Up to as many downloads run in addition.
+        /// Downloads, and uploads that wait for their client, count against the memory budget instead.
         pub requests_in_flight: u32,
         /// Maximum S3 requests per second for each access key, on each server; 0 means unlimited. Additional requests receive SlowDown.
         pub key_requests_per_second: u32,
@@ -280,7 +282,7 @@ documented! {
         pub overlay_mib: u32,
         /// Cache for rows read from checkpoints. Indexes and filters use up to the same amount in addition, about two bytes per object.
         pub block_cache_mib: u32,
-        /// Delay before the space of a deleted object is freed. Reads that started before the delete have this long to finish.
+        /// Delay before the space of a deleted object is freed. Reads that started before the delete have this long to finish, unless space runs low.
         pub release_after_seconds: u64,
         /// Age at which an incomplete multipart upload is aborted.
         pub upload_expiry_days: u64,

@@ -6,7 +6,9 @@ use http::{HeaderMap, Method, StatusCode};
 use minikv_model::auth::authenticate::Payload as Signed;
 use minikv_model::auth::authenticate::Proof;
 use minikv_model::object::checksum::{Algorithm, Claims};
+use minikv_service::ops::OpError;
 use minikv_service::store::payload::{Payload, PayloadError};
+use minikv_service::tenancy::request_memory::MemoryNeed;
 
 use crate::aws_chunked::Decoder;
 use crate::error::WireError;
@@ -148,6 +150,8 @@ pub async fn collect(
     }
     let (bytes, trailer) = match leftover.take_body() {
         Some(client) => {
+            let memory = MemoryNeed::document(len.unwrap_or(limit as u64));
+            memory.reserve().await.map_err(OpError::from)?;
             let body = RequestBody::new(client, len, decoder, leftover.clone());
             body.collect(limit).await?.ok_or_else(too_large)?
         }

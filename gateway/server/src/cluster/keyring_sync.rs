@@ -31,6 +31,7 @@ use crate::keyring::{self, KeyringError};
 use crate::kms::Kms;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const STARTUP_ATTEMPTS: usize = 5;
 /// Every node reads a changed ring from group 0 within this time.
 const PROPAGATION: Duration = Duration::from_secs(8);
 
@@ -72,6 +73,26 @@ async fn without_kms(kv: &Kv, data_dir: Option<&DiskPath>) -> Result<KeyRing, Sh
     let kms = Kms::default();
     let ring = synchronize(kv, data_dir, &kms).await?.ring;
     Ok(kms.unlock(&ring).await)
+}
+
+/// Like `synchronize`, but outlasts an election or a busy leader, which would otherwise end the process.
+pub(crate) async fn synchronize_at_startup(
+    kv: &Kv,
+    data_dir: Option<&DiskPath>,
+    kms: &Kms,
+) -> Result<Synchronized, SharedRingError> {
+    for _ in 1..STARTUP_ATTEMPTS {
+        match synchronize(kv, data_dir, kms).await {
+            Err(SharedRingError::Store(
+                error @ (KvError::Unavailable(_) | KvError::SlowDown(_) | KvError::Unknown(_)),
+            )) => {
+                tracing::warn!(%error, "cannot read the cluster's key ring; retrying");
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+    synchronize(kv, data_dir, kms).await
 }
 
 /// Merges the rings of group 0 and of this node's file, and stores the result in both.

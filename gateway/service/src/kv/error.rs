@@ -13,6 +13,8 @@ use crate::ops::OpError;
 use crate::store::Revision;
 use crate::store::payload::PayloadError;
 use crate::tenancy::identity::NotConfirmed;
+use crate::tenancy::rates::RateLimited;
+use crate::tenancy::request_memory::NoMemory;
 
 /// The current state of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,7 +93,17 @@ pub struct KvCallError {
     pub fix: Option<String>,
 }
 
+impl From<NoMemory> for KvCallError {
+    fn from(error: NoMemory) -> KvCallError {
+        KvCallError::new(KvErrorKind::SlowDown, error.to_string())
+    }
+}
+
 impl KvCallError {
+    pub(super) fn rate_limited(error: RateLimited) -> KvCallError {
+        KvCallError::new(KvErrorKind::SlowDown, error.to_string())
+    }
+
     pub fn new(why: KvErrorKind, message: impl Into<String>) -> KvCallError {
         KvCallError {
             why,

@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use minikv_model::auth::caller::{CallParams, Caller};
+use minikv_model::object::record::ObjectRecord;
 
 use super::{Get, KeyName, KvCallError, KvErrorKind, KvItem, KvValue};
 use crate::ops::{Batch, MAX_VALUE_BYTES, OpContext, PlainValues, PreparedGet};
-use crate::store::Revision;
+use crate::store::{Revision, Version};
+use crate::tenancy::request_memory::MemoryNeed;
 
 /// Maximum keys per call.
 pub const MAX_KEYS: usize = 1_000;
@@ -42,6 +44,11 @@ pub async fn several(
             refused,
         });
     }
+    let counted = ctx.rates().take_batch(caller, names.len());
+    counted.await.map_err(|error| GetManyError {
+        name: None,
+        refused: KvCallError::rate_limited(error),
+    })?;
     let caller = &caller.saying(CallParams::default());
     let buckets = names.iter().map(|name| name.bucket.as_str()).collect();
     let batch = Batch::new(ctx, caller, buckets).await;
@@ -56,6 +63,15 @@ pub async fn several(
         PlainValues::All(values) => return Ok(names.into_iter().zip(values).map(item).collect()),
         PlainValues::Unhandled(known) => known,
     };
+    let len = match &known {
+        Some(lookups) => lookups.iter().flatten().flatten().map(value_len).sum(),
+        None => names.len() as u64 * MAX_VALUE_BYTES,
+    };
+    let memory = MemoryNeed::values(most.min(len));
+    memory.reserve().await.map_err(|error| GetManyError {
+        name: None,
+        refused: error.into(),
+    })?;
     let requests = names.iter().map(|name| Get::whole(name.clone()).call());
     let requests: Vec<_> = requests.collect();
     let gets = batch.prepare_gets(&requests, known).await;
@@ -77,6 +93,14 @@ pub async fn several(
         items.push(read?);
     }
     Ok(items)
+}
+
+/// The most that is returned for this version.
+fn value_len(version: &Version) -> u64 {
+    let record = ObjectRecord::decode(&version.new.meta);
+    record.map_or(0, |record| {
+        record.size(version.new.size).min(MAX_VALUE_BYTES)
+    })
 }
 
 fn item((name, found): (KeyName, Option<(Revision, Bytes)>)) -> Option<KvItem> {

@@ -35,6 +35,7 @@ use crate::store::{
     Version, Written,
 };
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::MemoryNeed;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CopySource {
@@ -196,10 +197,22 @@ async fn attempt(
         Some(written) => (source.new.etag.clone(), written),
         None => {
             let whole = 0..of_source.size(source.new.size);
+            MemoryNeed::copy(whole.end)
+                .reserve()
+                .await
+                .map_err(OpError::from)?;
             let content = readable(source_access, &request.source, &source, &of_source)
                 .read(ctx, whole)
                 .await?;
-            rewrite(content, target, &mut record, guarded, request.algorithm).await?
+            rewrite(
+                ctx,
+                content,
+                target,
+                &mut record,
+                guarded,
+                request.algorithm,
+            )
+            .await?
         }
     };
     let expiration = lifecycle::expiration(
@@ -325,6 +338,7 @@ async fn share(
 
 /// Copies by rewriting the data. It is hashed again, so the ETag matches the bytes written.
 async fn rewrite(
+    ctx: &OpContext,
     content: ContentBytes,
     target: Target<'_>,
     record: &mut ObjectRecord,
@@ -338,7 +352,7 @@ async fn rewrite(
         lock,
         conditions,
     } = target;
-    let store = bucket.store();
+    let store = &bucket.upload_store(ctx);
     let kept = record.checksum.as_ref().map(|checksum| checksum.algorithm);
     let hashing = Hashing {
         fallback: algorithm.or(kept).unwrap_or(Algorithm::Crc64Nvme),
@@ -354,7 +368,7 @@ async fn rewrite(
         codec: bucket.codec()?,
     };
     let taken = store
-        .take(content.into_payload(), hashing, coding, open)
+        .take(bucket.paced_copy(ctx, content), hashing, coding, open)
         .await;
     let taken = taken.map_err(|error| OpError::intake(error, &bucket.name, key.as_str()))?;
     let stored_len = taken.stored_len();

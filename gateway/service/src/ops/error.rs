@@ -25,6 +25,7 @@ use crate::store::payload::PayloadError;
 use crate::store::{IntakeError, KvError, Refusal};
 use crate::tenancy::identity::NotConfirmed;
 use crate::tenancy::rates::RateLimited;
+use crate::tenancy::request_memory::NoMemory;
 
 /// A delete marker found instead of the requested object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -172,6 +173,12 @@ pub enum OpError {
 impl From<Denied> for OpError {
     fn from(_: Denied) -> OpError {
         OpError::Denied
+    }
+}
+
+impl From<NoMemory> for OpError {
+    fn from(error: NoMemory) -> OpError {
+        OpError::SlowDown(error.to_string())
     }
 }
 

@@ -14,6 +14,7 @@ use crate::ops::version::VersionAccess;
 use crate::ops::{ObjectHead, OpContext, OpError, VersionReply, VersionResult, without_import};
 use crate::store::{ContentBytes, Version};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::MemoryNeed;
 
 /// The request for GetObject and HeadObject.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -89,6 +90,10 @@ pub(super) async fn read(
         head,
         parts,
     } = find(ctx, access, request, known).await?;
+    let (range, record) = (&head.plan.range, &head.record);
+    let is_encoded = record.encryption.is_some() || record.compression.is_some();
+    let memory = MemoryNeed::read(range.end - range.start, head.size, is_encoded);
+    memory.reserve().await.map_err(OpError::from)?;
     let readable = Readable {
         bucket: &access.bucket,
         version: &version,

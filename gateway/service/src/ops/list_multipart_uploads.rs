@@ -10,6 +10,7 @@ use crate::ops::list_objects::{page_size, text};
 use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{UploadId, UploadsItem, UploadsRequest};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::MemoryNeed;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ListUploads {
@@ -67,6 +68,7 @@ pub async fn list_multipart_uploads(
     )
     .await?;
     let page = page_size("max-uploads", request.max)?;
+    MemoryNeed::listing(page.lines.into()).reserve().await?;
     let mut reply = UploadsReply {
         max: page.asked,
         uploads: Vec::new(),

@@ -11,6 +11,7 @@ use crate::ops::upload_part::{OpenUpload, find_upload};
 use crate::ops::version::part_record;
 use crate::ops::{Abort, OpContext, OpError, authorize, lifecycle};
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::MemoryNeed;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ListParts {
@@ -72,6 +73,7 @@ pub async fn list_parts(
     .await?;
     let key = ObjectKey::new(request.key)?;
     let page = page_size("max-parts", request.max)?;
+    MemoryNeed::listing(page.lines.into()).reserve().await?;
     let after = u32::try_from(request.after.unwrap_or(0)).map_err(|_| {
         OpError::argument(
             "part-number-marker",

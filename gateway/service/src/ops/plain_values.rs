@@ -13,6 +13,7 @@ use minikv_model::object::record::{ContentHeaders, ObjectRecord};
 use crate::ops::OpError;
 use crate::ops::authorize::ResolvedBucket;
 use crate::store::{KvError, NewVersion, Revision, SmallPut, Version, Written, digests_of};
+use crate::tenancy::request_memory::MemoryNeed;
 
 /// An unconditional put without a time to live.
 pub(crate) struct PlainPut<'a> {
@@ -117,7 +118,9 @@ pub(super) async fn get(keys: &[(&ResolvedBucket<'_>, &str)], max_bytes: u64) ->
         return PlainValues::Unhandled(Some(lookups));
     };
     let found: Vec<&Version> = versions.iter().flatten().copied().collect();
-    if found.iter().map(|version| version.new.size).sum::<u64>() <= max_bytes
+    let len: u64 = found.iter().map(|version| version.new.size).sum();
+    if len <= max_bytes
+        && MemoryNeed::values(len).reserve().await.is_ok()
         && let Some(values) = store.kv().read_small(&found).await
     {
         let mut values = values.into_iter();

@@ -26,6 +26,7 @@ use crate::store::{
     WriteBatch,
 };
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::{MemoryNeed, UploadPath};
 
 pub struct PutObject {
     pub bucket: BucketRef,
@@ -169,18 +170,33 @@ pub(super) fn store<'a>(
         let guarded = encryption::guard(ctx, bucket, &key, &request.encryption)?;
         let (store, name) = (bucket.store(), key.to_bytes());
 
+        let codec = bucket.codec()?;
+        let path = UploadPath {
+            is_encoded: guarded.is_some() || codec.is_some(),
+            is_replicated: store.kv().is_clustered(),
+        };
+        let (stage_key, conditions) = (&name, &request.conditions);
         let open = |declared| {
-            store
-                .kv()
-                .open_direct_stage(bucket, name.clone(), declared, &request.conditions)
+            // Boxed, to keep the future of a small PUT small.
+            Box::pin(async move {
+                let store = bucket.upload_store(ctx);
+                store
+                    .kv()
+                    .open_direct_stage(bucket, stage_key.clone(), declared, conditions)
+                    .await
+                    .inspect(|stage| path.fit_memory(stage.frame_len()))
+            })
         };
         let coding = Coding {
             sealer: guarded.as_ref().map(WriteEncryption::sealer),
-            codec: bucket.codec()?,
+            codec,
         };
         let needs = QuotaAmount::of_object(coding.stored_len(&request.payload));
         let has_room = store.kv().check_room(bucket, &name, needs).await;
         has_room.map_err(|error| OpError::kv(error, &bucket.name, key.as_str()))?;
+        MemoryNeed::upload(request.payload.len, path)
+            .reserve()
+            .await?;
         let taken = store
             .take(request.payload, Hashing::default(), coding, open)
             .await;

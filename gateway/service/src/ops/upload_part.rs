@@ -1,5 +1,6 @@
 //! UploadPart: writes or replaces a part of an open upload.
 
+use futures::TryFutureExt;
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::checksum::{Algorithm, Checksum, Digests};
 use minikv_model::object::complete_plan::MAX_PARTS;
@@ -16,6 +17,7 @@ use crate::store::{
     Bucket, Coding, GatewayStore, Hashing, NewPart, Part, QuotaAmount, StoredBody, UploadId,
 };
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::{MemoryNeed, UploadPath};
 
 pub struct UploadPart {
     pub bucket: BucketRef,
@@ -54,7 +56,7 @@ pub async fn upload_part(
         number: request.number,
     };
     let target = PartTarget::find(ctx, name, request.customer_key.as_ref()).await?;
-    target.write(request.payload).await
+    target.write(ctx, request.payload).await
 }
 
 /// A part as identified in a request.
@@ -117,16 +119,23 @@ impl<'a> PartTarget<'a> {
     }
 
     /// Writes a body as the part.
-    pub(super) async fn write(self, payload: Payload) -> Result<PartReply, OpError> {
-        let store = self.bucket.store();
+    pub(super) async fn write(
+        self,
+        ctx: &OpContext,
+        payload: Payload,
+    ) -> Result<PartReply, OpError> {
+        let store = &self.bucket.upload_store(ctx);
         let failed = |error| OpError::intake(error, &self.bucket.name, self.key.as_str());
+        let codec = self.bucket.codec()?;
+        let path = UploadPath {
+            is_encoded: self.guarded.is_some() || codec.is_some(),
+            is_replicated: store.kv().is_clustered(),
+        };
         let open = |declared| {
-            store.kv().open_direct_part_stage(
-                self.bucket,
-                self.key.to_bytes(),
-                self.upload,
-                declared,
-            )
+            store
+                .kv()
+                .open_direct_part_stage(self.bucket, self.key.to_bytes(), self.upload, declared)
+                .inspect_ok(move |stage| path.fit_memory(stage.frame_len()))
         };
         // The object's checksum is computed from those of its parts, so each part needs one in the
         // upload's algorithm.
@@ -142,16 +151,14 @@ impl<'a> PartTarget<'a> {
         let sealer = sealed
             .as_ref()
             .map(|(_, data_key, salt)| Sealer::new(data_key.of_part(self.number, salt)));
-        let coding = Coding {
-            sealer,
-            codec: self.bucket.codec()?,
-        };
+        let coding = Coding { sealer, codec };
         let (key, len) = (self.key.to_bytes(), coding.stored_len(&payload));
         let has_room = store
             .kv()
             .check_room(self.bucket, &key, QuotaAmount::of_part(len));
         let has_room = has_room.await;
         has_room.map_err(|error| failed(error.into()))?;
+        MemoryNeed::upload(payload.len, path).reserve().await?;
         let taken = store.take(payload, hashing, coding, open).await;
         let taken = match taken.map_err(failed) {
             // An abort closes the stages of parts in flight. Their clients must not retry.

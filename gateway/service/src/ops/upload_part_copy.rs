@@ -12,6 +12,7 @@ use crate::ops::{
     VersionResult, authorize,
 };
 use crate::tenancy::bucket::BucketRef;
+use crate::tenancy::request_memory::MemoryNeed;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct UploadPartCopy {
@@ -55,12 +56,16 @@ pub async fn upload_part_copy(
         let size = record.size(version.new.size);
         let range =
             copy_plan::source_range(request.range.as_deref(), size).map_err(OpError::from)?;
+        MemoryNeed::copy(size)
+            .reserve()
+            .await
+            .map_err(OpError::from)?;
         let readable = readable(&source, &request.source, &version, &record);
         let content = readable.read(ctx, range).await?;
         Ok::<_, VersionError>((version, content))
     };
     let (version, content) = while_replaced(read).await?;
-    let part = target.write(content.into_payload()).await?;
+    let part = target.write(ctx, bucket.paced_copy(ctx, content)).await?;
     let reply = PartCopyReply {
         part,
         source_version: VersionName::shown(&source.bucket, version.id, version.is_null),

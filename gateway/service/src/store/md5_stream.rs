@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use md5_many::Md5State;
 use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::memory;
 use minikv_cluster::kv::KvError;
 use minikv_model::object::checksum::{Lane, hash_together};
 use parking_lot::Mutex;
@@ -171,7 +172,7 @@ impl Md5Stream {
             queues.last_busy = Some(clock::now());
         }
         let is_busy = queues.last_busy.is_some_and(|at| at.elapsed() < BUSY_FOR);
-        is_busy.then(|| (QUEUED_FRAMES / uploads.max(MANY_UPLOADS)).max(1))
+        is_busy.then(|| (memory::scaled(QUEUED_FRAMES) / uploads.max(MANY_UPLOADS)).max(1))
     }
 
     /// Waits until at most `left` frames are not hashed. Returns the state, unless one is being hashed.

@@ -4,31 +4,34 @@
 //!   arrives ── a slot of the server ── authenticated ── its tenant's turn ── handled ── response sent
 //!                 0.1 s at most                           10 s at most
 //! ```
-//! A request that is waiting for its tenant's turn or for its client lends its slot to others.
+//! A request that is waiting for its tenant's turn, memory or its client lends its slot to others.
 //! Otherwise one tenant's backlog, or a few hundred slow transfers, would block all other requests.
 //!
 //! Always true:
 //! * at most `limit` requests wait for a slot, and `QUEUED_PER_SLOT` times as many for one tenant's
 //!   turn. The rest get SlowDown immediately;
 //! * a tenant's requests get their turns in the order of their arrival;
-//! * a request that has had its turn is never rejected later: if its lent slot has been taken, it
-//!   continues without one.
+//! * a request that has had its turn is rejected later only for lack of memory. If its lent slot has
+//!   been taken, it continues without one.
 //!
-//! Elsewhere: when it is a tenant's turn (`shares`).
+//! Elsewhere: when it is a tenant's turn (`shares`), and when it gets memory (`memory_pool`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use minikv_base::env::{clock, host, task};
+use futures::future::BoxFuture;
+use minikv_base::env::{clock, host, memory, task};
 use minikv_base::ids::TenantId;
 use minikv_base::steps::{self, WaitStep};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use super::rates::{Bandwidth, TenantBandwidth};
-use super::shares::{RequestSize, Shares, Turn, TurnRequest};
+use super::bandwidth::{Bandwidth, TenantBandwidth};
+use super::memory_pool::{MemoryPool, Purpose, Reservation};
+use super::request_memory::NoMemory;
+use super::shares::{ANONYMOUS, RequestSize, Shares, Turn, TurnRequest};
 
 /// How long a request may wait for a slot.
 const QUEUE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -37,8 +40,8 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 /// A turn can also come because time has passed, or because another tenant has freed slots.
 const TURN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const QUEUED_PER_SLOT: usize = 8;
-/// The frames that a download holds while it waits for its client.
-const DOWNLOAD_BYTES: u64 = 3 << 20;
+/// Requests may reserve one part in this many of the memory budget.
+const MEMORY_PART: u64 = 3;
 
 #[derive(Clone, Debug)]
 pub struct RequestLimiter(Arc<Inner>);
@@ -52,6 +55,7 @@ struct Inner {
     limit: usize,
     waiting: AtomicUsize,
     tenants: Mutex<Tenants>,
+    memory: Arc<MemoryPool>,
 }
 
 #[derive(Debug)]
@@ -77,6 +81,8 @@ struct SlotState {
     limiter: Arc<Inner>,
     held: Mutex<Held>,
     bandwidth: OnceLock<TenantBandwidth>,
+    /// Bytes of the body that were read before `bandwidth` was known.
+    unpaced: AtomicUsize,
     was_rejected: AtomicBool,
 }
 
@@ -87,20 +93,27 @@ struct Held {
     /// Set once the request has had its turn.
     tenant: Option<TenantId>,
     turn: Option<Turn>,
-    is_download: bool,
+    /// At most one for each purpose.
+    memory: Vec<Reservation>,
+}
+
+impl Held {
+    fn reservation(&mut self, purpose: Purpose) -> Option<&mut Reservation> {
+        self.memory.iter_mut().find(|one| one.purpose() == purpose)
+    }
 }
 
 impl RequestLimiter {
     pub fn new(limit: u32) -> RequestLimiter {
         let limit = limit as usize;
-        let downloads = limit.min((host::memory_bytes() / 8 / DOWNLOAD_BYTES) as usize);
         let min_window = (limit / 16).max(8 * host::cores());
         RequestLimiter(Arc::new(Inner {
             slots: Arc::new(Semaphore::new(limit)),
             limit,
             waiting: AtomicUsize::new(0),
+            memory: MemoryPool::new(memory::budget() / MEMORY_PART),
             tenants: Mutex::new(Tenants {
-                shares: Shares::new(limit, downloads, min_window),
+                shares: Shares::new(limit, min_window),
                 queues: BTreeMap::new(),
             }),
         }))
@@ -119,6 +132,7 @@ impl RequestLimiter {
                 ..Held::default()
             }),
             bandwidth: OnceLock::new(),
+            unpaced: AtomicUsize::new(0),
             was_rejected: AtomicBool::new(false),
         })))
     }
@@ -131,6 +145,15 @@ impl RequestLimiter {
             .await
             .ok()?
             .ok()
+    }
+
+    /// Memory for the body of a request that needs no slot. `None` means SlowDown.
+    #[doc(hidden)]
+    pub async fn reserve_unauthenticated(&self, bytes: u64) -> Option<Reservation> {
+        self.0
+            .memory
+            .reserve((ANONYMOUS, Purpose::Request), bytes)
+            .await
     }
 
     pub fn in_flight(&self) -> usize {
@@ -226,6 +249,9 @@ impl AdmissionSlot {
         {
             let mut held = self.0.held.lock();
             (held.tenant, held.turn) = (Some(request.tenant), Some(turn));
+            for reservation in &mut held.memory {
+                reservation.move_to(request.tenant);
+            }
             held.permit = held.permit.take().or_else(|| limiter.free_slot());
         }
         if turn.is_paced {
@@ -235,7 +261,7 @@ impl AdmissionSlot {
         true
     }
 
-    /// Whether the request's turn did not come in time.
+    /// Whether the request's turn or memory did not come in time.
     #[doc(hidden)]
     pub fn was_rejected(&self) -> bool {
         self.0.was_rejected.load(Ordering::Relaxed)
@@ -262,31 +288,96 @@ impl AdmissionSlot {
         }
     }
 
-    /// Trades the slot for a download slot, if the tenant may have one.
-    #[doc(hidden)]
-    pub fn begin_download(&self) {
-        let (limiter, mut held) = (&self.0.limiter, self.0.held.lock());
-        let Some(tenant) = held
-            .tenant
-            .filter(|_| held.turn.is_some() && !held.is_download)
-        else {
-            return;
-        };
-        held.is_download = limiter.tenants.lock().shares.start_download(tenant);
-        if held.is_download {
-            limiter.release(&mut held);
-        } else if let Some(turn) = &mut held.turn {
-            // From now on, the client determines how long the turn lasts.
-            turn.late_at = None;
+    pub(super) fn has_memory_for(&self, purposes: &[Purpose]) -> bool {
+        self.0
+            .held
+            .lock()
+            .memory
+            .iter()
+            .any(|one| purposes.contains(&one.purpose()))
+    }
+
+    /// An existing reservation grows without waiting. Otherwise requests could wait for each other.
+    pub(super) fn try_reserve(&self, purpose: Purpose, bytes: u64) -> bool {
+        let mut held = self.0.held.lock();
+        if let Some(reservation) = held.reservation(purpose) {
+            reservation.grow_to(bytes);
+            return true;
+        }
+        let holder = (held.tenant.unwrap_or(ANONYMOUS), purpose);
+        let reservation = self.0.limiter.memory.try_reserve(holder, bytes);
+        reservation.map(|new| held.memory.push(new)).is_some()
+    }
+
+    pub(super) fn reserve(
+        &self,
+        purpose: Purpose,
+        bytes: u64,
+    ) -> BoxFuture<'_, Result<(), NoMemory>> {
+        Box::pin(async move {
+            if self.try_reserve(purpose, bytes) {
+                return Ok(());
+            }
+            if self.was_rejected() {
+                return Err(NoMemory);
+            }
+            self.lend();
+            let holder = (self.0.held.lock().tenant.unwrap_or(ANONYMOUS), purpose);
+            let waiting = self.0.limiter.memory.reserve(holder, bytes);
+            let reservation = steps::waits(WaitStep::Admission, None, waiting).await;
+            let reservation = reservation.ok_or_else(|| self.reject())?;
+            self.0.held.lock().memory.push(reservation);
+            self.resume();
+            Ok(())
+        })
+    }
+
+    pub(super) fn reject(&self) -> NoMemory {
+        self.0.was_rejected.store(true, Ordering::Relaxed);
+        NoMemory
+    }
+
+    pub(super) fn shrink_memory(&self, purpose: Purpose, bytes: u64) {
+        if let Some(reservation) = self.0.held.lock().reservation(purpose) {
+            reservation.shrink_to(bytes);
         }
     }
 
-    pub(super) fn limit_bandwidth(&self, bandwidth: TenantBandwidth) {
-        self.0.bandwidth.get_or_init(|| bandwidth);
+    /// Returns the reservations, which the caller keeps until the response of `len` bytes has been
+    /// sent. A download gives up its slot, because it will mostly wait for its client.
+    #[doc(hidden)]
+    pub fn begin_response(&self, len: Option<u64>) -> Vec<Reservation> {
+        let mut held = self.0.held.lock();
+        if held.reservation(Purpose::Download).is_some() {
+            self.0.limiter.release(&mut held);
+        }
+        if let (Some(reservation), Some(len)) = (held.reservation(Purpose::Request), len) {
+            reservation.shrink_to(2 * len);
+        }
+        std::mem::take(&mut held.memory)
     }
 
+    /// Gives up the slot and the memory of a watch.
     #[doc(hidden)]
-    pub fn upload_limit(&self) -> Option<&Arc<Bandwidth>> {
+    pub fn begin_unbounded_response(&self) {
+        self.lend();
+        self.0.held.lock().memory.clear();
+    }
+
+    /// Waits until the limit allows the bytes that have been read already.
+    pub(super) async fn limit_bandwidth(&self, bandwidth: TenantBandwidth) {
+        let upload = &self.0.bandwidth.get_or_init(|| bandwidth).upload;
+        if upload.is_limited() {
+            Box::pin(upload.wait_for(self.0.unpaced.swap(0, Ordering::Relaxed))).await;
+        }
+    }
+
+    /// The limit for `len` bytes that have arrived. If the caller is unknown yet, they are counted later.
+    #[doc(hidden)]
+    pub fn upload_limit(&self, len: usize) -> Option<&Arc<Bandwidth>> {
+        if self.0.bandwidth.get().is_none() {
+            self.0.unpaced.fetch_add(len, Ordering::Relaxed);
+        }
         Some(&self.0.bandwidth.get()?.upload)
     }
 
@@ -298,11 +389,7 @@ impl AdmissionSlot {
 
 impl Drop for SlotState {
     fn drop(&mut self) {
-        let held = self.held.get_mut();
-        self.limiter.release(held);
-        if let Some(tenant) = held.tenant.filter(|_| held.is_download) {
-            self.limiter.tenants.lock().shares.finish_download(tenant);
-        }
+        self.limiter.release(self.held.get_mut());
     }
 }
 
@@ -400,22 +487,6 @@ mod tests {
             waits.sort_unstable();
             waits.dedup();
             assert_eq!((waits, admission.in_flight()), (vec![0, 3, 6, 9], 0));
-        });
-    }
-
-    #[test]
-    fn slow_downloads_are_bounded_and_leave_slots_for_other_tenants() {
-        sim::run(1, async {
-            let (admission, mut downloads) = (RequestLimiter::new(16), Vec::new());
-            while let Some(slot) = admitted(&admission, 1).await {
-                slot.begin_download();
-                downloads.push(slot);
-            }
-            assert_eq!((downloads.len(), admission.in_flight()), (28, 14));
-            assert!(admitted(&admission, 2).await.is_some());
-            downloads.drain(..14);
-            downloads.iter().for_each(AdmissionSlot::begin_download);
-            assert_eq!(admission.in_flight(), 0);
         });
     }
 

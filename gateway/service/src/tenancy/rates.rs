@@ -3,7 +3,9 @@
 //! Always true:
 //! * a caller that was idle for a second may send a burst of one second's requests, and never more;
 //! * a request rate that is set for a tenant replaces the one that is configured for all tenants;
-//! * unsigned requests belong to no key or tenant, and are not counted.
+//! * each key of a batch counts as a request. One batch at a time may overdraw a limit;
+//! * anonymous requests are not counted. They have a bandwidth of their own, as large as that of the
+//!   bucket's tenant, so that the public cannot lock the tenant out.
 //!
 //! Each server counts separately. Behind a load balancer, a limit of 100 on three servers is
 //! effectively 300.
@@ -11,7 +13,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::Method;
@@ -24,9 +26,9 @@ use minikv_model::auth::principal::{Principal, PrincipalRole};
 use parking_lot::{Mutex, RwLock};
 
 use super::admission::AdmissionSlot;
+use super::bandwidth::{RECHECK_INTERVAL, SECOND, TenantBandwidth};
 use super::shares::{RequestSize, TurnRequest};
 
-const SECOND: u64 = 1_000_000_000;
 /// How long a busy tenant's short requests should take beside other tenants, plus their round trips.
 const TARGET_LATENCY: Duration = Duration::from_millis(50);
 /// Less for reads, which mostly need the CPU: another tenant's write waits behind them several times.
@@ -38,6 +40,8 @@ const MAX_SMALL_UPLOAD: u64 = 64 << 10;
 const ROUND_TRIPS: u32 = 4;
 /// A new transfer is rejected if its first bytes would have to wait longer for bandwidth.
 const MAX_BACKLOG: Duration = Duration::from_secs(5);
+/// Some SDKs time out after 30 s. Later requests pay for the rest of a larger batch.
+const MAX_BATCH_DELAY: Duration = Duration::from_secs(20);
 /// A lower limit is probably a number without its unit.
 const MIN_BYTES_PER_SECOND: u64 = 16 << 10;
 
@@ -51,23 +55,19 @@ pub struct RateLimits {
 pub struct Rates {
     keys: Rate<Arc<str>>,
     tenants: Rate<TenantId>,
-    limited: RwLock<BTreeMap<TenantId, Arc<LimitedTenant>>>,
+    /// The tenants that have limits or recent requests.
+    limits: RwLock<BTreeMap<TenantId, TenantLimits>>,
+    limits_any_bandwidth: AtomicBool,
     round_trip_ns: AtomicU64,
 }
 
 impl std::panic::UnwindSafe for Rates {}
 
-/// A tenant with limits of its own.
-struct LimitedTenant {
-    rates: TenantRates,
-    requests: Option<Rate<()>>,
-    bandwidth: Option<TenantBandwidth>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct TenantBandwidth {
-    pub upload: Arc<Bandwidth>,
-    pub download: Arc<Bandwidth>,
+#[derive(Default)]
+struct TenantLimits {
+    requests_per_second: u32,
+    requests: Option<Rate<TenantId>>,
+    bandwidth: TenantBandwidth,
 }
 
 /// The expected cost of a request. Each value is its weight in its tenant's share.
@@ -110,47 +110,23 @@ impl RateChange {
     }
 }
 
-impl LimitedTenant {
-    fn new(rates: TenantRates) -> LimitedTenant {
-        let limits = RateChange::setting(rates);
-        let bandwidth = |bytes_per_second| {
-            let until = Mutex::new(0);
-            Arc::new(Bandwidth {
-                bytes_per_second,
-                until,
-            })
-        };
-        LimitedTenant {
-            rates,
-            requests: limits.requests_per_second.map(Rate::new),
-            bandwidth: limits.bytes_per_second.map(|rate| TenantBandwidth {
-                upload: bandwidth(rate),
-                download: bandwidth(rate),
-            }),
+impl TenantLimits {
+    /// An unchanged limit keeps its counter.
+    fn set(&mut self, rates: TenantRates) {
+        if self.requests_per_second != rates.requests_per_second {
+            self.requests_per_second = rates.requests_per_second;
+            self.requests = RateChange::setting(rates)
+                .requests_per_second
+                .map(Rate::new);
         }
+        self.bandwidth.set(rates.bytes_per_second);
     }
 }
 
-/// One direction of a tenant's bandwidth, which all of its transfers share.
-#[derive(Debug)]
-pub struct Bandwidth {
-    bytes_per_second: u64,
-    /// When the bytes so far would have been sent at exactly that rate.
-    until: Mutex<u64>,
-}
-
-impl Bandwidth {
-    /// Transfers take turns with pieces of this length, so that none is silent for long.
-    pub fn piece_len(&self) -> usize {
-        (self.bytes_per_second / 64).clamp(4 << 10, 1 << 20) as usize
-    }
-
-    /// Counts a piece, and returns how long it must wait.
-    pub fn take(&self, len: usize) -> Duration {
-        let (now, mut until) = (clock::now().nanos(), self.until.lock());
-        *until = now.max(*until) + len as u64 * SECOND / self.bytes_per_second;
-        Duration::from_nanos((*until - now).saturating_sub(SECOND))
-    }
+/// The anonymous users of a tenant's buckets, as a tenant of their own. While they are throttled, they then
+/// do not hold the slots that other tenants' websites need.
+fn public_of(owner: TenantId) -> TenantId {
+    TenantId(!owner.0)
 }
 
 /// The caller has exceeded its rate limit. It may retry after this time.
@@ -163,7 +139,8 @@ impl Rates {
         Rates {
             keys: Rate::new(limits.of_key),
             tenants: Rate::new(limits.of_tenant),
-            limited: RwLock::default(),
+            limits: RwLock::default(),
+            limits_any_bandwidth: AtomicBool::new(false),
             round_trip_ns: AtomicU64::new(0),
         }
     }
@@ -173,39 +150,106 @@ impl Rates {
         self.count(caller).map(drop)
     }
 
-    /// Like `take`, and returns the tenant's bandwidth limits.
+    /// Like `take`, and returns the tenant's bandwidth unless the caller is anonymous.
     fn count(&self, caller: &Principal) -> Result<Option<TenantBandwidth>, RateLimited> {
-        let own = self.limited.read().get(&caller.tenant).cloned();
-        let is_unlimited = own.is_none() && self.keys.interval == 0 && self.tenants.interval == 0;
-        if is_unlimited || caller.role == PrincipalRole::Nobody {
+        if caller.role == PrincipalRole::Nobody {
             return Ok(None);
         }
-        let now = clock::now().nanos();
-        self.keys.take(&caller.access_key, now)?;
-        match own.as_ref().and_then(|own| own.requests.as_ref()) {
-            Some(requests) => requests.take(&(), now)?,
-            None => self.tenants.take(&caller.tenant, now)?,
+        self.with_limits(caller.tenant, |requests, bandwidth| {
+            if self.keys.interval > 0 || requests.interval > 0 {
+                let now = clock::now().nanos();
+                self.keys.take(&caller.access_key, now)?;
+                requests.take(&caller.tenant, now)?;
+            }
+            Ok(Some(bandwidth.clone()))
+        })
+    }
+
+    fn with_limits<T>(
+        &self,
+        tenant: TenantId,
+        read: impl FnOnce(&Rate<TenantId>, &TenantBandwidth) -> T,
+    ) -> T {
+        let read = |own: &TenantLimits| {
+            read(
+                own.requests.as_ref().unwrap_or(&self.tenants),
+                &own.bandwidth,
+            )
+        };
+        if let Some(own) = self.limits.read().get(&tenant) {
+            return read(own);
         }
-        Ok(own.and_then(|own| own.bandwidth.clone()))
+        read(self.limits.write().entry(tenant).or_default())
+    }
+
+    /// Counts the other keys of an admitted request that has `keys` of them, and waits until the limits
+    /// allow them. Fails while an earlier batch has not been paid for.
+    #[doc(hidden)]
+    pub async fn take_batch(&self, caller: &Principal, keys: usize) -> Result<(), RateLimited> {
+        if keys <= 1 || caller.role == PrincipalRole::Nobody {
+            return Ok(());
+        }
+        let overdraw = |count| {
+            self.with_limits(caller.tenant, |requests, _| {
+                let now = clock::now().nanos();
+                // If one limit rejects the batch, the other must not count it.
+                requests.overdraw(&caller.tenant, 0, now)?;
+                let of_key = self.keys.overdraw(&caller.access_key, count, now)?;
+                Ok::<_, RateLimited>(of_key.max(requests.overdraw(&caller.tenant, count, now)?))
+            })
+        };
+        let due = clock::now() + overdraw(keys as u64 - 1)?.min(MAX_BATCH_DELAY);
+        // A changed limit cancels the debt.
+        while clock::now() < due && overdraw(0).is_err() {
+            clock::sleep(due.since(clock::now()).min(RECHECK_INTERVAL)).await;
+        }
+        Ok(())
+    }
+
+    /// The bandwidth that this caller uses in a bucket of `owner`.
+    #[doc(hidden)]
+    pub fn bandwidth(&self, caller: &Principal, owner: TenantId) -> TenantBandwidth {
+        let tenant = match caller.role {
+            PrincipalRole::Nobody => public_of(owner),
+            _ => caller.tenant,
+        };
+        self.with_limits(tenant, |_, bandwidth| bandwidth.clone())
+    }
+
+    pub(crate) fn limits_any_bandwidth(&self) -> bool {
+        self.limits_any_bandwidth.load(Ordering::Relaxed)
+    }
+
+    /// Limits an anonymous request whose bucket was not known at its admission.
+    #[doc(hidden)]
+    pub async fn limit_anonymous(&self, slot: &AdmissionSlot, owner: TenantId) {
+        slot.limit_bandwidth(self.bandwidth(Principal::nobody(), owner))
+            .await;
     }
 
     /// Like `take`. A request that came with an admission slot also waits for its tenant's turn, and
-    /// becomes subject to the tenant's bandwidth limit.
+    /// becomes subject to the tenant's bandwidth limit. `owner` comes from `ops::public_owner`.
     #[doc(hidden)]
     pub async fn admit(
         &self,
         request: &Parts,
         caller: &Principal,
+        owner: Option<TenantId>,
         cost: RequestCost,
     ) -> Result<(), RateLimited> {
-        let bandwidth = self.count(caller)?;
+        let bandwidth = self
+            .count(caller)?
+            .or_else(|| Some(self.bandwidth(caller, owner?)));
+        let limits = bandwidth
+            .as_ref()
+            .filter(|limits| limits.upload.is_limited());
         let Some(slot) = request.extensions.get::<AdmissionSlot>() else {
             return Ok(());
         };
-        let backlog = match (&bandwidth, &request.method) {
-            (Some(limits), &Method::GET) => limits.download.take(0),
-            (Some(limits), &Method::PUT) => limits.upload.take(0),
-            (Some(limits), &Method::POST) => limits.upload.take(0).max(limits.download.take(0)),
+        let backlog = match (limits, &request.method) {
+            (Some(limits), &Method::GET) => limits.download.backlog(),
+            (Some(limits), &Method::PUT) => limits.upload.backlog(),
+            (Some(limits), &Method::POST) => limits.upload.backlog().max(limits.download.backlog()),
             _ => Duration::ZERO,
         };
         if backlog > MAX_BACKLOG {
@@ -218,11 +262,11 @@ impl Rates {
         };
         let size = match request_size(request, cost, LATE_AFTER + ROUND_TRIPS * round_trip) {
             // It may be late because of its own limit.
-            RequestSize::Small { .. } if bandwidth.is_some() => RequestSize::Other,
+            RequestSize::Small { .. } if limits.is_some() => RequestSize::Other,
             size => size,
         };
         let turn = TurnRequest {
-            tenant: caller.tenant,
+            tenant: limits.and(owner).map_or(caller.tenant, public_of),
             weight: cost as usize,
             latency: latency + ROUND_TRIPS * round_trip,
             size,
@@ -231,19 +275,28 @@ impl Rates {
             return Err(RateLimited(Duration::ZERO));
         }
         if let Some(bandwidth) = bandwidth {
-            slot.limit_bandwidth(bandwidth);
+            slot.limit_bandwidth(bandwidth).await;
         }
         Ok(())
     }
 
-    /// A tenant whose limits are unchanged keeps its counters.
     pub(crate) fn set_tenant_rates(&self, all: BTreeMap<TenantId, TenantRates>) {
-        let mut limited = self.limited.write();
-        limited.retain(|tenant, old| all.get(tenant) == Some(&old.rates));
-        for (tenant, rates) in all {
-            let new = || Arc::new(LimitedTenant::new(rates));
-            limited.entry(tenant).or_insert_with(new);
+        let mut limits = self.limits.write();
+        limits.retain(|tenant, own| {
+            // `public_of` is its own inverse.
+            let is_listed = all.contains_key(tenant) || all.contains_key(&public_of(*tenant));
+            if !is_listed {
+                own.set(TenantRates::default());
+            }
+            is_listed || own.bandwidth.is_in_use()
+        });
+        for (tenant, rates) in &all {
+            for tenant in [*tenant, public_of(*tenant)] {
+                limits.entry(tenant).or_default().set(*rates);
+            }
         }
+        let any = all.values().any(|rates| rates.bytes_per_second > 0);
+        self.limits_any_bandwidth.store(any, Ordering::Relaxed);
     }
 
     pub(crate) fn set_round_trip(&self, time: Duration) {
@@ -289,6 +342,22 @@ impl<K: Clone + Eq + Hash> Rate<K> {
             interval: SECOND.checked_div(per_second.into()).unwrap_or(0),
             until: Mutex::default(),
         }
+    }
+
+    /// Counts `count` requests even if they exceed the limit, and returns the resulting debt. Fails if the
+    /// caller is in debt already.
+    fn overdraw(&self, who: &K, count: u64, now: u64) -> Result<Duration, RateLimited> {
+        if self.interval == 0 {
+            return Ok(Duration::ZERO);
+        }
+        let debt = |until: u64| Duration::from_nanos(until.saturating_sub(now + SECOND));
+        let mut all = self.until.lock();
+        let until = all.entry(who.clone()).or_default();
+        if !debt(*until).is_zero() {
+            return Err(RateLimited(debt(*until)));
+        }
+        *until = now.max(*until) + count * self.interval;
+        Ok(debt(*until))
     }
 
     fn take(&self, who: &K, now: u64) -> Result<(), RateLimited> {
@@ -355,11 +424,73 @@ mod tests {
             assert_eq!((taken(7), taken(8)), (20, 5));
             rates.set_tenant_rates([(TenantId(7), own)].into());
             assert_eq!(taken(7), 0, "a refresh grants no new burst");
+        });
+    }
 
-            let bandwidth = LimitedTenant::new(own).bandwidth.expect("it is set");
-            let waits = [(); 3].map(|()| bandwidth.upload.take(1 << 20).as_secs());
-            assert_eq!(waits, [0, 1, 2]);
-            assert_eq!(bandwidth.download.take(1 << 20), Duration::ZERO);
+    fn limit(rates: &Rates, requests_per_second: u32, bytes_per_second: u64) {
+        rates.set_tenant_rates(
+            [(
+                TenantId(7),
+                TenantRates {
+                    requests_per_second,
+                    bytes_per_second,
+                },
+            )]
+            .into(),
+        );
+    }
+
+    fn unlimited() -> (Rates, Principal) {
+        (
+            Rates::new(RateLimits::default()),
+            Principal::user("k", TenantId(7), "x"),
+        )
+    }
+
+    #[test]
+    fn batch_waits_for_its_keys_and_leaves_the_rest_as_debt() {
+        for (keys, seconds, debt) in [(5, 0, None), (55, 4, Some(0)), (995, 20, Some(78))] {
+            minikv_base::env::sim::run(1, async move {
+                let ((rates, caller), began) = (unlimited(), clock::now());
+                limit(&rates, 10, 0);
+                let batch = || rates.take_batch(&caller, keys);
+                let (first, second) = futures::future::join(batch(), batch()).await;
+                assert_eq!((first.is_ok(), second.is_ok()), (true, debt.is_none()));
+                assert_eq!(began.elapsed().as_secs(), seconds);
+                assert_eq!(rates.take(&caller).err().map(|wait| wait.0.as_secs()), debt);
+            });
+        }
+    }
+
+    #[test]
+    fn running_transfers_follow_their_limit() {
+        let (rates, caller) = unlimited();
+        let running =
+            [&caller, Principal::nobody()].map(|who| rates.bandwidth(who, TenantId(7)).download);
+        assert!(!Arc::ptr_eq(&running[0], &running[1]));
+        for _ in 0..2 {
+            rates.set_tenant_rates(BTreeMap::new());
+            assert!(!running.iter().any(|limit| limit.is_limited()));
+            limit(&rates, 0, 1 << 20);
+            assert!(running.iter().all(|limit| limit.is_limited()));
+        }
+        drop(running);
+        rates.set_tenant_rates(BTreeMap::new());
+        assert!(rates.limits.read().is_empty());
+    }
+
+    #[test]
+    fn admission_waits_for_the_bytes_that_were_read_before_it() {
+        minikv_base::env::sim::run(1, async {
+            let ((rates, caller), began) = (unlimited(), clock::now());
+            limit(&rates, 0, 100_000);
+            let limiter = crate::tenancy::admission::RequestLimiter::new(16);
+            let slot = limiter.enter().await.unwrap();
+            assert!(slot.upload_limit(950_000).is_none());
+            let request = http::Request::put("/").extension(slot).body(());
+            let (parts, ()) = request.unwrap().into_parts();
+            let admitted = rates.admit(&parts, &caller, None, RequestCost::OneKey);
+            assert_eq!((admitted.await, began.elapsed().as_secs()), (Ok(()), 8));
         });
     }
 

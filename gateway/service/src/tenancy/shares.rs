@@ -2,8 +2,7 @@
 //!
 //! Always true:
 //! * a tenant holds at most seven times as many slots as are free. A tenant that is alone gets 7/8 of
-//!   them, busy tenants get equal parts, and some remain for a tenant that has none. The same goes for
-//!   download slots;
+//!   them, busy tenants get equal parts, and some remain for a tenant that has none;
 //! * while another tenant is active, a tenant runs only as many short requests as it finishes within
 //!   the target latency. Its excess then waits in its own queue, instead of in queues that all share;
 //! * an upload weighs more than a small request only while another tenant's small requests are late.
@@ -28,7 +27,7 @@ const UPLOAD_BYTES_PER_WEIGHT: u64 = 512 << 10;
 /// Leaves two uploads per core in the smallest window.
 const MAX_UPLOAD_WEIGHT: u64 = 4;
 /// Its requests do not make it active, or any port scanner could slow down the real tenants.
-const ANONYMOUS: TenantId = TenantId(0);
+pub(super) const ANONYMOUS: TenantId = TenantId(0);
 
 /// What a request needs from its tenant's share.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +57,7 @@ pub(super) enum RequestSize {
 pub(super) struct Turn {
     weight: usize,
     period: u64,
-    pub late_at: Option<Instant>,
+    late_at: Option<Instant>,
     /// Whether the tenant's window applied.
     pub is_paced: bool,
 }
@@ -66,7 +65,6 @@ pub(super) struct Turn {
 #[derive(Debug)]
 pub(super) struct Shares {
     slots: Pool,
-    downloads: Pool,
     /// The weight of short requests that a tenant may always run.
     min_window: usize,
     tenants: BTreeMap<TenantId, TenantLoad>,
@@ -124,7 +122,6 @@ impl Pool {
 #[derive(Default, Debug)]
 struct TenantLoad {
     slots: usize,
-    downloads: usize,
     period: u64,
     /// The weight of running requests that started in this period, and in the one before.
     running: [usize; 2],
@@ -150,11 +147,12 @@ impl TenantLoad {
 }
 
 impl Shares {
-    pub fn new(slots: usize, downloads: usize, min_window: usize) -> Shares {
-        let pool = |size| Pool { size, used: 0 };
+    pub fn new(slots: usize, min_window: usize) -> Shares {
         Shares {
-            slots: pool(slots),
-            downloads: pool(downloads),
+            slots: Pool {
+                size: slots,
+                used: 0,
+            },
             min_window,
             tenants: BTreeMap::new(),
             arrivals: LatestEvents::default(),
@@ -214,16 +212,6 @@ impl Shares {
             load.finished[0] += turn.weight;
         }
     }
-
-    pub fn start_download(&mut self, tenant: TenantId) -> bool {
-        let load = self.tenants.entry(tenant).or_default();
-        self.downloads.take(&mut load.downloads)
-    }
-
-    pub fn finish_download(&mut self, tenant: TenantId) {
-        let load = self.tenants.entry(tenant).or_default();
-        self.downloads.release(&mut load.downloads);
-    }
 }
 
 #[cfg(test)]
@@ -258,7 +246,7 @@ mod tests {
     #[test]
     fn uploads_are_held_back_only_while_another_tenant_is_delayed() {
         sim::run(1, async {
-            let mut shares = Shares::new(512, 0, 32);
+            let mut shares = Shares::new(512, 32);
             let mut run = async |tenant, size, time| {
                 let turns = start_all_of(&mut shares, tenant, 1, size);
                 clock::sleep(time).await;
@@ -285,7 +273,7 @@ mod tests {
     #[test]
     fn busy_tenants_get_equal_parts_and_leave_slots_for_another() {
         sim::run(1, async {
-            let mut shares = Shares::new(512, 0, 512);
+            let mut shares = Shares::new(512, 512);
             let mut held = [start_all(&mut shares, 0, 1), start_all(&mut shares, 1, 1)];
             assert_eq!(held.each_ref().map(Vec::len), [448, 56]);
             for _ in 0..512 {
@@ -304,7 +292,7 @@ mod tests {
     #[test]
     fn beside_another_tenant_concurrency_follows_throughput() {
         sim::run(1, async {
-            let mut shares = Shares::new(512, 0, 32);
+            let mut shares = Shares::new(512, 32);
             shares.note_arrival(TenantId(9), clock::now());
             let mut concurrency = 0;
             // A server that finishes 2,000 requests per second.
@@ -326,7 +314,7 @@ mod tests {
     #[test]
     fn long_requests_make_way_for_new_ones() {
         sim::run(1, async {
-            let mut shares = Shares::new(512, 0, 32);
+            let mut shares = Shares::new(512, 32);
             shares.note_arrival(TenantId(9), clock::now());
             let long = start_all(&mut shares, 1, 1);
             assert_eq!(long.len(), 32);

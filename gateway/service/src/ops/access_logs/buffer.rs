@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use minikv_base::env::memory;
 use minikv_model::auth::principal::Principal;
 use minikv_model::auth::request_buckets::LoggedBucket;
 
@@ -76,7 +77,7 @@ impl AccessLogBuffer {
         now_ms: u64,
     ) -> BufferOutcome {
         let len = bucket.owner.len() + bucket.name.len() + line.len() + 3;
-        if self.bytes + len > MAX_BYTES {
+        if self.bytes + len > memory::scaled(MAX_BYTES).max(2 * FULL) {
             return BufferOutcome::Lost;
         }
         self.bytes += len;

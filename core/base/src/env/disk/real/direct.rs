@@ -44,7 +44,7 @@ fn with_buffer<T>(transfer: impl FnOnce(&mut [u8]) -> T) -> T {
     let skip = memory.as_ptr().addr().wrapping_neg() % BLOCK;
     let result = transfer(&mut memory[skip..skip + BUFFER]);
     let mut spare = SPARE.lock();
-    if spare.len() < MAX_SPARE {
+    if spare.len() < crate::env::memory::scaled(MAX_SPARE).max(2) {
         spare.push(memory);
     }
     result

@@ -38,6 +38,7 @@ use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::{DirEntry, DirLock, Disk, File, Open, Space};
+use crate::env::descriptors::open_when_free;
 
 /// The feature `portable-disk` selects the fallback on Linux too, to test it there.
 fn wrap(file: fs::File) -> Arc<dyn File> {
@@ -69,7 +70,7 @@ impl Disk for RealDisk {
             }
             Open::CreateNew => return self.create_with_mode(path, 0o600),
         }
-        let file = options.open(path)?;
+        let file = open_when_free(|| options.open(path))?;
         // A directory can be opened for reading, but no read would succeed.
         if file.metadata()?.is_dir() {
             return Err(Errno::ISDIR.into());
@@ -84,7 +85,7 @@ impl Disk for RealDisk {
     fn create_with_mode(&self, path: &Path, mode: u32) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(mode);
-        Ok(wrap(options.open(path)?))
+        Ok(wrap(open_when_free(|| options.open(path))?))
     }
 
     fn create_dir_with_mode(&self, path: &Path, mode: u32) -> io::Result<()> {
@@ -110,7 +111,7 @@ impl Disk for RealDisk {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(dir)? {
+        for entry in open_when_free(|| fs::read_dir(dir))? {
             let entry = entry?;
             if super::is_system_entry(&entry.file_name()) {
                 continue;
@@ -132,7 +133,7 @@ impl Disk for RealDisk {
     }
 
     fn names(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name()));
+        let names = open_when_free(|| fs::read_dir(dir))?.map(|entry| Ok(entry?.file_name()));
         let mut names = names.collect::<io::Result<Vec<OsString>>>()?;
         names.retain(|name| !super::is_system_entry(name));
         names.sort();
@@ -146,7 +147,7 @@ impl Disk for RealDisk {
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         async move {
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-            let dir = rustix::fs::open(dir, flags, Mode::empty())?;
+            let dir = open_when_free(|| Ok(rustix::fs::open(dir, flags, Mode::empty())?))?;
             fs::File::from(dir).sync_all()
         }
         .boxed()
