@@ -13,10 +13,13 @@ start() { # DATA-DIR
   s3=$(python3 -c 'import json, sys; print(json.loads(sys.argv[1])["s3"])' "$ready")
 }
 stop() { kill "$server"; wait "$server"; server=; }
-restores() {
+restores() { # [BACKUP-FILE]
   "$bin" restore "$dir/vault" --data-dir "$dir/restored" >/dev/null
   start "$dir/restored"
   python3 "$here/check_data.py" "$s3" fixtureaccess01 fixturesecret0000001 "$here/data-2fc261c.json"
+  if [[ ${1:-} != */backup-1.tar.zst ]]; then
+    for key in {1..40}; do [ "$("$bin" get "batch/$key" --data-dir "$dir/restored")" = "value $key" ]; done
+  fi
   stop
   rm -r "$dir/restored" "$dir/vault"
 }
@@ -24,11 +27,26 @@ restores() {
 mkfifo "$dir/ready"
 tar --zstd -xf "$here/data-2fc261c.tar.zst" -C "$dir"
 start "$dir/data"
+# Values that share entries need format 2.
+"$bin" bucket create batch --data-dir "$dir/data" >/dev/null
+python3 -c 'import json; print(json.dumps({"do": [{"put": f"batch/{key}", "value": f"value {key}"} for key in range(1, 41)]}))' |
+  "$bin" batch - --data-dir "$dir/data" >/dev/null
 "$bin" backup "$dir/vault" --data-dir "$dir/data"
 stop
 [ -z "${2:-}" ] || tar -C "$dir" --owner 0 --group 0 --sort name -c vault | zstd -q -19 --long=27 -o "$2"
 restores
 for backup in "$here"/backup-*.tar.zst; do
   tar --zstd -xf "$backup" -C "$dir"
-  restores
+  restores "$backup"
 done
+
+# A new backup finds its values within the whole entries that format 1 copied.
+tar --zstd -xf "$here/backup-1-batch.tar.zst" -C "$dir"
+"$bin" restore "$dir/vault" --data-dir "$dir/upgraded" >/dev/null
+start "$dir/upgraded"
+copies() { cat "$dir"/vault/data/*/*.pack | grep -ao 'value [0-9]' | wc -l; }
+before=$(copies)
+"$bin" backup "$dir/vault" --data-dir "$dir/upgraded"
+stop
+[ "$(copies)" = "$before" ]
+restores

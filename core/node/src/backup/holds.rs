@@ -37,6 +37,7 @@ use minikv_storage::engine::{EngineError, View, unreadable};
 use minikv_storage::log::LogItem;
 use parking_lot::Mutex;
 
+use super::pieces::PayloadPiece;
 use crate::cluster::hosting::GroupHost;
 
 /// The longest time that a backup pauses commands. Shorter than the time that a command waits for
@@ -292,7 +293,10 @@ async fn items(
             .iter()
             .take(fitting.clamp(1, CONCURRENT_READS));
         let reads = names.map(|name| async move {
-            let bytes = item(host, held, item_named(name).map_err(unreadable)?).await?;
+            let bytes = match PayloadPiece::parse(name) {
+                Some(wanted) => piece(host, held, wanted).await?,
+                None => item(host, held, item_named(name).map_err(unreadable)?).await?,
+            };
             let (name, crc64) = (name.clone(), bytes.as_deref().map_or(0, crc64));
             Ok::<_, KvError>(wire::Item { name, bytes, crc64 })
         });
@@ -308,6 +312,25 @@ async fn items(
 
 pub(super) fn item_named(name: &[u8]) -> Result<LogItem, EngineError> {
     LocationKey::read(name)?.item()
+}
+
+/// Reads the rest of the payload only if the local copy of the piece is unusable.
+async fn piece(
+    host: &GroupHost,
+    held: &Held,
+    piece: PayloadPiece,
+) -> Result<Option<Bytes>, KvError> {
+    let (whole, log) = (LogItem::Payload(piece.payload), &host.storage.store.log);
+    let is_intact = |bytes: &[u8]| crc64(bytes) == piece.crc64;
+    if let Ok(Some(place)) = held.places.get(&whole)
+        && let Some(bytes) = log
+            .read_slice(place, (piece.offset, piece.len), is_intact)
+            .await
+    {
+        return Ok(Some(bytes));
+    }
+    let payload = item(host, held, whole).await?;
+    Ok(payload.and_then(|payload| piece.copy_from(&payload)))
 }
 
 /// Reads an item from its location at backup time, falling back to its current location, its pack

@@ -5,6 +5,7 @@
 //!   point_in_time  finds one point in time for all groups, and queries the nodes that hold it
 //!   holds          state that a node holds for a backup: rows, and the locations of their data
 //!   items          which bytes a row needs
+//!   pieces         values that share a payload
 //!   messages       requests and responses as bytes
 //!   restore        a new data directory from rows and bytes
 //!   onto_drives    the second half of a restore with drives: packs the bytes as they arrive
@@ -16,6 +17,7 @@ mod holds;
 mod items;
 pub mod messages;
 mod onto_drives;
+mod pieces;
 mod point_in_time;
 mod restore;
 #[cfg(test)]
@@ -24,6 +26,7 @@ pub(crate) mod tests;
 pub(super) use holds::{Holds, answer};
 pub use items::{BackupItemRef, needed_by, spaces_of};
 pub use onto_drives::RestoreOntoDrives;
+pub use pieces::{PayloadPiece, live_items_of};
 pub use point_in_time::BackupPoint;
 pub(super) use restore::MARKER as RESTORE_MARKER;
 pub use restore::{Restore, RestoreError};

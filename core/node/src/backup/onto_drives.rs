@@ -28,6 +28,7 @@ use minikv_storage::log::LogItem;
 
 use super::RestoreError;
 use super::items::{inline_of, runs_of};
+use super::pieces::PieceRelocation;
 use super::restore::{Claim, absent_items, write_items};
 use crate::start::{self, StartPurpose};
 use crate::{Node, NodeOptions};
@@ -38,6 +39,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct RestoreOntoDrives {
     claim: Claim,
     node: Arc<Node>,
+    pieces: PieceRelocation,
     arriving: BTreeMap<StageId, ArrivingRun>,
     /// Whether small objects are packed.
     packs_inline: bool,
@@ -71,6 +73,7 @@ impl RestoreOntoDrives {
         options: NodeOptions,
         claim: Claim,
         sizes: RestoreSizes,
+        pieces: PieceRelocation,
     ) -> Result<RestoreOntoDrives, RestoreError> {
         let node = match start::start(env, options, StartPurpose::Restore).await {
             Ok(node) => node,
@@ -89,6 +92,7 @@ impl RestoreOntoDrives {
             arriving_inline: BTreeMap::new(),
             claim,
             node,
+            pieces,
             arriving: BTreeMap::new(),
             complete: BTreeMap::new(),
             complete_bytes: 0,
@@ -103,6 +107,7 @@ impl RestoreOntoDrives {
     /// Announces that the items of these rows come next. A run of earlier rows that still lacks frames
     /// is lost, and is not packed.
     pub fn expect(&mut self, rows: &[Row]) -> Result<(), RestoreError> {
+        let rows = &self.pieces.rows(rows.to_vec())?;
         self.arriving.clear();
         if let Some(min_len) = self
             .node
@@ -139,7 +144,7 @@ impl RestoreOntoDrives {
             self.pack().await?;
         }
         let (mut new, mut stages) = (BTreeMap::new(), Vec::new());
-        for (item, bytes) in absent_items(&storage, items)? {
+        for (item, bytes) in absent_items(&storage, self.pieces.items(items))? {
             if let LogItem::Frame { chunk, .. } = item {
                 let group = self.node.router.groups.get(item.group()).map_err(failed)?;
                 if read::extent(&*group.replica.view(), chunk.vshard, chunk.stage)?.is_some() {

@@ -9,7 +9,8 @@
 //! * no server starts while the marker exists, and everything is durable before it is removed;
 //! * each group has exactly the backup's rows: their digest matches the group's original digest.
 //!
-//! Elsewhere: which rows change (`state::restored`), packing (`onto_drives`). All calls may block on a real disk.
+//! Elsewhere: which rows change (`state::restored`, `pieces`), packing (`onto_drives`).
+//! All calls may block on a real disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,6 +35,7 @@ use minikv_storage::log::{Frame, LogError, LogId, LogItem};
 use super::holds::item_named;
 use super::items::{inline_of, runs_of};
 use super::onto_drives::{RestoreOntoDrives, RestoreSizes};
+use super::pieces::PieceRelocation;
 use crate::boot::identity::{self, Identity};
 use crate::boot::number;
 use crate::recover::written;
@@ -77,6 +79,9 @@ pub struct Restore {
     options: NodeOptions,
     /// What the rows so far refer to. Counted only if there are drives.
     sizes: RestoreSizes,
+    pieces: PieceRelocation,
+    /// `pieces` before the first page, because a restore onto drives reads the pages again.
+    pieces_at_start: PieceRelocation,
     claim: Claim,
     identity: Identity,
     version: ClusterVersion,
@@ -259,6 +264,8 @@ impl Restore {
             env,
             options: options.clone(),
             sizes: RestoreSizes::default(),
+            pieces: PieceRelocation::default(),
+            pieces_at_start: PieceRelocation::default(),
             claim,
             identity,
             version,
@@ -296,6 +303,14 @@ impl Restore {
         Ok(crate::timekeeping::save_floor(&**disk, dir, time_ms).await?)
     }
 
+    /// Announces, before any rows, that the items are those of `live_items_of`. The items of each
+    /// page must then directly follow its rows.
+    #[doc(hidden)]
+    pub fn expect_pieces(&mut self) {
+        self.pieces = PieceRelocation::new(self.groups.iter().map(|filled| &filled.at));
+        self.pieces_at_start = self.pieces.clone();
+    }
+
     /// Fails unless `bytes` fit and leave the free space that a server needs.
     pub fn check_room(&self, bytes: u64) -> Result<(), RestoreError> {
         check_room(&self.storage, &self.claim.dir, bytes)
@@ -311,8 +326,10 @@ impl Restore {
         let filled = self.groups.get_mut(group as usize);
         let filled = filled.ok_or(RestoreError::OtherRows(group))?;
         let mut batch = EngineBatch::default();
-        for Row { key, row } in rows {
-            filled.digest = filled.digest.wrapping_add(row_hash(&key, &row));
+        for Row { key, row } in &rows {
+            filled.digest = filled.digest.wrapping_add(row_hash(key, row));
+        }
+        for Row { key, row } in self.pieces.rows(rows)? {
             if let Some(row) = cluster.row(&key, row)? {
                 batch.changes.push((key, Some(row)));
             }
@@ -324,7 +341,7 @@ impl Restore {
     /// Adds items as (name, data) pairs. Skips items that are already present, because several rows
     /// may reference the same one.
     pub async fn add_items(&mut self, items: Vec<(Bytes, Bytes)>) -> Result<(), RestoreError> {
-        let new = absent_items(&self.storage, items)?;
+        let new = absent_items(&self.storage, self.pieces.items(items))?;
         write_items(&self.storage, &self.claim.dir, new).await?;
         self.checkpoint_if_due().await
     }
@@ -369,7 +386,14 @@ impl Restore {
             return Err(error);
         }
         drop((self.groups, self.storage));
-        RestoreOntoDrives::begin(self.env, self.options, self.claim, self.sizes).await
+        RestoreOntoDrives::begin(
+            self.env,
+            self.options,
+            self.claim,
+            self.sizes,
+            self.pieces_at_start,
+        )
+        .await
     }
 
     async fn make_durable(&mut self) -> Result<(), RestoreError> {
@@ -381,7 +405,7 @@ impl Restore {
             let last = LogId {
                 term: at.term,
                 node: 0,
-                index: at.index,
+                index: self.pieces.last_index(group.id).unwrap_or(at.index),
             };
             group.replica.engine.write(EngineBatch {
                 changes: self.new_cluster().own_rows(group.id),

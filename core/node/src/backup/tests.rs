@@ -16,7 +16,7 @@ use minikv_proto::backup::{self as wire, Read, Row, ask::What};
 use minikv_sim::{SimDisk, run};
 
 use super::holds::{HOLD_FOR, MAX_PAUSE};
-use super::{BackupPoint, Restore, RestoreError, needed_by, spaces_of};
+use super::{BackupPoint, Restore, RestoreError, live_items_of, needed_by, spaces_of};
 use crate::cluster_tests::Nodes;
 use crate::sim_tests::{disk, options};
 use crate::tests::{get, keys, make_bucket, new, put};
@@ -150,6 +150,58 @@ fn backup_can_be_read_through_a_node_that_does_not_hold_it() {
         assert_eq!(get(&copy.kv(), &bucket, "a").await, large);
         put(&copy.kv(), &bucket, "b", large.clone()).await;
         assert_eq!(copy.unsettled_storage(&[]).unwrap(), [""; 0]);
+    });
+}
+
+#[test]
+fn values_that_share_an_entry_are_copied_once_and_only_while_they_are_live() {
+    run(1, async {
+        let node = Node::start(disk(1).env(), options()).await.unwrap();
+        let bucket = make_bucket(&node.kv(), "b").await;
+        let value = |key: u8| Bytes::from(vec![key; 100]);
+        let writes = (0..20).map(|key: u8| TransactWrite {
+            bucket: bucket.clone(),
+            key: key.to_string().into(),
+            change: TransactChange::Put(new(100, "etag"), NewContent::Inline(value(key))),
+        });
+        node.kv()
+            .transact(Vec::new(), writes.collect())
+            .await
+            .unwrap();
+        for key in 0..10 {
+            put(&node.kv(), &bucket, &key.to_string(), value(key)).await;
+        }
+        let Backup { moment, rows, .. } = read_all(&node, node.begin_backup().await.unwrap()).await;
+        let (held, target) = (node.begin_backup().await.unwrap(), disk(2));
+        let mut restore = Restore::begin(target.env(), options(), moment.version, moment.groups)
+            .await
+            .unwrap();
+        restore.expect_pieces();
+        let mut copied = 0;
+        for (group, rows) in rows {
+            restore.add_rows(group, rows.clone()).await.unwrap();
+            for item in rows.iter().flat_map(|row| live_items_of(row).unwrap()) {
+                let read = Read {
+                    group,
+                    node: held.groups[0].node,
+                    items: vec![item.name.clone()],
+                    ..Read::default()
+                };
+                let mut answer = node.read_backup(held.id, read).await.unwrap();
+                let bytes = answer.items.remove(0).bytes.unwrap();
+                copied += bytes.len();
+                restore.add_items(vec![(item.name, bytes)]).await.unwrap();
+            }
+        }
+        assert_eq!(copied, 20 * 100);
+        restore.finish().await.unwrap();
+        let copy = Node::start(target.env(), options()).await.unwrap();
+        assert_eq!(copy.damaged_contents().await.unwrap(), [""; 0]);
+        for key in 0..20 {
+            assert_eq!(get(&copy.kv(), &bucket, &key.to_string()).await, value(key));
+            put(&copy.kv(), &bucket, &key.to_string(), value(0)).await;
+        }
+        assert_eq!(copy.wrong_digests().unwrap(), [""; 0]);
     });
 }
 

@@ -228,6 +228,11 @@ pub fn share_of_payload(payload: PayloadId) -> Bytes {
         .done()
 }
 
+/// The reference counts of all payloads.
+pub fn shares_of_payloads() -> KeyRange {
+    Key::new(SPACE, SHARE, 0).range()
+}
+
 /// The n-th timer that the entry at `index` set.
 pub fn timer(index: u64, ordinal: u32) -> Bytes {
     Key::new(SPACE, TIMER, 12).u64(index).u32(ordinal).done()

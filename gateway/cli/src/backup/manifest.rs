@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::destination::{BackupDestination, MAX_FILE_BYTES, damaged};
 use crate::exit::{Exit, Failure};
 
-const FORMAT: u32 = 1;
+/// A backup keeps this format, which older versions can restore, until it needs the next one.
+const WHOLE_PAYLOADS: u32 = 1;
+/// The newest format. It stores pieces of shared payloads.
+const FORMAT: u32 = 2;
 /// Folders in the backup destination.
 pub const FINISHED: &str = "backups";
 pub const UNFINISHED: &str = "unfinished";
@@ -52,7 +55,7 @@ impl Manifest {
         let time_ms = clock::wall_ms();
         let (time, ms) = (dates::amz_date(time_ms / 1000), time_ms % 1000);
         Manifest {
-            format: FORMAT,
+            format: WHOLE_PAYLOADS,
             // Names sort by time.
             name: format!("{time}-{ms:03}{:05x}", random::u64() >> 44),
             time_ms,
@@ -60,6 +63,14 @@ impl Manifest {
             store,
             pages: Vec::new(),
         }
+    }
+
+    pub fn has_pieces(&self) -> bool {
+        self.format > WHOLE_PAYLOADS
+    }
+
+    pub fn allow_pieces(&mut self) {
+        self.format = FORMAT;
     }
 
     pub fn bytes(&self) -> u64 {

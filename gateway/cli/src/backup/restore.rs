@@ -218,6 +218,9 @@ async fn begin(
     let groups = groups.collect::<Result<_, RestoreError>>()?;
     let version = ClusterVersion(backup.store.cluster_version);
     let mut restore = Restore::begin(dir.env(), options, version, groups).await?;
+    if backup.has_pieces() {
+        restore.expect_pieces();
+    }
     if let Err(error) = restore.set_backup_time(backup.time_ms).await {
         restore.abandon().await;
         return Err(error);

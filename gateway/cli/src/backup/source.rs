@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::Method;
 use minikv_admin::http::backups::{BackedUpGroup, BackupBegun, ROUTE};
+use minikv_node::backup::PayloadPiece;
 use minikv_proto::backup::{Answer, Item, Read};
 use minikv_state::entry::crc64;
 use prost::Message;
@@ -58,16 +59,52 @@ impl BackupSource {
             to,
             ..Read::default()
         };
-        self.read(of, read).await
+        self.read(of, read, call(Method::POST)).await
     }
 
     /// Returns and verifies a non-empty prefix of these items.
     pub async fn items(&self, of: &BackedUpGroup, names: Vec<Bytes>) -> Result<Vec<Item>, Failure> {
+        let pieces: Vec<_> = names.iter().map(|name| PayloadPiece::parse(name)).collect();
+        // Older nodes reject piece names. After any failure, request whole payloads; that request
+        // reports a persistent error.
+        if pieces.iter().any(Option::is_some)
+            && let Ok(items) = self
+                .verified(of, names.clone(), call(Method::POST).once())
+                .await
+        {
+            return Ok(items);
+        }
+        let whole = names
+            .iter()
+            .zip(&pieces)
+            .map(|(name, piece)| piece.map_or_else(|| name.clone(), |piece| piece.payload_name()));
+        let mut items = self
+            .verified(of, whole.collect(), call(Method::POST))
+            .await?;
+        for ((item, piece), name) in items.iter_mut().zip(pieces).zip(names) {
+            if let Some(piece) = piece {
+                let bytes = item.bytes.as_ref().and_then(|whole| piece.copy_from(whole));
+                *item = Item {
+                    name,
+                    bytes,
+                    crc64: piece.crc64,
+                };
+            }
+        }
+        Ok(items)
+    }
+
+    async fn verified(
+        &self,
+        of: &BackedUpGroup,
+        names: Vec<Bytes>,
+        call: ClientCall,
+    ) -> Result<Vec<Item>, Failure> {
         let read = Read {
             items: names.clone(),
             ..Read::default()
         };
-        let items = self.read(of, read).await?.items;
+        let items = self.read(of, read, call).await?.items;
         let is_right = |(item, name): (&Item, &Bytes)| {
             item.name == name && item.bytes.as_deref().map_or(0, crc64) == item.crc64
         };
@@ -77,10 +114,15 @@ impl BackupSource {
         }
     }
 
-    async fn read(&self, of: &BackedUpGroup, mut read: Read) -> Result<Answer, Failure> {
+    async fn read(
+        &self,
+        of: &BackedUpGroup,
+        mut read: Read,
+        call: ClientCall,
+    ) -> Result<Answer, Failure> {
         (read.group, read.node) = (of.group, of.node);
         let body = CallBody::Bytes(read.encode_to_vec().into());
-        let call = call(Method::POST).part(&self.begun.id).part("read");
+        let call = call.part(&self.begun.id).part("read");
         let (_, answer) = self.client.send(call.content(body, None)).await?;
         Answer::decode(answer).map_err(|_| changed_on_its_way())
     }

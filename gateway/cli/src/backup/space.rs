@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use minikv_admin::http::backups::BackedUpGroup;
-use minikv_node::backup::{BackupItemRef, needed_by};
+use minikv_node::backup::{BackupItemRef, PayloadPiece, live_items_of};
 use minikv_proto::backup::{Pack, Packed, Page, Row};
 use minikv_state::keys::just_after;
 use prost::Message;
@@ -119,14 +119,38 @@ impl<'a> Space<'a> {
         while rows.peek().is_some() {
             let (mut page, mut needed) = (Page::default(), BTreeSet::new());
             while let Some(row) = rows.next_if(|_| needed.len() < PAGE_ITEMS) {
-                let more = needed_by(&row);
+                let more = live_items_of(&row);
                 needed.extend(more.map_err(|why| Failure::new(Exit::Failure, why.to_string()))?);
                 page.rows.push(row);
+            }
+            for item in &needed {
+                if let Some(piece) = PayloadPiece::parse(&item.name) {
+                    self.taking.manifest.borrow_mut().allow_pieces();
+                    self.reuse_payload(item, piece);
+                }
             }
             self.fetch(&needed).await?;
             self.write_page(page, needed).await?;
         }
         Ok(())
+    }
+
+    /// Finds a piece within its whole payload, if an earlier backup has copied that.
+    fn reuse_payload(&mut self, item: &BackupItemRef, piece: PayloadPiece) {
+        let whole = BackupItemRef {
+            name: piece.payload_name(),
+            stamp: item.stamp,
+        };
+        if let Some((pack, whole)) = self.items.get(&whole).cloned()
+            && piece.offset.saturating_add(piece.len) <= whole.len
+        {
+            let extent = Extent {
+                offset: whole.offset + piece.offset,
+                len: piece.len,
+                crc64: piece.crc64,
+            };
+            self.items.entry(item.clone()).or_insert((pack, extent));
+        }
     }
 
     /// Writes the items that the destination does not have yet into packs.
@@ -135,7 +159,7 @@ impl<'a> Space<'a> {
         let new: Vec<&BackupItemRef> = new.collect();
         let (mut rest, mut asked) = (&new[..], NAMES_ASKED);
         while !rest.is_empty() {
-            let (mut pieces, mut extents, mut offset) = (Vec::new(), Vec::new(), 0);
+            let (mut buffers, mut extents, mut offset) = (Vec::new(), Vec::new(), 0);
             while (offset as usize) < PACK_BYTES && !rest.is_empty() {
                 let names = rest.iter().take(asked).map(|one| one.name.clone());
                 let items = self.taking.source.items(self.of, names.collect()).await?;
@@ -146,13 +170,13 @@ impl<'a> Space<'a> {
                     let Some(bytes) = item.bytes else { continue };
                     let (len, crc64) = (bytes.len() as u32, item.crc64);
                     extents.push(((*needed).clone(), Extent { offset, len, crc64 }));
-                    pieces.push(bytes);
+                    buffers.push(bytes);
                     offset += len;
                 }
             }
-            if !pieces.is_empty() {
-                // Take the pieces, so that only one copy of the pack is in memory during the write.
-                let bytes = std::mem::take(&mut pieces).concat();
+            if !buffers.is_empty() {
+                // Take the buffers, so that only one copy of the pack is in memory during the write.
+                let bytes = std::mem::take(&mut buffers).concat();
                 let file = self.taking.write("pack", bytes.into()).await?;
                 let len = offset.into();
                 let pack = Rc::new(Pack { file, len });
