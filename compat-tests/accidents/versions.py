@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from .node import Node
 
 
-def enable_versioning(node: Node) -> None:
-    node.require("PUT", "/data?versioning", b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
+def enable_versioning(node: Node, bucket: str = "data") -> None:
+    node.require("PUT", f"/{bucket}?versioning", b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
 
 
 class Versions:

@@ -18,7 +18,7 @@ use super::Outcome;
 use crate::shard::router::Router;
 
 /// Number of the table in group 0.
-fn number(table: SharedTable) -> u8 {
+pub(crate) fn number(table: SharedTable) -> u8 {
     match table {
         SharedTable::Targets => 4,
         SharedTable::Deliveries => 5,

@@ -10,32 +10,40 @@
 //! * the position is saved at most every few seconds, and only if it moved;
 //! * a queue waits only for its own target.
 //!
-//! Elsewhere: which node runs it (`runner`), ordering within a page (`attempt`), how a change is
+//! Elsewhere: when it runs (`dispatcher`), ordering within a page (`attempt`), how a change is
 //! delivered (`notifier`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::join_all;
 use minikv_base::env::clock::{self, Instant};
+use minikv_base::env::host;
 use minikv_base::jobs::{Job, JobError};
-use minikv_cluster::kv::{ChangeFilter, ChangesError, KeyChange, Kv, KvError};
+use minikv_cluster::kv::{ChangeFilter, ChangesError, FeedToken, KeyChange, Kv, KvError};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::attempt::{self, DeliveryAttempt, Queue};
 use super::client::SendError;
 use super::progress::{self, DeliveryProgress};
 
-/// The number of changes read at once.
+/// The number of changes read at once, if memory allows.
 const PAGE: usize = 512;
+const SMALLEST_PAGE: usize = 16;
+/// The usual memory of a change that waits for delivery.
+const CHANGE_BYTES: u64 = 2 << 10;
+/// The pause after reading a replica that lacks the changes for which the queue was woken.
+const LAG_PAUSE: Duration = Duration::from_millis(10);
+const SAVE_TRIES: usize = 3;
 /// The number of concurrent requests. It drops to one after a pass that delivered nothing.
 const WORKERS: usize = 16;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-const SAVE_INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const SAVE_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum length of a stored error message.
 const MAX_ERROR: usize = 300;
 
@@ -71,16 +79,36 @@ pub struct DeliveryCounts {
     pub oldest_ms: AtomicU64,
 }
 
+/// The page size at which all awake queues fit into a share of the memory budget.
+#[derive(Default)]
+pub(super) struct PageLimit(AtomicUsize);
+
+impl PageLimit {
+    pub fn divide_among(&self, queues: usize) {
+        let changes = (host::memory_bytes() / 32 / CHANGE_BYTES) as usize;
+        self.0.store(changes / queues.max(1), Ordering::Relaxed);
+    }
+
+    fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed).clamp(SMALLEST_PAGE, PAGE)
+    }
+}
+
 pub struct DeliveryQueue {
     kv: Kv,
     target: String,
     receiver: Arc<dyn Receiver>,
     counts: Arc<DeliveryCounts>,
     state: Mutex<State>,
+    woken: Notify,
+    /// Held during a save.
+    saving: tokio::sync::Mutex<()>,
 }
 
 struct State {
     now: DeliveryProgress,
+    /// The position that the queue must reach before it is idle. `None` if it is idle.
+    goal: Option<FeedToken>,
     written: Option<DeliveryProgress>,
     /// The revision of the progress row.
     revision: u64,
@@ -104,6 +132,7 @@ impl DeliveryQueue {
     ) -> DeliveryQueue {
         let state = State {
             now,
+            goal: None,
             written: None,
             revision,
             written_at: clock::now(),
@@ -114,56 +143,116 @@ impl DeliveryQueue {
             receiver,
             counts,
             state: Mutex::new(state),
+            woken: Notify::new(),
+            saving: tokio::sync::Mutex::default(),
         }
     }
 
-    /// Runs until it is aborted.
+    fn register_jobs(&self) -> [Job; 2] {
+        ["delivery", "delivery-position"]
+            .map(|name| self.kv.jobs().register_for(name, &self.target))
+    }
+
+    /// Runs without a dispatcher, and so reads the feed after every write, until it is aborted.
     pub async fn follow(self: Arc<Self>) {
-        let job = self.kv.jobs().register_for("delivery", &self.target);
-        let saving = self
-            .kv
-            .jobs()
-            .register_for("delivery-position", &self.target);
+        let [job, saving] = self.register_jobs();
         let mut changed = self.kv.changed();
         loop {
-            let after = self.state.lock().now.token.clone();
-            let page = self.kv.changes(&after, &self.receiver.filter(), PAGE).await;
-            // A rule for changes in this page may have been added since the last refresh.
-            match self.receiver.refresh().await {
-                Ok(false) => {}
-                Ok(true) => continue,
-                Err(error) => {
-                    wait_for_store(&job, error).await;
-                    continue;
-                }
+            if !self.deliver_page(PAGE, &job, &saving).await {
+                continue;
             }
-            let is_last = match page {
-                Ok(page) => {
-                    self.deliver(page.changes, &job, &saving).await;
-                    job.succeeded();
-                    self.state.lock().now.token = page.next;
-                    !page.more
-                }
-                Err(ChangesError::TooOld) => {
-                    if let Err(error) = self.skip_gap().await {
-                        wait_for_store(&job, error).await;
-                    }
-                    false
-                }
-                Err(ChangesError::Kv(error)) => {
-                    wait_for_store(&job, error).await;
-                    false
-                }
-            };
-            self.save_if_due(&saving).await;
-            if is_last {
-                match self.is_saved() {
-                    true => changed.wait().await,
-                    // A timeout and a change both mean that there is work.
-                    false => _ = clock::timeout(SAVE_INTERVAL, changed.wait()).await,
-                }
+            if self.is_saved() {
+                changed.wait().await;
+            } else {
+                // A timeout and a change both mean that there is work.
+                _ = clock::timeout(SAVE_INTERVAL, changed.wait()).await;
             }
         }
+    }
+
+    /// Delivers after each `wake`, until it is aborted.
+    pub(super) async fn serve(self: Arc<Self>, limit: Arc<PageLimit>) {
+        let [job, saving] = self.register_jobs();
+        loop {
+            while self.is_idle() {
+                // The dispatcher saves an idle queue's position, and reports if that fails.
+                saving.succeeded();
+                self.woken.notified().await;
+            }
+            let before = self.position();
+            // Boxed, so that an idle queue holds little memory.
+            let is_last = Box::pin(self.deliver_page(limit.get(), &job, &saving)).await;
+            let has_moved = self.position() != before;
+            if is_last || (has_moved && self.state.lock().now.told.error.is_none()) {
+                job.succeeded();
+                let State { now, goal, .. } = &mut *self.state.lock();
+                goal.take_if(|goal| now.token.reaches(goal));
+            }
+            if is_last && !has_moved && !self.is_idle() {
+                clock::sleep(LAG_PAUSE).await;
+            }
+        }
+    }
+
+    /// Announces wanted changes between two positions. If the queue is idle, it wants none before them.
+    pub(super) fn wake(&self, from: &FeedToken, to: &FeedToken) {
+        let mut state = self.state.lock();
+        if state.goal.replace(to.clone()).is_none() {
+            state.now.token = state.now.token.later(from);
+        }
+        self.woken.notify_one();
+    }
+
+    pub(super) fn advance_if_idle(&self, to: &FeedToken) {
+        let mut state = self.state.lock();
+        if state.goal.is_none() {
+            state.now.token = state.now.token.later(to);
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.state.lock().goal.is_none()
+    }
+
+    pub(super) fn position(&self) -> FeedToken {
+        self.state.lock().now.token.clone()
+    }
+
+    /// Returns whether the page was the last one in the feed.
+    async fn deliver_page(&self, limit: usize, job: &Job, saving: &Job) -> bool {
+        let page = self
+            .kv
+            .changes(&self.position(), &self.receiver.filter(), limit)
+            .await;
+        // A rule for changes in this page may have been added since the last refresh.
+        match self.receiver.refresh().await {
+            Ok(false) => {}
+            Ok(true) => return false,
+            Err(error) => {
+                wait_for_store(job, error).await;
+                return false;
+            }
+        }
+        let is_last = match page {
+            Ok(page) => {
+                self.deliver(page.changes, job, saving).await;
+                job.succeeded();
+                self.state.lock().now.token = page.next;
+                !page.more
+            }
+            Err(ChangesError::TooOld) => {
+                if let Err(error) = self.skip_gap().await {
+                    wait_for_store(job, error).await;
+                }
+                false
+            }
+            Err(ChangesError::Kv(error)) => {
+                wait_for_store(job, error).await;
+                false
+            }
+        };
+        self.save_if_due(saving).await;
+        is_last
     }
 
     /// Resumes from the current end of the feed and reports the gap. Called when the target was
@@ -193,8 +282,9 @@ impl DeliveryQueue {
             let oldest = attempt::oldest(&queues);
             let waits = oldest.unwrap_or_default();
             self.counts.oldest_ms.store(waits, Ordering::Relaxed);
+            let running = workers.min(queues.len());
             let tried = Mutex::new(DeliveryAttempt::new(queues, workers));
-            join_all((0..workers).map(|_| self.work(&tried))).await;
+            join_all((0..running).map(|_| self.work(&tried))).await;
             let tried = tried.into_inner();
             let (taken, error) = (tried.taken, tried.error.clone());
             queues = tried.rest();
@@ -269,9 +359,16 @@ impl DeliveryQueue {
 
     /// Saves the target's position.
     pub async fn save(&self) -> Result<(), KvError> {
-        if self.is_saved() {
-            return Ok(());
+        let _saving = self.saving.lock().await;
+        for _ in 0..SAVE_TRIES {
+            if self.is_saved() || self.try_save().await? {
+                return Ok(());
+            }
         }
+        Err(progress::contended())
+    }
+
+    async fn try_save(&self) -> Result<bool, KvError> {
         let (now, revision) = {
             let mut state = self.state.lock();
             state.written_at = clock::now();
@@ -281,7 +378,7 @@ impl DeliveryQueue {
             let mut state = self.state.lock();
             state.revision = revision + 1;
             state.written = Some(now);
-            return Ok(());
+            return Ok(true);
         }
         // Another node briefly ran this queue, or the outcome of the last write was unknown.
         let (found, revision) = progress::read(&self.kv, &self.target).await?;
@@ -290,6 +387,6 @@ impl DeliveryQueue {
         if let Some(found) = found {
             state.now.token = state.now.token.later(&found.token);
         }
-        Ok(())
+        Ok(false)
     }
 }

@@ -6,20 +6,21 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use minikv_cluster::kv::{ChangeFilter, KeyChange, KvError};
+use minikv_base::ids::BucketId;
+use minikv_cluster::kv::{ChangeFilter, KeyChange, KvError, SharedTable};
 use minikv_model::object::minio_event;
 use minikv_model::object::notification::NotificationRule;
 use minikv_model::object::s3_event::{EventName, KeyForm, S3Event};
-use parking_lot::RwLock;
+use parking_lot::Mutex;
 
 use super::broker::EventMessage;
 use super::client::SendError;
 use super::definition::Definition;
 use super::delivery_queue::Receiver;
-use super::rules::{
-    NotificationRulesCache, SubscribedBucket, SubscribedBuckets, allowed, minio_rule_of, rule_of,
-};
+use super::rules::{SubscribedBucket, SubscribedBuckets, minio_rule_of, rule_of};
+use super::rules_cache::NotificationRulesCache;
 use super::sender::Sender;
+use super::slots::DeliverySlots;
 use super::tenants::AllowedTenants;
 
 pub(super) struct Notifier {
@@ -29,8 +30,9 @@ pub(super) struct Notifier {
     tenants: AllowedTenants,
     region: Arc<str>,
     rules: Arc<NotificationRulesCache>,
-    /// The buckets whose rules refer to this target.
-    sources: RwLock<Arc<SubscribedBuckets>>,
+    slots: DeliverySlots,
+    /// Set if the rules of only one bucket refer to this target.
+    only_bucket: Mutex<Option<BucketId>>,
 }
 
 impl Notifier {
@@ -40,6 +42,7 @@ impl Notifier {
         definition: Definition,
         region: Arc<str>,
         rules: Arc<NotificationRulesCache>,
+        slots: DeliverySlots,
     ) -> Notifier {
         Notifier {
             target: target.to_owned(),
@@ -48,7 +51,8 @@ impl Notifier {
             tenants: definition.tenants,
             region,
             rules,
-            sources: RwLock::default(),
+            slots,
+            only_bucket: Mutex::default(),
         }
     }
 
@@ -57,57 +61,16 @@ impl Notifier {
         sources: &'a SubscribedBuckets,
         change: &KeyChange,
     ) -> Option<(&'a SubscribedBucket, &'a NotificationRule, EventName)> {
-        if self.has_minio_format {
+        let found = if self.has_minio_format {
             minio_rule_of(sources, change)
         } else {
             rule_of(sources, change)
-        }
-    }
-}
-
-#[async_trait]
-impl Receiver for Notifier {
-    async fn refresh(&self) -> Result<bool, KvError> {
-        let rules = self.rules.now().await?;
-        let none = SubscribedBuckets::new();
-        let tenants = self.rules.tenants_of(&self.target).await?;
-        if tenants.is_some_and(|tenants| tenants != self.tenants) {
-            // The runner will replace this notifier. Until then, events are neither sent nor
-            // skipped.
-            return Err(KvError::Unavailable(
-                "the target's allowed tenants have changed".to_owned(),
-            ));
-        }
-        let now = allowed(rules.get(&self.target).unwrap_or(&none), &self.tenants);
-        let mut sources = self.sources.write();
-        let is_other = **sources != now;
-        if is_other {
-            *sources = Arc::new(now);
-        }
-        Ok(is_other)
-    }
-
-    fn filter(&self) -> ChangeFilter {
-        let sources = self.sources.read();
-        let mut buckets = sources.keys();
-        ChangeFilter {
-            bucket: match (buckets.next(), buckets.next()) {
-                (Some(bucket), None) => Some(*bucket),
-                _ => None,
-            },
-            ..ChangeFilter::default()
-        }
-    }
-
-    fn wants(&self, change: &KeyChange) -> bool {
-        self.rule_of(&self.sources.read(), change).is_some()
-    }
-
-    async fn take(&self, change: &KeyChange) -> Result<(), SendError> {
-        let sources = self.sources.read().clone();
-        let Some((source, rule, name)) = self.rule_of(&sources, change) else {
-            return Ok(());
         };
+        found.filter(|(source, ..)| self.tenants.allows(source.tenant))
+    }
+
+    fn message(&self, sources: &SubscribedBuckets, change: &KeyChange) -> Option<EventMessage> {
+        let (source, rule, name) = self.rule_of(sources, change)?;
         let version = match change.is_null {
             true => "null".to_owned(),
             false => change.version.to_string(),
@@ -128,12 +91,64 @@ impl Receiver for Notifier {
         } else {
             (name.as_str(), event.record(KeyForm::Escaped))
         };
-        let message = EventMessage {
+        Some(EventMessage {
             event,
             bucket: source.name.clone(),
             key: format!("{}/{}", source.name, String::from_utf8_lossy(&change.key)),
             records: vec![record],
+        })
+    }
+}
+
+#[async_trait]
+impl Receiver for Notifier {
+    async fn refresh(&self) -> Result<bool, KvError> {
+        self.rules.refresh().await?;
+        let row = self
+            .rules
+            .kv
+            .shared_row(SharedTable::Targets, self.target.as_bytes());
+        let definition = row.await?.and_then(|row| Definition::decode(&row.value));
+        if definition.is_some_and(|now| now.tenants != self.tenants) {
+            // The runner will replace this notifier. Until then, events are neither sent nor
+            // skipped.
+            return Err(KvError::Unavailable(
+                "the target's allowed tenants have changed".to_owned(),
+            ));
+        }
+        let only = |sources: &SubscribedBuckets| {
+            sources
+                .keys()
+                .next()
+                .copied()
+                .filter(|_| sources.len() == 1)
         };
-        self.sender.send(&message).await
+        let now = self.rules.with_sources(&self.target, only).flatten();
+        // The other methods see new rules at once, so a page is outdated only if its filter is.
+        Ok(std::mem::replace(&mut *self.only_bucket.lock(), now) != now)
+    }
+
+    fn filter(&self) -> ChangeFilter {
+        ChangeFilter {
+            bucket: *self.only_bucket.lock(),
+            ..ChangeFilter::default()
+        }
+    }
+
+    fn wants(&self, change: &KeyChange) -> bool {
+        let matches = |sources: &SubscribedBuckets| self.rule_of(sources, change).is_some();
+        self.rules.with_sources(&self.target, matches) == Some(true)
+    }
+
+    async fn take(&self, change: &KeyChange) -> Result<(), SendError> {
+        let _slot = self.slots.acquire().await;
+        let message = self
+            .rules
+            .with_sources(&self.target, |sources| self.message(sources, change));
+        match message.flatten() {
+            // Boxed, so that an event holds little memory while it waits for its slot.
+            Some(message) => Box::pin(self.sender.send(&message)).await,
+            None => Ok(()),
+        }
     }
 }

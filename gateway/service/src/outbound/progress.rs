@@ -2,6 +2,8 @@
 //!
 //! Always true: every change before the token was delivered, matched no rule, or is counted as
 //! lost.
+//!
+//! Elsewhere: the later position of an idle queue (`watermark`).
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64URL;
@@ -69,8 +71,8 @@ pub async fn read(kv: &Kv, target: &str) -> Result<(Option<DeliveryProgress>, u6
     }))
 }
 
-/// Returns the progress of all targets. Rows with a `/` in their name belong to replication and are
-/// excluded.
+/// Returns the progress of all targets. Rows with a `/` in their name belong to replication or are
+/// watermarks, and are excluded.
 pub async fn all(kv: &Kv) -> Result<Vec<(String, Option<DeliveryProgress>)>, KvError> {
     let rows = kv.shared_rows(TABLE).await?.into_iter();
     let rows = rows.filter(|(name, _)| !name.contains(&b'/'));
@@ -91,6 +93,10 @@ pub async fn write(
     let key = Bytes::copy_from_slice(target.as_bytes());
     let row = progress.map(DeliveryProgress::encode);
     kv.put_shared_row(TABLE, key, revision, row).await
+}
+
+pub(super) fn contended() -> KvError {
+    KvError::Unavailable("another node is saving the same delivery position".to_owned())
 }
 
 #[cfg(test)]

@@ -1,19 +1,15 @@
 //! The notification rules of all buckets, indexed by target.
 //!
-//! Always true: `now` returns every rule that was acknowledged before it was called. Calling it
-//! after reading changes therefore never skips a change that a rule matches.
+//! Elsewhere: keeping them up to date (`rules_cache`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use minikv_base::ids::{BucketId, TenantId};
-use minikv_cluster::kv::{Bucket, FeedToken, KeyChange, Kv, KvError, SharedTable, Versioning};
+use minikv_cluster::kv::{Bucket, FeedToken, KeyChange, Versioning};
 use minikv_model::object::minio_event;
 use minikv_model::object::notification::{self, NotificationRule};
 use minikv_model::object::s3_event::EventName;
-use tokio::sync::Mutex;
 
-use super::definition::Definition;
 use super::tenants::AllowedTenants;
 use crate::tenancy::tenant::own_name;
 
@@ -24,7 +20,7 @@ pub struct SubscribedBucket {
     pub name: String,
     pub owner: String,
     pub has_versions: bool,
-    tenant: TenantId,
+    pub tenant: TenantId,
     rules: Vec<NotificationRule>,
 }
 
@@ -122,52 +118,6 @@ pub fn unsent_events(sources: &SubscribedBuckets) -> Vec<String> {
         .filter(|event| minio_event::is_unsent(event))
         .cloned()
         .collect()
-}
-
-/// A cache of the most recently read rules.
-pub struct NotificationRulesCache {
-    kv: Kv,
-    /// The rules, with group 0's applied index from before they were read.
-    known: Mutex<Option<(u64, Arc<ByTarget>)>>,
-}
-
-impl NotificationRulesCache {
-    pub fn new(kv: Kv) -> NotificationRulesCache {
-        NotificationRulesCache {
-            kv,
-            known: Mutex::default(),
-        }
-    }
-
-    /// The current restriction of a target. `None`: there is no such target.
-    pub async fn tenants_of(&self, target: &str) -> Result<Option<AllowedTenants>, KvError> {
-        let row = self
-            .kv
-            .shared_row(SharedTable::Targets, target.as_bytes())
-            .await?;
-        Ok(row
-            .and_then(|row| Definition::decode(&row.value))
-            .map(|known| known.tenants))
-    }
-
-    /// Returns the current rules, from the cache if group 0 is unchanged. Works only on the leader
-    /// of group 0.
-    pub async fn now(&self) -> Result<Arc<ByTarget>, KvError> {
-        // After any linearizable read, this node has applied everything that was acknowledged
-        // before it.
-        self.kv.shared_row(SharedTable::Targets, b"").await?;
-        let not_here = || KvError::Unavailable("another node leads group 0 now".to_owned());
-        let led = self.kv.led_directory().ok_or_else(not_here)?;
-        let mut known = self.known.lock().await;
-        if let Some((at, rules)) = &*known
-            && *at >= led
-        {
-            return Ok(rules.clone());
-        }
-        let rules = Arc::new(by_target(&self.kv.all_buckets().await?));
-        *known = Some((led, rules.clone()));
-        Ok(rules)
-    }
 }
 
 #[cfg(test)]

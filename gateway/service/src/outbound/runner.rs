@@ -1,146 +1,159 @@
 //! Runs event delivery for the whole cluster on the leader of group 0.
 //!
 //! ```text
-//!   group 0 may have changed ── targets, rules of all buckets ── a queue for each target in use ── other queues and positions are removed
+//!   changed targets and rules ── a queue for each target in use ── other queues and positions are removed
 //! ```
 //! Always true:
-//! * without targets, this only reads two empty tables when group 0 changes;
+//! * without targets, no bucket is read;
 //! * after a leadership change, two nodes may briefly deliver at once. Events may then be
 //!   duplicated, but none are lost.
+//!
+//! Elsewhere: waking the queues (`dispatcher`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use minikv_base::env::task::JoinHandle;
-use minikv_base::env::{clock, task};
-use minikv_cluster::kv::{KvError, SharedTable};
+use minikv_cluster::kv::{KeyChange, KvError, SharedTable};
 
-use super::Outbound;
 use super::definition::Definition;
-use super::delivery_queue::DeliveryQueue;
+use super::delivery_queue::{DeliveryCounts, DeliveryQueue};
+use super::dispatcher::{self, Dispatcher, Subscriptions};
 use super::notifier::Notifier;
-use super::progress::{self, DeliveryProgress};
-use super::rules::{self, SubscribedBuckets};
-
-/// The maximum delay before a change made on another node is noticed. Nothing is lost, because each
-/// rule records its start position.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+use super::rules_cache::NotificationRulesCache;
+use super::slots::SlotPool;
+use super::{Outbound, progress, rules, watermark};
 
 struct Running {
     /// The target's row when the queue was started.
     definition: Bytes,
-    lane: Arc<DeliveryQueue>,
-    work: JoinHandle<()>,
+    counts: Arc<DeliveryCounts>,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.work.abort();
+        self.counts.oldest_ms.store(0, Ordering::Relaxed);
     }
 }
 
-type Lanes = BTreeMap<String, Running>;
+struct Targets {
+    outbound: Outbound,
+    region: Arc<str>,
+    slots: SlotPool,
+    /// `None` until there is a target.
+    rules: Option<Arc<NotificationRulesCache>>,
+    /// Group 0's applied index when there was last no target.
+    unused_at: Option<u64>,
+    running: BTreeMap<String, Running>,
+}
 
 impl Outbound {
     /// Delivers while this node leads group 0, until `stop`.
     pub fn run(self, region: Arc<str>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (mut lanes, mut seen) = (Lanes::new(), None);
-            let job = self.inner.kv.jobs().register("notifications");
-            let mut seen_ring = self.inner.ring.read().clone();
-            while !self.inner.is_stopping.load(Ordering::Acquire) {
-                // A new key ring may decrypt the secrets of a target that could not be started.
-                let ring = self.inner.ring.read().clone();
-                if !Arc::ptr_eq(&ring, &seen_ring) {
-                    (seen, seen_ring) = (None, ring);
-                }
-                let arranged = match self.inner.kv.led_directory() {
-                    None => {
-                        self.end(&mut lanes, |_, _| false);
-                        Ok(None)
-                    }
-                    led if led == seen => Ok(led),
-                    led => self.arrange(&mut lanes, &region).await.map(|()| led),
-                };
-                seen = job.report(arranged).unwrap_or(seen);
-                // A timeout and a wakeup both trigger another check.
-                _ = clock::timeout(LOOK_INTERVAL, self.inner.wake.notified()).await;
-            }
-            for (target, running) in &lanes {
-                running.work.abort();
-                if let Err(error) = running.lane.save().await {
-                    tracing::debug!(to = %target, %error, "cannot save the delivery position; some events will be sent again");
-                }
-            }
+            let mut targets = Targets {
+                outbound: self.clone(),
+                region,
+                slots: SlotPool::for_requests(),
+                rules: None,
+                unused_at: None,
+                running: BTreeMap::new(),
+            };
+            let job = self.kv().jobs().register("notifications");
+            let signals = (&self.inner.wake, &self.inner.is_stopping);
+            dispatcher::run(&self, &mut targets, watermark::TARGETS, job, signals).await;
         })
     }
+}
 
-    /// Starts and stops delivery queues to match the targets and rules.
-    async fn arrange(&self, lanes: &mut Lanes, region: &Arc<str>) -> Result<(), KvError> {
-        let kv = &self.inner.kv;
-        let definitions = kv.shared_rows(SharedTable::Targets).await?.into_iter();
-        let definitions =
-            definitions.map(|(name, row)| (String::from_utf8_lossy(&name).into_owned(), row));
-        let definitions: BTreeMap<String, Bytes> = definitions.collect();
-        let kept = progress::all(kv).await?;
-        if definitions.is_empty() && kept.is_empty() {
-            self.end(lanes, |_, _| false);
-            return Ok(());
-        }
-        let wanted = self.inner.rules.now().await?;
-        for (name, running) in &*lanes {
-            // The queue that replaces this one resumes from the saved position.
-            if wanted.contains_key(name) && definitions.get(name) != Some(&running.definition) {
-                running.work.abort();
-                running.lane.save().await?;
+#[async_trait]
+impl Subscriptions for Targets {
+    async fn reload(&mut self, changed: &mut BTreeSet<String>) -> Result<(), KvError> {
+        let kv = self.outbound.kv();
+        if self.rules.is_none() {
+            let (applied, changes) = kv.directory_changes(self.unused_at)?;
+            let is_unused =
+                if changes.is_some_and(|changes| changes.rows(SharedTable::Targets).is_empty()) {
+                    true
+                } else {
+                    changed.extend(progress::all(kv).await?.into_iter().map(|(name, _)| name));
+                    changed.is_empty() && kv.shared_rows(SharedTable::Targets).await?.is_empty()
+                };
+            if is_unused {
+                self.unused_at = Some(applied);
+                return Ok(());
             }
         }
-        let stays = |name: &String, running: &Running| {
-            wanted.contains_key(name) && definitions.get(name) == Some(&running.definition)
-        };
-        self.end(lanes, stays);
-        for (name, _) in kept {
-            if !wanted.contains_key(&name) {
-                let (_, revision) = progress::read(kv, &name).await?;
-                progress::write(kv, &name, revision, None).await?;
-            }
-        }
-        for (name, row) in definitions {
-            if let Some(sources) = wanted.get(&name)
-                && !lanes.contains_key(&name)
-                && let Some(running) = self.start(&name, row, sources, region).await?
-            {
-                lanes.insert(name, running);
-            }
-        }
+        let rules = self
+            .rules
+            .get_or_insert_with(|| Arc::new(NotificationRulesCache::new(kv.clone())));
+        rules.refresh().await?;
+        changed.extend(rules.take_changed());
         Ok(())
     }
 
-    /// Starts a target's delivery queue. Returns `None` if the target cannot be used.
+    async fn arrange(&mut self, name: &str, queues: &mut Dispatcher) -> Result<(), KvError> {
+        let Some(rules) = self.rules.clone() else {
+            return Ok(());
+        };
+        if rules.with_sources(name, |_| ()).is_none() {
+            self.running.remove(name);
+            return queues.remove(name).await;
+        }
+        let row = self
+            .outbound
+            .kv()
+            .shared_row(SharedTable::Targets, name.as_bytes());
+        let row = row.await?.map(|row| row.value);
+        if self
+            .running
+            .get(name)
+            .is_some_and(|running| Some(&running.definition) == row.as_ref())
+        {
+            return Ok(());
+        }
+        self.running.remove(name);
+        queues.stop(name).await?;
+        match row {
+            Some(row) => self.start(name, row, rules, queues).await,
+            None => queues.suspend(name).await,
+        }
+    }
+
+    fn route(&self, change: &KeyChange, queues: &mut BTreeSet<String>) {
+        if let Some(rules) = &self.rules {
+            rules.route(change, queues);
+        }
+    }
+
+    fn clear(&mut self) {
+        (self.rules, self.unused_at) = (None, None);
+        self.running.clear();
+    }
+}
+
+impl Targets {
+    /// Starts a target's delivery queue, or suspends it if the target cannot be used.
     async fn start(
-        &self,
+        &mut self,
         name: &str,
         row: Bytes,
-        sources: &SubscribedBuckets,
-        region: &Arc<str>,
-    ) -> Result<Option<Running>, KvError> {
-        let kv = &self.inner.kv;
-        let (kept, revision) = progress::read(kv, name).await?;
-        let kept = kept.unwrap_or_default();
-        let mut progress = DeliveryProgress {
-            // A rule that was deleted and recreated starts no earlier than its recreation.
-            token: kept.token.later(&rules::beginning(sources)),
-            told: kept.told,
+        rules: Arc<NotificationRulesCache>,
+        queues: &mut Dispatcher,
+    ) -> Result<(), KvError> {
+        let kv = self.outbound.kv();
+        let beginning = rules.with_sources(name, rules::beginning);
+        let (Some(definition), Some(beginning)) = (Definition::decode(&row), beginning) else {
+            // `minikv target ls` reports an unreadable definition.
+            return queues.suspend(name).await;
         };
-        let Some(definition) = Definition::decode(&row) else {
-            // `minikv target ls` reports this.
-            return Ok(None);
-        };
-        let sender = match self.sender(name, &definition) {
+        let (mut progress, revision) = queues.resume(name).await?;
+        // A rule that was deleted and recreated starts no earlier than its recreation.
+        progress.token = progress.token.later(&beginning);
+        let sender = match self.outbound.sender(name, &definition) {
             Ok(sender) => sender,
             Err(error) => {
                 let error = error.to_string();
@@ -149,38 +162,25 @@ impl Outbound {
                     progress.told.error = Some(error);
                     progress::write(kv, name, revision, Some(&progress)).await?;
                 }
-                return Ok(None);
+                return queues.suspend(name).await;
             }
         };
-        let notifier = Notifier::new(
-            name,
-            sender,
-            definition,
-            region.clone(),
-            self.inner.rules.clone(),
-        );
-        let (counts, at) = (self.counts(name), (progress, revision));
-        let lane = Arc::new(DeliveryQueue::new(
-            kv.clone(),
-            name,
-            Arc::new(notifier),
-            counts,
-            at,
+        let (region, slots) = (self.region.clone(), self.slots.destination());
+        let notifier = Arc::new(Notifier::new(
+            name, sender, definition, region, rules, slots,
         ));
-        Ok(Some(Running {
-            definition: row,
-            work: task::spawn(lane.clone().follow()),
-            lane,
-        }))
-    }
-
-    fn end(&self, lanes: &mut Lanes, stays: impl Fn(&String, &Running) -> bool) {
-        lanes.retain(|name, running| {
-            let stays = stays(name, running);
-            if !stays {
-                self.counts(name).oldest_ms.store(0, Ordering::Relaxed);
-            }
-            stays
-        });
+        let (counts, at) = (self.outbound.counts(name), (progress, revision));
+        queues.start(
+            name,
+            DeliveryQueue::new(kv.clone(), name, notifier, counts.clone(), at),
+        );
+        self.running.insert(
+            name.to_owned(),
+            Running {
+                definition: row,
+                counts,
+            },
+        );
+        Ok(())
     }
 }

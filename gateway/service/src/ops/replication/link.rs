@@ -1,10 +1,11 @@
 //! A replication link: a source bucket and the destination bucket that receives its versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::Method;
 use minikv_base::env::clock::{self, Instant};
 use minikv_cluster::kv::{Bucket, FeedToken};
@@ -13,7 +14,7 @@ use minikv_model::auth::principal::Principal;
 use minikv_model::object::replica::ReplicaSource;
 use minikv_model::object::replication::{BucketReplicationRule, Destination};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{MutexGuard, OnceCell};
+use tokio::sync::{OnceCell, OwnedMutexGuard};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::SiteCounts;
@@ -21,18 +22,31 @@ use super::failure::ReplicateError;
 use super::worker::Tries;
 use crate::ops::OpContext;
 use crate::outbound::client::SendError;
+use crate::outbound::slots::DeliverySlots;
 use crate::outbound::store::{RemoteStore, StoreError, StoreRequest, StoreResponse};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::own_name;
 
 /// The user name that the source bucket's policies see.
 const READER: &str = "s3-replication";
-const TURNS: usize = 1024;
 /// For this long after this node takes over, a new change might already have been replicated by
 /// another node.
 const OVERLAP_MS: u64 = 10_000;
 /// How long the destination is assumed to keep versioning enabled.
 const VERSIONING_TTL: Duration = Duration::from_secs(5);
+
+/// The connections and limits that all links to one site share.
+pub struct SiteClient {
+    /// The site's row when the client was created.
+    pub row: Bytes,
+    pub store: RemoteStore,
+    /// One for each small change that is being replicated.
+    pub requests: DeliverySlots,
+    /// One for each large object or key of a resync, so that small changes do not wait for them.
+    pub bulk: DeliverySlots,
+    /// One for each large body, acquired after the key's slot.
+    pub streams: DeliverySlots,
+}
 
 pub struct ReplicationLink {
     pub ctx: OpContext,
@@ -40,7 +54,7 @@ pub struct ReplicationLink {
     pub name: String,
     pub bucket: Bucket,
     pub to: Destination,
-    pub store: RemoteStore,
+    pub site: Arc<SiteClient>,
     pub origin: ReplicaSource,
     pub counts: Arc<SiteCounts>,
     pub(super) tries: Mutex<Tries>,
@@ -50,8 +64,8 @@ pub struct ReplicationLink {
     versioned_at: Mutex<Option<Instant>>,
     /// Storage classes that the destination does not support.
     pub(super) rejected_classes: Mutex<BTreeSet<String>>,
-    /// Serializes the versions of each key.
-    turns: Vec<tokio::sync::Mutex<()>>,
+    /// Serializes the versions of each key that is in progress, by its hash.
+    turns: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
     /// Set during a resync: `true` if it was requested explicitly, `false` if a rule requires it.
     resyncs: Mutex<Option<bool>>,
     /// Changes were lost from the feed, and the resync that recovers them has not started.
@@ -65,7 +79,7 @@ impl ReplicationLink {
         ctx: &OpContext,
         name: &str,
         bucket: Bucket,
-        (to, store): (Destination, RemoteStore),
+        (to, site): (Destination, Arc<SiteClient>),
         origin: ReplicaSource,
     ) -> ReplicationLink {
         ReplicationLink {
@@ -73,14 +87,14 @@ impl ReplicationLink {
             counts: ctx.replications().site(&to.site),
             bucket,
             to,
-            store,
+            site,
             origin,
             tries: Mutex::default(),
             rules: RwLock::default(),
             takes_locks: OnceCell::new(),
             versioned_at: Mutex::default(),
             rejected_classes: Mutex::default(),
-            turns: (0..TURNS).map(|_| tokio::sync::Mutex::default()).collect(),
+            turns: Mutex::default(),
             resyncs: Mutex::default(),
             has_missed: AtomicBool::new(false),
             unsure_until_ms: AtomicU64::new(ctx.now_ms() + OVERLAP_MS),
@@ -120,12 +134,17 @@ impl ReplicationLink {
     }
 
     pub async fn ask(&self, ask: StoreRequest) -> Result<StoreResponse, StoreError> {
-        Box::pin(self.store.call(ask)).await
+        Box::pin(self.site.store.call(ask)).await
     }
 
     /// Locks a key, so that no other task replicates its versions concurrently.
-    pub async fn turn(&self, key: &[u8]) -> MutexGuard<'_, ()> {
-        self.turns[xxh3_64(key) as usize % TURNS].lock().await
+    pub async fn turn(&self, key: &[u8]) -> OwnedMutexGuard<()> {
+        let turn = {
+            let mut turns = self.turns.lock();
+            turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+            turns.entry(xxh3_64(key)).or_default().clone()
+        };
+        turn.lock_owned().await
     }
 
     /// Fails unless the destination keeps old versions; otherwise a PUT or DELETE would destroy one. Its

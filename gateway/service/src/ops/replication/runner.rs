@@ -1,39 +1,40 @@
 //! Runs replication for the whole cluster on the leader of group 0.
 //!
 //! ```text
-//!   group 0 may have changed ── sites, rules of all buckets ── a link for each bucket and destination: its queue, and a resync if due
+//!   changed sites and rules ── a link for each bucket and destination: its queue, and a resync if due
 //! ```
 //! Always true:
 //! * without sites, this only reads two empty tables when group 0 changes;
 //! * after a leadership change, two nodes may briefly replicate at once. The new leader checks the
 //!   destination before it sends.
+//!
+//! Elsewhere: waking the queues (`outbound::dispatcher`).
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use minikv_base::env::task::JoinHandle;
-use minikv_base::env::{clock, task};
-use minikv_cluster::kv::{Bucket, KvError, SharedTable};
+use minikv_base::env::task::{self, JoinHandle};
+use minikv_base::ids::BucketId;
+use minikv_cluster::kv::{Bucket, KeyChange, KvError, SharedTable};
 use minikv_model::object::etag::hex;
 use minikv_model::object::replica::ReplicaSource;
 use minikv_model::object::replication::{BucketReplicationRule, Destination, Replication};
 
-use super::link::{ReplicationLink, beginning};
+use super::link::{ReplicationLink, SiteClient, beginning};
 use super::report::{self, Report};
+use super::worker::wants;
 use crate::ops::OpContext;
 use crate::outbound::delivery_queue::{DeliveryCounts, DeliveryQueue};
-use crate::outbound::progress::{self, DeliveryProgress};
+use crate::outbound::dispatcher::{self, Dispatcher, Subscriptions};
+use crate::outbound::slots::SlotPool;
+use crate::outbound::{progress, watermark};
 use crate::tenancy::identity::change::ChangeError;
 
-/// The maximum delay before a change made on another node is noticed. Nothing is lost, because each
-/// rule records its start position.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-
 /// A bucket that is to be replicated to one destination.
+#[derive(Clone)]
 pub struct LinkSpec {
     pub bucket: Bucket,
     pub to: Destination,
@@ -41,25 +42,37 @@ pub struct LinkSpec {
 }
 
 struct Running {
-    /// The site's row when the link was started.
-    site: Bytes,
     link: Arc<ReplicationLink>,
-    lane: Arc<DeliveryQueue>,
-    work: JoinHandle<()>,
+    /// The rules that the runner last gave the link. Its queue may have read newer ones.
+    rules: Vec<BucketReplicationRule>,
     /// The running resync, identified by its start time.
     walk: Option<(u64, JoinHandle<()>)>,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.work.abort();
+        let link = &self.link;
+        link.ctx.replications().lanes.lock().remove(&link.name);
         if let Some((_, walk)) = &self.walk {
             walk.abort();
         }
     }
 }
 
-type Links = BTreeMap<String, Running>;
+struct Links {
+    ctx: OpContext,
+    requests: SlotPool,
+    bulk: SlotPool,
+    streams: SlotPool,
+    /// Group 0's applied index from before the rules were read. `None` until there is a site.
+    read_at: Option<u64>,
+    specs: BTreeMap<String, LinkSpec>,
+    /// The replicated buckets, and the names of their links.
+    ids: BTreeMap<String, BucketId>,
+    names: BTreeMap<BucketId, Vec<String>>,
+    sites: BTreeMap<String, Weak<SiteClient>>,
+    running: BTreeMap<String, Running>,
+}
 
 /// Returns the configured links, keyed by row name.
 pub fn wanted(buckets: Vec<Bucket>) -> BTreeMap<String, LinkSpec> {
@@ -97,173 +110,224 @@ fn with_existing(rules: &[BucketReplicationRule]) -> Vec<String> {
 /// Replicates while this node leads group 0, until `Replications::stop`.
 pub fn run(ctx: OpContext) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut links, mut seen) = (Links::new(), None);
         let state = ctx.replications();
         let job = ctx.outbound().kv().jobs().register("replication");
-        while !state.is_stopping.load(Ordering::Acquire) {
-            let arranged = match ctx.outbound().kv().led_directory() {
-                None => {
-                    end(&ctx, &mut links, |_| false);
-                    Ok(None)
-                }
-                led if led == seen => Ok(led),
-                led => arrange(&ctx, &mut links).await.map(|()| led),
-            };
-            seen = job.report(arranged).unwrap_or(seen);
-            // A timeout and a wakeup both trigger another check.
-            _ = clock::timeout(LOOK_INTERVAL, state.wake.notified()).await;
-        }
-        for (name, running) in &links {
-            running.work.abort();
-            if let Err(error) = running.lane.save().await {
-                tracing::debug!(link = %name, %error, "cannot save the replication position; some versions will be checked again");
-            }
-        }
+        let (mut links, signals) = (Links::new(&ctx), (&state.wake, &state.is_stopping));
+        dispatcher::run(ctx.outbound(), &mut links, watermark::LINKS, job, signals).await;
     })
 }
 
-fn end(ctx: &OpContext, links: &mut Links, stays: impl Fn(&String) -> bool) {
-    links.retain(|name, _| stays(name));
-    ctx.replications()
-        .lanes
-        .lock()
-        .retain(|name, _| stays(name));
-}
-
-/// Starts and stops links to match the sites and rules.
-async fn arrange(ctx: &OpContext, links: &mut Links) -> Result<(), KvError> {
-    let kv = ctx.outbound().kv();
-    let sites: BTreeMap<Bytes, Bytes> = kv
-        .shared_rows(SharedTable::Sites)
-        .await?
-        .into_iter()
-        .collect();
-    let reports = kv.shared_rows(report::TABLE).await?;
-    if sites.is_empty() && reports.is_empty() {
-        end(ctx, links, |_| false);
-        return Ok(());
+#[async_trait]
+impl Subscriptions for Links {
+    async fn reload(&mut self, changed: &mut BTreeSet<String>) -> Result<(), KvError> {
+        let kv = self.ctx.outbound().kv().clone();
+        // After any linearizable read, this node has applied everything that was acknowledged
+        // before it.
+        kv.shared_row(SharedTable::Sites, b"").await?;
+        let (applied, changes) = kv.directory_changes(self.read_at)?;
+        if let Some(changes) = changes {
+            let (names, mut buckets) = (changes.buckets(), Vec::new());
+            for name in &names {
+                buckets.extend(kv.bucket(name).await?);
+            }
+            self.replace(names, buckets, changed);
+            // A requested resync is in a link's report, and a gap is in its position.
+            changed.extend(changes.rows(report::TABLE));
+            let saved = changes.rows(SharedTable::Deliveries).into_iter();
+            changed.extend(saved.filter(|name| self.specs.contains_key(name)));
+            for site in changes.rows(SharedTable::Sites) {
+                let links = self.specs.iter().filter(|(_, spec)| spec.to.site == site);
+                changed.extend(links.map(|(name, _)| name.clone()));
+            }
+        } else {
+            let reports = kv.shared_rows(report::TABLE).await?;
+            if self.read_at.is_none()
+                && reports.is_empty()
+                && kv.shared_rows(SharedTable::Sites).await?.is_empty()
+            {
+                return Ok(());
+            }
+            let buckets = kv.all_buckets().await?;
+            self.replace(self.ids.keys().cloned().collect(), buckets, changed);
+            changed.extend(
+                reports
+                    .iter()
+                    .map(|(name, _)| String::from_utf8_lossy(name).into_owned()),
+            );
+        }
+        self.read_at = Some(applied);
+        Ok(())
     }
-    let wanted = wanted(kv.all_buckets().await?);
-    let site_of = |link: &LinkSpec| sites.get(link.to.site.as_bytes());
-    let mut ended = Vec::new();
-    for (name, running) in links.iter() {
-        let now = wanted.get(name);
-        let is_same = now.is_some_and(|now| {
-            let (old, new) = (&running.link.bucket, &now.bucket);
-            site_of(now) == Some(&running.site)
-                && old.name == new.name
-                && old.owner == new.owner
-                && old.tenant == new.tenant
-        });
+
+    async fn arrange(&mut self, name: &str, queues: &mut Dispatcher) -> Result<(), KvError> {
+        let kv = self.ctx.outbound().kv();
+        let Some(spec) = self.specs.get(name).cloned() else {
+            self.running.remove(name);
+            queues.remove(name).await?;
+            // If the report changes in the meantime, the link is arranged again.
+            if let Some(row) = kv.shared_row(report::TABLE, name.as_bytes()).await? {
+                let key = Bytes::copy_from_slice(name.as_bytes());
+                kv.put_shared_row(report::TABLE, key, row.revision, None)
+                    .await?;
+            }
+            return Ok(());
+        };
+        let site = kv
+            .shared_row(SharedTable::Sites, spec.to.site.as_bytes())
+            .await?;
+        let is_same = self
+            .running
+            .get(name)
+            .zip(site)
+            .is_some_and(|(running, site)| {
+                let (old, new) = (&running.link.bucket, &spec.bucket);
+                site.value == running.link.site.row
+                    && old.name == new.name
+                    && old.owner == new.owner
+                    && old.tenant == new.tenant
+            });
         if !is_same {
-            // The link that replaces this one resumes from the saved position.
-            running.work.abort();
-            if now.is_some() {
-                running.lane.save().await?;
-            }
-            ended.push(name.clone());
-        }
-    }
-    end(ctx, links, |name| !ended.contains(name));
-    for (name, _) in reports {
-        let name = String::from_utf8_lossy(&name).into_owned();
-        if !wanted.contains_key(&name) {
-            forget(ctx, &name).await?;
-        }
-    }
-    for (name, link) in wanted {
-        let Some(site) = site_of(&link) else { continue };
-        if !links.contains_key(&name) {
-            match start(ctx, &name, &link, site).await {
-                Ok(running) => drop(links.insert(name.clone(), running)),
+            self.running.remove(name);
+            queues.stop(name).await?;
+            match self.start(name, &spec, queues).await {
+                Ok(()) => {}
                 Err(ChangeError::Kv(error)) => return Err(error),
-                Err(error) => {
-                    // `minikv replication status` shows this error.
-                    tracing::debug!(link = %name, %error, "a site cannot be used");
-                    continue;
-                }
+                // `minikv replication status` shows this error.
+                Err(error) => tracing::debug!(link = %name, %error, "a site cannot be used"),
             }
         }
-        if let Some(running) = links.get_mut(&name) {
-            running.keep_up(ctx, &name, link.rules).await?;
+        match self.running.get_mut(name) {
+            Some(running) => running.keep_up(&self.ctx, name, spec.rules).await,
+            None => queues.suspend(name).await,
         }
     }
-    Ok(())
-}
 
-/// Deletes the stored state of a link whose rules were removed.
-async fn forget(ctx: &OpContext, name: &str) -> Result<(), KvError> {
-    let kv = ctx.outbound().kv();
-    for table in [SharedTable::Deliveries, report::TABLE] {
-        if let Some(row) = kv.shared_row(table, name.as_bytes()).await? {
-            let key = Bytes::copy_from_slice(name.as_bytes());
-            kv.put_shared_row(table, key, row.revision, None).await?;
+    fn route(&self, change: &KeyChange, queues: &mut BTreeSet<String>) {
+        for name in self.names.get(&change.bucket).into_iter().flatten() {
+            if !queues.contains(name)
+                && self
+                    .specs
+                    .get(name)
+                    .is_some_and(|spec| wants(&spec.rules, change))
+            {
+                queues.insert(name.clone());
+            }
         }
     }
-    Ok(())
+
+    fn clear(&mut self) {
+        *self = Links::new(&self.ctx);
+    }
 }
 
-async fn start(
-    ctx: &OpContext,
-    name: &str,
-    wanted: &LinkSpec,
-    row: &Bytes,
-) -> Result<Running, ChangeError> {
-    let kv = ctx.outbound().kv();
-    let (store, site) = ctx
-        .outbound()
-        .site_for(&wanted.to.site, wanted.bucket.tenant)
-        .await?;
-    if site != *row {
-        let why = "the site was just redefined".to_owned();
-        return Err(KvError::Unavailable(why).into());
+impl Links {
+    fn new(ctx: &OpContext) -> Links {
+        Links {
+            ctx: ctx.clone(),
+            requests: SlotPool::for_requests(),
+            bulk: SlotPool::for_requests(),
+            streams: SlotPool::for_streams(),
+            read_at: None,
+            specs: BTreeMap::new(),
+            ids: BTreeMap::new(),
+            names: BTreeMap::new(),
+            sites: BTreeMap::new(),
+            running: BTreeMap::new(),
+        }
     }
-    let (kept, revision) = progress::read(kv, name).await?;
-    let kept = kept.unwrap_or_default();
-    let origin = ReplicaSource::new(&kv.store_id().await?, wanted.bucket.id);
-    let to = (wanted.to.clone(), store);
-    let link = Arc::new(ReplicationLink::new(
-        ctx,
-        name,
-        wanted.bucket.clone(),
-        to,
-        origin,
-    ));
-    link.set_rules(wanted.rules.clone());
-    // Do this before the queue starts, so that it does not write newer versions above older ones
-    // that are still to be sent.
-    if let Some(resync) = tell(ctx, name, &wanted.rules, kept.told.gaps)
-        .await?
-        .running()
-    {
-        link.begin_resync(resync.is_asked);
+
+    /// Replaces the links of the `outdated` buckets with those of `buckets`.
+    fn replace(
+        &mut self,
+        outdated: BTreeSet<String>,
+        buckets: Vec<Bucket>,
+        changed: &mut BTreeSet<String>,
+    ) {
+        for id in outdated.iter().filter_map(|bucket| self.ids.remove(bucket)) {
+            for name in self.names.remove(&id).unwrap_or_default() {
+                self.specs.remove(&name);
+                changed.insert(name);
+            }
+        }
+        for (name, spec) in wanted(buckets) {
+            self.ids.insert(spec.bucket.name.clone(), spec.bucket.id);
+            self.names
+                .entry(spec.bucket.id)
+                .or_default()
+                .push(name.clone());
+            self.specs.insert(name.clone(), spec);
+            changed.insert(name);
+        }
     }
-    // A rule that was deleted and recreated starts no earlier than its recreation.
-    let now = DeliveryProgress {
-        token: kept.token.later(&beginning(&wanted.rules)),
-        told: kept.told,
-    };
-    let counts = Arc::new(DeliveryCounts::default());
-    let lane = DeliveryQueue::new(
-        kv.clone(),
-        name,
-        link.clone(),
-        counts.clone(),
-        (now, revision),
-    );
-    let lane = Arc::new(lane);
-    let state = ctx.replications();
-    state
-        .lanes
-        .lock()
-        .insert(name.to_owned(), (wanted.to.site.clone(), counts));
-    Ok(Running {
-        site,
-        link,
-        work: task::spawn(lane.clone().follow()),
-        lane,
-        walk: None,
-    })
+
+    /// The client that the links to a site share. Fails if this link may not use the site.
+    async fn site(&mut self, spec: &LinkSpec) -> Result<Arc<SiteClient>, ChangeError> {
+        let name = &spec.to.site;
+        let (store, row) = self
+            .ctx
+            .outbound()
+            .site_for(name, spec.bucket.tenant)
+            .await?;
+        if let Some(known) = self.sites.get(name).and_then(Weak::upgrade)
+            && known.row == row
+        {
+            return Ok(known);
+        }
+        let site = Arc::new(SiteClient {
+            row,
+            store,
+            requests: self.requests.destination(),
+            bulk: self.bulk.destination(),
+            streams: self.streams.destination(),
+        });
+        self.sites.insert(name.clone(), Arc::downgrade(&site));
+        Ok(site)
+    }
+
+    async fn start(
+        &mut self,
+        name: &str,
+        spec: &LinkSpec,
+        queues: &mut Dispatcher,
+    ) -> Result<(), ChangeError> {
+        let to = (spec.to.clone(), self.site(spec).await?);
+        let (ctx, kv) = (&self.ctx, self.ctx.outbound().kv());
+        let (mut progress, revision) = queues.resume(name).await?;
+        let origin = ReplicaSource::new(&kv.store_id().await?, spec.bucket.id);
+        let link = Arc::new(ReplicationLink::new(
+            ctx,
+            name,
+            spec.bucket.clone(),
+            to,
+            origin,
+        ));
+        link.set_rules(spec.rules.clone());
+        // Do this before the queue starts, so that it does not write newer versions above older ones
+        // that are still to be sent.
+        let report = tell(ctx, name, &spec.rules, progress.told.gaps).await?;
+        if let Some(resync) = report.running() {
+            link.begin_resync(resync.is_asked);
+        }
+        // A rule that was deleted and recreated starts no earlier than its recreation.
+        progress.token = progress.token.later(&beginning(&spec.rules));
+        let (counts, at) = (Arc::new(DeliveryCounts::default()), (progress, revision));
+        queues.start(
+            name,
+            DeliveryQueue::new(kv.clone(), name, link.clone(), counts.clone(), at),
+        );
+        let lane = (spec.to.site.clone(), counts);
+        ctx.replications()
+            .lanes
+            .lock()
+            .insert(name.to_owned(), lane);
+        let running = Running {
+            link,
+            rules: spec.rules.clone(),
+            walk: None,
+        };
+        self.running.insert(name.to_owned(), running);
+        Ok(())
+    }
 }
 
 /// Starts a resync in the link's row if existing objects still need to be scanned, or if the queue
@@ -302,7 +366,10 @@ impl Running {
         let (kept, _) = progress::read(ctx.outbound().kv(), name).await?;
         let gaps = kept.map_or(0, |kept| kept.told.gaps);
         let report = tell(ctx, name, &rules, gaps).await?;
-        self.link.set_rules(rules);
+        if self.rules != rules {
+            self.rules.clone_from(&rules);
+            self.link.set_rules(rules);
+        }
         let Some(resync) = report.running() else {
             return Ok(());
         };

@@ -39,6 +39,7 @@ use crate::ops::version::{parts_of, tags_of};
 use crate::ops::{GetObject, ObjectHead, OpError, get_object};
 use crate::outbound::client::{Outgoing, whole};
 use crate::outbound::copy::part_size;
+use crate::outbound::slots::MAX_SMALL_BODY;
 use crate::outbound::store::{StoreRequest, StoreResponse};
 use crate::outbound::xml::escaped;
 use crate::store::ContentBytes;
@@ -251,6 +252,11 @@ impl ReplicationLink {
         head: &ObjectHead,
         headers: HeaderMap,
     ) -> Result<(), ReplicateError> {
+        let _slot = if head.size > MAX_SMALL_BODY {
+            Some(self.site.streams.acquire().await)
+        } else {
+            None
+        };
         let found = get_object(&self.ctx, &self.reader(), self.get(source)).await?;
         let mut ask = StoreRequest::key(Method::PUT, &self.to.bucket, source.key).headers(headers);
         if let Some(sum) = &head.record.checksum {
@@ -340,9 +346,10 @@ impl ReplicationLink {
 
     /// Sends a part and returns its entry for the part list.
     async fn part(&self, upload: Upload<'_>, number: u32) -> Result<String, ReplicateError> {
-        let mut backoff = self.store.policy().backoff();
+        let mut backoff = self.site.store.policy().backoff();
         loop {
-            let done = self.try_part(upload, number).await;
+            // Boxed, because the futures of all parts exist at once.
+            let done = Box::pin(self.try_part(upload, number)).await;
             match done.as_ref().err().and_then(ReplicateError::transient) {
                 Some(cause) if backoff.retry(cause).await => {}
                 _ => return done,
@@ -374,6 +381,7 @@ impl ReplicationLink {
     }
 
     async fn try_part(&self, upload: Upload<'_>, number: u32) -> Result<String, ReplicateError> {
+        let _slot = self.site.streams.acquire().await;
         let key = upload.source.key;
         let mut asked = self.get(upload.source);
         match upload.cut.is_own {

@@ -26,6 +26,7 @@ use crate::ops::{GetObject, VersionRef, get_object_tagging, head_object};
 use crate::outbound::client::SendError;
 use crate::outbound::copy::{legal_hold_xml, retention_xml, tagging_xml};
 use crate::outbound::delivery_queue::Receiver;
+use crate::outbound::slots::MAX_SMALL_BODY;
 use crate::outbound::store::StoreRequest;
 use crate::tenancy::identity::change::ChangeError;
 
@@ -94,9 +95,16 @@ impl Receiver for ReplicationLink {
 
     async fn take(&self, change: &KeyChange) -> Result<(), SendError> {
         let _turn = self.turn(&change.key).await;
+        let slots = if change.size > MAX_SMALL_BODY {
+            &self.site.bulk
+        } else {
+            &self.site.requests
+        };
+        let _slot = slots.acquire().await;
         let key = String::from_utf8_lossy(&change.key);
         let place = (change.group, change.position);
-        let error = match self.carry(change, &key).await {
+        // Boxed, so that a change holds little memory while it waits for its slot.
+        let error = match Box::pin(self.carry(change, &key)).await {
             Ok(is_sent) => {
                 let sent = u64::from(is_sent);
                 self.counts.sent.fetch_add(sent, Ordering::Relaxed);

@@ -1,0 +1,142 @@
+//! A write or a changed bucket causes work only for the delivery queues that it concerns.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use minikv_base::env::clock;
+use minikv_cluster::kv::{ChangeFilter, KeyChange, KvError};
+
+use super::lookup_count_tests::{World, put};
+use super::{put_bucket_versioning, put_object};
+use crate::outbound::client::SendError;
+use crate::outbound::delivery_queue::{DeliveryQueue, Receiver};
+use crate::outbound::dispatcher::{Dispatcher, Subscriptions};
+use crate::outbound::progress::DeliveryProgress;
+use crate::outbound::watermark::{TARGETS, Watermark};
+use crate::store::Versioning;
+use crate::tenancy::bucket::BucketRef;
+
+/// Wants the key with its name. The one named `stalled` never responds.
+#[derive(Default)]
+struct Target {
+    name: &'static str,
+    pages: AtomicUsize,
+    taken: AtomicUsize,
+}
+
+#[async_trait]
+impl Receiver for Target {
+    async fn refresh(&self) -> Result<bool, KvError> {
+        self.pages.fetch_add(1, Ordering::SeqCst);
+        Ok(false)
+    }
+
+    fn filter(&self) -> ChangeFilter {
+        ChangeFilter::default()
+    }
+
+    fn wants(&self, change: &KeyChange) -> bool {
+        change.key == self.name
+    }
+
+    async fn take(&self, _: &KeyChange) -> Result<(), SendError> {
+        if self.name == "stalled" {
+            std::future::pending::<()>().await;
+        }
+        self.taken.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    }
+}
+
+struct ByKey;
+
+#[async_trait]
+impl Subscriptions for ByKey {
+    async fn reload(&mut self, _: &mut BTreeSet<String>) -> Result<(), KvError> {
+        Ok(())
+    }
+
+    async fn arrange(&mut self, _: &str, _: &mut Dispatcher) -> Result<(), KvError> {
+        Ok(())
+    }
+
+    fn route(&self, change: &KeyChange, queues: &mut BTreeSet<String>) {
+        queues.insert(String::from_utf8_lossy(&change.key).into_owned());
+    }
+
+    fn clear(&mut self) {}
+}
+
+async fn until_counted(count: &AtomicUsize) {
+    let counted = async {
+        while count.load(Ordering::SeqCst) == 0 {
+            clock::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    clock::timeout(Duration::from_secs(60), counted)
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_queue_advances_without_reading_or_saving_and_others_keep_their_place() {
+    let world = World::start().await;
+    let kv = world.node.kv();
+    let start = kv.feed_now().await.unwrap();
+    let mut dispatcher = Dispatcher::new(&kv, TARGETS);
+    let targets = ["idle", "busy", "stalled", "suspended"].map(|name| {
+        let target = Arc::new(Target {
+            name,
+            ..Target::default()
+        });
+        let at = DeliveryProgress {
+            token: start.clone(),
+            ..DeliveryProgress::default()
+        };
+        let queue = DeliveryQueue::new(kv.clone(), name, target.clone(), Arc::default(), (at, 0));
+        dispatcher.start(name, queue);
+        target
+    });
+    for target in &targets {
+        until_counted(&target.pages).await;
+    }
+    dispatcher.stop("suspended").await.unwrap();
+    dispatcher.suspend("suspended").await.unwrap();
+    let all_idle = Watermark::new(start.clone(), ["suspended".to_owned()].iter());
+    while Watermark::read(&kv, TARGETS).await.unwrap() != all_idle {
+        dispatcher.save().await.unwrap();
+    }
+
+    for key in ["busy", "stalled", "suspended", "unwanted"] {
+        put_object(&world.ctx, &world.who, put("other", key, 3))
+            .await
+            .unwrap();
+    }
+    dispatcher.round(&mut ByKey).await.unwrap();
+    until_counted(&targets[1].taken).await;
+    dispatcher.save().await.unwrap();
+    assert_eq!(targets[0].pages.load(Ordering::SeqCst), 1);
+
+    let mut next_leader = Dispatcher::new(&kv, TARGETS);
+    let (idle, saves) = next_leader.resume("idle").await.unwrap();
+    assert_eq!((idle.token, saves), (kv.feed_now().await.unwrap(), 1));
+    for name in ["stalled", "suspended"] {
+        assert_eq!(next_leader.resume(name).await.unwrap().0.token, start);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_changed_bucket_is_reloaded() {
+    let world = World::start().await;
+    let (kv, bucket) = (world.node.kv(), BucketRef::named("other"));
+    let (before, _) = kv.directory_changes(None).unwrap();
+    put_bucket_versioning(&world.ctx, &world.who, &bucket, Versioning::Enabled)
+        .await
+        .unwrap();
+    let (_, changes) = kv.directory_changes(Some(before)).unwrap();
+    assert_eq!(Vec::from_iter(changes.unwrap().buckets()), ["other"]);
+}
