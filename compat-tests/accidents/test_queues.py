@@ -101,7 +101,7 @@ def subscriber(lab: Lab, node: Node, kind: str) -> Callable[[int], None]:
 def write_does_not_pay_for_other_subscribers(lab: Lab, kind: str = "links", most: int = 300) -> None:
     node = store(lab)
     add = subscriber(lab, node, kind)
-    # A median of short runs omits what happens every ten seconds for each bucket or watcher, even without writes.
+    # A median of short runs omits what happens every ten seconds for each bucket or watcher, however many writes there are.
     pause, times = (0.03, 11) if kind in ("rules", "watchers") else (0.25, 1)
 
     def write() -> None:
