@@ -134,7 +134,8 @@ where
                 Some(Ok(frame)) => frame,
                 other => return Poll::Ready(other),
             };
-            let limit = this.place.as_ref().and_then(AdmissionSlot::upload_limit);
+            let len = frame.data_ref().map_or(0, Bytes::len);
+            let limit = this.place.as_ref().and_then(|slot| slot.upload_limit(len));
             if let Some(frame) = this.pacer.hold(frame, limit) {
                 return Poll::Ready(Some(Ok(frame)));
             }

@@ -8,11 +8,14 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
+use minikv_base::ids::TenantId;
 use minikv_base::steps::{self, Recording};
 use minikv_http::metrics::Metrics;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_s3::ApiName;
-use minikv_s3::audited::{AuditedCaller, FinishedRequest};
+use minikv_s3::audited::{AuditedCaller, Auditor, FinishedRequest, RequestSummary};
 use minikv_s3::error::ErrorCode;
+use minikv_s3::long_copy::LateOutcome;
 use minikv_service::tenancy::audit::record::Traffic;
 use minikv_service::trace::{RequestRecord, Requests};
 
@@ -33,6 +36,7 @@ pub struct Measure {
     sent: u64,
     /// Set if the request goes into the audit trail or an access log.
     audited: Option<Box<FinishedRequest>>,
+    late: Option<Box<(LateOutcome, Arc<Auditor>, RequestSummary)>>,
 }
 
 impl Measure {
@@ -52,6 +56,7 @@ impl Measure {
             received: request.body().received(),
             sent: 0,
             audited: None,
+            late: None,
         }
     }
 
@@ -90,6 +95,23 @@ impl Measure {
         }
     }
 
+    /// For a response that began before its outcome was known. That is learned and audited at the end.
+    pub(crate) fn learn_later(
+        &mut self,
+        outcome: LateOutcome,
+        auditor: Arc<Auditor>,
+        asked: RequestSummary,
+    ) {
+        self.late = Some(Box::new((outcome, auditor, asked)));
+    }
+
+    /// The tenant of the bucket, if the caller is anonymous. Call it after `learn`.
+    pub(crate) fn public_owner(&self) -> Option<TenantId> {
+        let handled = self.handled.as_ref()?;
+        let is_anonymous = handled.who.as_ref()?.role == PrincipalRole::Nobody;
+        handled.tenant.filter(|_| is_anonymous)
+    }
+
     pub fn answered(mut self, audited: Option<Box<FinishedRequest>>) -> Measure {
         self.audited = audited;
         if let Some(handled) = &mut self.handled {
@@ -110,6 +132,12 @@ impl Measure {
 
 impl Drop for Measure {
     fn drop(&mut self) {
+        if let Some(late) = self.late.take() {
+            let (outcome, auditor, asked) = *late;
+            let mut response = outcome.into_response();
+            self.learn(&response);
+            self.audited = auditor.ended(asked, &mut response);
+        }
         let Some(mut handled) = self.handled.take() else {
             return;
         };

@@ -6,8 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use minikv_base::env::clock::{self, Sleep};
-use minikv_service::tenancy::rates::Bandwidth;
+use minikv_service::tenancy::bandwidth::Bandwidth;
 
 #[derive(Default)]
 pub(crate) struct Pacer(Option<Box<HeldData>>);
@@ -15,8 +14,8 @@ pub(crate) struct Pacer(Option<Box<HeldData>>);
 struct HeldData {
     data: Bytes,
     limit: Arc<Bandwidth>,
-    /// When the next piece is due. It has been counted already.
-    due: Option<Pin<Box<Sleep>>>,
+    /// The length of the next piece, once it is due.
+    due: Option<Pin<Box<dyn Future<Output = usize> + Send + Sync>>>,
 }
 
 impl Pacer {
@@ -26,6 +25,7 @@ impl Pacer {
         frame: Frame<Bytes>,
         limit: Option<&Arc<Bandwidth>>,
     ) -> Option<Frame<Bytes>> {
+        let limit = limit.filter(|limit| limit.is_limited());
         let (Some(limit), Some(data)) = (limit, frame.data_ref()) else {
             return Some(frame);
         };
@@ -42,14 +42,11 @@ impl Pacer {
         let Some(HeldData { data, limit, due }) = self.0.as_deref_mut() else {
             return Poll::Ready(None);
         };
-        let len = data.len().min(limit.piece_len());
-        if due.is_none() {
-            let delay = Some(limit.take(len)).filter(|delay| !delay.is_zero());
-            *due = delay.map(|delay| Box::pin(clock::sleep(delay)));
-        }
-        if let Some(sleep) = due {
-            ready!(sleep.as_mut().poll(cx));
-        }
+        let waiting = due.get_or_insert_with(|| {
+            let (limit, wanted) = (limit.clone(), data.len());
+            Box::pin(async move { limit.next_piece(wanted).await })
+        });
+        let len = ready!(waiting.as_mut().poll(cx));
         *due = None;
         let piece = data.split_to(len);
         self.0.take_if(|held| held.data.is_empty());

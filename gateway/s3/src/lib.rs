@@ -40,6 +40,7 @@ mod lifecycle;
 mod listen;
 mod listings;
 mod lock;
+pub mod long_copy;
 mod minio;
 pub mod minio_admin;
 mod notification;

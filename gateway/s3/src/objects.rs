@@ -211,6 +211,10 @@ pub async fn delete_objects(
             .collect::<Result<_, _>>()?,
         bypass_governance: lock::bypass(call)?,
     };
+    // A longer list is rejected.
+    if let keys @ ..=1_000 = request.targets.len() {
+        ctx.rates().take_batch(&call.caller, keys).await?;
+    }
     let outcomes = ops::delete_objects(ctx, &call.caller, request).await?;
     let mut document = Document::new("DeleteResult");
     let outcomes = outcomes.into_iter();

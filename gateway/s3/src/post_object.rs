@@ -29,7 +29,7 @@ use minikv_model::object::checksum::{Algorithm, Claims};
 use minikv_model::object::dates;
 use minikv_model::object::requester::WriteMethod;
 use minikv_model::object::tags::Tagged;
-use minikv_service::ops::OpContext;
+use minikv_service::ops::{OpContext, public_owner};
 use minikv_service::store::payload::Payload;
 use minikv_service::tenancy::rates::RequestCost;
 
@@ -117,7 +117,10 @@ pub async fn admit(
         cors::check_form(ctx, cors_rules, &parts.headers, &bucket).await?;
         Principal::nobody().clone()
     };
-    ctx.rates().admit(&parts, &who, RequestCost::OneKey).await?;
+    let owner = public_owner(ctx, &who, || Some(bucket.clone())).await;
+    ctx.rates()
+        .admit(&parts, &who, owner, RequestCost::OneKey)
+        .await?;
     for (name, value) in &said.fields {
         minio::check_header(name, value.as_bytes())?;
     }

@@ -12,6 +12,7 @@ use minikv_model::auth::canonical;
 use minikv_model::object::name::{KV_BUCKET, check_bucket_name};
 use minikv_model::object::origin::Address;
 use minikv_service::ops::{OpContext, OpError, drain_body};
+use minikv_service::tenancy::request_memory;
 use s3s::config::{S3Config, StaticConfigProvider};
 use s3s::service::S3ServiceBuilder;
 use s3s::validation::{AwsNameValidation, NameValidation};
@@ -28,6 +29,7 @@ use super::front::{self, Admitted};
 use super::host::Hosts;
 use super::import;
 use super::listen;
+use super::long_copy::{self, LateOutcome};
 use super::minio;
 use super::minio_admin;
 use super::post_object;
@@ -178,6 +180,7 @@ impl S3Service {
             } else {
                 let v2 = self.inner.signature_v2;
                 match front::admit(parts, &leftover, ctx, hosts, v2, now).await {
+                    Ok(admitted) if admitted.is_copy() => self.copy(admitted, asked.clone()).await,
                     Ok(admitted) => self.dispatch(admitted, &asked).await,
                     Err(error) => (asked.refuse(hosts, error), "Unknown"),
                 }
@@ -227,6 +230,44 @@ impl S3Service {
             }
             Err(error) => asked.refuse(hosts, error),
         }
+    }
+
+    fn copy(
+        &self,
+        admitted: Admitted,
+        asked: ErrorContext,
+    ) -> BoxFuture<'_, (Response<ReplyBody>, &'static str)> {
+        let (service, call, id) = (self.clone(), admitted.call.clone(), asked.id);
+        let (uri, slot) = (
+            admitted.request.uri().clone(),
+            request_memory::current_slot(),
+        );
+        let copy = Box::pin(async move {
+            let copying = service.dispatch(admitted, &asked);
+            let (mut response, operation) = match &slot {
+                Some(slot) => request_memory::charged_to(slot, copying).await,
+                None => copying.await,
+            };
+            response.extensions_mut().insert(ApiName(operation));
+            response
+        });
+        Box::pin(async move {
+            let (rates, caller) = (self.inner.ctx.rates(), &call.caller);
+            let is_throttled = || {
+                let owner = caller.buckets().tenant();
+                matches!(call.operation(), "CopyObject" | "UploadPartCopy")
+                    && owner
+                        .is_some_and(|owner| rates.bandwidth(caller, owner).upload.is_saturated())
+            };
+            let mut response = long_copy::respond(copy, id, is_throttled).await;
+            if let Some(outcome) = response.extensions_mut().get_mut::<LateOutcome>() {
+                outcome.describe(
+                    ApiName(call.operation()),
+                    AuditedCaller::new(caller, uri, Vec::new()),
+                );
+            }
+            (response, call.operation())
+        })
     }
 
     async fn dispatch(
@@ -303,6 +344,7 @@ impl S3Service {
 }
 
 /// The request details that an error response needs.
+#[derive(Clone)]
 struct ErrorContext {
     id: RequestId,
     method: Method,

@@ -112,9 +112,12 @@ impl WebsiteService {
         if !matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS) {
             return Err(WireError::method_not_allowed().header(ALLOW, "GET, HEAD, OPTIONS"));
         }
+        let host = text(request.headers.get(HOST));
+        let owner =
+            ops::public_owner(&self.ctx, Principal::nobody(), || self.bucket_of(host)).await;
         let rates = self.ctx.rates();
         rates
-            .admit(request, Principal::nobody(), RequestCost::OneKey)
+            .admit(request, Principal::nobody(), owner, RequestCost::OneKey)
             .await?;
         let no_website = || {
             WireError::new(
@@ -123,7 +126,6 @@ impl WebsiteService {
                 "No website has this host name",
             )
         };
-        let host = text(request.headers.get(HOST));
         let bucket = self.bucket_of(host).ok_or_else(no_website)?;
         let website = ops::published_website(&self.ctx, &bucket)
             .await?

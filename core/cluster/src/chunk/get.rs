@@ -34,6 +34,9 @@ const READ_AHEAD: usize = 2;
 /// The same for a run in a pack, while the shared budget lasts.
 const MAX_READ_AHEAD: usize = 32;
 
+/// Tells whether a bandwidth limit makes a transfer slow at the moment.
+pub type ThrottleCheck = Arc<dyn Fn() -> bool + Send + Sync>;
+
 /// A contiguous part of an object's data, and the range to read from it.
 #[derive(Clone, Debug)]
 pub enum Extent {
@@ -312,6 +315,17 @@ pub fn content(
     extents: Vec<Extent>,
     source: ReadSource,
 ) -> impl Stream<Item = Result<Bytes, ReadItemError>> + Send {
+    throttled_content(drives, group, extents, source, None)
+}
+
+/// Like `content`. A throttled stream does not use the shared budget for reading ahead.
+pub(crate) fn throttled_content(
+    drives: Arc<Drives>,
+    group: Arc<Group>,
+    extents: Vec<Extent>,
+    source: ReadSource,
+    is_throttled: Option<ThrottleCheck>,
+) -> impl Stream<Item = Result<Bytes, ReadItemError>> + Send {
     let pins = Pins::on(group.clone(), &extents);
     let (own, shared) = (
         Arc::new(Semaphore::new(READ_AHEAD)),
@@ -323,7 +337,9 @@ pub fn content(
         .map_ok(|steps| stream::iter(steps.map(Ok::<Step, ReadItemError>)))
         .try_flatten()
         .then(move |step| {
-            let shared = matches!(step, Ok(Step::Packed(..))).then(|| shared.clone());
+            let may_share = matches!(step, Ok(Step::Packed(..)))
+                && !is_throttled.as_ref().is_some_and(|check| check());
+            let shared = may_share.then(|| shared.clone());
             read_permit(own.clone(), shared).map(|permit| (step, permit))
         });
     let reads = steps.map(move |(step, permit)| {

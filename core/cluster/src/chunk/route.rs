@@ -179,8 +179,32 @@ impl RoutedStager {
 
     async fn leave_drives(&mut self, error: DriveError) -> Result<(), KvError> {
         tracing::warn!(%error, "an upload continues in the data directory instead of on the drives");
-        self.drives.count_fallback();
+        self.continue_in_log().await
+    }
+
+    /// Whether the body, if it is throttled, holds stripe memory that other uploads need.
+    pub(crate) fn holds_scarce_memory(&self) -> bool {
+        match self.route {
+            BodyRoute::Undecided { .. } => !self.drives.has_spare_stripe_memory(),
+            BodyRoute::Drives(_) => self.drives.lacks_stripe_memory(),
+            BodyRoute::Log | BodyRoute::Appended(_) => false,
+        }
+    }
+
+    pub(crate) async fn continue_in_log(&mut self) -> Result<(), KvError> {
+        if matches!(self.route, BodyRoute::Drives(_)) {
+            self.drives.count_fallback();
+        }
         match std::mem::replace(&mut self.route, BodyRoute::Log) {
+            BodyRoute::Undecided {
+                buffered,
+                threshold,
+                ..
+            } => {
+                self.missed_threshold = Some(threshold);
+                self.copy_to_log(stream::iter(buffered.into_iter().map(Ok)))
+                    .await
+            }
             BodyRoute::Drives(appender) => self.copy_to_log(appender.stop().await).await,
             _ => Ok(()),
         }

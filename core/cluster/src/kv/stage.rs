@@ -175,7 +175,9 @@ impl Kv {
             (Some(threshold), None) => direct = Some(DirectPlan::Undecided { threshold }),
             (Some(threshold), Some(declared)) if declared > threshold => {
                 let (log, began) = (&self.inner.store.log, clock::now());
-                while let Some(memory) = drives.admit_run(declared).await {
+                while (!self.is_throttled() || drives.has_spare_stripe_memory())
+                    && let Some(memory) = drives.admit_run(declared).await
+                {
                     if let Some((stage, pack)) = self.lease(plan, request, declared).await? {
                         let leased = DirectPlan::Leased {
                             memory,
@@ -293,6 +295,19 @@ impl StageWriter {
     /// from being abandoned.
     pub fn touch(&self) {
         self.stager.stager().touch();
+    }
+
+    /// If the body is throttled and other uploads need its stripe buffer, returns the work of moving it
+    /// to the log.
+    #[doc(hidden)]
+    pub fn yield_buffer(&mut self) -> Option<BoxFuture<'_, Result<(), KvError>>> {
+        if !self.stager.holds_scarce_memory() || !self.kv.is_throttled() {
+            return None;
+        }
+        Some(Box::pin(async move {
+            let moved = self.stager.continue_in_log().await;
+            moved.map_err(|error| self.kv.router().drives.space.explain(error))
+        }))
     }
 
     /// Bytes accepted so far.

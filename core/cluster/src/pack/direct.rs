@@ -124,6 +124,14 @@ impl Drives {
             .await
     }
 
+    pub(crate) fn has_spare_stripe_memory(&self) -> bool {
+        self.direct.memory.is_mostly_free()
+    }
+
+    pub(crate) fn lacks_stripe_memory(&self) -> bool {
+        self.direct.memory.is_exhausted()
+    }
+
     /// The memory for a piece of a body that may turn out to be small, if it is free now.
     pub(crate) fn admit_piece(&self, len: usize) -> Option<MemoryShare> {
         self.direct.memory.try_for_receiving(len as u64)

@@ -123,6 +123,16 @@ impl StripeMemory {
         self.receiving.try_take(bytes)
     }
 
+    /// Whether a throttled run, which holds its buffer for long, may begin.
+    pub(super) fn is_mostly_free(&self) -> bool {
+        self.receiving.free_kib.available_permits() as u64 > self.receiving.total_kib / 4 * 3
+    }
+
+    /// True while a run waits, because the first one in line takes all that is free.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.receiving.free_kib.available_permits() == 0
+    }
+
     pub(super) async fn for_writing(&self, bytes: u64) -> MemoryShare {
         if let Some(memory) = self.writing.try_take(bytes) {
             return memory;

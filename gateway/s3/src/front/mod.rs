@@ -27,10 +27,11 @@ use minikv_model::auth::caller::{Caller, ClientAddress, RequestFacts, SignatureI
 use minikv_model::auth::canonical;
 use minikv_model::auth::claim::{self, ClaimError, Version};
 use minikv_model::auth::signature_v2::{self, V2RequestTarget};
-use minikv_service::ops::OpContext;
+use minikv_service::ops::{OpContext, public_owner};
 use minikv_service::store::payload::Payload;
 use minikv_service::tenancy::rates::RequestCost;
 
+use super::audited::{named, text};
 use super::bucket_encryption;
 use super::call::S3Call;
 use super::error::WireError;
@@ -45,6 +46,14 @@ pub struct Admitted {
     pub call: Arc<S3Call>,
     /// The request to pass to s3s.
     pub request: s3s::HttpRequest,
+}
+
+impl Admitted {
+    pub(super) fn is_copy(&self) -> bool {
+        // A plain request has only its host here, and needs no lookup.
+        let headers = self.request.headers();
+        headers.len() > 1 && headers.contains_key("x-amz-copy-source")
+    }
 }
 
 /// `v2`: whether Signature Version 2 is allowed. `now`: seconds since 1970.
@@ -72,8 +81,10 @@ pub async fn admit(
         }
         false => anonymous::admit(&parts.headers)?,
     };
+    let bucket = || Some(named(hosts, text(parts.headers.get(HOST)), parts.uri.path()).0);
+    let owner = public_owner(ctx, &proof.principal, bucket).await;
     ctx.rates()
-        .admit(&parts, &proof.principal, cost(&parts, hosts))
+        .admit(&parts, &proof.principal, owner, cost(&parts, hosts))
         .await?;
 
     let address = parts.extensions.get::<ClientAddress>();

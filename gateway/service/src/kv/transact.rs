@@ -111,6 +111,11 @@ pub async fn transact(
             refused,
         });
     }
+    let counted = ctx.rates().take_batch(caller, checks.len() + writes.len());
+    counted.await.map_err(|error| KvTransactionError {
+        item: None,
+        refused: KvCallError::rate_limited(error),
+    })?;
     let caller = &caller.saying(CallParams::default());
     let request = || Transact {
         checks: checks.iter().map(key_check).collect(),
@@ -181,6 +186,10 @@ pub async fn batch(
         let what = format!("a batch can have at most {MAX_BATCH} writes");
         return Err(KvCallError::new(KvErrorKind::TooLarge, what).fix("send several batches"));
     }
+    ctx.rates()
+        .take_batch(caller, writes.len())
+        .await
+        .map_err(KvCallError::rate_limited)?;
     // The writes of one key keep their order.
     let mut order: Vec<usize> = (0..writes.len()).collect();
     order.sort_by_key(|number| &writes[*number].name);

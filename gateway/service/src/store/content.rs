@@ -118,6 +118,23 @@ impl ContentBytes {
         }
     }
 
+    /// Like `into_payload`, through a filter that keeps the bytes as they are.
+    pub(crate) fn into_payload_through(
+        self,
+        filter: impl FnOnce(ContentStream) -> ContentStream,
+    ) -> Payload {
+        if self.is_empty() {
+            return self.into_payload();
+        }
+        let len = self.len();
+        let source = Reread {
+            first: None,
+            rest: filter(self.into_stream()),
+            left: len,
+        };
+        Payload::new(source, Some(len), Claims::default())
+    }
+
     /// Converts content that was read into a payload to write, for a copy.
     pub fn into_payload(self) -> Payload {
         match self {

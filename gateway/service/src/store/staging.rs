@@ -115,6 +115,9 @@ impl Staging {
         // A slow client may take a long time to send a frame. Without this, the stage would time
         // out.
         self.stage.touch();
+        if let Some(moving) = self.stage.yield_buffer() {
+            moving.await?;
+        }
         let frame = self.stage.frame_len();
         while !piece.is_empty() {
             if self.gathered.is_empty() && piece.len() >= frame {
