@@ -4,6 +4,7 @@
 //! Elsewhere: handling them (`minikv_http::kv`, `grpc`).
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -95,7 +96,11 @@ impl KvPort {
         request.extensions_mut().insert(place.clone());
         let asked = RequestSummary::of(&request, secured);
         let uri = request.uri().clone();
-        let mut response = request_memory::charged_to(&place, route(request.map(Body::new))).await;
+        let mut response = {
+            // Pinned here, so that the large future is not copied.
+            let routed = pin!(route(request.map(Body::new)));
+            request_memory::charged_to(&place, routed).await
+        };
         if place.was_rejected() {
             self.metrics.slow_down();
         }
