@@ -30,7 +30,7 @@ const NOTES: [(&str, &str); 2] = [
     (
         "Drives",
         "Each node reports its own drives; a store without drives has none of these metrics. A scrape does no I/O on drives, so an idle drive\n\
-         that fails is noticed at its next use, at the daily check, or when you run `minikv drive ls`.",
+         that fails is noticed at its [next use](drives.md#what-wakes-a-disk).",
     ),
     (
         "Erasure coding",
