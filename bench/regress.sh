@@ -9,7 +9,7 @@
 # or, with --users, if authorization and quotas take more than 10 percent.
 # So that the counts do not depend on the host, the server has one core, one connection and its data in memory, and valgrind presents its own CPU.
 # If they still differ from the recorded ones by more than the limit, or the toolchain differs, --recorded builds the commit that recorded
-# them and compares with that.
+# them and compares with that, unless its sources are the same.
 # Requires valgrind and curl. Instruction counts are not timings: callgrind lacks AVX-512 and SHA-NI, and counts each iteration of `rep movsb`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -193,6 +193,10 @@ if [ "$1" = --recorded ]; then
   # The first commit of a shallow clone appears to have added every file.
   git rev-parse --quiet --verify "$base^" >/dev/null ||
     { echo "error: cannot find the commit that recorded $recorded; run git fetch --unshallow" >&2; exit 1; }
+  if git diff --quiet "$base" -- '*.rs' '*Cargo.*' .cargo; then
+    echo "the sources have not changed since $base recorded the counts, so the difference comes from this machine"
+    exit
+  fi
   echo "the counts or the toolchain differ from $recorded; comparing with a build of $base"
   before=$work/before
   build "$base" "$before"
