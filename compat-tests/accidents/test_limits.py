@@ -28,7 +28,7 @@ def confined_store(lab: Lab, mib: int, drives: int = 0, nodes: int = 1) -> Node:
     return node
 
 
-def survives(lab: Lab, load: Callable[[], object]) -> None:
+def survives(lab: Lab, load: Callable[[], object], share: float = 1) -> None:
     """Also checks the sum of process memory and socket buffers, which cgroups of version 1 do not limit."""
     with ThreadPoolExecutor(1) as pool:
         running, peak = pool.submit(load), 0
@@ -38,7 +38,7 @@ def survives(lab: Lab, load: Callable[[], object]) -> None:
     print(f"  at most {peak} of {lab.memory_mib} MiB")
     assert all(node.is_running() for node in lab.nodes), "a server was killed"
     running.result()
-    assert peak < lab.memory_mib
+    assert peak < share * lab.memory_mib
     lab.nodes[0].require("PUT", "/data/afterward", bytes(2 * MIB))
 
 
@@ -176,7 +176,8 @@ def follower_catches_up_in_little_memory(lab: Lab) -> None:
         last.wait_until_ready()
         assert_has_keys(last, 200_000)
 
-    survives(lab, catch_up)
+    # Requests need the other half.
+    survives(lab, catch_up, share=0.5)
 
 
 @case()
