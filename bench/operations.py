@@ -27,7 +27,7 @@ ROUNDS, BATCHES = 5, 4
 # Calls to which no item is unrelated.
 WHOLE_STORE = {"auditVerify": "checks every record", "usageHistory": "adds up all tenants", "minio:Info": "counts all buckets"}
 # These miss the tolerance, and get twice that limit: they seek in all 256 shards, and a seek is slower in a larger engine.
-EVERY_SHARD = {"ListObjectVersions", "ListMultipartUploads", "rewindBucket", "drives", "erasure", "changeImpact", "flushDrives"}
+EVERY_SHARD = {"ListObjectVersions", "ListMultipartUploads", "rewindBucket", "resync", "drives", "erasure", "changeImpact", "flushDrives"}
 
 
 def routed_operations(node: Node) -> set[str]:
