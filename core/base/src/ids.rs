@@ -74,10 +74,19 @@ impl VShard {
 
     /// The vshard of a key: `xxh3_64(bucket id (u64 LE) ‖ key) mod 256`, seed 0. Part of the format.
     pub fn of(bucket: BucketId, key: &[u8]) -> VShard {
-        let mut hasher = xxhash_rust::xxh3::Xxh3::new();
-        hasher.update(&bucket.0.to_le_bytes());
-        hasher.update(key);
-        VShard((hasher.digest() % Self::COUNT as u64) as u8)
+        // Setting up the streaming hasher costs more than hashing a short key.
+        let mut buffer = [0; 128];
+        let hash = if let Some(input) = buffer.get_mut(..8 + key.len()) {
+            input[..8].copy_from_slice(&bucket.0.to_le_bytes());
+            input[8..].copy_from_slice(key);
+            xxhash_rust::xxh3::xxh3_64(input)
+        } else {
+            let mut hasher = xxhash_rust::xxh3::Xxh3::new();
+            hasher.update(&bucket.0.to_le_bytes());
+            hasher.update(key);
+            hasher.digest()
+        };
+        VShard((hash % Self::COUNT as u64) as u8)
     }
 }
 
@@ -306,6 +315,18 @@ mod tests {
     use super::*;
 
     /// The next version must find the keys that this one has written.
+    #[test]
+    fn short_and_long_keys_are_hashed_alike() {
+        let mut stored = xxhash_rust::xxh3::Xxh3::new();
+        stored.update(&7u64.to_le_bytes());
+        let mut key = Vec::new();
+        for byte in 0..=255 {
+            assert_eq!(VShard::of(BucketId(7), &key), VShard(stored.digest() as u8));
+            key.push(byte);
+            stored.update(&[byte]);
+        }
+    }
+
     #[test]
     fn vshard_of_a_key_never_changes() {
         let bytes = [&1u64.to_le_bytes()[..], b"hello"].concat();

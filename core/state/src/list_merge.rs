@@ -110,26 +110,7 @@ impl Merge {
     pub fn step(&mut self) -> MergeStep {
         loop {
             self.drop_listed_prefix();
-            let fronts = self.groups.iter().enumerate();
-            let smallest = fronts
-                .filter_map(|(at, group)| Some((place_of(group.items.front()?), at)))
-                .min();
-            let waiting = |group: &GroupPages| group.items.is_empty() && group.resume.is_some();
-            let asks: Vec<(usize, ListPoint)> = self
-                .groups
-                .iter()
-                .enumerate()
-                .filter(|(_, group)| waiting(group))
-                .filter_map(|(at, group)| Some((at, group.resume.clone()?)))
-                // Do not query a group whose next page begins after the next item, because it has
-                // nothing that sorts before that item.
-                .filter(|(_, resume)| {
-                    smallest
-                        .as_ref()
-                        .is_none_or(|(key, _)| *resume.after < **key)
-                })
-                .collect();
-            let smallest = smallest.map(|(_, at)| at);
+            let (smallest, asks) = self.next_sources();
             let is_full = self.items.len() == self.max || self.left.bytes == 0;
             if is_full && smallest.is_some() {
                 return MergeStep::Page(self.page(true));
@@ -160,10 +141,26 @@ impl Merge {
         }
     }
 
+    /// The group with the smallest item, and the groups whose next page may have a smaller one.
+    fn next_sources(&self) -> (Option<usize>, Vec<(usize, ListPoint)>) {
+        let (mut smallest, mut asks) = (None, Vec::new());
+        for (at, group) in self.groups.iter().enumerate() {
+            match (group.items.front().map(place_of), &group.resume) {
+                (Some(key), _) if smallest.is_none_or(|(least, _)| key < least) => {
+                    smallest = Some((key, at));
+                }
+                (None, Some(resume)) => asks.push((at, resume.clone())),
+                _ => {}
+            }
+        }
+        asks.retain(|(_, resume)| smallest.is_none_or(|(key, _)| *resume.after < *key));
+        (smallest.map(|(_, at)| at), asks)
+    }
+
     /// Drops duplicates of the prefix that was listed last, because several groups may roll up the
     /// same prefix.
     fn drop_listed_prefix(&mut self) {
-        let Some(last) = self.items.last() else {
+        let Some(last @ ListItem::Prefix(_)) = self.items.last() else {
             return;
         };
         for group in &mut self.groups {

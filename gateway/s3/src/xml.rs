@@ -37,6 +37,14 @@ impl Document {
         element(&mut self.text, name, value.as_ref());
     }
 
+    /// Like `element`, for a constant that needs no escaping.
+    #[inline(always)]
+    pub fn constant(&mut self, name: &str, value: &'static str) {
+        open(&mut self.text, name);
+        self.text.push_str(value);
+        close(&mut self.text, name);
+    }
+
     /// An element with text, omitted if the value is `None`.
     pub fn maybe(&mut self, name: &str, value: Option<impl AsRef<str>>) {
         if let Some(value) = value {
@@ -127,12 +135,15 @@ impl Document {
     }
 }
 
+// With a constant name, the copies become a few stores.
+#[inline(always)]
 fn open(xml: &mut String, name: &str) {
     xml.push('<');
     xml.push_str(name);
     xml.push('>');
 }
 
+#[inline(always)]
 fn close(xml: &mut String, name: &str) {
     xml.push_str("</");
     xml.push_str(name);

@@ -83,6 +83,9 @@ impl Key {
     /// Appends an object key without its terminator, so that the result is a prefix of all keys
     /// that start with it.
     fn open_key(mut self, key: &[u8]) -> Key {
+        if !key.contains(&0) {
+            return self.raw(key);
+        }
         for &byte in key {
             self.0.push(byte);
             if byte == 0 {

@@ -16,7 +16,8 @@ const SHARE: u8 = 0x07;
 
 /// The newest version of a key.
 pub fn current(vshard: VShard, bucket: BucketId, key: &[u8]) -> Bytes {
-    Key::of(vshard, CURRENT, key.len() + 12)
+    // With spare capacity, `Bytes` would need a second allocation.
+    Key::of(vshard, CURRENT, key.len() + 10)
         .u64(bucket.0)
         .key(key)
         .done()
