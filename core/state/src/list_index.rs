@@ -8,8 +8,8 @@ use minikv_base::ids::{BucketId, VShard};
 use minikv_base::types::ListRequest;
 use minikv_proto::listing::{Line, Page};
 use minikv_proto::row;
-use minikv_storage::engine::View;
 use minikv_storage::engine::skip_scan::SkipScan;
+use minikv_storage::engine::{EngineError, View};
 
 use super::key_index::KeyState;
 use super::keys::{self, KeyRange};
@@ -20,6 +20,9 @@ use super::list::{
 use super::read::Decisions;
 use super::write_set::{damaged, decode};
 
+/// A page with more lines is probably full, so it is allocated at once.
+const LINES_OF_SMALL_PAGE: usize = 4;
+
 pub(super) struct IndexListing<'a> {
     pub view: &'a dyn View,
     pub bucket: BucketId,
@@ -28,6 +31,21 @@ pub(super) struct IndexListing<'a> {
 }
 
 impl IndexListing<'_> {
+    /// Whether this takes fewer seeks than a merge of `shards` shards. Older versions take a seek
+    /// per key here, and a seek per shard there.
+    pub fn is_cheaper_than_merge(&self, shards: usize) -> Result<bool, EngineError> {
+        let request = self.request;
+        if !request.versions || !request.delimiter.is_empty() || page_size(request.max) <= shards {
+            return Ok(true);
+        }
+        let (KeyRange { from, to }, _) = self.range(&RollUp::new(request));
+        if from >= to {
+            return Ok(true);
+        }
+        let mut rows = self.view.scan(&from, &to).take(shards + 1);
+        Ok(rows.try_fold(0, |keys, row| row.map(|_| keys + 1))? <= shards)
+    }
+
     pub fn page(&self) -> Result<Page, Stopped> {
         let (roll_up, max) = (RollUp::new(self.request), page_size(self.request.max));
         let (KeyRange { from, to }, mut below_seq) = self.range(&roll_up);
@@ -44,6 +62,9 @@ impl IndexListing<'_> {
             let below_seq = below_seq.take().filter(|_| key == self.request.after);
             rows_read += 1;
             let lines_before = page.lines.len();
+            if lines_before == LINES_OF_SMALL_PAGE {
+                page.lines.reserve((max + 1).saturating_sub(lines_before));
+            }
             match roll_up.of(&key) {
                 _ if state == KeyState::DeleteMarker && !self.request.versions => {}
                 Some(prefix) => {

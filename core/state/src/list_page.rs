@@ -29,27 +29,24 @@ pub struct GroupListing {
 
 impl GroupListing {
     pub fn read(&self, view: &dyn View) -> Result<Page, EngineError> {
-        let (bucket, request, decisions) = (self.bucket, &self.request, &self.decisions);
-        // With the index, older versions take a seek per key. That pays off only if keys are skipped.
-        let reads_every_version = request.versions && request.delimiter.is_empty();
-        if reads_every_version || !key_index::is_complete(view)? {
-            let owned = read::vshards(view)?;
-            if owned.iter().map(|owned| &owned.vshard).eq(&self.vshards) {
-                return self.read_shards(view);
-            }
-            return Ok(Page {
-                other_shards: true,
-                ..Page::default()
-            });
-        }
-        // The index covers all shards that the group was formed with, and shards never move.
-        let listing = IndexListing {
+        let indexed = IndexListing {
             view,
-            bucket,
-            request,
-            decisions,
+            bucket: self.bucket,
+            request: &self.request,
+            decisions: &self.decisions,
         };
-        unless_stopped(listing.page())
+        // The index covers all shards that the group was formed with, and shards never move.
+        if key_index::is_complete(view)? && indexed.is_cheaper_than_merge(self.vshards.len())? {
+            return unless_stopped(indexed.page());
+        }
+        let owned = read::vshards(view)?;
+        if owned.iter().map(|owned| &owned.vshard).eq(&self.vshards) {
+            return self.read_shards(view);
+        }
+        Ok(Page {
+            other_shards: true,
+            ..Page::default()
+        })
     }
 
     /// Like `read`, without the index and without comparing the shards.

@@ -8,6 +8,7 @@ use minikv_storage::engine::{EngineError, RowIter, View};
 
 use super::keys::{self, KeyRange};
 use super::list::{ListLine, ListSource, ListStep, RollUp, Stopped, merge, page_size};
+use super::read::bucket_usage;
 use super::write_set::{damaged, decode};
 
 pub fn page(
@@ -16,6 +17,13 @@ pub fn page(
     bucket: BucketId,
     request: &UploadsRequest,
 ) -> Result<UploadsPage, EngineError> {
+    // Most groups have none, and one lookup saves a seek in each shard.
+    if bucket_usage(view, bucket)?.uploads == 0 {
+        return Ok(UploadsPage {
+            items: Vec::new(),
+            truncated: false,
+        });
+    }
     let roll_up = RollUp {
         prefix: &request.prefix,
         delimiter: &request.delimiter,

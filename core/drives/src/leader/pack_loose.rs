@@ -21,7 +21,6 @@ use minikv_state::read;
 use minikv_storage::drive::{CELL_BUFFERS, PackTrailer, READ_BUFFERS, SMALL_CELL_BUFFERS};
 use minikv_storage::engine::{EngineError, View, unreadable};
 
-use super::backfill::unfinished_shards;
 use super::write::PackSource;
 use super::{FRESH, Packer};
 use crate::plan::space::PackRequest;
@@ -234,13 +233,15 @@ impl Packer {
 }
 
 fn flush_progress(view: &dyn View, mark: StageId) -> Result<GroupFlush, EngineError> {
-    let mut remaining_bytes = 0;
-    for (vshard, packing) in loose_shards(view)? {
-        if has_loose_until(view, vshard, mark)? {
+    let (mut remaining_bytes, mut is_backfilled) = (0, true);
+    for owned in read::vshards(view)? {
+        let packing = read::packing(view, owned.vshard)?.unwrap_or_default();
+        is_backfilled &= packing.backfilled;
+        if packing.loose_runs > 0 && has_loose_until(view, owned.vshard, mark)? {
             remaining_bytes += packing.loose_bytes;
         }
     }
-    let mut done = remaining_bytes == 0 && unfinished_shards(view)?.is_empty();
+    let mut done = remaining_bytes == 0 && is_backfilled;
     let mut superseded = read::superseded(view, 0);
     while done && let Some(old) = superseded.next().transpose()? {
         done = old.pack.is_some() || old.run.stage > mark;

@@ -86,8 +86,11 @@ pub fn survey(
     let (target, mut uses) = (scheme::target(topology), BTreeMap::new());
     let kept = scheme::tolerated(topology);
     for owned in read::vshards(view)? {
-        survey.loose_bytes +=
-            read::packing(view, owned.vshard)?.map_or(0, |packing| packing.loose_bytes);
+        let (packing, may_have_packs) = read::packing_summary(view, owned.vshard)?;
+        survey.loose_bytes += packing.map_or(0, |packing| packing.loose_bytes);
+        if !may_have_packs {
+            continue;
+        }
         let appendable = read::appendable_packs(view, owned.vshard)?.into_iter();
         let leased = appendable.filter_map(|one| one.lease.map(|_| one.pack.id));
         let leased: BTreeSet<_> = leased.collect();

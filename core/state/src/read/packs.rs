@@ -8,11 +8,12 @@ use minikv_base::types::content::{ChunkRun, Malformed};
 use minikv_proto::packs::Placer;
 use minikv_proto::row;
 use minikv_storage::drive::{AppendedRun, FragmentName, FragmentRange, PackLayout};
+use minikv_storage::engine::skip_scan::SkipScan;
 use minikv_storage::engine::{EngineError, View};
 
 use super::{committed_blocks, row, rows, sound};
 use crate::keys;
-use crate::write_set::damaged;
+use crate::write_set::{damaged, decode};
 
 /// The drive settings. Their revision is 0 if the cluster has never had a drive.
 pub fn drive_settings(view: &dyn View) -> Result<row::DriveSettings, EngineError> {
@@ -27,6 +28,25 @@ pub fn drives(view: &dyn View) -> Result<Vec<row::Drive>, EngineError> {
 /// `None` if the shard has not started packing.
 pub fn packing(view: &dyn View, vshard: VShard) -> Result<Option<row::Packing>, EngineError> {
     row(view, &keys::packing(vshard))
+}
+
+/// Like `packing`, and whether the shard may have packs. In a shard without any, this reads one block.
+pub fn packing_summary(
+    view: &dyn View,
+    vshard: VShard,
+) -> Result<(Option<row::Packing>, bool), EngineError> {
+    let (key, packs) = (keys::packing(vshard), keys::packs(vshard));
+    let mut found = SkipScan::new(view, &key, &packs.to);
+    match found.next().transpose()? {
+        Some((first, row)) if first == key => {
+            found.skip_to(&packs.from);
+            Ok((
+                Some(decode(&key, row)?),
+                found.next().transpose()?.is_some(),
+            ))
+        }
+        other => Ok((None, other.is_some())),
+    }
 }
 
 /// The runs that wait to be packed, oldest first.

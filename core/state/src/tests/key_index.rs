@@ -20,10 +20,10 @@ use crate::command::build_key_index;
 use crate::entry::Body;
 use crate::intent::TxnState;
 use crate::key_index::is_complete;
-use crate::keys;
 use crate::list_page::{GroupListing, shorten};
 use crate::read::{Decisions, Lookup};
 use crate::transact::MAX_INLINE_PUTS;
+use crate::{keys, list_uploads};
 
 fn indexed_world() -> World {
     let mut w = World::new();
@@ -156,9 +156,6 @@ fn index_lists_what_the_shards_list() {
         )]
         .into();
         let expected = known(&all, all.read_shards(&w.rows).unwrap()).items;
-        if all.request.versions && all.request.delimiter.is_empty() {
-            continue;
-        }
         all.request.max = *dice.pick(&[1, 2, 7, 1000]);
         let found = all_items(&w, all.clone(), *dice.pick(&[0, 200, usize::MAX]));
         assert_eq!(
@@ -199,6 +196,34 @@ fn folder_costs_one_seek() {
         let view = Counted(&w.rows, AtomicUsize::new(0));
         let page = listing(b, request).read(&view).unwrap();
         assert_eq!((page.lines.len(), view.1.into_inner()), (lines, reads));
+    }
+}
+
+#[test]
+fn versions_are_sought_by_key_or_by_shard_whichever_are_fewer() {
+    let mut w = indexed_world();
+    let b = w.bucket(1, Versioning::Enabled);
+    (0..400).for_each(|n| _ = w.put(b, &format!("{n:03}"), "x"));
+    for (prefix, max, lines, reads) in [("01", 1000, 10, 23), ("", 5, 5, 12), ("", 1000, 400, 515)]
+    {
+        let mut versions = listing(b, request(prefix, "", max));
+        versions.request.versions = true;
+        let view = Counted(&w.rows, AtomicUsize::new(0));
+        let page = versions.read(&view).unwrap();
+        assert_eq!((page.lines.len(), view.1.into_inner()), (lines, reads));
+    }
+}
+
+#[test]
+fn group_without_uploads_of_a_bucket_seeks_in_no_shard() {
+    let mut w = World::new();
+    let (b, other) = (w.bucket(1, Versioning::Off), w.bucket(2, Versioning::Off));
+    w.create_upload(other, "k");
+    let shards: Vec<VShard> = (0..=255).map(VShard).collect();
+    for (bucket, uploads, reads) in [(b, 0, 1), (other, 1, 257)] {
+        let view = Counted(&w.rows, AtomicUsize::new(0));
+        let page = list_uploads::page(&view, &shards, bucket, &Default::default()).unwrap();
+        assert_eq!((page.items.len(), view.1.into_inner()), (uploads, reads));
     }
 }
 
