@@ -91,13 +91,13 @@ step_build_fe3897d() { build_commit fe3897d; }
 
 step upgrade-with-drives full 30 build-fe3897d
 step_upgrade_with_drives() {
-  with_clients python compat-tests/drives.py "$minikv" --only direct_writes --packing "$CARGO_TARGET_DIR/fe3897d/release/minikv"
+  with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --only direct_writes --packing "$CARGO_TARGET_DIR/fe3897d/release/minikv"
 }
 
 # Every pair of drives, and an upgrade from version 0.2 to drives.
 step drive-pairs full 30 build-447e5fb
 step_drive_pairs() {
-  with_clients python compat-tests/drives.py "$minikv" --every-pair --earlier "$CARGO_TARGET_DIR/447e5fb/release/minikv"
+  with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv" --every-pair --earlier "$CARGO_TARGET_DIR/447e5fb/release/minikv"
 }
 
 step accidents-nodes full 30 simulator
@@ -146,7 +146,7 @@ step accidents-tables full 30 simulator
 step_accidents_tables() { accident_tests --full --jobs 1 tables:; }
 
 step operation-costs full 30 simulator
-step_operation_costs() { PYTHONPATH=compat-tests with_clients python bench/operations.py "$release/minikv"; }
+step_operation_costs() { with_clients python bench/operations.py "$release/minikv"; }
 
 step operator-properties full 30 simulator
 step_operator_properties() { for nodes in 1 2 3; do operator_test --nodes "$nodes" --properties 1 2 3; done; }
@@ -175,10 +175,10 @@ step_signatures() {
 }
 
 step console-phone full 30 release
-step_console_phone() { PROFILES=phone compat-tests/console.sh "$minikv"; }
+step_console_phone() { PROFILES=phone compat-tests/console/run.sh "$minikv"; }
 
 step traces full 30 release
-step_traces() { compat-tests/traces.sh "$minikv"; }
+step_traces() { compat-tests/observability/traces.sh "$minikv"; }
 
 step keycloak full 30 release
 step_keycloak() {
@@ -191,19 +191,19 @@ step_keycloak() {
     mv "$download/keycloak-$version" "$cache"
     rm -r "$download"
   fi
-  PATH=$cache/keycloak-$version/bin:$PATH python3 compat-tests/sso_recipes.py "$minikv" keycloak
+  PATH=$cache/keycloak-$version/bin:$PATH python3 compat-tests/sso/keycloak_and_samba.py "$minikv" keycloak
 }
 
 step vault full 30 release
 step_vault() {
   [ -x "$cache/vault/bin/vault" ] || micromamba create -y -q -p "$cache/vault" -c conda-forge vault=2.0.1 >/dev/null
-  PATH=$cache/vault/bin:$PATH PYTHONPATH=compat-tests with_clients python -m kms.run "$minikv"
+  PATH=$cache/vault/bin:$PATH with_clients python -m kms.run "$minikv"
 }
 
 step samba full 30 release
 step_samba() {
   apt_install samba samba-ad-provision samba-dsdb-modules samba-vfs-modules winbind
-  python3 compat-tests/sso_recipes.py "$minikv" samba
+  python3 compat-tests/sso/keycloak_and_samba.py "$minikv" samba
 }
 
 step packages full 30 release
@@ -239,7 +239,7 @@ step more-tools full 30 release
 step_more_tools() { bash compat-tests/install.sh --full; }
 
 step openapi full 30 more-tools
-step_openapi() { bash compat-tests/openapi.sh "$minikv"; }
+step_openapi() { bash compat-tests/openapi/run.sh "$minikv"; }
 
 step all-clients full 30 more-tools
 step_all_clients() { client_tests --full; }
@@ -248,17 +248,17 @@ step_clients_as_user() { client_tests --user aws-cli boto3 rclone mc restic s3cm
 
 step minio-migration full 30 more-tools
 step_minio_migration() {
-  MINIKV_IMAGE=minikv with_clients docker/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/migration.py" "$minikv"
+  MINIKV_IMAGE=minikv with_clients docker/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/migration/identities.py" "$minikv"
 }
 
 step minio-history full 30 more-tools
 step_minio_history() {
-  with_clients python compat-tests/history.py "$minikv"
-  with_clients python compat-tests/history.py "$minikv" --cluster
+  with_clients python compat-tests/migration/object_history.py "$minikv"
+  with_clients python compat-tests/migration/object_history.py "$minikv" --cluster
 }
 
 step minio-permissions full 30 more-tools
-step_minio_permissions() { PYTHONPATH=compat-tests with_clients python -m permissions.run "$minikv"; }
+step_minio_permissions() { with_clients python -m permissions.run "$minikv"; }
 
 step brokers full 30 more-tools
 step_brokers() {

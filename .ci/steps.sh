@@ -7,6 +7,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci
 clients=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 export CARGO_TARGET_DIR CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH=$PWD/compat-tests
 release=$CARGO_TARGET_DIR/release
 # A copy, because cargo replaces the binary in `release` while the tests use it.
 minikv=$CARGO_TARGET_DIR/static/minikv
@@ -23,8 +24,8 @@ process_tests() { MINIKV_BINARY=$minikv cargo test --workspace --locked --test i
 simulation_tests() { cargo test "${release_packages[@]}" --test simulation -- --test-threads "$(nproc)" "$@"; }
 simulate() { "$release/simulate" --jobs "$(nproc)" "$@"; }
 # With the dynamically linked binary of the step `simulator`, because faketime has no effect on a static one.
-accident_tests() { PYTHONPATH=compat-tests with_clients python -m accidents.run "$release/minikv" --patience 3 "$@"; }
-operator_test() { PYTHONPATH=compat-tests with_clients python -m accidents.operator "$release/minikv" "$@"; }
+accident_tests() { with_clients python -m accidents.run "$release/minikv" --patience 3 "$@"; }
+operator_test() { with_clients python -m accidents.operator "$release/minikv" "$@"; }
 
 step release background 25
 step_release() {
@@ -63,12 +64,10 @@ step_lint() {
   shellcheck --external-sources --check-sourced --severity warning .ci/run
   shellcheck --external-sources --severity warning docker/{mc,shell-files.sh,minio-setups/check.sh} packaging/{check-release,publish,rehearse,release}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
-  with_clients mypy --cache-dir /dev/null --strict compat-tests/{make_data,manual,metrics,recording,report,sso_recipes}.py packaging/helm/check.py \
-    bench/{cluster,compare,drives,fill,keys,kv,soak,soak_load,tables}.py
-  with_clients mypy --cache-dir /dev/null --strict compat-tests/kms compat-tests/permissions compat-tests/accidents bench/operations*.py bench/{churn,idle,listings,overload}.py
+  PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/*.py packaging/helm/check.py \
+    compat-tests/{accidents,brokers,kms,manual,observability,permissions,sso} \
+    compat-tests/clients/*.py compat-tests/migration/object_history.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
-  with_clients mypy --cache-dir /dev/null --strict compat-tests/history.py
-  with_clients mypy --cache-dir /dev/null --strict compat-tests/brokers
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
 }
@@ -103,21 +102,22 @@ step_containers() { docker/check.sh "$minikv"; }
 step manual foreground 2 release
 step_manual() {
   bash tests/first_five_minutes.sh "$minikv"
-  with_clients python compat-tests/manual.py "$minikv"
+  with_clients python compat-tests/manual/examples.py "$minikv"
 }
 
 step applications foreground 2 release
 step_applications() {
-  with_clients compat-tests/cases.sh "$minikv"
-  with_clients python compat-tests/metrics.py "$minikv"
-  with_clients python compat-tests/minio_admin.py "$minikv"
+  with_clients compat-tests/s3_api/run.sh "$minikv"
+  with_clients python compat-tests/command_line/client_commands.py "$minikv"
+  with_clients python compat-tests/observability/metrics.py "$minikv"
+  with_clients python compat-tests/migration/minio_admin_api.py "$minikv"
 }
 
 step drives foreground 2 release
-step_drives() { with_clients python compat-tests/drives.py "$minikv"; }
+step_drives() { with_clients python compat-tests/storage/lost_drives_and_nodes.py "$minikv"; }
 
 step console foreground 5 release
-step_console() { PROFILES=desktop compat-tests/console.sh "$minikv"; }
+step_console() { PROFILES=desktop compat-tests/console/run.sh "$minikv"; }
 
 step clients foreground 4 release
 step_clients() {
@@ -127,8 +127,8 @@ step_clients() {
 }
 
 # Large stores, full disks, missing files and five nodes.
-step wear foreground 2 release
-step_wear() {
+step storage foreground 2 release
+step_storage() {
   local probe cases=()
   probe=$(mktemp -d)
   if ! { mount -t tmpfs -o size=1m tmpfs "$probe" 2>/dev/null && umount "$probe"; }; then
@@ -136,8 +136,8 @@ step_wear() {
     printf 'skipped: %s: cannot mount a tmpfs\n' "deletes on a full disk" "a start on a full disk"
   fi
   rmdir "$probe"
-  PYTHONPATH=compat-tests with_clients python compat-tests/cases/wear.py "$minikv" "${cases[@]}"
-  compat-tests/cases/lost-segment.sh "$minikv"
+  with_clients python compat-tests/storage/large_stores_and_full_disks.py "$minikv" "${cases[@]}"
+  compat-tests/storage/lost-segment.sh "$minikv"
   echo "1 passed, 0 failed"
 }
 

@@ -2,7 +2,7 @@
 # Installs pinned versions of third-party clients into a separate directory (default: ~/.cache/minikv-compat).
 #
 #   compat-tests/install.sh          the default set: aws CLI, boto3, rclone, mc, gRPC and prometheus_client for Python
-#   compat-tests/install.sh --full   also Schemathesis for openapi.sh, s3cmd, s5cmd, restic, for Node @aws-sdk/client-s3 and minio, for Rust
+#   compat-tests/install.sh --full   also Schemathesis for openapi/, s3cmd, s5cmd, restic, for Node @aws-sdk/client-s3 and minio, for Rust
 #                                    aws-sdk-s3, object_store and opendal, Debian's aws CLI 2 (alongside the pinned one), and
 #                                    applications: Django with django-storages, chDB, a tus server, a container registry, aptly, and a MinIO server to migrate from
 #
@@ -68,7 +68,7 @@ if [ "$full" = --full ]; then
     echo "install: npm is not installed; skipping @aws-sdk/client-s3, minio-js and tus" >&2
   fi
   if command -v cargo >/dev/null 2>&1; then
-    cargo build --quiet --locked --manifest-path "$here/rust/Cargo.toml" --target-dir "$cache/rust" \
+    cargo build --quiet --locked --manifest-path "$here/clients/rust/Cargo.toml" --target-dir "$cache/rust" \
       && cp "$cache/rust/debug/minikv-compat" "$cache/bin/" \
       || echo "install: cargo could not build the Rust clients" >&2
   else

@@ -11,6 +11,7 @@
 #   compat-tests/run.sh --user [CLIENT...]   run as an ordinary user instead of root. The user has its own tenant and the policy
 #                                     `readwrite`. No client needs root: only the commands that create users, set quotas or run the server do
 #
+# A CLIENT is a directory in clients/, or one of s3_api/signatures, migration/from-minio and replication/to-minio, without its parent.
 # Runs over both http and https (with --tls auto), unless SCHEME=http or SCHEME=https is set.
 # MINIKV_BIN is the server binary. Prints one line per check, then "N passed, N failed, N skipped".
 # A missing client is reported as "skipped: not installed" and is never substituted; compat-tests/install.sh
@@ -57,7 +58,7 @@ export RESULTS=${MINIKV_COMPAT_RESULTS:-$kept}
 : >"$scratch/versions.tsv"
 export PYTHONPATH="$here" PYTHONDONTWRITEBYTECODE=1
 export DATA="$scratch/data"
-python3 "$here/make_data.py" "$DATA"
+python3 "$here/clients/make_data.py" "$DATA"
 
 root_secret="compat-$(head -c 18 /dev/urandom | base64 | tr -d '/+=')"
 export AWS_ACCESS_KEY_ID=compat-test-key AWS_SECRET_ACCESS_KEY=$root_secret
@@ -212,7 +213,7 @@ for scheme in "${schemes[@]}"; do
     echo "== $client over $SCHEME"
     began=$SECONDS
     : >"$scratch/killed"
-    bash "$here/$client/run.sh" >"$scratch/said" 2>&1
+    bash "$here"/*/"$client"/run.sh >"$scratch/said" 2>&1
     status=$?
     cat "$scratch/said"
     [ "$scheme" = "${schemes[0]}" ] && printf '%s\t%s\n' "$client" "$(version_of "$scratch/said")" >>"$scratch/versions.tsv"
@@ -248,7 +249,7 @@ if [ "$failed" -gt 0 ]; then
   [ ! -d "$scratch/cluster" ] || tail -n 20 "$scratch"/cluster/*.log
 fi
 if [ $full = yes ] && [ $# -eq 0 ] && [ "${#schemes[@]}" -eq 2 ]; then
-  python3 "$here/report.py" "$RESULTS" "$scratch/versions.tsv" >"$scratch/compat.md" || exit 1
+  python3 "$here/clients/report.py" "$RESULTS" "$scratch/versions.tsv" >"$scratch/compat.md" || exit 1
   cp "$scratch/compat.md" "$here/../docs/compat.md"
   echo "summary: docs/compat.md"
 fi

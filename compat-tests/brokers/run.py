@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from harness import Server, responds, until
-from history import history
+from migration.object_history import history
 
 from .broker import HOST, PORTS, Broker, Message, make_certificates
 from .nats_servers import JetStream, Nats

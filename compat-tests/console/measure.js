@@ -1,4 +1,4 @@
-// Measures 300 small uploads against mc, and a folder of a million objects. console.sh does not run it.
+// Measures 300 small uploads against mc, and a folder of a million objects. run.sh does not run it.
 //
 //   MINIKV=target/release/minikv node compat-tests/console/measure.js [uploads] [listing]
 //

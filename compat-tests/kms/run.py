@@ -18,7 +18,7 @@ from pathlib import Path
 from harness import until
 from kms.lab import BUCKET, ROOT, Lab, Store, error_of
 from kms.vault import PAGE
-from manual_shell import block, blocks
+from manual.shell import block, blocks
 
 _, PROTECT, UNPROTECT, _ = blocks(PAGE)
 

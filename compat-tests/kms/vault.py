@@ -10,8 +10,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from harness import until
-from manual import CERTIFICATE
-from manual_shell import block
+from manual.examples import CERTIFICATE
+from manual.shell import block
 
 PAGE = "key-management.md"
 

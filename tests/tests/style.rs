@@ -55,10 +55,7 @@ fn prose_uses_standard_words() {
     for extension in ["rs", "proto", "md"] {
         for file in files(&root(), extension) {
             // These are copies of the checks for released versions.
-            if file.starts_with(root().join("tests/released"))
-                || file.starts_with(root().join("compat-tests/cases"))
-                || file.ends_with(file!())
-            {
+            if file.starts_with(root().join("tests/released")) || file.ends_with(file!()) {
                 continue;
             }
             for (index, line) in fs::read_to_string(&file).unwrap().lines().enumerate() {

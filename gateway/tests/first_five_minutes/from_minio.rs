@@ -101,7 +101,7 @@ fn add_alice(server: &Server, secret: &str, headers: &[(&str, &str)]) -> (u16, S
     http(&server.s3, "PUT", path, &headers, &body)
 }
 
-/// compat-tests/mc tests this with the real mc.
+/// compat-tests/clients/mc tests this with the real mc.
 #[test]
 fn mc_admin_is_local_only_unless_enabled() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,0 +1,1 @@
+"""Third-party clients and applications, one directory each."""

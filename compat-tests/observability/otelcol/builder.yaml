@@ -1,0 +1,11 @@
+# A collector made only of official OpenTelemetry components. compat-tests/observability/traces.sh builds it.
+dist:
+  name: otelcol-minikv
+  description: Prints the traces that it receives
+  output_path: ./out
+receivers:
+  - gomod: go.opentelemetry.io/collector/receiver/otlpreceiver v0.166.0
+exporters:
+  - gomod: go.opentelemetry.io/collector/exporter/debugexporter v0.166.0
+providers:
+  - gomod: go.opentelemetry.io/collector/confmap/provider/fileprovider v1.72.0
