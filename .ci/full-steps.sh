@@ -211,22 +211,22 @@ step_packages() {
   local packages
   packages=$(mktemp -d)
   packaging/build.sh "$minikv" "$packages" >/dev/null
-  packaging/check.sh "$packages"/minikv_*.deb
+  compat-tests/release_files/debian-package.sh "$packages"/minikv_*.deb
   rm -r "$packages"
 }
 
 step release-files full 30 release
-step_release_files() { packaging/rehearse.sh "$minikv"; }
+step_release_files() { compat-tests/release_files/workflow.sh "$minikv"; }
 
 # Unlike `containers`, this fails on a machine that cannot run them.
 step kubernetes full 30 release
 step_kubernetes() {
-  docker/check.sh --must "$minikv"
-  packaging/helm/run.sh --must "$minikv"
+  compat-tests/containers/run.sh --must "$minikv"
+  compat-tests/helm/kubernetes.sh --must "$minikv"
 }
 
 step minio-setups full 30 release
-step_minio_setups() { docker/check.sh --minio-setups --must "$minikv"; }
+step_minio_setups() { compat-tests/containers/run.sh --minio-setups --must "$minikv"; }
 
 step macos full 30
 step_macos() { .ci/platforms macos; }
@@ -246,15 +246,32 @@ step_all_clients() { client_tests --full; }
 step clients-as-user full 30 more-tools
 step_clients_as_user() { client_tests --user aws-cli boto3 rclone mc restic s3cmd; }
 
+step proxies full 30 more-tools
+step_proxies() {
+  apt_install nginx caddy haproxy
+  [ -x "$cache/traefik/bin/traefik" ] || micromamba create -y -q -p "$cache/traefik" -c conda-forge traefik=3.7.1 >/dev/null
+  client_tests signed-headers
+  for proxy in nginx traefik caddy haproxy; do
+    PATH=$cache/traefik/bin:$PATH client_tests --proxy "$proxy" signed-headers aws-sdk-java aws-sdk-js aws-sdk-js-v2 minio-js minio-py aws-cli boto3 rclone mc
+  done
+}
+
+step listen-addresses full 5 release
+step_listen_addresses() {
+  apt_install iproute2
+  PYTHONPATH=$PWD/compat-tests python3 -m network.listen_addresses "$minikv"
+}
+
 step minio-migration full 30 more-tools
 step_minio_migration() {
-  MINIKV_IMAGE=minikv with_clients docker/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/migration/identities.py" "$minikv"
+  MINIKV_IMAGE=minikv with_clients compat-tests/containers/engine.sh --must "$minikv" "$clients/venv/bin/python" "$PWD/compat-tests/migration/identities.py" "$minikv"
 }
 
 step minio-history full 30 more-tools
 step_minio_history() {
   with_clients python compat-tests/migration/object_history.py "$minikv"
   with_clients python compat-tests/migration/object_history.py "$minikv" --cluster
+  with_clients python compat-tests/migration/source_changes.py "$minikv"
 }
 
 step minio-permissions full 30 more-tools

@@ -62,11 +62,12 @@ step lint foreground 7
 step_lint() {
   cargo fmt --all --check
   shellcheck --external-sources --check-sourced --severity warning .ci/run
-  shellcheck --external-sources --severity warning docker/{mc,shell-files.sh,minio-setups/check.sh} packaging/{check-release,publish,rehearse,release}.sh
+  shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh \
+    compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
   with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
-  PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/*.py packaging/helm/check.py \
-    compat-tests/{accidents,brokers,kms,manual,observability,permissions,sso} \
-    compat-tests/clients/*.py compat-tests/migration/object_history.py
+  PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/*.py compat-tests/helm \
+    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,sso} \
+    compat-tests/clients/*.py compat-tests/migration/{object_history,source_changes}.py
   with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
   PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
   cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
@@ -76,7 +77,7 @@ step rust-api foreground 2
 step_rust_api() { tests/released/api/check.py; }
 
 step helm foreground 1
-step_helm() { packaging/helm/check.sh "$clients/venv/bin/python"; }
+step_helm() { compat-tests/helm/render.sh "$clients/venv/bin/python"; }
 
 step book foreground 1
 step_book() { docs/book.sh; }
@@ -97,7 +98,7 @@ step_released_data() {
 }
 
 step containers foreground 3 release
-step_containers() { docker/check.sh "$minikv"; }
+step_containers() { compat-tests/containers/run.sh "$minikv"; }
 
 step manual foreground 2 release
 step_manual() {

@@ -1,4 +1,4 @@
-//! `mkdir DATA/BUCKET` before a start. Mount points are tested in `docker/minio-setups`.
+//! `mkdir DATA/BUCKET` before a start. Mount points are tested in `compat-tests/containers`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

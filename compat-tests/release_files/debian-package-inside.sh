@@ -1,5 +1,5 @@
 #!/bin/bash
-# Run by check.sh inside the Debian container.
+# Run by debian-package.sh inside the Debian container.
 set -euo pipefail
 say() { echo "ok: $1"; passed=$((passed + 1)); }
 passed=0

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Renders the chart's main configurations and validates every resource against the Kubernetes schemas: packaging/helm/check.sh PYTHON
+# Renders the chart's main configurations and validates every resource against the Kubernetes schemas: render.sh PYTHON
 # PYTHON must have the kubernetes-validate and pyyaml packages.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 python=$1
-chart=$here/minikv
+chart=$here/../../packaging/helm/minikv
 if ! command -v helm >/dev/null; then
   tools=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci/helm
   [ -x "$tools/bin/helm" ] || micromamba create -y -q -p "$tools" -c conda-forge kubernetes-helm >/dev/null ||
@@ -17,10 +17,10 @@ trap 'rm -r "$rendered"' EXIT
 render() { local name=$1; shift; helm template store "$chart" --namespace objects "$@" >"$rendered/$name.yaml"; }
 render default
 render one --set replicas=1,networkPolicy=false
-render all --values "$here/check-values.yaml"
-"$python" "$here/check.py" "$rendered"/*.yaml
+render all --values "$here/all-features.yaml"
+"$python" "$here/rendered_resources.py" "$rendered"/*.yaml
 limit='ingress.annotations.nginx\.org/client-max-body-size=5g'
-render limited --values "$here/check-values.yaml" --set-string "$limit"
+render limited --values "$here/all-features.yaml" --set-string "$limit"
 grep -q 'nginx.org/client-max-body-size: 5g' "$rendered/limited.yaml" || { echo "an annotation did not override the chart's default" >&2; exit 1; }
 for wrong in replicas=2 storage.size=big drives.count=-1 images.tag=x ingress.enabled=true 'buckets={A}'; do
   if helm template store "$chart" --set "$wrong" >/dev/null 2>&1; then echo "$wrong was not rejected" >&2; exit 1; fi

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the chart in a real single-machine Kubernetes cluster: packaging/helm/run.sh [--must] BINARY
-# Run as root. See docker/engine.sh for --must and the environment, and run-inside.sh for the tests.
+# Installs the chart in a real single-machine Kubernetes cluster: kubernetes.sh [--must] BINARY
+# Run as root. See compat-tests/containers/engine.sh for --must and the environment, and kubernetes-inside.sh for the tests.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci/kubernetes
@@ -10,4 +10,4 @@ export PATH=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}/venv/bin:$tools/b
 # Only the programs are needed: pods get addresses from the plugins and DNS names from dnsmasq.
 command -v dnsmasq >/dev/null && [ -x /usr/lib/cni/bridge ] ||
   { apt-get update -q && apt-get install -qy --no-install-recommends containernetworking-plugins dnsmasq-base; } >/dev/null
-exec "$here/../../docker/engine.sh" "$@" "$here/run-inside.sh"
+exec "$here/../containers/engine.sh" "$@" "$here/kubernetes-inside.sh"

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Starts a single-machine Kubernetes cluster and installs the chart in it. Run by run.sh.
+# Starts a single-machine Kubernetes cluster and installs the chart in it. Run by kubernetes.sh.
 #
 #   etcd, API server, controllers, scheduler, kubelet, proxy     the real components
-#   containerd                                                   with the image that docker/engine.sh has built
+#   containerd                                                   with the image that compat-tests/containers/engine.sh has built
 #   names of pods and services                                   served by dnsmasq, using data from the API server
 set -Eeuo pipefail
 here=$(realpath "$(dirname "$0")")
+chart=$here/../../packaging/helm/minikv
 address=10.99.0.1
 passed=0
 say() { echo "ok: $1"; passed=$((passed + 1)); }
@@ -20,8 +21,8 @@ ended() {
   } >&2 || true
 }
 trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
-# shellcheck source=docker/soon.sh
-source "$here/../../docker/soon.sh"
+# shellcheck source=compat-tests/containers/soon.sh
+source "$here/../containers/soon.sh"
 SOON_SECONDS=120 SOON_INTERVAL=0.3
 run() { "$@" >"$(basename "$1").log" 2>&1 & }
 
@@ -67,7 +68,7 @@ run containerd --config containerd.toml
 mkdir pause
 printf '#include <unistd.h>\nint main(void) { for (;;) pause(); }\n' | gcc -static -O1 -x c -o pause/pause -
 printf 'FROM scratch\nCOPY pause /\nENTRYPOINT ["/pause"]\n' | docker build -q -f - -t minikv-pause:1 pause >/dev/null 2>&1
-version=$(sed -n 's/^appVersion: *"\?\([^"]*\)"\?$/\1/p' "$here/minikv/Chart.yaml")
+version=$(sed -n 's/^appVersion: *"\?\([^"]*\)"\?$/\1/p' "$chart/Chart.yaml")
 docker tag minikv "minikv:$version"
 docker save minikv-pause:1 "minikv:$version" >images.tar
 soon ctr --address containerd.sock --namespace k8s.io images import images.tar >soon-output.log
@@ -144,7 +145,7 @@ dns=$!
 
 started=$(now)
 # All pods are on one machine here.
-helm install store "$here/minikv" --namespace objects --set antiAffinity=soft --set 'buckets={photos}' \
+helm install store "$chart" --namespace objects --set antiAffinity=soft --set 'buckets={photos}' \
   --wait --timeout 3m >notes
 say "the chart is installed, and its three nodes are ready, after $(($(now) - started)) s"
 kubectl exec store-minikv-0 -- /usr/bin/minikv cluster status >status

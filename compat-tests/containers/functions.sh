@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # What the tests of containers share. They run in an empty directory, against the engine of engine.sh.
-compose_files=$(realpath "$(dirname "${BASH_SOURCE[0]}")")
+compose_files=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../docker")
 passed=0
 now() { date +%s%N; }
 since() { echo $((($(now) - $1) / 1000000)); }
@@ -15,8 +15,8 @@ ended() {
 }
 trap 'ended $LINENO "$BASH_COMMAND"; trap - ERR' ERR
 
-# shellcheck source=docker/soon.sh
-source "$compose_files/soon.sh"
+# shellcheck source=compat-tests/containers/soon.sh
+source "$(dirname "${BASH_SOURCE[0]}")/soon.sh"
 state() { docker inspect -f "{{.$2}}" "$1"; }
 # Selects the Compose project for the following steps: project NAME FILE...
 project() {

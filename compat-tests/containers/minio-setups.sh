@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Tests the image with a shell in compose files that were written for MinIO. Run by `docker/check.sh --minio-setups`.
+# Tests the image with a shell in compose files that were written for MinIO. Run by `run.sh --minio-setups`.
 # curl and MinIO's client take the place of the applications. If REFERENCE_MINIO names a MinIO binary, the four setups run
 # against that instead, which shows that they are valid for MinIO.
 set -Eeuo pipefail
 here=$(realpath "$(dirname "$0")")
-# shellcheck source=docker/check-functions.sh
-source "$here/../check-functions.sh"
+# shellcheck source=compat-tests/containers/functions.sh
+source "$here/functions.sh"
 build() { docker build -q "$@" >build.log 2>&1 || { cat build.log >&2; return 1; }; }
 
 export STORE_IMAGE=minikv:shell
-"$here/../shell-files.sh" "$IMAGE_FILES"
-build -f "$here/../Dockerfile" --target packed-shell -t $STORE_IMAGE "$IMAGE_FILES"
+"$here/../../docker/shell-files.sh" "$IMAGE_FILES"
+build -f "$here/../../docker/Dockerfile" --target packed-shell -t $STORE_IMAGE "$IMAGE_FILES"
 install -D "$(command -v mc)" client/mc
 build -t client -f - client <<END
 FROM $STORE_IMAGE

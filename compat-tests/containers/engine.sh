@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Runs a script against a Docker engine that has the `minikv` image: docker/engine.sh [--must] BINARY SCRIPT [ARGUMENT...]
+# Runs a script against a Docker engine that has the `minikv` image: engine.sh [--must] BINARY SCRIPT [ARGUMENT...]
 #
 # Run as root. The engine and the script have their own network, processes, mounts and control groups, and leave nothing
 # behind. The script starts in an empty directory with DOCKER_HOST set, and can reach container ports on 127.0.0.1.
 # IMAGE_FILES names the directory that the image was built from.
 # If no engine works on this machine, prints what is missing and exits successfully, or fails if --must is given.
 #
-# Elsewhere: the image (Dockerfile, files.sh), the tests that use it (check.sh, packaging/helm/run.sh).
+# Elsewhere: the image (docker/Dockerfile, docker/files.sh), the tests that use it (run.sh, ../helm/kubernetes.sh).
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 
@@ -23,7 +23,7 @@ if [ "$1" = --inside ]; then
     kill -0 $engine 2>/dev/null || not_here "$work/dockerd.log"
     sleep 0.1
   done
-  docker build -q -f "$here/Dockerfile" --target packed -t minikv "$work/image" >"$work/build.log" 2>&1 ||
+  docker build -q -f "$here/../../docker/Dockerfile" --target packed -t minikv "$work/image" >"$work/build.log" 2>&1 ||
     { cat "$work/build.log" >&2; exit 1; }
   docker run --rm minikv --version >"$work/run.log" 2>&1 || not_here "$work/run.log"
   export IMAGE_FILES=$work/image
@@ -60,7 +60,7 @@ if ! command -v dockerd >/dev/null; then
   { apt-get update -q && RUNLEVEL=1 apt-get install -qy --no-install-recommends docker.io; } >"$work/apt" 2>&1 ||
     not_here "$(tail -1 "$work/apt")"
 fi
-"$here/files.sh" "$binary" "$work/image"
+"$here/../../docker/files.sh" "$binary" "$work/image"
 # When the first process in the namespace exits, all the processes that it started are terminated.
 unshare --net --mount --pid --fork --kill-child --mount-proc "$here/engine.sh" --inside "$work" "$@" &
 inside=$!

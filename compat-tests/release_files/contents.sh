@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Unpacks and uses the files of release.sh outside the checkout: packaging/check-release.sh DIR
-# Needs a Docker engine, helm, jq, and the Python packages in release-requirements.txt.
+# Unpacks and uses the files of packaging/release.sh outside the checkout: contents.sh DIR
+# Needs a Docker engine, helm, jq, and the Python packages in requirements.txt.
 #
-# Elsewhere: installing the Debian package with systemd (check.sh), installing the chart in Kubernetes (helm/run.sh).
+# Elsewhere: installing the Debian package with systemd (debian-package.sh), installing the chart in Kubernetes (../helm/kubernetes.sh).
 set -Eeuo pipefail
 here=$(realpath "$(dirname "$0")")
 release=$(realpath "$1")
@@ -20,7 +20,7 @@ tar -xf "$binary.tar.gz" --strip-components 1
 dpkg-deb -x "$release"/minikv_*.deb deb
 cmp "$binary" minikv
 cmp "$binary" deb/usr/bin/minikv
-"$here/../tests/smoke.sh" "$work/minikv" >smoke.log 2>&1 || { cat smoke.log >&2; false; }
+"$here/../../tests/smoke.sh" "$work/minikv" >smoke.log 2>&1 || { cat smoke.log >&2; false; }
 say "the tarball and the package have the same binary, which keeps objects after a kill"
 
 for suffix in -shell ""; do
@@ -34,7 +34,7 @@ for suffix in -shell ""; do
   done
   [ -z "$suffix" ] || docker exec "$id" sh -c 'timeout 60 mc ready local && minio --version' >/dev/null
   docker exec "$id" minikv put demo/settings /etc/minikv/minikv.toml >/dev/null
-  docker exec "$id" minikv get demo/settings | cmp - "$here/../docker/minikv.toml"
+  docker exec "$id" minikv get demo/settings | cmp - "$here/../../docker/minikv.toml"
   docker cp "$id:/usr/bin/minikv" - | tar -xO | cmp - "$binary"
   say "$image has that binary, and stores an object"
 done

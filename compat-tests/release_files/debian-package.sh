@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs a package on Debian with systemd, uses and kills the service, then removes and reinstalls it: packaging/check.sh FILE.deb
+# Installs a package on Debian with systemd, uses and kills the service, then removes and reinstalls it: debian-package.sh FILE.deb
 # Run as root. Debian runs from a directory, without a network. Creating it takes a minute on the first run; the rest takes 30 seconds.
 set -euo pipefail
 package=$(realpath "$1")
@@ -23,10 +23,10 @@ tar -C "$root" -xf "$base"
 # Without a machine ID, systemd treats this as a first boot and may prompt on the console.
 tr -d - </proc/sys/kernel/random/uuid >"$root/etc/machine-id"
 install -D "$package" "$root/check/minikv.deb"
-install "$here/check-inside.sh" "$root/check/"
-install -m 644 "$here/check.service" "$root/etc/systemd/system/"
+install "$here/debian-package-inside.sh" "$root/check/"
+install -m 644 "$here/debian-package.service" "$root/etc/systemd/system/"
 mkdir -p "$root/etc/systemd/system/multi-user.target.wants"
-ln -s ../check.service "$root/etc/systemd/system/multi-user.target.wants/"
+ln -s ../debian-package.service "$root/etc/systemd/system/multi-user.target.wants/"
 nspawn=(systemd-nspawn --quiet --directory "$root" --register=no --keep-unit --private-network --console=pipe)
 timeout 30 "${nspawn[@]}" /bin/true </dev/null >"$root/check/console" 2>&1 ||
   { echo "FAILED: cannot start a container on this machine: $(tail -1 "$root/check/console")" >&2; exit 1; }

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Tests typical uses of the image against the Docker engine that engine.sh started. Run by check.sh.
+# Tests typical uses of the image against the Docker engine that engine.sh started. Run by run.sh.
 set -Eeuo pipefail
 here=$(realpath "$(dirname "$0")")
-# shellcheck source=docker/check-functions.sh
-source "$here/check-functions.sh"
+# shellcheck source=compat-tests/containers/functions.sh
+source "$here/functions.sh"
 
 size=$(docker image inspect -f '{{.Size}}' minikv)
 packed=$(docker save minikv | gzip -1 | wc -c)
