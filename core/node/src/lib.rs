@@ -82,6 +82,7 @@ mod snapshot_resume_tests;
 mod start;
 mod start_cleanup;
 mod start_error;
+mod start_groups;
 mod status;
 mod storage;
 #[cfg(test)]

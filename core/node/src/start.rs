@@ -15,14 +15,13 @@
 //! * a node does not wait for its peers: it participates at once, and a new cluster is founded in
 //!   the background.
 //!
-//! Elsewhere: log, location index and engines (`storage`).
+//! Elsewhere: log, location index and engines (`storage`), starting a group (`start_groups`).
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use futures::future::join_all;
 use minikv_base::env::disk::{DirLock, Disk};
 use minikv_base::env::{Env, task};
 use minikv_base::ids::{GroupId, NodeId};
@@ -30,11 +29,11 @@ use minikv_base::jobs::Jobs;
 use minikv_cluster::group::checkpoint::{Backpressure, Checkpoints};
 use minikv_cluster::group::cluster_cache::{ClusterCache, ClusterState};
 use minikv_cluster::group::registry::Registry;
-use minikv_cluster::group::{Group, MemberStatus, damaged_log};
 use minikv_cluster::kv::{Inner, Kv};
 use minikv_cluster::leader::lifecycle::Walker;
 use minikv_cluster::pack::DriveLink;
 use minikv_cluster::shard::router::Router;
+use minikv_cluster::time::SavedTime;
 use minikv_drives::{DriveManager, NodeBoot, NodeContext};
 use minikv_proto::peer;
 use minikv_storage::log::FsyncPolicy;
@@ -43,19 +42,20 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::boot::exchange::BootExchange;
-use super::boot::identity::{self, Identity};
+use super::boot::identity::{self, Identity, OpenedIdentity};
 use super::boot::markers::Markers;
 use super::boot::{diverged, duplicate, number, table_file};
-use super::cluster::hosted_file::{HostedGroups, Hosting, LogEnd};
+use super::cluster::founding;
+use super::cluster::hosted_file::Hosting;
 use super::cluster::hosting::GroupHost;
-use super::cluster::{founding, group_data};
 use super::gateways::Gateways;
 use super::owner_mark::DirectoryOwner;
 use super::running::{Node, NodeComponents, stop_groups};
 use super::start_cleanup::{LOCK, StartCleanup};
+use super::start_groups::{hosted_groups, start_groups};
 use super::storage::{self, Storage, checkpoint_limits, is_place_of};
 use super::transport::Transport;
-use super::{Cluster, EngineKind, NodeOptions, StartError, background, peer_keys, timekeeping};
+use super::{EngineKind, NodeOptions, StartError, background, peer_keys, timekeeping};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StartPurpose {
@@ -187,8 +187,7 @@ async fn open_directory(
     footprint: &mut StartCleanup,
     begun: &mut StartupResources,
 ) -> Result<Arc<Node>, StartError> {
-    let disk = &*env.disk;
-    let dir = &options.data_dir;
+    let (disk, dir) = (&*env.disk, &options.data_dir);
     make_directory(disk, dir)
         .await
         .map_err(StartError::io("create the data directory", dir))?;
@@ -198,10 +197,83 @@ async fn open_directory(
             storage::check_room_for_new(disk, &options)?;
         }
     }
+    let booted = begin_boot(&env, &options).await?;
+    // Do this before any slow step: other starting nodes need this node's confirmation.
+    let transport = if options.cluster.is_some() {
+        footprint.keep();
+        Some(start_transport(&env, &options, &booted).await?)
+    } else {
+        None
+    };
+    let storage = open_storage(&env, &options, &booted, begun).await?;
+    let (host, registry, voters) =
+        open_groups(&env, &options, &booted, &storage, transport.as_deref()).await?;
+    begun.groups = Some(registry.clone());
+    let drives = DriveManager::find(drive_context(&env, &booted, &host, &registry)?).await?;
+    if let Some(transport) = &transport {
+        transport.guard_replication(&registry);
+    }
+    let replayed = start_groups(&registry, &storage, &voters).await?;
+    match &transport {
+        Some(transport) => serve_peers(transport, &host, &registry),
+        None => founding::found(&host).await?,
+    }
+    // Last, because a label ties a drive to this data directory, which a failed first start removes.
+    if !options.drives.paths.is_empty() {
+        footprint.keep();
+    }
+    let drives = match purpose {
+        StartPurpose::Serve => drives.open().await?,
+        StartPurpose::Restore => drives.open_for_restore().await?,
+    };
+    _ = host.drives.set(drives.clone());
+    let node = Node::new(NodeComponents {
+        kv: new_kv(&host),
+        checkpoints: new_checkpoints(&host, registry),
+        walker: options.lifecycle.clone().map(Walker::new),
+        env,
+        options,
+        identity: booted.identity,
+        boot: booted.boots.boot,
+        lock: begun.lock.take(),
+        log: storage.log.clone(),
+        store: storage.store.clone(),
+        merger: storage.merger.clone(),
+        router: host.router.clone(),
+        host,
+        replayed,
+        drives,
+        transport,
+    });
+    match purpose {
+        StartPurpose::Serve => {
+            timekeeping::start(&node, booted.saved_time);
+            background::start(&node);
+        }
+        StartPurpose::Restore => background::start_for_restore(&node),
+    }
+    Ok(node)
+}
+
+/// What a node knows before it opens its log.
+struct BootState {
+    identity: Identity,
+    is_rejoining: bool,
+    boots: number::BootHistory,
+    /// Mirrored files, each with the fault that was repaired in it.
+    repaired: [(&'static str, Option<String>); 2],
+    saved_time: SavedTime,
+    cluster_cache: Arc<ClusterCache>,
+    gateways: Arc<Gateways>,
+    jobs: Jobs,
+}
+
+async fn open_identity(env: &Env, options: &NodeOptions) -> Result<OpenedIdentity, StartError> {
+    let (disk, dir) = (&*env.disk, &options.data_dir);
     let (cluster, disk_name) = (options.cluster.as_ref(), &options.presence.disk);
     let (groups, newest) = (options.data_groups, options.newest_version);
     let opened = identity::open(disk, dir, groups, cluster, disk_name, newest).await?;
-    let identity = opened.identity;
+    let identity = &opened.identity;
     // Without its peers, the node would serve stale data.
     if cluster.is_none() && (!identity.disk.is_empty() || table_file::has_peers(disk, dir)?) {
         return Err(StartError::InCluster {
@@ -209,16 +281,22 @@ async fn open_directory(
             node: identity.node.0,
         });
     }
+    Ok(opened)
+}
+
+/// Checks the identity, raises the boot number, and loads the saved time and the keys of peers.
+async fn begin_boot(env: &Env, options: &NodeOptions) -> Result<BootState, StartError> {
+    let (disk, dir) = (&*env.disk, &options.data_dir);
+    let opened = open_identity(env, options).await?;
+    let (identity, cluster) = (opened.identity, options.cluster.as_ref());
     // An offline export must be able to read a clone or a diverged replica.
     let is_rejoining = cluster.is_some() && !opened.is_new && options.drives.read_only.is_none();
     if is_rejoining {
-        duplicate::check_at_start(&env, &options, identity.node).await?;
+        duplicate::check_at_start(env, options, identity.node).await?;
     }
     let made = make_inner_directories(disk, dir).await;
     made.map_err(StartError::io("create the subdirectories", dir))?;
     let (boots, boot_repaired) = number::raise(disk, dir, opened.is_new).await?;
-    let (boot, history) = (boots.boot, boots.clone());
-    // Do this before any slow step: other starting nodes need this node's confirmation.
     let cluster_cache = Arc::new(ClusterCache::default());
     let saved_time = timekeeping::load(disk, dir, identity.created_ms, cluster_cache.clock());
     if !opened.is_new {
@@ -232,62 +310,131 @@ async fn open_directory(
         address: options.presence.address.clone(),
         newest: options.newest_version.0,
     });
-    let gateways = Arc::new(Gateways::new(own));
-    let jobs = Jobs::default();
-    let transport = match options.cluster.is_some() {
-        true => {
-            footprint.keep();
-            let first = options.first_peers();
-            let founders = first.iter().copied().collect();
-            let boots = BootExchange::open(env.disk.clone(), dir, identity.node, boots, founders)?;
-            let boots = boots.with_jobs(jobs.clone());
-            let presence = &options.presence;
-            let addresses = boots
-                .set_addresses(&presence.address, &presence.peers)
-                .await;
-            addresses
-                .map_err(|error| StartError::io("write boots", dir)(io::Error::other(error)))?;
-            let (net, cluster, node) = (env.net.clone(), identity.cluster, identity.node);
-            let cluster_cache = cluster_cache.clone();
-            let (gateways, cache) = (gateways.clone(), cluster_cache);
-            let started = Transport::start(net, cluster, node, boots, cache, gateways, first);
-            Some(Arc::new(started))
-        }
-        false => None,
-    };
-    let storage = Arc::new(Storage::open(&env, &options).await?);
+    Ok(BootState {
+        identity,
+        is_rejoining,
+        boots,
+        repaired: [("identity", opened.repaired), ("boot", boot_repaired)],
+        saved_time,
+        cluster_cache,
+        gateways: Arc::new(Gateways::new(own)),
+        jobs: Jobs::default(),
+    })
+}
+
+async fn start_transport(
+    env: &Env,
+    options: &NodeOptions,
+    booted: &BootState,
+) -> Result<Arc<Transport>, StartError> {
+    let (dir, identity, boots) = (&options.data_dir, &booted.identity, booted.boots.clone());
+    let first = options.first_peers();
+    let founders = first.iter().copied().collect();
+    let boots = BootExchange::open(env.disk.clone(), dir, identity.node, boots, founders)?;
+    let boots = boots.with_jobs(booted.jobs.clone());
+    let presence = &options.presence;
+    let addresses = boots
+        .set_addresses(&presence.address, &presence.peers)
+        .await;
+    addresses.map_err(|error| StartError::io("write boots", dir)(io::Error::other(error)))?;
+    let (net, cluster, node) = (env.net.clone(), identity.cluster, identity.node);
+    let (gateways, cache) = (booted.gateways.clone(), booted.cluster_cache.clone());
+    let started = Transport::start(net, cluster, node, boots, cache, gateways, first);
+    Ok(Arc::new(started))
+}
+
+async fn open_storage(
+    env: &Env,
+    options: &NodeOptions,
+    booted: &BootState,
+    begun: &mut StartupResources,
+) -> Result<Arc<Storage>, StartError> {
+    let (disk, dir) = (&*env.disk, &options.data_dir);
+    let storage = Arc::new(Storage::open(env, options).await?);
     begun.log = Some(storage.log.clone());
-    let owner = DirectoryOwner::from(&identity);
+    let owner = DirectoryOwner::from(&booted.identity);
     owner.mark(disk, &dir.join("log")).await?;
     owner.mark(disk, &dir.join("places")).await?;
-    for (file, repaired) in [("identity", opened.repaired), ("boot", boot_repaired)] {
+    for (file, repaired) in &booted.repaired {
         if let Some(what) = repaired {
             let what = format!("{file}: {what}; restored from its mirror copy");
             storage.store.damage.note_repaired(what);
         }
     }
+    Ok(storage)
+}
 
+/// Opens the hosted groups without starting them. Also returns the voters of those not yet formed.
+async fn open_groups(
+    env: &Env,
+    options: &NodeOptions,
+    booted: &BootState,
+    storage: &Arc<Storage>,
+    transport: Option<&Transport>,
+) -> Result<(Arc<GroupHost>, Arc<Registry>, Vec<NodeId>), StartError> {
+    let (dir, identity) = (&options.data_dir, &booted.identity);
     let grown = Arc::new(Notify::new());
     let pressure = Arc::new(Backpressure::new(storage.budget.clone()));
-    let peers = transport.as_ref().map(|transport| transport.peers());
-    let (listed, is_new) = hosted_groups(&storage, &identity, &options).await?;
+    let peers = transport.map(|transport| transport.peers());
+    let (listed, is_new) = hosted_groups(storage, identity, options).await?;
     let mut groups = Vec::new();
     for (id, hosting) in &listed.0 {
         let Hosting::Hosted { floor, .. } = hosting else {
             continue;
         };
-        let group = storage.open_group(*id, &identity, &options, &grown, &pressure, peers.clone());
+        let group = storage.open_group(*id, identity, options, &grown, &pressure, peers.clone());
         let group = group.await?;
         group.set_floor(*floor);
-        if is_rejoining {
+        if booted.is_rejoining {
             diverged::check_at_start(&group, &Markers::new(env.disk.clone(), dir))?;
         }
-        group.set_clock(cluster_cache.clock().clone());
+        group.set_clock(booted.cluster_cache.clock().clone());
         groups.push(group);
     }
     let registry = Arc::new(Registry::new(groups));
-    begun.groups = Some(registry.clone());
-    super::complete_copies::schedule_searches(&storage, &options.data_dir, boot.number, &registry);
+    schedule_repairs(storage, dir, booted, &registry);
+    // If replicas have ever been added or removed, every group is already formed.
+    let voters = match is_new {
+        true => options.first_voters(identity.node),
+        false => Vec::new(),
+    };
+    let mut router = Router::new(
+        registry.clone(),
+        booted.cluster_cache.clone(),
+        identity.data_groups,
+    );
+    // The boot exchange started before the router existed, and has already registered its jobs.
+    router.jobs = booted.jobs.clone();
+    let router = Arc::new(router);
+    router.drives.connect(DriveLink {
+        node: identity.node,
+        peers: peers.clone(),
+        uses_any_drive: options.drives.read_only.is_some(),
+    });
+    let host = Arc::new(GroupHost {
+        storage: storage.clone(),
+        identity: identity.clone(),
+        options: options.clone(),
+        grown,
+        pressure,
+        peers,
+        boots: transport.map(|transport| transport.shared_boots()),
+        router,
+        gateways: booted.gateways.clone(),
+        listed: tokio::sync::Mutex::new(listed),
+        tasks: Mutex::default(),
+        closed: AtomicBool::new(false),
+        recovering: tokio::sync::Mutex::default(),
+        holds: Arc::default(),
+        term_requests: Arc::default(),
+        drives: std::sync::OnceLock::new(),
+    });
+    Ok((host, registry, voters))
+}
+
+/// Queues the repair of what the log's recovery found missing or damaged.
+fn schedule_repairs(storage: &Storage, dir: &Path, booted: &BootState, registry: &Registry) {
+    super::complete_copies::schedule_searches(storage, dir, booted.boots.boot.number, registry);
     for damage in &storage.recovered.damage {
         if let DamageScope::Item(item) = damage.scope
             && is_place_of(&storage.store, &item, damage)
@@ -296,21 +443,18 @@ async fn open_directory(
             group.replica.repair_queue.push_damaged_item(item);
         }
     }
-    // If replicas have ever been added or removed, every group is already formed.
-    let voters = match is_new {
-        true => options.first_voters(identity.node),
-        false => Vec::new(),
-    };
-    let mut router = Router::new(registry.clone(), cluster_cache, identity.data_groups);
-    // The boot exchange started before the router existed, and has already registered its jobs.
-    router.jobs = jobs;
-    let router = Arc::new(router);
-    router.drives.connect(DriveLink {
-        node: identity.node,
-        peers: peers.clone(),
-        uses_any_drive: options.drives.read_only.is_some(),
-    });
-    let drives = DriveManager::find(NodeContext {
+}
+
+fn drive_context(
+    env: &Env,
+    booted: &BootState,
+    host: &GroupHost,
+    registry: &Registry,
+) -> Result<NodeContext, StartError> {
+    let (identity, options) = (&host.identity, &host.options);
+    let (disk, dir) = (&*env.disk, &options.data_dir);
+    let (boot, history) = (booted.boots.boot, booted.boots.clone());
+    Ok(NodeContext {
         disk: env.disk.clone(),
         data_dir: dir.clone(),
         cluster: identity.cluster,
@@ -325,232 +469,47 @@ async fn open_directory(
         is_alone: (identity.disk.is_empty()
             && options.first_peers().len() <= 1
             && !table_file::has_peers(disk, dir)?)
-            || is_last_node(disk, dir, &registry, identity.node)?,
-        router: router.clone(),
-        log: storage.log.clone(),
+            || is_last_node(disk, dir, registry, identity.node)?,
+        router: host.router.clone(),
+        log: host.storage.log.clone(),
         has_relaxed_fsync: options.fsync != FsyncPolicy::default(),
         options: options.drives.clone(),
         limits: options.limits.packs,
         release_after: options.limits.release_after,
         scrub_every: options.limits.scrub_every,
-    });
-    let drives = drives.await?;
-    if let Some(transport) = &transport {
-        transport.guard_replication(&registry);
+    })
+}
+
+fn serve_peers(transport: &Transport, host: &Arc<GroupHost>, registry: &Arc<Registry>) {
+    let service = Arc::new(Arc::downgrade(host));
+    for group in registry.all() {
+        group.set_others(host.others());
     }
-    let replayed = start_groups(&registry, &storage, &voters).await?;
-    let host = Arc::new(GroupHost {
-        storage: storage.clone(),
-        identity: identity.clone(),
-        options: options.clone(),
-        grown: grown.clone(),
-        pressure,
-        peers,
-        boots: transport.as_ref().map(|transport| transport.shared_boots()),
-        router: router.clone(),
-        gateways,
-        listed: tokio::sync::Mutex::new(listed),
-        tasks: Mutex::default(),
-        closed: AtomicBool::new(false),
-        recovering: tokio::sync::Mutex::default(),
-        holds: Arc::default(),
-        term_requests: Arc::default(),
-        drives: std::sync::OnceLock::new(),
-    });
-    if let Some(transport) = &transport {
-        let service = Arc::new(Arc::downgrade(&host));
-        for group in registry.all() {
-            group.set_others(host.others());
-        }
-        let weak = Arc::downgrade(&host);
-        registry.set_remote_groups(Box::new(move |id| weak.upgrade()?.remote_group(id)));
-        transport.serve(registry.clone(), service);
-    } else {
-        founding::found(&host).await?;
-    }
-    // Last, because a label ties a drive to this data directory, which a failed first start removes.
-    if !options.drives.paths.is_empty() {
-        footprint.keep();
-    }
-    let drives = match purpose {
-        StartPurpose::Serve => drives.open().await?,
-        StartPurpose::Restore => drives.open_for_restore().await?,
-    };
-    _ = host.drives.set(drives.clone());
-    let kv = Kv::new(Inner {
-        router: router.clone(),
-        store: storage.store.clone(),
-        chunk_bytes: options.limits.chunk_bytes,
-        inline_bytes: options.limits.inline_bytes,
+    let weak = Arc::downgrade(host);
+    registry.set_remote_groups(Box::new(move |id| weak.upgrade()?.remote_group(id)));
+    transport.serve(registry.clone(), service);
+}
+
+fn new_kv(host: &GroupHost) -> Kv {
+    Kv::new(Inner {
+        router: host.router.clone(),
+        store: host.storage.store.clone(),
+        chunk_bytes: host.options.limits.chunk_bytes,
+        inline_bytes: host.options.limits.inline_bytes,
         look_out: Default::default(),
         buckets: Default::default(),
-        is_clustered: transport.is_some(),
-    });
-    let checkpoints = Arc::new(Checkpoints {
+        is_clustered: host.peers.is_some(),
+    })
+}
+
+fn new_checkpoints(host: &GroupHost, registry: Arc<Registry>) -> Arc<Checkpoints> {
+    Arc::new(Checkpoints {
         registry,
-        store: storage.store.clone(),
-        budget: storage.budget.clone(),
-        limits: checkpoint_limits(&options),
-        grown,
-    });
-    let walker = options.lifecycle.clone().map(Walker::new);
-    let node = Node::new(NodeComponents {
-        env,
-        options,
-        identity,
-        boot,
-        lock: begun.lock.take(),
-        log: storage.log.clone(),
-        store: storage.store.clone(),
-        merger: storage.merger.clone(),
-        router,
-        host,
-        checkpoints,
-        kv,
-        replayed,
-        walker,
-        drives,
-        transport,
-    });
-    match purpose {
-        StartPurpose::Serve => {
-            timekeeping::start(&node, saved_time);
-            background::start(&node);
-        }
-        StartPurpose::Restore => background::start_for_restore(&node),
-    }
-    Ok(node)
-}
-
-/// Returns the groups that this node hosts, and whether they are still its initial ones. Deletes
-/// the remaining data of groups that are leaving.
-async fn hosted_groups(
-    storage: &Storage,
-    identity: &Identity,
-    options: &NodeOptions,
-) -> Result<(HostedGroups, bool), StartError> {
-    let dir = &options.data_dir;
-    let read = HostedGroups::read(&*storage.disk, dir).await?;
-    let Some(mut listed) = read else {
-        let first = match &options.cluster {
-            Some(Cluster::Join(_)) => HostedGroups::default(),
-            _ => HostedGroups::of_founder(identity.data_groups),
-        };
-        return Ok((first, true));
-    };
-    listed.check_logs(&*storage.disk, dir, |id| {
-        let last = storage.log.log_state(id).last?;
-        // A damaged log may show entries that were truncated.
-        storage.log.group_damage(id).is_whole().then_some(LogEnd {
-            term: last.term,
-            index: last.index,
-        })
-    })?;
-    let mut any_left = false;
-    for (id, hosting) in &mut listed.0 {
-        if let Hosting::Leaving { vote, acknowledged } = hosting {
-            group_data::delete(storage, dir, *id, vote.clone()).await?;
-            *hosting = Hosting::Left(*acknowledged);
-            any_left = true;
-        }
-    }
-    if any_left {
-        let written = listed.write(&*storage.disk, dir).await;
-        written.map_err(StartError::io("write hosted groups", dir))?;
-    }
-    Ok((listed, false))
-}
-
-/// Starts all groups. Returns how many entries they apply from the log.
-async fn start_groups(
-    registry: &Registry,
-    storage: &Storage,
-    voters: &[NodeId],
-) -> Result<u64, StartError> {
-    let mut replayed = 0;
-    for group in registry.all() {
-        let last = storage
-            .log
-            .log_state(group.id)
-            .last
-            .map_or(0, |at| at.index);
-        replayed += last.saturating_sub(group.replica.applied());
-    }
-    let groups: Vec<_> = registry.all().collect();
-    let groups = groups.iter().map(|group| start_group(group, voters));
-    let started: Result<Vec<()>, StartError> = join_all(groups).await.into_iter().collect();
-    started?;
-    tracing::debug!(
-        replayed,
-        scanned = storage.recovered.scanned,
-        "groups started"
-    );
-    Ok(replayed)
-}
-
-/// Starts a group: it replays its log and elects itself, or participates with its peers. `voters`
-/// is used only if the group has never had voters.
-pub(super) async fn start_group(group: &Arc<Group>, voters: &[NodeId]) -> Result<(), StartError> {
-    if diverged::is_stopped(group) {
-        return Ok(());
-    }
-    if let Some(why) = damaged_log::reason_not_to_vote(group) {
-        if group.peers.is_some() {
-            // Nothing is replayed: the leader sends everything (`repair::member`).
-            group.set_status(group.status_when_damaged(&why));
-            return Ok(());
-        }
-        // Errors can be ignored: the status below depends on how far the replay got.
-        let _ = damaged_log::apply_undamaged_entries(group).await;
-        let stop = format!(
-            "{why}; stop the server and run `minikv recover --group {}` to see what would be lost",
-            group.id.0
-        );
-        group.set_status(group.status_when_damaged(&stop));
-        return Ok(());
-    }
-    let raft = match group.start_raft().await {
-        // The node's other groups serve while this replica is repaired.
-        Err(error) if group.peers.is_some() => {
-            group.set_status(group.status_when_damaged(error));
-            return Ok(());
-        }
-        raft => raft.map_err(StartError::group(group.id))?,
-    };
-    if voters.first() == Some(&group.replica.node) {
-        let formed = raft.initialize(voters).await;
-        formed.map_err(StartError::group(group.id))?;
-    }
-    group.set_raft(Some(raft.clone()));
-    if group.peers.is_some() {
-        // The guards in `boot` read the voters, which Raft publishes before it handles a request.
-        if let Err(error) = raft.members().await {
-            tracing::warn!(group = %group.id, %error, "Raft stopped while it was starting");
-        }
-        // Do not wait for a leader here: that needs a quorum.
-        group.set_status(MemberStatus::Serving {
-            single_voter: false,
-        });
-        return Ok(());
-    }
-    let asked = raft.campaign().await;
-    asked.map_err(StartError::group(group.id))?;
-    if let Err(error) = raft.wait_until_leader(damaged_log::START_TIMEOUT).await {
-        // An entry cannot be applied, for example because an SSTable is damaged. The group stays
-        // readable.
-        let why = group.replica.stop_reason();
-        let why = why.unwrap_or_else(|| error.to_string());
-        raft.stop().await;
-        group.set_raft(None);
-        group.set_status(group.status_when_damaged(&why));
-        return Ok(());
-    }
-    let term = raft.status().term;
-    group.memory.begin_term(term, group.replica.applied());
-    group.set_status(MemberStatus::Serving {
-        single_voter: raft.status().voters == 1,
-    });
-    Ok(())
+        store: host.storage.store.clone(),
+        budget: host.storage.budget.clone(),
+        limits: checkpoint_limits(&host.options),
+        grown: host.grown.clone(),
+    })
 }
 
 /// Whether all other nodes of this node's cluster have been removed. Its rows may be out of date, but

@@ -66,7 +66,7 @@ use crate::boot::identity::Identity;
 use crate::gateways::Gateways;
 use crate::owner_mark::DirectoryOwner;
 use crate::peer_requests::NodeService;
-use crate::start::start_group;
+use crate::start_groups::start_group;
 use crate::storage::{Storage, checkpoint_limits};
 use crate::{NodeOptions, StartError};
 
