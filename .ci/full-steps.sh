@@ -125,9 +125,9 @@ step_accidents_rates() { accident_tests --full rates:; }
 step accidents-limits full 30 simulator
 step_accidents_limits() {
   accident_tests --full --jobs 2 limits:
-  bench/overload.sh "$release/minikv" --only node --memory 128
-  bench/overload.sh "$release/minikv" --only node --memory 256 --drives 6
-  bench/overload.sh "$release/minikv" --only gateway --memory 256 --drives 2
+  bench/run.sh overload "$release/minikv" --only node --memory 128
+  bench/run.sh overload "$release/minikv" --only node --memory 256 --drives 6
+  bench/run.sh overload "$release/minikv" --only gateway --memory 256 --drives 2
 }
 
 step accidents-growth full 30 simulator
@@ -146,7 +146,7 @@ step accidents-tables full 30 simulator
 step_accidents_tables() { accident_tests --full --jobs 1 tables:; }
 
 step operation-costs full 30 simulator
-step_operation_costs() { with_clients python bench/operations.py "$release/minikv"; }
+step_operation_costs() { with_clients bench/run.sh operations "$release/minikv"; }
 
 step operator-properties full 30 simulator
 step_operator_properties() { for nodes in 1 2 3; do operator_test --nodes "$nodes" --properties 1 2 3; done; }
@@ -156,9 +156,9 @@ step operator-five-nodes full 30 simulator
 step_operator_five_nodes() { operator_test --nodes 5 --minutes 20; }
 
 step soak-one-node full 30 release
-step_soak_one_node() { bench/soak.sh --binary "$minikv" --seconds 1440 --nodes 1; }
+step_soak_one_node() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 1; }
 step soak-five-nodes full 30 release
-step_soak_five_nodes() { bench/soak.sh --binary "$minikv" --seconds 1440 --nodes 5; }
+step_soak_five_nodes() { bench/run.sh soak --binary "$minikv" --seconds 1440 --nodes 5; }
 
 step five-nodes full 30 release
 step_five_nodes() { tests/five_nodes.sh "$minikv"; }
@@ -274,8 +274,14 @@ step_minio_history() {
   with_clients python compat-tests/migration/source_changes.py "$minikv"
 }
 
+step site-failures full 30 more-tools
+step_site_failures() { with_clients python compat-tests/replication/site_failures.py "$minikv"; }
+
 step minio-permissions full 30 more-tools
 step_minio_permissions() { with_clients python -m permissions.run "$minikv"; }
+
+step minio-variations full 30 more-tools
+step_minio_variations() { with_clients python -m s3_api.variations.run "$minikv"; }
 
 step brokers full 30 more-tools
 step_brokers() {

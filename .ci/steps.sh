@@ -2,6 +2,7 @@
 # The steps that every change must pass. Read by .ci/run, which describes `step`.
 #
 # Always true: each profile is built with one set of features, because another `-p` would compile the dependencies again.
+# Tests of the release binary often wait, so they come first, while the other builds can use the idle time.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/minikv-ci
 clients=${MINIKV_COMPAT_CACHE:-$HOME/.cache/minikv-compat}
@@ -27,19 +28,33 @@ simulate() { "$release/simulate" --jobs "$(nproc)" "$@"; }
 accident_tests() { with_clients python -m accidents.run "$release/minikv" --patience 3 "$@"; }
 operator_test() { with_clients python -m accidents.operator "$release/minikv" "$@"; }
 
-step release background 25
-step_release() {
-  # Statically linked, as in the image.
-  cargo rustc --release --locked --quiet -p minikv --bin minikv -- -C target-feature=+crt-static
-  install -D "$release/minikv" "$minikv"
+step test-build background 15
+step_test_build() { cargo test --workspace --locked --quiet --no-run; }
+
+step lint background 10 tools
+step_lint() {
+  cargo fmt --all --check
+  shellcheck --external-sources --check-sourced --severity warning .ci/run
+  shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh bench/*.sh \
+    compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
+  with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
+  PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/{,shared/}*.py compat-tests/helm \
+    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,s3_api/variations,sso} \
+    compat-tests/clients/{,tensorstore/}*.py compat-tests/replication/*.py compat-tests/migration/{object_history,source_changes}.py
+  with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
+  PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
+  cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
 }
 
-step simulator background 5 release
+step rust-api background 2
+step_rust_api() { tests/released/api/check.py; }
+
+step simulator background 8 release
 step_simulator() {
   cargo build "${release_packages[@]}" --quiet --bins
 }
 
-step seeds background 4 simulator
+step seeds background 7 simulator
 step_seeds() {
   simulate --seeds 26 --twice-every 25
   simulate --drives 2 --seeds 10 --twice-every 10
@@ -58,38 +73,18 @@ step_tools() {
     ruff==0.17.8 mypy==2.5.0 kubernetes-validate==1.37.0 types-PyYAML==6.0.12.20261217
 }
 
-step lint foreground 7
-step_lint() {
-  cargo fmt --all --check
-  shellcheck --external-sources --check-sourced --severity warning .ci/run
-  shellcheck --external-sources --severity warning docker/{mc,shell-files.sh} packaging/{publish,release}.sh \
-    compat-tests/containers/minio-setups.sh compat-tests/release_files/{contents,workflow}.sh
-  with_clients ruff check --no-cache --quiet compat-tests packaging bench tests/released/api
-  PYTHONPATH='' with_clients mypy --cache-dir /dev/null --strict bench/*.py compat-tests/helm \
-    compat-tests/{accidents,brokers,kms,manual,network,observability,permissions,sso} \
-    compat-tests/clients/*.py compat-tests/migration/{object_history,source_changes}.py
-  with_clients mypy --cache-dir /dev/null --strict tests/released/api packaging/sbom.py
-  PATH=$PATH:$cache/deny/bin cargo deny --log-level error check licenses bans sources
-  cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
+step release foreground 25
+step_release() {
+  # Statically linked, as in the image.
+  cargo rustc --release --locked --quiet -p minikv --bin minikv -- -C target-feature=+crt-static
+  install -D "$release/minikv" "$minikv"
 }
-
-step rust-api foreground 2
-step_rust_api() { tests/released/api/check.py; }
 
 step helm foreground 1
 step_helm() { compat-tests/helm/render.sh "$clients/venv/bin/python"; }
 
 step book foreground 1
 step_book() { docs/book.sh; }
-
-step test-build foreground 10
-step_test_build() { cargo test --workspace --locked --quiet --no-run; }
-
-step tests foreground 6 test-build
-step_tests() { cargo test --workspace --locked; }
-
-step slow-process-tests foreground 6 release
-step_slow_process_tests() { process_tests --ignored --test-threads 4; }
 
 step released-data foreground 2 release
 step_released_data() {
@@ -141,6 +136,12 @@ step_storage() {
   compat-tests/storage/lost-segment.sh "$minikv"
   echo "1 passed, 0 failed"
 }
+
+step slow-process-tests foreground 6 release
+step_slow_process_tests() { process_tests --ignored --test-threads 4; }
+
+step tests foreground 6 test-build
+step_tests() { cargo test --workspace --locked; }
 
 # Wrong clocks, restored nodes, and drives that move, fail or fill up.
 step accidents foreground 5 simulator

@@ -41,6 +41,7 @@ EXCLUDED = [
     ("notifications.md", "target add events", "run by gateway/tests/notify/brokers.rs"),
     *(("sso.md", marker, "run by sso/keycloak_and_samba.py") for marker in ["kcadm.sh", "realms/corp", "samba-tool", "idp add ad"]),
     ("replication.md", "site add", "run by gateway/tests/replication/manual.rs"),
+    ("import.md", "xl.meta", "needs MinIO; see migration/source_changes.py"),
     ("from-minio.md", "mc mirror", "needs MinIO; see migration/from-minio/run.sh"),
     ("from-minio.md", "rclone sync", "needs MinIO; see migration/from-minio/run.sh"),
     ("from-minio.md", "--iam --dry-run", "needs MinIO"),

@@ -11,7 +11,8 @@ import json
 import os
 import subprocess
 import tempfile
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -61,17 +62,21 @@ def tagging(value: str) -> dict[str, Any]:
 class Migration:
     def __init__(self, stack: ExitStack, binary: str, home: Path, is_cluster: bool) -> None:
         self.stack, self.binary, self.home, self.source = stack, binary, home, f"127.0.0.1:{next(PORTS)}"
-        variables = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-        variables["MINIO_KMS_SECRET_KEY"] = "main:" + base64.b64encode(os.urandom(32)).decode()
-        minio = subprocess.Popen(["minio", "server", home / "minio", "--quiet", "--address", self.source], env=os.environ | variables)
-        stack.callback(stack.enter_context(minio).kill)
+        self.minio = self.start_minio("minio", self.source)
         self.node = self.server = self.start("first", "--data-dir", "first", is_founder=is_cluster)
         if is_cluster:
             for name in ["second", "third"]:
                 self.start(name, "--data-dir", name, self.join())
             self.server = self.start("gateway", "--role", "gateway", self.join("--role", "gateway"))
-        until("MinIO is ready", lambda: responds(f"http://{self.source}/minio/health/cluster"))
         self.old, self.new = client(self.source), client(self.server.s3)
+
+    def start_minio(self, name: str, address: str) -> subprocess.Popen[bytes]:
+        variables = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
+        variables["MINIO_KMS_SECRET_KEY"] = "main:" + base64.b64encode(os.urandom(32)).decode()
+        minio = subprocess.Popen(["minio", "server", self.home / name, "--quiet", "--address", address], env=os.environ | variables)
+        self.stack.callback(self.stack.enter_context(minio).kill)
+        until("MinIO is ready", lambda: responds(f"http://{address}/minio/health/cluster"))
+        return minio
 
     def join(self, *arguments: str) -> str:
         token = self.node.command("cluster", "token", *arguments)
@@ -92,6 +97,11 @@ class Migration:
         done = subprocess.run(self.import_line(*arguments), capture_output=True, text=True, check=False)
         assert done.returncode == code, done.stdout + done.stderr
         return {line["bucket"]: line for line in map(json.loads, done.stdout.splitlines())}
+
+    def mc(self, line: str) -> None:
+        """The aliases are `old` and `new`."""
+        hosts = {f"MC_HOST_{name}": f"http://{KEY}:{SECRET}@{address}" for name, address in [("old", self.source), ("new", self.server.s3)]}
+        subprocess.run(["mc", *line.split()], cwd=self.home, env=os.environ | hosts, check=True, stdout=subprocess.DEVNULL)
 
     def put_dated(self, bucket: str, key: str, year: int) -> None:
         """MinIO takes the time of a write from this header."""
@@ -128,6 +138,16 @@ class Migration:
                 parts = [{"PartNumber": n, "ETag": old.upload_part(**upload, PartNumber=n, Body=os.urandom(size))["ETag"]} for n, size in sizes]
                 old.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
         old.delete_object(Bucket="locked", Key="doc")
+
+
+@contextmanager
+def started(binary: str, is_cluster: bool = False) -> Iterator[Migration]:
+    with tempfile.TemporaryDirectory() as home, ExitStack() as stack:
+        path = os.environ["PATH"]
+        os.environ.clear()
+        os.environ.update(PATH=path, HOME=home, MINIKV_ROOT_ACCESS_KEY=KEY, MINIKV_ROOT_SECRET_KEY=SECRET, AWS_EC2_METADATA_DISABLED="true")
+        os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_DEFAULT_REGION="us-east-1")
+        yield Migration(stack, binary, Path(home), is_cluster)
 
 
 def listings_and_objects_are_identical(m: Migration) -> None:
@@ -220,12 +240,7 @@ def main() -> None:
     parser.add_argument("binary", type=os.path.abspath)
     parser.add_argument("--cluster", action="store_true")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as home, ExitStack() as stack:
-        path = os.environ["PATH"]
-        os.environ.clear()
-        os.environ.update(PATH=path, HOME=home, MINIKV_ROOT_ACCESS_KEY=KEY, MINIKV_ROOT_SECRET_KEY=SECRET, AWS_EC2_METADATA_DISABLED="true")
-        os.environ.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET, AWS_DEFAULT_REGION="us-east-1")
-        migration = Migration(stack, arguments.binary, Path(home), arguments.cluster)
+    with started(arguments.binary, arguments.cluster) as migration:
         migration.fill()
         for test in [
             listings_and_objects_are_identical,

@@ -8,14 +8,17 @@ use http::{HeaderMap, StatusCode};
 use minikv_base::types::preserved::Preserved;
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::dates;
-use minikv_model::object::import::{HEADER, ImportRequest, TAGS_HEADER};
+use minikv_model::object::import::{HEADER, ImportRequest, LOCK_ELEMENT, TAGS_HEADER};
+use minikv_model::object::lock::{hold_name, mode_name};
 use minikv_model::object::record::header_text;
 use minikv_service::ops::{ImportFacts, VersionError};
+use minikv_service::outbound::copy::{LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL};
 
 use super::call::S3Call;
 use super::error::WireError;
 use super::header_rules;
 use super::objects::header;
+use super::xml::Document;
 
 const VERSION_ID: &str = "x-amz-version-id";
 /// As for signatures. Later writes of a key would inherit a time in the future.
@@ -24,6 +27,10 @@ const MAX_SKEW_SECONDS: u64 = 15 * 60;
 fn invalid(why: impl std::fmt::Display) -> WireError {
     WireError::bad("InvalidArgument", format!("Invalid {HEADER}: {why}"))
         .detail("ArgumentName", HEADER)
+}
+
+fn is_root_key(call: &S3Call) -> bool {
+    call.caller.role == PrincipalRole::Root && call.caller.session.is_none()
 }
 
 /// Validates and authorizes the import header, if the call has one.
@@ -40,9 +47,8 @@ pub fn admit(call: &S3Call, operation: &str) -> Result<(), WireError> {
         )));
     }
     // Recorded first, so that a denied attempt is also audited as an import.
-    let caller = &call.caller;
     let request = call.set_import(request);
-    if request.needs_root() && (caller.role != PrincipalRole::Root || caller.session.is_some()) {
+    if request.needs_root() && !is_root_key(call) {
         let message = "Only the root key can preserve version IDs and modification times";
         return Err(WireError::new(
             "AccessDenied",
@@ -88,6 +94,19 @@ pub fn complete_headers(call: &S3Call, imported: Option<&ImportFacts>, out: &mut
     }
     if let Some(id) = imported.preserved_id() {
         header(out, VERSION_ID, id);
+    }
+}
+
+/// Adds a version's lock to a listing. Other keys than root's need a permission for each version.
+pub fn list_lock(call: &S3Call, imported: &ImportFacts, document: &mut Document) {
+    if is_root_key(call) {
+        document.inside(LOCK_ELEMENT, |inner| {
+            if let Some(retention) = imported.lock.retention {
+                inner.element(LOCK_MODE.as_str(), mode_name(retention.mode));
+                inner.moment(LOCK_UNTIL.as_str(), retention.until_ms);
+            }
+            inner.maybe(LEGAL_HOLD.as_str(), imported.lock.hold.map(hold_name));
+        });
     }
 }
 

@@ -43,7 +43,8 @@ pub fn naming(encoding: Option<&EncodingType>) -> Result<Naming, WireError> {
 
 /// Converts a stored key to text. Keys are valid UTF-8, because every write checks them.
 fn name(bytes: &Bytes) -> Cow<'_, str> {
-    String::from_utf8_lossy(bytes)
+    // The strict conversion is faster.
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 pub fn prefixes<'a>(
@@ -60,8 +61,8 @@ pub fn prefixes<'a>(
 
 pub fn checksum(document: &mut Document, checksum: Option<(Algorithm, ChecksumKind)>) {
     if let Some((algorithm, kind)) = checksum {
-        document.element("ChecksumAlgorithm", algorithm.name());
-        document.element("ChecksumType", kind.name());
+        document.constant("ChecksumAlgorithm", algorithm.name());
+        document.constant("ChecksumType", kind.name());
     }
 }
 
@@ -327,6 +328,9 @@ pub async fn list_object_versions(
             version(inner, line, imported, naming, &mut owners);
             if let Some(imported) = imported.filter(|_| is_import) {
                 inner.flag(TAGS_ELEMENT, imported.has_imported_tags);
+                if line.details.is_some() {
+                    super::import::list_lock(call, imported, inner);
+                }
                 if let Some(preserved) = &imported.preserved {
                     inner.moment(TIME_ELEMENT, preserved.modified_ms);
                 }

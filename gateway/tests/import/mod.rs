@@ -5,6 +5,7 @@ mod changes;
 mod errors;
 mod fidelity;
 mod memory_use;
+mod minio;
 mod network;
 mod preserve;
 pub mod relay;

@@ -18,6 +18,8 @@ pub enum Action {
     Hide(&'static str),
     /// Status, S3 code, and header lines.
     Fail(u16, &'static str, String),
+    /// Responds with 200 and this body.
+    Respond(String),
     /// Closes the connection without forwarding.
     Reset,
     /// Forwards, and closes the connection without a response.
@@ -132,6 +134,9 @@ fn serve(
     let hang = move || io::copy(&mut { client }, &mut io::sink()).map(drop);
     let response = match &action {
         Action::Reset => return Ok(()),
+        Action::Respond(body) => {
+            format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}").into_bytes()
+        }
         Action::Hang => return hang(),
         Action::Fail(status, code, headers) => {
             let body = format!("<Error><Code>{code}</Code></Error>");

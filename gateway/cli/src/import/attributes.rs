@@ -185,6 +185,7 @@ impl<'a> SourceAttributes<'a> {
         head: &HeaderMap,
         now_ms: u64,
     ) -> Result<Attributes, Failure> {
+        self.report.note_omissions(key, head);
         let mut found = Attributes::of_headers(head, now_ms).map_err(at_source)?;
         let get = |attribute| self.get(attribute, key, version(Method::GET));
         if found.tags.is_none() {
@@ -195,6 +196,11 @@ impl<'a> SourceAttributes<'a> {
                     .as_ref()
                     .is_none_or(|tagging| tagging.name.is_empty())
             {
+                // This fails if the version has just been deleted.
+                self.source
+                    .send(version(Method::HEAD))
+                    .await
+                    .map_err(at_source)?;
                 let what = "it has tags, but the source does not return them; they were not copied";
                 self.report.failure(key, Failure::new(Exit::Failure, what));
             } else {

@@ -8,8 +8,10 @@
 
 use bytes::Bytes;
 use http::Method;
+use minikv_service::outbound::xml::Element;
 
 use super::listing::BucketListing;
+use super::omissions;
 use super::report::Report;
 use super::settings::{Buckets, LOCK, document_of, get, is_denied, is_not_offered, put};
 use super::transfer::{at_source, expect};
@@ -24,15 +26,17 @@ pub enum Versioning {
 }
 
 impl Versioning {
-    async fn read(client: &CliClient, bucket: &str) -> Result<Versioning, Failure> {
+    /// Also returns the whole configuration.
+    async fn read(client: &CliClient, bucket: &str) -> Result<(Versioning, Element), Failure> {
         let call = ClientCall::new(Method::GET).bucket(bucket);
         let answer = client.send_xml(call.query("versioning", "")).await?;
         expect(&answer, "VersioningConfiguration")?;
-        Ok(match answer.text_of("Status") {
+        let versioning = match answer.text_of("Status") {
             "Enabled" => Versioning::Enabled,
             "Suspended" => Versioning::Suspended,
             _ => Versioning::Off,
-        })
+        };
+        Ok((versioning, answer))
     }
 
     async fn write(self, client: &CliClient, bucket: &str) -> Result<(), Failure> {
@@ -71,7 +75,13 @@ impl Buckets<'_> {
     pub async fn prepare(&self, report: &Report) -> Result<Prepared, Failure> {
         let (read, is_inferred) = match Versioning::read(self.source, self.from).await {
             Err(failure) if is_denied(&failure) => (self.infer_versioning(report).await, true),
-            read => (read, false),
+            Err(failure) => (Err(failure), false),
+            Ok((versioning, configuration)) => {
+                for what in omissions::in_versioning(&configuration) {
+                    report.advise(&format!("not copied: {what}"), omissions::CHECK);
+                }
+                (Ok(versioning), false)
+            }
         };
         let mut wanted = match read {
             Ok(versioning) => versioning,
@@ -85,7 +95,8 @@ impl Buckets<'_> {
             }
             Err(failure) => return Err(at_source(failure)),
         };
-        let (lock, may_have_lock) = match get(self.source, self.from, LOCK.1).await {
+        let read_lock = get(self.source, self.from, LOCK.1).await;
+        let (lock, may_have_lock) = match read_lock.clone() {
             // Object lock requires versioning, so this unversioned bucket cannot have it.
             Err(failure) if is_denied(&failure) && wanted == Versioning::Off && !is_inferred => {
                 (None, false)
@@ -104,7 +115,7 @@ impl Buckets<'_> {
             wanted = Versioning::Enabled;
         }
         let here = match Versioning::read(self.here, self.into).await {
-            Ok(versioning) => Some(versioning),
+            Ok((versioning, _)) => Some(versioning),
             Err(failure) if failure.code.as_deref() == Some("NoSuchBucket") => None,
             Err(failure) if is_denied(&failure) => {
                 let what = format!(
@@ -131,12 +142,16 @@ impl Buckets<'_> {
                 "versioning is enabled at the destination",
             );
         }
+        if wanted == Versioning::Enabled && at_the_end == Versioning::Suspended && !is_inferred {
+            report.only_at_destination("suspended versioning");
+        }
         match here {
             None if self.is_dry_run => {}
             None => self.create(wanted, lock.is_some()).await?,
             Some(here) => self.adapt(here, wanted, lock.is_some()).await?,
         }
         if self.with_settings {
+            self.warn_if_removed(LOCK, &read_lock, report).await?;
             self.copy_early_settings(report).await?;
         }
         Ok(Prepared {
@@ -158,6 +173,7 @@ impl Buckets<'_> {
             prefix: self.prefix,
             has_versions,
             with_imports: false,
+            with_details: false,
         };
         let mut keys = listing(true).keys();
         let (versioning, evidence) = loop {
@@ -275,7 +291,7 @@ impl Buckets<'_> {
         Ok(())
     }
 
-    async fn has_lock_here(&self) -> Result<bool, Failure> {
+    pub async fn has_lock_here(&self) -> Result<bool, Failure> {
         match get(self.here, self.into, LOCK.1).await {
             Ok(_) => Ok(true),
             Err(failure) if failure.exit == Exit::NotFound => Ok(false),

@@ -134,7 +134,7 @@ pub fn upload_checksum(source: &HeaderMap) -> Option<(String, &'static str)> {
     Some((algorithm, kind))
 }
 
-fn is_checksum(name: &HeaderName) -> bool {
+pub fn is_checksum(name: &HeaderName) -> bool {
     name.as_str().starts_with(CHECKSUM) && name.as_str() != CHECKSUM_TYPE
 }
 

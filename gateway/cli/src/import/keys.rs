@@ -6,6 +6,7 @@ use http::Method;
 use minikv_model::object::encryption::ring::LOCKED;
 use minikv_service::outbound::retry::Transient;
 
+use super::details::ListingEvidence;
 use super::history::HistoryPlan;
 use super::listing::{BucketListing, Key, Version, VersionLookup};
 use super::plan::{self, ByDate, Dated, ImportPlan};
@@ -32,6 +33,7 @@ pub struct OneBucket<'a> {
     pub transfer: Transfer<'a>,
     pub source: BucketListing<'a>,
     pub here: BucketListing<'a>,
+    pub evidence: ListingEvidence,
     pub report: &'a Report,
     pub args: &'a ImportArgs,
 }
@@ -41,8 +43,21 @@ impl OneBucket<'_> {
     /// report.
     pub async fn copy(&self, key: Key, mut here: Vec<Version>) -> Result<(), Failure> {
         add(&self.report.listed, key.versions.len() as u64);
+        if !key.is_in_order() {
+            let what = "its latest version is not listed first";
+            self.report
+                .failure(&key.name, at_source(Failure::new(Exit::Failure, what)));
+            return Ok(());
+        }
+        self.warn_of_listed(&key);
         let (mut backoff, mut conflicts, mut counted) = (self.transfer.source.backoff(), 0, None);
         loop {
+            if !self.args.preserve {
+                // Without --preserve, every copy is recognized by its content and `mtime`.
+                for copy in &mut here {
+                    copy.preserved_ms = None;
+                }
+            }
             let before = counted;
             let failure = match self.try_copy(&key, &here, &mut counted).await {
                 Ok(()) => break,
@@ -76,6 +91,22 @@ impl OneBucket<'_> {
         }
         self.report.show_progress();
         Ok(())
+    }
+
+    fn warn_of_listed(&self, key: &Key) {
+        if key.versions.first().is_some_and(|newest| !newest.is_latest) {
+            self.report.advise(
+                &format!("the source does not list the latest version of {}, so the previous one takes its place", key.name),
+                "check that the version was deleted; MinIO lists a key in this way until it has replicated the deletion",
+            );
+        }
+        for details in key
+            .versions
+            .iter()
+            .filter_map(|version| version.details.as_ref())
+        {
+            self.report.note_omissions(&key.name, &details.headers);
+        }
     }
 
     /// Whether both servers respond. If so, the problem is specific to this object.
@@ -183,15 +214,18 @@ impl OneBucket<'_> {
         version: &Version,
         current: &Current,
     ) -> Result<Copied, Failure> {
-        let copied = self.transfer.copy(key, version, current).await?;
+        let copied = match self.transfer.copy(key, version, current).await {
+            Err(failure) if self.source.was_deleted(key, version, &failure).await => {
+                return Ok(Copied::Gone);
+            }
+            copied => copied?,
+        };
         if let Copied::Gone = copied {
-            let mut source = self.source.clone();
-            source.prefix = key;
-            let listed = VersionLookup::new(source)
-                .versions(key)
-                .await
-                .map_err(at_source)?;
-            if listed.contains(version) {
+            let listed = self.source.find(key, version).await.map_err(at_source)?;
+            // A null version may have been written again since.
+            if listed.is_some_and(|now| {
+                now.modified_ms == version.modified_ms && now.etag == version.etag
+            }) {
                 let what = "it lists this version, but returns 404 for it";
                 return Err(at_source(Failure::new(Exit::Failure, what)));
             }
@@ -202,6 +236,8 @@ impl OneBucket<'_> {
     fn refresh(&self) -> Refresh<'_> {
         Refresh {
             transfer: &self.transfer,
+            source: &self.source,
+            evidence: self.evidence,
             report: self.report,
             is_dry_run: self.args.dry_run,
             overwrites: self.args.overwrite,
@@ -288,7 +324,15 @@ impl OneBucket<'_> {
                 here.first(),
             ),
         );
-        let newest = (newest.0.await.map_err(at_source)?, newest.1.await?);
+        let theirs = match (newest.0.await.map_err(at_source), key.versions.first()) {
+            (Err(failure), Some(version))
+                if self.source.was_deleted(&key.name, version, &failure).await =>
+            {
+                Dated::default()
+            }
+            (dated, _) => dated?,
+        };
+        let newest = (theirs, newest.1.await?);
         let first = match plan::by_date(&key.versions, here, found, newest) {
             ByDate::Complete => all,
             ByDate::CopyFrom(first) => first,

@@ -1,12 +1,11 @@
-//! Lists a bucket with all versions, key by key.
+//! Reads the pages of a bucket's listing, and looks up keys in those of the destination.
 //!
-//! Always true:
-//! * memory holds one page and the versions of one key, whatever the size of the bucket;
-//! * a listing that loops, or does not start with a key's latest version, is reported as an error.
-//!   Continuing would never finish, or would make an old version the newest.
+//! Always true: memory holds one page and the versions of one key, whatever the size of the bucket.
+//!
+//! Elsewhere: reading the source's listing from beginning to end (`key_iterator`).
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::Method;
 use minikv_model::object::dates;
@@ -14,9 +13,10 @@ use minikv_model::object::etag::unquoted;
 use minikv_model::object::import::{self, ImportRequest};
 use minikv_service::outbound::xml::{Element, url_decoded};
 
-use super::transfer::expect;
+use super::details::Details;
+use super::transfer::{expect, is_transient};
 use crate::client::{CliClient, ClientCall};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 
 /// A version or a delete marker.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -32,6 +32,7 @@ pub struct Version {
     pub preserved_ms: Option<u64>,
     /// At the destination: whether an import set the current tags.
     pub has_imported_tags: bool,
+    pub details: Option<Box<Details>>,
 }
 
 impl Version {
@@ -47,17 +48,30 @@ pub struct Key {
     pub versions: Vec<Version>,
 }
 
+impl Key {
+    /// Whether the versions begin with the newest. None is marked as the latest while MinIO has yet to
+    /// replicate the deletion of that version.
+    pub fn is_in_order(&self) -> bool {
+        match self.versions.iter().position(|version| version.is_latest) {
+            Some(latest) => latest == 0,
+            None => self
+                .versions
+                .is_sorted_by_key(|version| Reverse(version.modified_ms)),
+        }
+    }
+}
+
 /// The position at which a listing resumes.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Next {
+pub enum PageMarker {
     Versions { key: String, id: String },
     Objects { token: String },
 }
 
-struct Page {
+pub struct VersionPage {
     /// In the order of the listing.
-    lines: Vec<(String, Version)>,
-    next: Option<Next>,
+    pub lines: Vec<(String, Version)>,
+    pub next: Option<PageMarker>,
 }
 
 #[derive(Clone)]
@@ -69,20 +83,26 @@ pub struct BucketListing<'a> {
     pub has_versions: bool,
     /// Whether to request what was imported. Only the destination supports that.
     pub with_imports: bool,
+    /// Whether to request metadata and tags, which MinIO and minikv support.
+    pub with_details: bool,
 }
 
-impl<'a> BucketListing<'a> {
-    pub fn keys(self) -> KeyIterator<'a> {
-        KeyIterator {
-            listing: self,
-            lines: VecDeque::new(),
-            next: None,
-            began: false,
-            circle: CycleDetector::default(),
+impl BucketListing<'_> {
+    pub async fn page(&self, from: Option<&PageMarker>) -> Result<VersionPage, Failure> {
+        match self.request(from, self.with_details).await {
+            // Metadata can make a page too large, and MinIO does not escape its names.
+            Err(failure) if self.with_details && !is_transient(&failure) => {
+                self.request(from, false).await
+            }
+            page => page,
         }
     }
 
-    async fn page(&self, from: Option<&Next>) -> Result<Page, Failure> {
+    async fn request(
+        &self,
+        from: Option<&PageMarker>,
+        with_details: bool,
+    ) -> Result<VersionPage, Failure> {
         let mut call = ClientCall::new(Method::GET)
             .bucket(self.bucket)
             .query("encoding-type", "url")
@@ -91,18 +111,21 @@ impl<'a> BucketListing<'a> {
             true => call.query("versions", ""),
             false => call.query("list-type", "2"),
         };
+        if with_details {
+            call = call.query("metadata", "true");
+        }
         if self.with_imports {
             call = call.header(import::HEADER, ImportRequest::Copy.to_string());
         }
         match from {
             None => {}
-            Some(Next::Versions { key, id }) => {
+            Some(PageMarker::Versions { key, id }) => {
                 call = call.query("key-marker", key);
                 if !id.is_empty() {
                     call = call.query("version-id-marker", id);
                 }
             }
-            Some(Next::Objects { token }) => call = call.query("continuation-token", token),
+            Some(PageMarker::Objects { token }) => call = call.query("continuation-token", token),
         }
         let answer = self.client.send_xml(call).await?;
         expect(
@@ -112,12 +135,12 @@ impl<'a> BucketListing<'a> {
                 false => "ListBucketResult",
             },
         )?;
-        Ok(Page::read(&answer))
+        Ok(VersionPage::read(&answer))
     }
 }
 
-impl Page {
-    fn read(answer: &Element) -> Page {
+impl VersionPage {
+    fn read(answer: &Element) -> VersionPage {
         // Names are encoded only if the store says so.
         let is_encoded = answer.text_of("EncodingType") == "url";
         let name = |text: &str| match is_encoded {
@@ -140,22 +163,23 @@ impl Page {
                 modified_ms: dates::parse_rfc3339(line.text_of("LastModified")).unwrap_or_default(),
                 preserved_ms: dates::parse_rfc3339(line.text_of(import::TIME_ELEMENT)),
                 has_imported_tags: line.text_of(import::TAGS_ELEMENT) == "true",
+                details: Details::parse(line),
             };
             Some((name(line.text_of("Key")), version))
         });
         let lines = in_order(lines.collect());
         let token = answer.text_of("NextContinuationToken");
         let next = match answer.text_of("IsTruncated") {
-            "true" if !token.is_empty() => Some(Next::Objects {
+            "true" if !token.is_empty() => Some(PageMarker::Objects {
                 token: token.to_owned(),
             }),
-            "true" => Some(Next::Versions {
+            "true" => Some(PageMarker::Versions {
                 key: name(answer.text_of("NextKeyMarker")),
                 id: answer.text_of("NextVersionIdMarker").to_owned(),
             }),
             _ => None,
         };
-        Page { lines, next }
+        VersionPage { lines, next }
     }
 }
 
@@ -176,77 +200,6 @@ fn in_order(mut lines: Vec<(String, Version)>) -> Vec<(String, Version)> {
         });
     }
     lines
-}
-
-/// Detects a cycle of any length in a listing while storing only one entry (Brent's algorithm).
-#[derive(Default)]
-struct CycleDetector {
-    remembered: Option<(String, String)>,
-    pages: u64,
-}
-
-impl CycleDetector {
-    /// Whether the listing has looped. Call it with the first entry of each page.
-    fn closes(&mut self, first: &(String, Version)) -> bool {
-        let first = (first.0.clone(), first.1.id.clone());
-        if self.remembered.as_ref() == Some(&first) {
-            return true;
-        }
-        self.pages += 1;
-        if self.pages.is_power_of_two() {
-            self.remembered = Some(first);
-        }
-        false
-    }
-}
-
-/// Reads a listing from its beginning to its end.
-pub struct KeyIterator<'a> {
-    listing: BucketListing<'a>,
-    lines: VecDeque<(String, Version)>,
-    next: Option<Next>,
-    began: bool,
-    circle: CycleDetector,
-}
-
-impl KeyIterator<'_> {
-    pub async fn next(&mut self) -> Result<Option<Key>, Failure> {
-        loop {
-            let has_more = !self.began || self.next.is_some();
-            match (self.lines.front(), self.lines.back()) {
-                // A key is complete when another one follows.
-                (Some((first, _)), Some((last, _))) if first != last || !has_more => {
-                    return self.take(first.clone()).map(Some);
-                }
-                (None, _) if !has_more => return Ok(None),
-                _ => {}
-            }
-            let page = self.listing.page(self.next.as_ref()).await?;
-            let repeats = match page.lines.first() {
-                Some(first) => self.circle.closes(first),
-                // For an empty page, only the continuation marker can reveal a loop.
-                None => page.next.is_some() && page.next == self.next,
-            };
-            if repeats {
-                let what = format!("the listing of {} repeats itself", self.listing.bucket);
-                return Err(Failure::new(Exit::Failure, what));
-            }
-            self.began = true;
-            self.next = page.next;
-            self.lines.extend(page.lines);
-        }
-    }
-
-    fn take(&mut self, name: String) -> Result<Key, Failure> {
-        let of_key = self.lines.iter().take_while(|(key, _)| *key == name);
-        let count = of_key.count();
-        let versions: Vec<Version> = self.lines.drain(..count).map(|(_, v)| v).collect();
-        if !versions.first().is_some_and(|newest| newest.is_latest) {
-            let what = format!("the latest version of {name} is not listed first");
-            return Err(Failure::new(Exit::Failure, what));
-        }
-        Ok(Key { name, versions })
-    }
 }
 
 /// Looks up keys in a listing. One page serves all keys that it covers, so keys should be requested
@@ -281,7 +234,7 @@ impl<'a> VersionLookup<'a> {
 
     async fn read_from(&mut self, key: &str) -> Result<(), Failure> {
         self.keys.clear();
-        let mut next = Some(Next::Versions {
+        let mut next = Some(PageMarker::Versions {
             key: just_before(key),
             id: String::new(),
         });
@@ -342,7 +295,7 @@ mod tests {
             <DeleteMarker><Key>a%2Bb</Key><VersionId>2</VersionId><IsLatest>true</IsLatest></DeleteMarker>\
             <Version><Key>a%2Bb</Key><VersionId>1</VersionId><IsLatest>false</IsLatest><Size>5</Size>\
             <ETag>&quot;e&quot;</ETag><LastModified>1970-01-01T00:00:01.500Z</LastModified></Version></ListVersionsResult>";
-        let page = Page::read(&Element::parse(xml).unwrap());
+        let page = VersionPage::read(&Element::parse(xml).unwrap());
         let version = Version {
             id: "1".into(),
             etag: "e".into(),
@@ -352,7 +305,7 @@ mod tests {
         };
         assert!(page.lines[0].1.is_marker && page.lines[0].1.is_latest);
         assert_eq!(page.lines[1], ("a+b".into(), version));
-        let next = Next::Versions {
+        let next = PageMarker::Versions {
             key: "a+b".into(),
             id: "1".into(),
         };
@@ -390,15 +343,22 @@ mod tests {
     }
 
     #[test]
-    fn listing_cycle_is_detected() {
-        for (before, length) in [(0, 1), (1, 2), (7, 5)] {
-            let mut circle = CycleDetector::default();
-            let mut pages = (0..before + length).chain((0..100).map(|at| before + at % length));
-            let found = pages.position(|page| circle.closes(&line(&page.to_string(), "", 0, true)));
-            assert!(found.is_some(), "{before} {length}");
+    fn key_without_a_latest_version_is_accepted_if_its_times_descend() {
+        for (lines, is_in_order) in [
+            ([(1, true), (2, false)], true),
+            ([(2, false), (1, false)], true),
+            ([(1, false), (2, false)], false),
+            ([(1, false), (1, true)], false),
+        ] {
+            let versions = lines
+                .map(|(ms, is_latest)| line("", "", ms, is_latest).1)
+                .into();
+            let key = Key {
+                versions,
+                ..Key::default()
+            };
+            assert_eq!(key.is_in_order(), is_in_order, "{lines:?}");
         }
-        let mut circle = CycleDetector::default();
-        assert!(!(0..1_000).any(|page| circle.closes(&line(&page.to_string(), "", 0, true))));
     }
 
     proptest! {

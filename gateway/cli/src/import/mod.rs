@@ -17,13 +17,17 @@
 mod attributes;
 mod bucket;
 mod changes;
+mod details;
 mod headers;
 mod history;
 mod iam;
+mod key_iterator;
 mod keys;
 mod layout;
 mod listing;
+mod minio;
 mod notifications;
+mod omissions;
 mod parts;
 mod plan;
 mod policy;
@@ -40,16 +44,18 @@ use std::rc::Rc;
 use attributes::{Attribute, SourceAttributes};
 use bucket::Prepared;
 use clap::Args;
+use details::ListingEvidence;
 use futures::stream::{self, TryStreamExt};
 use http::Method;
 use iam::IamImport;
 use keys::OneBucket;
 use listing::{BucketListing, VersionLookup};
 use minikv_model::config::Environment;
+use minio::MinioAccount;
 use report::{NotCopied, Report};
 use settings::Buckets;
 use source::{Servers, SourceArgs};
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 use transfer::{Transfer, at_source, expect, is_transient};
 
 use super::client::{CliClient, ClientCall};
@@ -148,6 +154,8 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
     let uploads = OpenUploads::new(here.clone(), output);
     let import = Import {
         source: &source,
+        source_key: &source_key,
+        minio: OnceCell::new(),
         here: &here,
         uploads: &uploads,
         permits: Semaphore::new(args.parallel.into()),
@@ -162,6 +170,9 @@ pub async fn run(args: ImportArgs, output: Output) -> Result<(), Failure> {
 
 struct Import<'a> {
     source: &'a CliClient,
+    source_key: &'a str,
+    /// Set once the source is known to be MinIO.
+    minio: OnceCell<MinioAccount>,
     here: &'a CliClient,
     uploads: &'a OpenUploads,
     permits: Semaphore,
@@ -248,29 +259,51 @@ impl Import<'_> {
         buckets.finish(&prepared, report).await
     }
 
+    /// `None` unless the source is MinIO, whose listings can include metadata and tags.
+    async fn listing_evidence(
+        &self,
+        buckets: &Buckets<'_>,
+    ) -> Result<Option<ListingEvidence>, Failure> {
+        if !self.minio.initialized() && !minio::is_source(buckets).await? {
+            return Ok(None);
+        }
+        let account = self.minio.get_or_init(|| {
+            minio::warn_of_hidden_objects(self.output);
+            MinioAccount::read(self.source, self.source_key)
+        });
+        Ok(Some(ListingEvidence {
+            source_shows_all_tags: account.await.reads_all_tags(buckets.from),
+            destination_has_no_lock: matches!(buckets.has_lock_here().await, Ok(false)),
+        }))
+    }
+
     async fn objects(
         &self,
         buckets: &Buckets<'_>,
         prepared: &Prepared,
         report: &Report,
     ) -> Result<(), Failure> {
-        let source = BucketListing {
+        let evidence = self.listing_evidence(buckets).await?;
+        let mut source = BucketListing {
             client: self.source,
             bucket: buckets.from,
             prefix: buckets.prefix,
             has_versions: prepared.source_has_versions,
             with_imports: false,
+            with_details: false,
         };
         let here = BucketListing {
             client: self.here,
             bucket: buckets.into,
             prefix: buckets.prefix,
             has_versions: true,
-            with_imports: buckets.preserves,
+            with_imports: buckets.preserves || evidence.is_some(),
+            with_details: evidence.is_some(),
         };
         if buckets.preserves {
             Box::pin(preflight::warn_of_expiry(buckets, source.clone(), report)).await?;
         }
+        source.with_details = evidence.is_some();
         let keys = OneBucket {
             transfer: Transfer {
                 source: self.source,
@@ -285,6 +318,7 @@ impl Import<'_> {
             },
             source: source.clone(),
             here: here.clone(),
+            evidence: evidence.unwrap_or_default(),
             report,
             args: self.args,
         };

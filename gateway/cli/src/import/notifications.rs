@@ -8,7 +8,7 @@ use minikv_model::object::minio_event::is_sent;
 use minikv_service::outbound::xml::{Element, escaped};
 
 use super::report::Report;
-use super::settings::{Buckets, Setting, get, parsed};
+use super::settings::{Buckets, Setting, parsed};
 use crate::exit::Failure;
 
 const NOTIFICATIONS: Setting = ("notifications", "notification");
@@ -16,7 +16,7 @@ const NOTIFICATIONS: Setting = ("notifications", "notification");
 impl Buckets<'_> {
     pub(super) async fn copy_notifications(&self, report: &Report) -> Result<(), Failure> {
         let (name, resource) = NOTIFICATIONS;
-        let Some(document) = self.at_source(NOTIFICATIONS, report).await? else {
+        let Some(document) = self.read_to_copy(NOTIFICATIONS, report).await? else {
             return Ok(());
         };
         let Some(theirs) = parsed(&document).as_ref().map(NotificationRules::new) else {
@@ -32,11 +32,12 @@ impl Buckets<'_> {
                 "check that no consumer depends on these events",
             );
         }
-        if self.is_dry_run {
-            return Ok(());
+        let ours = self.at_destination(resource).await?.unwrap_or_default();
+        let ours = NotificationRules::new(&parsed(&ours).unwrap_or_default());
+        if !ours.are_all_in(&theirs) {
+            report.only_at_destination("some rules for notifications");
         }
-        let ours = parsed(&get(self.here, self.into, resource).await?).unwrap_or_default();
-        if theirs.are_all_in(&NotificationRules::new(&ours)) {
+        if theirs.are_all_in(&ours) {
             return Ok(());
         }
         self.copy(NOTIFICATIONS, theirs.document().into(), report)

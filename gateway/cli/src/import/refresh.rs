@@ -13,8 +13,9 @@ use minikv_service::outbound::copy::{legal_hold_xml, retention_xml, tagging_xml}
 
 use super::attributes::{Attribute, Attributes, tag_set};
 use super::changes::{Compared, Update, pairs};
+use super::details::ListingEvidence;
 use super::headers::TAG_COUNT;
-use super::listing::{Key, Version};
+use super::listing::{BucketListing, Key, Version};
 use super::report::{Report, add};
 use super::transfer::{ImportedVersion, Transfer, at_source, is_transient};
 use crate::client::{CliClient, ClientCall};
@@ -25,6 +26,8 @@ const PARALLEL_VERSIONS: usize = 8;
 
 pub struct Refresh<'a> {
     pub transfer: &'a Transfer<'a>,
+    pub source: &'a BucketListing<'a>,
+    pub evidence: ListingEvidence,
     pub report: &'a Report,
     pub is_dry_run: bool,
     pub overwrites: bool,
@@ -105,7 +108,13 @@ impl Refresh<'_> {
         pair: (&Version, &Version),
         is_newest: bool,
     ) -> Result<Outcome, Failure> {
+        if self.evidence.is_unchanged(pair.0, pair.1, clock::wall_ms()) {
+            return Ok(Outcome::Done);
+        }
         match Box::pin(self.compare(key, here, pair, is_newest)).await {
+            Err(failure) if self.source.was_deleted(key, pair.0, &failure).await => {
+                Ok(Outcome::Done)
+            }
             Err(mut failure) if !is_transient(&failure) => {
                 failure.what =
                     format!("cannot update its metadata, tags or lock: {}", failure.what);

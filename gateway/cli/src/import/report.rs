@@ -2,12 +2,15 @@
 //! copied.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::HeaderMap;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
 use super::attributes::Attribute;
+use super::omissions;
 use crate::client::body::ProgressCallback;
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
@@ -39,6 +42,8 @@ pub struct Report {
     /// first such key.
     unreadable: RefCell<[(u64, String); 3]>,
     warnings: RefCell<Vec<String>>,
+    /// The kinds of omission that have had their warning.
+    omitted: RefCell<BTreeSet<&'static str>>,
     left: NotCopied,
 }
 
@@ -151,6 +156,7 @@ impl Report {
             updated: Cell::default(),
             unreadable: RefCell::default(),
             warnings: RefCell::default(),
+            omitted: RefCell::default(),
             older_missing: Cell::default(),
             gone: Cell::default(),
             left: NotCopied::default(),
@@ -206,6 +212,27 @@ impl Report {
         } else {
             self.warning(&format!("{name} not copied: {why}"));
         }
+    }
+
+    /// Warns of what the copy of an object with these headers lacks, once for each kind.
+    pub fn note_omissions(&self, key: &str, source: &HeaderMap) {
+        for what in omissions::in_headers(source) {
+            if self.omitted.borrow_mut().insert(what) {
+                self.advise(
+                    &format!("not copied: {what} of some objects, such as {key}"),
+                    omissions::CHECK,
+                );
+            }
+        }
+    }
+
+    /// Warns of a setting that the source lacks. An import cannot tell whether it was removed there
+    /// or added at the destination.
+    pub fn only_at_destination(&self, name: &str) {
+        self.advise(
+            &format!("not set at the source, but still active at the destination: {name}"),
+            "if the source has removed this setting, remove it at the destination too; an import deletes nothing",
+        );
     }
 
     /// Counts versions that can no longer be inserted, and warns of the first key that has any.

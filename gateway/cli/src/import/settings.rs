@@ -10,7 +10,8 @@
 //!
 //! Always true:
 //! * a setting that the destination bucket already has is left unchanged;
-//! * a setting that the source has and the destination does not is reported.
+//! * a setting that the source has and the destination does not is reported;
+//! * a setting that an earlier import may have copied, and that the source lacks, causes a warning.
 //!
 //! Elsewhere: the bucket itself, its versioning and object lock (`bucket`).
 
@@ -18,9 +19,9 @@ use bytes::Bytes;
 use http::Method;
 use minikv_service::outbound::xml::Element;
 
-use super::policy;
 use super::report::Report;
 use super::transfer::{at_source, is_transient};
+use super::{omissions, policy};
 use crate::client::{CliClient, ClientCall};
 use crate::exit::{Exit, Failure};
 
@@ -67,7 +68,7 @@ impl Buckets<'_> {
     /// Copies the settings that cannot harm the objects copied afterward.
     pub(super) async fn copy_early_settings(&self, report: &Report) -> Result<(), Failure> {
         for setting in BEFORE {
-            if let Some(document) = self.at_source(setting, report).await? {
+            if let Some(document) = self.read_to_copy(setting, report).await? {
                 self.copy(setting, document, report).await?;
             }
         }
@@ -77,13 +78,18 @@ impl Buckets<'_> {
             }
         }
         let acl = self.at_source(ACL, report).await?;
-        if acl.is_some_and(|acl| is_public(&acl)) {
+        if acl.as_deref().is_some_and(is_public) {
             report.setting(
                 ACL.0,
                 "use a bucket policy to make the bucket public: aws s3api put-bucket-policy",
             );
+        } else if acl.is_some_and(|acl| is_shared(&acl)) {
+            report.advise(
+                "not copied: the bucket ACL's grants to other accounts",
+                omissions::CHECK,
+            );
         }
-        Ok(())
+        self.warn_of_omitted_settings(report).await
     }
 
     /// Copies the settings that must wait until after the last object.
@@ -95,12 +101,12 @@ impl Buckets<'_> {
         if let Some(lock) = lock.filter(|lock| has_rule(lock)) {
             self.copy(LOCK, lock, report).await?;
         }
-        if let Some(rules) = self.at_source(LIFECYCLE, report).await? {
+        if let Some(rules) = self.read_to_copy(LIFECYCLE, report).await? {
             self.copy(LIFECYCLE, rules, report).await?;
         }
         self.copy_notifications(report).await?;
         // Copy the policy last, because it might deny writes.
-        match self.at_source(POLICY, report).await? {
+        match self.read_to_copy(POLICY, report).await? {
             Some(_) if self.from != self.into => {
                 let why = format!(
                     "it refers to bucket {}; put it at the destination with the new bucket name",
@@ -121,16 +127,55 @@ impl Buckets<'_> {
     }
 
     /// The document of a setting; `None` if it is not set.
-    pub(super) async fn at_source(
-        &self,
-        setting: Setting,
-        report: &Report,
-    ) -> Result<Option<Bytes>, Failure> {
+    async fn at_source(&self, setting: Setting, report: &Report) -> Result<Option<Bytes>, Failure> {
         document_of(
             setting,
             get(self.source, self.from, setting.1).await,
             report,
         )
+    }
+
+    /// Like `at_source`, and warns if only the destination has the setting.
+    pub(super) async fn read_to_copy(
+        &self,
+        setting: Setting,
+        report: &Report,
+    ) -> Result<Option<Bytes>, Failure> {
+        let read = get(self.source, self.from, setting.1).await;
+        self.warn_if_removed(setting, &read, report).await?;
+        document_of(setting, read, report)
+    }
+
+    /// `read` is the source's response to the request for the setting.
+    pub(super) async fn warn_if_removed(
+        &self,
+        (name, resource): Setting,
+        read: &Result<Bytes, Failure>,
+        report: &Report,
+    ) -> Result<(), Failure> {
+        let is_unset = match read {
+            Ok(document) => !is_set(resource, document),
+            Err(failure) => failure.exit == Exit::NotFound,
+        };
+        if is_unset && self.at_destination(resource).await?.is_some() {
+            report.only_at_destination(name);
+        }
+        Ok(())
+    }
+
+    /// The destination's document, for a warning. `None` if it is not set, or not available to this key.
+    pub(super) async fn at_destination(&self, resource: &str) -> Result<Option<Bytes>, Failure> {
+        match get(self.here, self.into, resource).await {
+            Ok(document) => Ok(Some(document).filter(|document| is_set(resource, document))),
+            Err(failure)
+                if failure.exit == Exit::NotFound
+                    || is_denied(&failure)
+                    || is_not_offered(&failure) =>
+            {
+                Ok(None)
+            }
+            Err(failure) => Err(failure),
+        }
     }
 
     pub(super) async fn copy(
@@ -139,14 +184,23 @@ impl Buckets<'_> {
         theirs: Bytes,
         report: &Report,
     ) -> Result<(), Failure> {
+        let (name, resource) = setting;
         if self.is_dry_run {
+            if self
+                .at_destination(resource)
+                .await?
+                .is_some_and(|ours| !is_same(&ours, &theirs))
+            {
+                report.advise(
+                    &format!("the destination keeps its own {name}"),
+                    "to copy the source's setting, remove the destination's",
+                );
+            }
             return Ok(());
         }
-        let (name, resource) = setting;
         match get(self.here, self.into, resource).await {
             Ok(ours) if is_same(&ours, &theirs) => return Ok(()),
-            // Object lock without a default retention does not count as an existing setting.
-            Ok(ours) if says_something(&ours) && (resource != LOCK.1 || has_rule(&ours)) => {
+            Ok(ours) if is_set(resource, &ours) => {
                 report.setting(name, "the destination bucket already has its own");
                 return Ok(());
             }
@@ -236,6 +290,11 @@ fn says_something(document: &[u8]) -> bool {
     }
 }
 
+/// Object lock without a default retention does not count as a setting.
+fn is_set(resource: &str, document: &[u8]) -> bool {
+    says_something(document) && (resource != LOCK.1 || has_rule(document))
+}
+
 fn has_rule(document: &[u8]) -> bool {
     parsed(document).is_some_and(|root| root.all("Rule").next().is_some())
 }
@@ -248,8 +307,23 @@ fn is_public(acl: &[u8]) -> bool {
         .any(|group| text.contains(&format!("/groups/global/{group}")))
 }
 
+/// Whether an ACL has a grantee other than the owner.
+fn is_shared(acl: &[u8]) -> bool {
+    let acl = parsed(acl).unwrap_or_default();
+    let owner = acl
+        .all("Owner")
+        .next()
+        .map_or("", |owner| owner.text_of("ID"));
+    let grants = acl
+        .all("AccessControlList")
+        .flat_map(|list| list.all("Grant"));
+    grants
+        .flat_map(|grant| grant.all("Grantee"))
+        .any(|grantee| grantee.text_of("ID") != owner)
+}
+
 /// Whether two documents are equivalent, ignoring element order and whitespace.
-fn is_same(one: &[u8], other: &[u8]) -> bool {
+pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
     fn sorted(mut element: Element) -> Element {
         element.text = element.text.trim().to_owned();
         element.children = element.children.into_iter().map(sorted).collect();

@@ -322,7 +322,7 @@ pub fn conditions(call: ClientCall, current: &Current) -> ClientCall {
     }
 }
 
-fn is_known_checksum(name: &HeaderName) -> bool {
+pub fn is_known_checksum(name: &HeaderName) -> bool {
     Algorithm::by_header(name.as_str()).is_some()
 }
 

@@ -23,6 +23,8 @@ pub const TAGS_HEADER: &str = "x-amz-minikv-imported-tags";
 pub const TAGS_ELEMENT: &str = "ImportedTags";
 /// An element of a version listing: a preserved version's time at its source.
 pub const TIME_ELEMENT: &str = "PreservedTime";
+/// An element of a version listing: the lock headers of an imported version.
+pub const LOCK_ELEMENT: &str = "ObjectLock";
 
 /// Protobuf field 15 with the value 1, which the decoders of tags and ACLs skip.
 const TAGS_MARK: [u8; 2] = [0x78, 0x01];

@@ -9,7 +9,7 @@ use minikv_base::types::preserved::Preserved;
 use minikv_model::object::import::are_tags_imported;
 
 use crate::ops::{OpError, VersionName};
-use crate::store::{Version, VersionId};
+use crate::store::{Lock, Version, VersionId};
 
 /// What a version has from an import.
 #[derive(Clone, Debug)]
@@ -18,6 +18,8 @@ pub struct ImportFacts {
     pub internal_id: VersionId,
     pub preserved: Option<Preserved>,
     pub has_imported_tags: bool,
+    /// Its current lock, which a later import compares with the source's.
+    pub lock: Lock,
 }
 
 impl ImportFacts {
@@ -30,6 +32,7 @@ impl ImportFacts {
                 internal_id: version.id,
                 preserved,
                 has_imported_tags,
+                lock: version.new.lock,
             })
         })
     }

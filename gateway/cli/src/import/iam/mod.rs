@@ -3,6 +3,7 @@
 mod archive;
 mod convert;
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
 
@@ -11,15 +12,20 @@ use http::Method;
 use minikv_admin::http::providers::IdentityProviders;
 use minikv_service::declared::{DeclaredBucket, DeclaredQuota, DeclaredState, TenantName};
 use minikv_service::ops::apply::{ApplyOptions, ExistingItems};
+use minikv_service::store::Limit;
 use serde::Deserialize;
 
 use super::ImportArgs;
+use super::minio::admin_call;
 use super::transfer::at_source;
 use crate::apply;
 use crate::client::{CliClient, ClientCall};
 use crate::connection::ServerConnection;
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, visible};
+
+const REMOVE_TOO: &str =
+    "remove at the destination what was removed in MinIO; an import deletes nothing";
 
 pub struct IamImport<'a> {
     admin: CliClient,
@@ -37,8 +43,17 @@ struct MinioQuota {
     size: u64,
 }
 
-fn minio_call(name: &str) -> ClientCall {
-    ClientCall::new(Method::GET).path(&format!("/minio/admin/v3/{name}"))
+/// Stands for no limit. A quota without an object limit would get one that MinIO does not have.
+const ANY_OBJECTS: u64 = 1_000_000_000_000_000;
+
+/// The object limit of a quota, unless it merely follows from the byte limit.
+fn chosen_objects(DeclaredQuota { bytes, objects }: DeclaredQuota) -> Option<u64> {
+    let implied = Limit {
+        bytes,
+        objects: None,
+    }
+    .with_objects();
+    objects.filter(|_| objects != implied.objects)
 }
 
 pub fn read_archive(path: &Path) -> Result<Vec<u8>, Failure> {
@@ -50,7 +65,7 @@ pub fn read_archive(path: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 pub async fn download_archive(source: &CliClient) -> Result<Vec<u8>, Failure> {
-    let archive = source.download(minio_call("export-iam"), MAX_BYTES).await;
+    let archive = source.download(admin_call("export-iam"), MAX_BYTES).await;
     archive
         .map(Vec::from)
         .map_err(|failure| match at_source(failure) {
@@ -92,8 +107,8 @@ impl<'a> IamImport<'a> {
     }
 
     /// A tenant's own policy takes precedence over an imported one with the same name.
-    async fn check_not_shadowed(&self, imported: &DeclaredState) -> Result<(), Failure> {
-        for own in apply::export(&self.admin).await?.policies {
+    fn check_not_shadowed(ours: &DeclaredState, imported: &DeclaredState) -> Result<(), Failure> {
+        for own in &ours.policies {
             if own.tenant == Some(TenantName::default().0)
                 && imported
                     .policies
@@ -108,6 +123,28 @@ impl<'a> IamImport<'a> {
             }
         }
         Ok(())
+    }
+
+    /// This covers removed users too, because each has an access key with its name.
+    fn warn_of_removed_keys(&self, ours: &DeclaredState, imported: &DeclaredState) {
+        let known: BTreeSet<_> = imported.keys.iter().map(|key| &key.access_key).collect();
+        let others: Vec<_> = ours
+            .keys
+            .iter()
+            .filter(|key| {
+                key.tenant.is_default()
+                    && key.enabled != Some(false)
+                    && !known.contains(&key.access_key)
+            })
+            .map(|key| key.access_key.as_str())
+            .collect();
+        if !others.is_empty() {
+            let text = format!(
+                "access keys that are not part of this import stay active at the destination: {}",
+                others.join(", ")
+            );
+            self.output.hint(&visible(&text), REMOVE_TOO);
+        }
     }
 
     /// `source_key`: the access key that the archive was downloaded with.
@@ -136,7 +173,9 @@ impl<'a> IamImport<'a> {
             Failure::new(Exit::Failure, visible(&why))
                 .fix("correct this and import again; nothing was imported")
         })?;
-        self.check_not_shadowed(&converted.state).await?;
+        let ours = apply::export(&self.admin).await?;
+        Self::check_not_shadowed(&ours, &converted.state)?;
+        self.warn_of_removed_keys(&ours, &converted.state);
         let existing = if self.args.overwrite_iam {
             ExistingItems::Update
         } else {
@@ -166,12 +205,11 @@ impl<'a> IamImport<'a> {
             DeclaredState::default(),
         );
         for bucket in buckets {
-            let call = minio_call("get-bucket-quota").query("bucket", bucket);
+            let call = admin_call("get-bucket-quota").query("bucket", bucket);
             let bytes = match source.send_json(call).await {
-                Ok(MinioQuota { size: 0, quota: 0 }) => continue,
                 Ok(MinioQuota { size: 0, quota }) => quota,
                 Ok(MinioQuota { size, .. }) => size,
-                Err(failure) if failure.exit == Exit::NotFound => continue,
+                Err(failure) if failure.exit == Exit::NotFound => 0,
                 Err(failure) => {
                     self.skip(&format!("the quota of {bucket}: {}", failure.what));
                     continue;
@@ -182,10 +220,19 @@ impl<'a> IamImport<'a> {
                 .iter()
                 .find(|here| here.name == *name && here.tenant.is_default());
             match here.map(|here| here.quota) {
+                Some(Some(quota)) if bytes == 0 && quota.bytes.is_some() => self.output.hint(
+                    &format!("{name} has no quota in MinIO, but still has one at the destination"),
+                    REMOVE_TOO,
+                ),
+                _ if bytes == 0 => {}
                 None if !self.args.dry_run => self.skip(&format!(
                     "the quota of {name}: the default tenant has no such bucket"
                 )),
-                Some(Some(quota)) if quota.bytes == Some(bytes) => {}
+                Some(Some(quota)) if quota.bytes == Some(bytes) && chosen_objects(quota).is_some() => {}
+                Some(Some(quota)) if quota.bytes == Some(bytes) && !self.args.overwrite_iam => self.output.hint(
+                    &format!("the quota of {name} also limits the number of objects, unlike MinIO's"),
+                    "to lift that limit, add --overwrite-iam",
+                ),
                 Some(Some(_)) if !self.args.overwrite_iam => self.skip(&format!(
                     "the quota of {name}: the bucket has a different quota; --overwrite-iam replaces it"
                 )),
@@ -193,7 +240,7 @@ impl<'a> IamImport<'a> {
                     name: name.clone(),
                     quota: Some(DeclaredQuota {
                         bytes: Some(bytes),
-                        objects: here.and_then(|here| here.quota?.objects),
+                        objects: here.and_then(|here| chosen_objects(here.quota?)).or(Some(ANY_OBJECTS)),
                     }),
                     ..DeclaredBucket::default()
                 }),
@@ -216,5 +263,24 @@ impl<'a> IamImport<'a> {
                 ),
             )),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_chosen_object_limit_is_kept() {
+        let chosen = |objects| {
+            chosen_objects(DeclaredQuota {
+                bytes: Some(1 << 20),
+                objects: Some(objects),
+            })
+        };
+        assert_eq!(
+            [1_024, 7, ANY_OBJECTS].map(chosen),
+            [None, Some(7), Some(ANY_OBJECTS)]
+        );
     }
 }
