@@ -1,5 +1,6 @@
 """Pages are bounded, so that a small server survives many of them, and together they are complete."""
 
+import hashlib
 import json
 import re
 import socket
@@ -12,16 +13,19 @@ from urllib.parse import quote
 from harness import until
 
 from .cases import case
-from .client import ROOT, sign
-from .cost import peak_mib, stays_level
+from .client import ROOT, Response, send, sign
+from .cost import cost_ms, cpu_ms, peak_mib, stays_level
 from .disk import MIB
 from .lab import Lab, form_store
 from .node import Node
 from .objects import in_parallel
+from .tenants import QUIET, add_gateway, add_quiet_tenant
 from .versions import enable_versioning
 
 BUDGET_MIB = 128
 AUDIT = "/admin/v1/audit"
+MINIO = "/minio/admin/v3"
+NO_BODY = {"x-amz-content-sha256": hashlib.sha256().hexdigest()}
 
 
 def small_server(lab: Lab, *options: str) -> Node:
@@ -63,9 +67,9 @@ def xml_pages(node: Node, url: str) -> Iterator[str]:
 
 
 def assert_unread_responses_fit(node: Node, count: int, url: str, body: bytes = b"") -> None:
-    address, service = (node.s3, "s3") if url.startswith("/data") else (node.http, "minikv")
+    address, service = (node.s3, "s3") if not url.startswith(("/admin/", "/kv/")) else (node.http, "minikv")
     method, (host, port) = "POST" if body else "GET", address.split(":")
-    target, headers = sign(address, service, method, url, {"content-length": str(len(body))}, time.time(), ROOT)
+    target, headers = sign(address, service, method, url, {"content-length": str(len(body))} | ({} if body else NO_BODY), time.time(), ROOT)
     head = "\r\n".join([f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""])
 
     def stall() -> None:
@@ -80,6 +84,106 @@ def assert_unread_responses_fit(node: Node, count: int, url: str, body: bytes = 
     peak = peak_mib(node, stall)
     print(f"{peak} MiB with {count} times {url[:50]}")
     assert peak < BUDGET_MIB
+
+
+def assert_stops_when_the_client_leaves(node: Node, url: str) -> None:
+    started = time.monotonic()
+    whole = cost_ms(node, lambda: node.require("GET", url), 3)
+    seconds, before = (time.monotonic() - started) / 3, cpu_ms(node)
+    for _ in range(3):
+        node.request("GET", url, timeout=seconds / 20)
+        time.sleep(seconds)
+    abandoned = (cpu_ms(node) - before) / 3
+    print(f"{url}: {whole:.0f} ms, or {abandoned:.0f} ms if abandoned")
+    assert abandoned < whole / 2
+
+
+def declare(node: Node, kind: str, items: list[dict[str, Any]]) -> None:
+    for first in range(0, len(items), 200):
+        node.require("POST", "/admin/v1/state", json.dumps({kind: items[first : first + 200]}).encode())
+
+
+def policy(resources: int) -> str:
+    names = [f"arn:aws:s3:::data/{number:0100}" for number in range(resources)]
+    return json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": names}]})
+
+
+def admin_list(node: Node, topic: str, user: tuple[str, str] = ROOT) -> list[Any]:
+    """Checks that the pages are small, and add up to what a client gets that does not page."""
+
+    def read(headers: dict[str, str]) -> tuple[Response, list[Any]]:
+        response = send(node.http, "minikv", "GET", f"/admin/v1/{topic}", b"", headers, time.time(), 300, user)
+        assert response.ok, f"{topic}: {response}"
+        (entries,) = json.loads(response.body).values()
+        return response, entries
+
+    (_, whole), token = read({}), "first"
+    joined: list[Any] = []
+    while token != "end":
+        response, entries = read({"x-minikv-page": token})
+        assert len(response.body) < MIB and len(entries) < 1_050, f"{topic}: {response} and {len(entries)} entries"
+        if topic == "usage" and joined and entries and joined[-1]["name"] == entries[0]["name"]:
+            joined[-1]["buckets"] += entries.pop(0)["buckets"]
+        joined += entries
+        token = response.headers["x-minikv-next-page"]
+    assert joined == whole, topic
+    return whole
+
+
+@case(quick=False, gateway={"gateway": True})
+def admin_lists_are_complete_with_and_without_pages(lab: Lab, gateway: bool = False) -> None:
+    node, names = lab.cluster(1)[0] if gateway else small_server(lab), [f"item-{number:04}" for number in range(1_100)]
+    add_quiet_tenant(node)
+    node.insist("policy", "attach", "tenant-admin", "--user", "app", "--tenant", "quiet", seconds=0)
+    items: list[dict[str, Any]] = [{"name": name, "tenant": "quiet"} for name in names]
+    declare(node, "tenants", [{"name": name} for name in [*names, "sorts-last"]])
+    declare(node, "buckets", items + [{"name": f"own-{name}"} for name in names])
+    declare(node, "policies", [item | {"document": policy(1)} for item in items])
+    declare(node, "groups", items)
+    declare(node, "users", [item | {"groups": [item["name"]]} for item in items])
+    declare(node, "keys", [{"access-key": name, "secret": QUIET[1], "user": name, "tenant": "quiet"} for name in names])
+    node.require("PUT", f"/own-{names[-1]}/key", b"12345")
+    front = add_gateway(lab, node) if gateway else node
+    for user in ROOT, QUIET:
+        assert [(one["name"], one["access_keys"]) for one in admin_list(front, "users", user)] == [(name, 1) for name in ["app", *names]]
+        assert [one["members"] for one in admin_list(front, "groups", user)] == [[name] for name in names]
+        assert [one["access_key"] for one in admin_list(front, "access-keys", user)] == [*names, QUIET[0]]
+        assert [one["name"] for one in admin_list(front, "policies", user) if not one["built_in"]] == names
+        assert sum(one["users"] for one in admin_list(front, "tenants", user)) == len(names) + 1
+        usage = {one["name"]: [bucket["name"] for bucket in one["buckets"]] for one in admin_list(front, "usage", user)}
+        assert usage["quiet"] == [*names, "quiet"] and len(usage) == (len(names) + 3 if user == ROOT else 1)
+    assert admin_list(front, "sessions") == admin_list(front, "replication") == []
+    buckets = len(admin_list(front, "buckets"))
+    for command in "tenant", "user", "group", "policy", "access-key":
+        assert sum("item-" in line for line in front.insist(command, "ls", seconds=0).splitlines()) == len(names), command
+    assert len(front.insist("bucket", "ls", "--endpoint", f"http://{front.s3}", seconds=0).splitlines()) == buckets
+    assert front.command("usage") == front.report("usage")
+    assert re.findall("<Name>own-([^<]+)", front.require("GET", "/").body.decode()) == names
+    info, own = (json.loads(front.require("GET", f"{MINIO}/{call}", b"", NO_BODY).body) for call in ("info", "datausageinfo"))
+    assert (info["buckets"]["count"], info["usage"]["size"], own["bucketsSizes"][f"own-{names[-1]}"]) == (buckets, 5, 5)
+    assert front.request("GET", "/admin/v1/users", b"", {"x-minikv-page": "end"}).status == 400
+
+
+@case(quick=False)
+def large_admin_lists_fit_in_a_cgroup(lab: Lab) -> None:
+    lab.memory_mib = BUDGET_MIB
+    node, names = small_server(lab, "--audit=false"), [f"user-{number:05}" for number in range(30_000)]
+    groups = [f"group-{number}" for number in range(4)]
+    declare(node, "groups", [{"name": name} for name in groups])
+    users: list[dict[str, Any]] = [{"name": name, "groups": groups} for name in names]
+    # These have no pages, and are close to their limit.
+    declare(node, "users", users[:12_000])
+    for url in "/admin/v1/state", f"{MINIO}/list-users":
+        node.require("GET", url, b"", NO_BODY)
+        assert_unread_responses_fit(node, 20, url)
+    declare(node, "users", users[12_000:])
+    declare(node, "keys", [{"access-key": name, "secret": QUIET[1], "user": name, "policy": policy(15)} for name in names])
+    for topic, count in ("access-keys", len(names)), ("users", len(names)), ("groups", len(groups)):
+        assert len(admin_list(node, topic)) == count
+        assert_unread_responses_fit(node, 20, f"/admin/v1/{topic}")
+    for url in "/admin/v1/state", f"{MINIO}/list-users":
+        response = node.retry("GET", url, b"", NO_BODY)
+        assert response.status == 400 and b"too large for one response" in response.body, f"{url}: {response}"
 
 
 @case(quick=False, newest={"query": "last=20"})
@@ -105,6 +209,7 @@ def concurrent_audit_searches_fit(lab: Lab) -> None:
         assert node.report(f"audit?{query}")["next"], f"{query} searches the whole trail"
     assert sum(len(page["records"]) for page in json_pages(node, f"{AUDIT}?key=399999", "after")) == 1
     assert "data" in node.insist("audit", "tail", "--action", "CreateBucket", seconds=0)
+    assert_stops_when_the_client_leaves(node, f"{AUDIT}?last=200&user=nobody")
     for rest in "", "?last=10000", "?last=200&user=nobody", "/verify":
         assert_unread_responses_fit(node, 40, AUDIT + rest)
 
@@ -152,3 +257,4 @@ def listing_among_a_million_delete_markers_ends_early_and_continues(lab: Lab) ->
     for query, expected in ("list-type=2&delimiter=/", [False, True]), ("delimiter=/", [True]):
         assert ["<Prefix>dir/" in page for page in xml_pages(node, f"/data?{query}")] == expected, query
     assert [len(page["items"]) for page in json_pages(node, "/kv/v1/data?limit=5", "next")] == [0, 1]
+    assert_stops_when_the_client_leaves(node, "/data?delimiter=/")

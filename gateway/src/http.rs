@@ -3,19 +3,21 @@
 pub use minikv_admin::http::{HttpState, answer, refusal, router};
 
 pub mod access {
-    pub use minikv_admin::http::access::{
-        Administrator, Gate, Peer, admit, is_local, local_or_signed, names_this_machine, signed,
-    };
+    pub use minikv_admin::http::access::{Administrator, Gate, Peer, is_local, names_this_machine};
+    pub use minikv_admin::http::guard::{admit, local_or_signed, signed};
 }
 
 pub mod actions {
-    pub use minikv_admin::http::actions::{Permission, is_of_tenant, of_all_tenants, of_route};
+    pub use minikv_admin::http::actions::{Permission, is_of_tenant, of_all_tenants};
+    pub use minikv_admin::http::guard::of_route;
 
     pub use crate::release_0_2::{OF_ALL, OF_ROOT, ROUTES};
 }
 
 pub mod audit {
-    pub use minikv_admin::http::audit::{record, search, verify};
+    pub use minikv_admin::http::audit::search;
+    pub use minikv_admin::http::audit_record::record;
+    pub use minikv_admin::http::release_0_4::verify;
 }
 
 pub mod backups {
@@ -34,9 +36,10 @@ pub mod body {
 
 pub mod buckets {
     pub use minikv_admin::http::buckets::{
-        AllBuckets, BucketChange, BucketDeletion, BucketDeletionStart, Compression, Listed, all,
+        AllBuckets, BucketChange, BucketDeletion, BucketDeletionStart, Compression, Listed,
         compression, delete, set_compression,
     };
+    pub use minikv_admin::http::release_0_4::buckets as all;
 
     #[deprecated(note = "use `BucketChange`")]
     pub type Change = BucketChange;
@@ -111,8 +114,9 @@ pub mod explain {
 pub mod gateways {
     pub use minikv_admin::http::gateways::{
         GatewayLine, GatewayToken, GatewayTokenError, GatewayTokenList, GatewayTokenService,
-        Revoked, invite, left_to_nodes, revoke, tokens,
+        Revoked, invite, revoke, tokens,
     };
+    pub use minikv_admin::http::guard::left_to_nodes;
 
     #[deprecated(note = "use `GatewayTokenError`")]
     pub use self::GatewayTokenError as NotDone;
@@ -122,8 +126,9 @@ pub mod gateways {
 
 pub mod groups {
     pub use minikv_admin::http::groups::{
-        GroupRequest, UserGroups, add_member, change, create, delete, list, remove_member,
+        GroupRequest, UserGroups, add_member, change, create, delete, remove_member,
     };
+    pub use minikv_admin::http::release_0_4::groups as list;
 }
 
 pub mod health {
@@ -134,11 +139,11 @@ pub mod identity {
     pub use minikv_admin::http::identity::{
         AccessKeys, AdminContext, Done, Give, KeyAnswer, KeyEdit, KeyRequest, OfTenant, OfUser,
         Policies, PolicyOptions, TenantRequest, Tenants, ToUser, Turn, UserRequest, Users,
-        access_keys, change_access_key, change_policy, change_self_service, change_user,
-        create_access_key, create_tenant, create_user, delete_access_key, delete_policy,
-        delete_tenant, delete_user, edit_access_key, policies, policy, put_policy,
-        rotate_access_key, tenants, users,
+        change_access_key, change_policy, change_self_service, change_user, create_access_key,
+        create_tenant, create_user, delete_access_key, delete_policy, delete_tenant, delete_user,
+        edit_access_key, policy, put_policy, rotate_access_key,
     };
+    pub use minikv_admin::http::release_0_4::{access_keys, policies, tenants, users};
 
     #[deprecated(note = "use `AdminContext`")]
     pub type By = AdminContext;
@@ -208,7 +213,8 @@ pub mod node_metrics {
 }
 
 pub mod openapi {
-    pub use minikv_admin::http::openapi::{Refusal, Why, answer, document};
+    pub use minikv_admin::http::openapi::{Refusal, Why};
+    pub use minikv_admin::http::routes::{openapi_document as document, serve_openapi as answer};
 
     pub mod rules {
         pub use minikv_admin::http::openapi::rules::{
@@ -224,15 +230,17 @@ pub mod process {
 pub mod providers {
     pub use minikv_admin::http::providers::{
         IdentityProviders, ProviderFindings, ProviderLine, ProviderRequest, ProviderTestQuery,
-        SignInSessions, define, delete, list, revoke_session, sessions, test,
+        SignInSessions, define, delete, list, revoke_session, test,
     };
+    pub use minikv_admin::http::release_0_4::sessions;
 }
 
 pub mod quotas {
     pub use minikv_admin::http::quotas::{
         AllUsage, HistoryOf, Kind, Quota, QuotaChange, Tenant, UsageHistory, UsagePoint, get,
-        history, set, unset, usage,
+        history, set, unset,
     };
+    pub use minikv_admin::http::release_0_4::usage;
 
     #[deprecated(note = "use `QuotaChange`")]
     pub type Change = QuotaChange;
@@ -254,7 +262,8 @@ pub mod recover {
 }
 
 pub mod replication {
-    pub use minikv_admin::http::replication::{Begun, Links, resync, status};
+    pub use minikv_admin::http::release_0_4::replication as status;
+    pub use minikv_admin::http::replication::{Begun, Links, resync};
 }
 
 pub mod requests {

@@ -71,6 +71,39 @@ fn imports_follow_the_documented_order() {
     assert!(violations.is_empty(), "{violations:#?}");
 }
 
+/// The table imports every handler, so a handler that depends on it would form a cycle.
+#[test]
+fn admin_handlers_do_not_depend_on_the_route_table() {
+    let order = [
+        "mod",
+        "router",
+        "console",
+        "audit_record",
+        "guard",
+        "routes",
+    ];
+    let src = root().join("gateway/admin/src/http");
+    for file in files(&src, "rs") {
+        let path = file.strip_prefix(&src).unwrap().to_str().unwrap();
+        let module = path.split(['/', '.']).next().unwrap();
+        let text = fs::read_to_string(&file).unwrap();
+        let imports = ["use super::", "use crate::"]
+            .iter()
+            .flat_map(|start| text.split(start).skip(1));
+        let names: Vec<&str> = imports
+            .flat_map(|rest| {
+                rest.split(';')
+                    .next()
+                    .unwrap()
+                    .split([':', ',', ' ', '{', '}'])
+            })
+            .collect();
+        for above in order.iter().take_while(|other| **other != module) {
+            assert!(!names.contains(above), "{path} imports `{above}`");
+        }
+    }
+}
+
 /// Wrappers for released APIs may be exported, but nothing else may depend on them.
 #[test]
 fn production_code_does_not_import_the_wrappers_of_a_release() {

@@ -146,7 +146,7 @@ pub async fn run(args: AccessKeyArgs, output: Output) -> Result<(), Failure> {
             if let Some(user) = &user {
                 call = call.query("user", user);
             }
-            let AccessKeys { access_keys } = place.read(call).await?;
+            let AccessKeys { access_keys } = place.list(call).await?;
             let header = [
                 "access key",
                 "user",

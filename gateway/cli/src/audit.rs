@@ -13,6 +13,7 @@ use minikv_service::tenancy::audit::verify::Verified;
 use serde_json::{Value, json};
 
 use super::client::ClientCall;
+use super::client::pages::read_list;
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::{Exit, Failure};
@@ -205,7 +206,8 @@ pub async fn run(args: AuditArgs, output: Output) -> Result<(), Failure> {
         }
         AuditCommand::Verify { target } => {
             let path = format!("{PATH}/verify");
-            let found: Verified = ask(&target, ClientCall::new(Method::GET).path(&path)).await?;
+            let found: Verified =
+                read_list(&target, ClientCall::new(Method::GET).path(&path)).await?;
             output.answer(|| verified(&found), || json!(found))?;
             match found.problems.is_empty() {
                 true => Ok(()),

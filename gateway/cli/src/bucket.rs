@@ -132,12 +132,22 @@ async fn force_delete(name: &str, target: &ConnectionArgs, output: Output) -> Re
 async fn list(target: &ConnectionArgs, output: Output) -> Result<(), Failure> {
     let target = ServerConnection::find(target, &Environment::of_process(), Prefer::Environment)?;
     let client = CliClient::new(target.clone())?;
-    let answer = client.send_xml(ClientCall::new(Method::GET)).await?;
-    let lists = answer.all("Buckets").flat_map(|list| list.all("Bucket"));
+    let first = ClientCall::new(Method::GET).query("max-buckets", "1000");
+    let (mut next, mut pages) = (Some(first.clone()), Vec::new());
+    while let Some(call) = next {
+        let page = client.send_xml(call).await?;
+        let token = page.text_of("ContinuationToken");
+        next = (!token.is_empty()).then(|| first.clone().query("continuation-token", token));
+        pages.push(page);
+    }
+    let lists = pages
+        .iter()
+        .flat_map(|page| page.all("Buckets"))
+        .flat_map(|list| list.all("Bucket"));
     let own: Vec<(&str, &str)> = lists
         .map(|bucket| (bucket.text_of("Name"), bucket.text_of("CreationDate")))
         .collect();
-    let owner = answer.all("Owner").next();
+    let owner = pages[0].all("Owner").next();
     if owner.is_some_and(|owner| owner.text_of("ID") == owner_id(DEFAULT_TENANT)) {
         match of_all_owners(target, &own).await {
             Ok(all) => return print_with_owners(&all, output),
@@ -165,7 +175,7 @@ async fn of_all_owners(
     let call = ClientCall::new(Method::GET).path("/admin/v1/buckets");
     let client = CliClient::admin(target)?;
     let call = call.service("minikv").once();
-    let AllBuckets { buckets } = client.send_json(call).await?;
+    let AllBuckets { buckets } = client.send_paged(call).await?;
     // The two endpoints may come from different sources, so check that they are the same server.
     let all: HashSet<(&str, &str)> = buckets
         .iter()

@@ -99,7 +99,7 @@ pub async fn run(args: GroupArgs, output: Output) -> Result<(), Failure> {
             output.answer(|| format!("created group {}", request.name), || response)
         }
         GroupCommand::Ls(scope) => {
-            let UserGroups { groups } = scope.read(scope.call(Method::GET, &["groups"])).await?;
+            let UserGroups { groups } = scope.list(scope.call(Method::GET, &["groups"])).await?;
             print(
                 output,
                 ["group", "tenant", "policies", "members", ""],

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::client::ClientCall;
 use super::client::body::CallBody;
+use super::client::pages::{Paged, read_list};
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
@@ -38,6 +39,10 @@ impl TenantScopeArgs {
     /// Sends a change without retries, because a repeat would be rejected as already done.
     pub async fn change<T: DeserializeOwned>(&self, call: ClientCall) -> Result<T, Failure> {
         ask(&self.target, call.once()).await
+    }
+
+    pub(crate) async fn list<T: Paged>(&self, call: ClientCall) -> Result<T, Failure> {
+        read_list(&self.target, call).await
     }
 
     pub async fn read<T: DeserializeOwned>(&self, call: ClientCall) -> Result<T, Failure> {

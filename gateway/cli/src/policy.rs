@@ -154,7 +154,7 @@ pub async fn run(args: PolicyArgs, output: Output) -> Result<(), Failure> {
         }
         PolicyCommand::Ls { place } => {
             let call = place.call(Method::GET, &["policies"]);
-            let Policies { policies } = place.read(call).await?;
+            let Policies { policies } = place.list(call).await?;
             print(output, ["policy", "tenant", ""], &policies, |policy| {
                 let of = match (&policy.tenant, policy.built_in) {
                     (Some(tenant), _) => tenant.as_str(),

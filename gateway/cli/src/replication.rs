@@ -2,11 +2,12 @@
 
 use clap::{Args, Subcommand};
 use http::Method;
-use minikv_admin::http::replication::{Begun, Links};
+use minikv_admin::http::replication::{Begun, Dismissed, Links};
 use minikv_service::ops::replication::{LinkLine, Resync};
 use serde_json::json;
 
 use super::client::ClientCall;
+use super::client::pages::read_list;
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
@@ -40,6 +41,17 @@ enum ReplicationCommand {
         #[command(flatten)]
         target: Box<ConnectionArgs>,
     },
+    /// Stop reporting versions that a bucket's destinations rejected, without sending them
+    #[command(after_help = "Examples:\n  minikv replication dismiss photos --key a.jpg")]
+    Dismiss {
+        /// Name of a bucket that has replication rules
+        bucket: String,
+        /// Dismiss only the listed failures of this key
+        #[arg(long)]
+        key: Option<String>,
+        #[command(flatten)]
+        target: Box<ConnectionArgs>,
+    },
 }
 
 const PATH: &str = "/admin/v1/replication";
@@ -48,12 +60,30 @@ pub async fn run(args: ReplicationArgs, output: Output) -> Result<(), Failure> {
     match args.what {
         ReplicationCommand::Status { target } => {
             let Links { replication } =
-                ask(&target, ClientCall::new(Method::GET).path(PATH)).await?;
+                read_list(&target, ClientCall::new(Method::GET).path(PATH)).await?;
             let header = ["bucket", "replicated to", "waiting", ""];
             print(output, header, &replication, |link| {
                 let to = format!("{}:{}", link.site, link.destination);
                 [link.bucket.clone(), to, waiting(link), state(link)]
             })
+        }
+        ReplicationCommand::Dismiss {
+            bucket,
+            key,
+            target,
+        } => {
+            let mut call = ClientCall::new(Method::POST)
+                .path(PATH)
+                .part(&bucket)
+                .part("dismiss");
+            if let Some(key) = &key {
+                call = call.query("key", key);
+            }
+            let done: Dismissed = ask(&target, call).await?;
+            output.answer(
+                || format!("failures dismissed in {bucket}: {}", done.dismissed),
+                || json!(done),
+            )
         }
         ReplicationCommand::Resync { bucket, target } => {
             let call = ClientCall::new(Method::POST).path(PATH);
@@ -78,11 +108,15 @@ fn waiting(link: &LinkLine) -> String {
 fn state(link: &LinkLine) -> String {
     let mut notes = Vec::new();
     notes.extend(link.error.clone());
-    if let Some(last) = link.failures.last() {
+    let LinkLine { failed, bucket, .. } = link;
+    if *failed > 0 {
+        let example = link.failures.last().map_or_else(
+            || "which the server's log names".to_owned(),
+            |last| format!("including {}: {}", last.key, last.error),
+        );
         notes.push(format!(
-            "{} versions were rejected, most recently {}: {}; run `minikv replication resync {}` to retry them",
-            link.failed, last.key, last.error, link.bucket
-        ));
+            "{failed} versions were rejected, {example}; retry them with `minikv replication resync {bucket}`, or run `minikv replication dismiss {bucket}`"
+));
     }
     notes.extend(link.resync.as_ref().and_then(walk));
     notes.join("; ")

@@ -50,7 +50,9 @@ impl SessionFilter {
         if let Some(user) = &self.user {
             call = call.query("user", user);
         }
-        Ok(self.scope.read::<SignInSessions>(call).await?.sessions)
+        let SignInSessions { mut sessions } = self.scope.list(call).await?;
+        sessions.sort_by(|one, other| one.created.cmp(&other.created));
+        Ok(sessions)
     }
 }
 

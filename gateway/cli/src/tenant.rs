@@ -6,6 +6,7 @@ use minikv_admin::http::identity::{TenantRequest, Tenants};
 use serde_json::Value;
 
 use super::client::ClientCall;
+use super::client::pages::read_list;
 use super::cluster::ask;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
@@ -65,7 +66,8 @@ pub async fn run(args: TenantArgs, output: Output) -> Result<(), Failure> {
             output.answer(|| format!("created tenant {}", request.name), || done)
         }
         TenantCommand::Ls { target } => {
-            let Tenants { tenants } = ask(&target, ClientCall::new(Method::GET).path(PATH)).await?;
+            let Tenants { tenants } =
+                read_list(&target, ClientCall::new(Method::GET).path(PATH)).await?;
             let header = ["tenant", "account", "users", "created"];
             print(output, header, &tenants, |tenant| {
                 [

@@ -6,7 +6,7 @@ use minikv_admin::http::quotas::{AllUsage, Quota};
 use serde_json::json;
 
 use super::client::ClientCall;
-use super::cluster::ask;
+use super::client::pages::read_list;
 use super::connection::ConnectionArgs;
 use super::exit::Failure;
 use super::output::Output;
@@ -31,7 +31,7 @@ pub async fn run(args: UsageArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub(super) async fn all(target: &ConnectionArgs) -> Result<AllUsage, Failure> {
-    ask(target, ClientCall::new(Method::GET).path("/admin/v1/usage")).await
+    read_list(target, ClientCall::new(Method::GET).path("/admin/v1/usage")).await
 }
 
 fn text(usage: &AllUsage) -> String {

@@ -74,7 +74,7 @@ pub async fn run(args: UserArgs, output: Output) -> Result<(), Failure> {
             place,
         } => create(name, policies, &place, output).await,
         UserCommand::Ls { place } => {
-            let Users { users } = place.read(place.call(Method::GET, &["users"])).await?;
+            let Users { users } = place.list(place.call(Method::GET, &["users"])).await?;
             let header = ["user", "tenant", "policies", "keys", "created", ""];
             print(output, header, &users, |user| {
                 let notes = [

@@ -85,16 +85,17 @@ async function signedInAgain(signal) {
  * @param {string} path
  * @param {unknown} [body] sent as JSON, unless it is a string or a form
  * @param {AbortSignal} [signal]
+ * @param {Record<string, string>} [headers]
  * @returns {Promise<Response>}
  */
-async function send(method, path, body, signal) {
+async function send(method, path, body, signal, headers) {
   const proof = localStorage.getItem(PROOF);
   /** @type {Response} */
   let response;
   try {
     response = await fetch(path, {
       method,
-      headers: proof ? { "x-minikv-console": proof } : {},
+      headers: proof ? { ...headers, "x-minikv-console": proof } : headers,
       signal,
       body: body === undefined || typeof body === "string" || body instanceof URLSearchParams ? body : JSON.stringify(body),
     });
@@ -115,13 +116,14 @@ async function send(method, path, body, signal) {
  * @param {string} path
  * @param {unknown} [body]
  * @param {AbortSignal} [signal]
+ * @param {Record<string, string>} [headers]
  */
-export async function request(method, path, body, signal) {
+export async function request(method, path, body, signal, headers) {
   for (;;) {
     const proof = localStorage.getItem(PROOF);
     try {
       // A missing proof means that another tab has signed out.
-      if (proof || !isIn) return await send(method, path, body, signal);
+      if (proof || !isIn) return await send(method, path, body, signal, headers);
     } catch (error) {
       if (!isIn || !(error instanceof Refused) || !ENDED.includes(error.code)) throw error;
     }
@@ -137,7 +139,24 @@ async function json(response) {
 }
 
 /**
- * Like `request`, but parses the response as JSON.
+ * Adds a page to the list before it. In a usage report, a tenant's buckets can continue on the next page.
+ *
+ * @param {Record<string, any>} list
+ * @param {Record<string, any>} page
+ */
+function append(list, page) {
+  for (const [field, entries] of Object.entries(page)) {
+    if (Array.isArray(entries)) {
+      const last = list[field].at(-1);
+      if (last?.buckets && last.name === entries[0]?.name) last.buckets.push(...entries.shift().buckets);
+      list[field].push(...entries);
+    } else Object.assign(list[field], entries);
+  }
+  return list;
+}
+
+/**
+ * Like `request`, but parses the response as JSON, and collects all pages of a list.
  *
  * @param {string} method
  * @param {string} path
@@ -146,7 +165,16 @@ async function json(response) {
  * @returns {Promise<any>}
  */
 export async function ask(method, path, body, signal) {
-  return json(await request(method, path, body, signal));
+  let list;
+  for (let token = "first"; token !== "end"; ) {
+    const response = await request(method, path, body, signal, { "x-minikv-page": token });
+    const page = await json(response);
+    const next = response.headers.get("x-minikv-next-page");
+    if (next === null) return page;
+    list = list ? append(list, page) : page;
+    token = next;
+  }
+  return list;
 }
 
 /**

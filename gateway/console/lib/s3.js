@@ -144,11 +144,15 @@ export async function checksum(body) {
 
 /** @returns {Promise<{ name: string, created: string }[]>} */
 export async function listBuckets() {
-  const found = root(await s3({}));
-  return [...found.querySelectorAll("Buckets > Bucket")].map((bucket) => ({
-    name: text(bucket, "Name"),
-    created: text(bucket, "CreationDate"),
-  }));
+  const buckets = [];
+  /** @type {Record<string, string>} */
+  const query = { "max-buckets": "1000" };
+  do {
+    const found = root(await s3({ query }));
+    for (const bucket of found.querySelectorAll("Buckets > Bucket")) buckets.push({ name: text(bucket, "Name"), created: text(bucket, "CreationDate") });
+    query["continuation-token"] = text(found, "ContinuationToken");
+  } while (query["continuation-token"]);
+  return buckets;
 }
 
 /** @param {string} bucket */

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use minikv_service::tenancy::memory_pool::Reservation;
+use minikv_service::tenancy::page_memory::with_reservation;
 
 use super::admission::AdmissionSlot;
 use super::pacer::Pacer;
@@ -21,17 +22,6 @@ pub struct AdmittedBody<B> {
     pacer: Pacer,
     /// Taken from the slot with the first frame.
     memory: Option<Arc<[Reservation]>>,
-}
-
-struct ReservedData {
-    data: Bytes,
-    _memory: Arc<[Reservation]>,
-}
-
-impl AsRef<[u8]> for ReservedData {
-    fn as_ref(&self) -> &[u8] {
-        &self.data
-    }
 }
 
 impl<B> AdmittedBody<B> {
@@ -74,12 +64,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for AdmittedBody<B> {
                 *memory = (!reserved.is_empty()).then(|| reserved.into());
             }
             if let Some(memory) = memory {
-                frame = frame.map_data(|data| {
-                    Bytes::from_owner(ReservedData {
-                        data,
-                        _memory: memory.clone(),
-                    })
-                });
+                frame = frame.map_data(|data| with_reservation(data, memory.clone()));
             }
             if let Some(frame) = pacer.hold(frame, slot.download_limit()) {
                 return Poll::Ready(Some(Ok(frame)));

@@ -33,7 +33,7 @@ pub async fn list_buckets(
         max: input.max_buckets,
         token: input.continuation_token,
     };
-    let page = ops::list_buckets(ctx, &call.caller, request).await?;
+    let page = ops::list_bucket_names(ctx, &call.caller, request).await?;
     let mut document =
         Document::with_capacity("ListAllMyBucketsResult", 512 + page.buckets.len() * 192);
     document.identity_element(ctx, "Owner", &call.caller.owner_id());

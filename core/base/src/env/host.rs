@@ -12,8 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-pub use super::memory::budget as memory_bytes;
-use super::{sim, task};
+use super::{memory, sim, task};
 
 /// `timedatectl show` reads the same properties, but prints the time as a local date.
 const NTP_QUERY: [&str; 6] = [
@@ -87,7 +86,7 @@ pub fn cores() -> usize {
         return 2;
     }
     let available = std::thread::available_parallelism().map_or(2, usize::from);
-    available.min((memory_bytes() / MEMORY_PER_CORE) as usize)
+    available.min((memory::budget() / MEMORY_PER_CORE) as usize)
 }
 
 /// Whether the address is known not to belong to this machine. Sends nothing.

@@ -40,7 +40,7 @@ const MAX_REPLANS: usize = 256;
 
 /// A consistent view of the identities.
 pub struct IdentityView<'a> {
-    view: &'a dyn View,
+    pub(super) view: &'a dyn View,
 }
 
 impl IdentityView<'_> {
@@ -129,7 +129,7 @@ impl IdentityView<'_> {
     }
 }
 
-fn tenant_of_row(tenant: row::DirectoryTenant) -> Tenant {
+pub(super) fn tenant_of_row(tenant: row::DirectoryTenant) -> Tenant {
     Tenant {
         id: TenantId(tenant.id),
         name: tenant.name,

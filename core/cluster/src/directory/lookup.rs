@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use minikv_base::env::task;
 use minikv_base::ids::TenantId;
 use minikv_base::types::{Bucket, KvError};
 use minikv_proto::row;
@@ -24,7 +25,7 @@ use crate::store::index_catalog::{
 };
 
 /// A lookup of more terms scans the table, because each term is a scan for another node to serve.
-const MAX_TERMS: usize = 64;
+const MAX_TERMS: usize = 1_000;
 
 pub(super) fn malformed(what: &str) -> EngineError {
     EngineError::Damaged {
@@ -33,8 +34,32 @@ pub(super) fn malformed(what: &str) -> EngineError {
     }
 }
 
-/// The rows of `range` that may have one of the terms, sorted for each term.
-fn candidates<'a>(
+/// Merges sorted scans. A key that several have is returned once.
+pub(super) fn merged(mut scans: Vec<RowIter<'_>>) -> RowIter<'_> {
+    let (mut heads, mut due) = (BTreeMap::new(), Vec::from_iter(0..scans.len()));
+    Box::new(std::iter::from_fn(move || {
+        while let Some(at) = due.pop() {
+            match scans[at].next() {
+                Some(Ok((key, row))) => {
+                    due.extend(heads.insert(key, (at, row)).map(|(other, _)| other))
+                }
+                Some(Err(error)) => return Some(Err(error)),
+                None => {}
+            }
+        }
+        let (key, (at, row)) = heads.pop_first()?;
+        due.push(at);
+        Some(Ok((key, row)))
+    }))
+}
+
+/// Removes the first `len` bytes of each key.
+pub(super) fn without_prefix(rows: RowIter<'_>, len: usize) -> RowIter<'_> {
+    Box::new(rows.map(move |found| found.map(|(key, row)| (key.slice(len..), row))))
+}
+
+/// The rows of `range` that may have one of the terms, sorted.
+pub(super) fn candidates<'a>(
     view: &'a dyn View,
     index: DirectoryIndex,
     range: &KeyRange,
@@ -43,17 +68,12 @@ fn candidates<'a>(
     if terms.len() <= MAX_TERMS {
         // Start the scans first, so that a remote view fetches them together with the marker.
         let scan = |term: &IndexTerm| {
-            view.scan(&index.key(*term, &range.from), &index.key(*term, &range.to))
+            let rows = view.scan(&index.key(*term, &range.from), &index.key(*term, &range.to));
+            without_prefix(rows, PREFIX_BYTES)
         };
         let scans: Vec<RowIter<'a>> = terms.iter().map(scan).collect();
         if terms.is_empty() || view.get(&index.marker())?.is_some() {
-            let stored = |(key, row): (Bytes, Bytes)| (key.slice(PREFIX_BYTES..), row);
-            return Ok(Box::new(
-                scans
-                    .into_iter()
-                    .flatten()
-                    .map(move |found| found.map(stored)),
-            ));
+            return Ok(merged(scans));
         }
     }
     // A remote view also gets here before it has the marker, and fetches a few rows in vain.
@@ -97,7 +117,7 @@ fn buckets(
         .collect()
 }
 
-fn of_tenant(tenant: TenantId) -> IndexTerm {
+pub(super) fn of_tenant(tenant: TenantId) -> IndexTerm {
     IndexTerm::new("tenant", tenant.0.to_be_bytes())
 }
 
@@ -175,6 +195,9 @@ impl Router {
                     .map_or_else(|| range.to.clone(), |last| after(&last.name));
                 selected.extend(page.into_iter().filter(selection.filter));
                 size = BUCKET_PAGE;
+                if range.from < range.to {
+                    task::yield_now().await;
+                }
             }
             selected.truncate(selection.max);
             Ok(selected)

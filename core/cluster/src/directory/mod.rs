@@ -12,6 +12,7 @@
 
 pub mod identity;
 pub(crate) mod lookup;
+pub(crate) mod pages;
 mod quota_allocate;
 mod quota_usage;
 mod rates;

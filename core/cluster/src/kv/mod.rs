@@ -62,6 +62,7 @@ use self::change_notifier::FeedWatcher;
 use crate::chunk::get::ThrottleCheck;
 pub use crate::directory::identity::IdentityView;
 pub use crate::directory::lookup::BucketSelection;
+pub use crate::directory::pages::{DirectoryPage, IdentityRange, ListWindow};
 use crate::shard::router::Router;
 use crate::store::LocalStore;
 pub use crate::store::index_catalog::{DirectoryIndex, IndexTerm};

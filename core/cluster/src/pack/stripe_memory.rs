@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minikv_base::env::clock::{self, Instant};
-use minikv_base::env::host;
+use minikv_base::env::memory;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -48,7 +48,7 @@ pub(crate) struct MemoryShare {
 
 impl MemoryBudget {
     fn new(part_of_machine: u64) -> MemoryBudget {
-        let total_kib = (host::memory_bytes() / part_of_machine).clamp(16 << 20, 1 << 30) >> 10;
+        let total_kib = (memory::budget() / part_of_machine).clamp(16 << 20, 1 << 30) >> 10;
         MemoryBudget {
             free_kib: Arc::new(Semaphore::new(total_kib as usize)),
             total_kib,

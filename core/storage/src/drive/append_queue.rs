@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use minikv_base::env::host;
+use minikv_base::env::memory;
 use minikv_base::ids::StageId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -25,7 +25,7 @@ pub(super) struct QueueBudget(Arc<Semaphore>);
 
 impl Default for QueueBudget {
     fn default() -> QueueBudget {
-        let bytes = (host::memory_bytes() / 1024).clamp(2 << 20, 16 << 20);
+        let bytes = (memory::budget() / 1024).clamp(2 << 20, 16 << 20);
         QueueBudget(Arc::new(Semaphore::new(bytes as usize)))
     }
 }

@@ -23,7 +23,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::access::{Administrator, MAX_BODY_BYTES};
-use super::routes::{DRIVES, GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
+use super::paths::{DRIVES, GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
 use super::{HttpState, refusal};
 
 /// The longest valid name. Longer ones are truncated, so that a request cannot inflate its record.

@@ -12,12 +12,13 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::{DEFAULT_TENANT, Principal, owner_id};
 use minikv_model::object::compression::Codec;
 use minikv_model::object::dates;
 use minikv_service::ops::{
-    OpError, all_buckets, force_delete_bucket, get_bucket_compression, put_bucket_compression,
+    OpError, bucket_page, force_delete_bucket, get_bucket_compression, put_bucket_compression,
 };
 use minikv_service::tenancy::bucket::BucketRef;
 use schemars::JsonSchema;
@@ -74,7 +75,7 @@ pub struct BucketDeletion {
     pub after: Option<String>,
 }
 
-/// `access` lets only the root key through.
+/// `guard` lets only the root key through.
 fn root() -> Caller {
     Caller::alone(Principal::root(""))
 }
@@ -88,14 +89,16 @@ fn answered(codec: Result<Option<Codec>, OpError>) -> Response {
     }
 }
 
-pub async fn all(State(state): State<Arc<HttpState>>) -> Response {
+pub(super) async fn page(
+    state: &HttpState,
+    window: ListWindow,
+) -> Result<DirectoryPage<Listed>, Response> {
     let operations = &state.operations;
-    let buckets = match all_buckets(operations, &root()).await {
-        Ok(buckets) => buckets,
-        Err(error) => return refused(&error),
-    };
+    let page = bucket_page(operations, &root(), &window)
+        .await
+        .map_err(|error| refused(&error))?;
     let root = owner_id(DEFAULT_TENANT);
-    let listed = buckets.into_iter().map(|bucket| Listed {
+    let listed = page.map(|bucket| Listed {
         name: bucket.name,
         created: dates::rfc3339(bucket.created_ms),
         owner: match operations.keys().name_of(&bucket.owner) {
@@ -104,9 +107,7 @@ pub async fn all(State(state): State<Arc<HttpState>>) -> Response {
             None => bucket.owner,
         },
     });
-    answer(&AllBuckets {
-        buckets: listed.collect(),
-    })
+    Ok(listed)
 }
 
 pub async fn delete(

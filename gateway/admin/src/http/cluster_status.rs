@@ -14,7 +14,29 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::cluster_version::ClusterVersionStatus;
-use super::gateways::GatewayLine;
+
+/// A connected gateway, as shown by `cluster status`.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GatewayLine {
+    /// Hexadecimal ID. It changes on every start.
+    pub id: String,
+    /// The client-facing address, as the gateway itself reports it.
+    pub address: String,
+    /// Number of the token with which it joined.
+    pub token: u32,
+}
+
+impl GatewayLine {
+    fn all(node: &Node) -> Vec<GatewayLine> {
+        let present = node.gateways().into_iter();
+        let present = present.map(|gateway| GatewayLine {
+            id: format!("{:016x}", gateway.id),
+            address: gateway.address,
+            token: gateway.token,
+        });
+        present.collect()
+    }
+}
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {

@@ -29,14 +29,6 @@ pub struct UserGroups {
     pub groups: Vec<GroupLine>,
 }
 
-pub async fn list(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<UserGroups> {
-    let groups = by
-        .directory()
-        .hinted_groups(by.rights(), of.tenant.as_deref(), &by.hint)
-        .await?;
-    Ok(Json(UserGroups { groups }))
-}
-
 pub async fn create(by: AdminContext, Json(new): Json<GroupRequest>) -> Answer<Done> {
     let name = by.directory().canonical_name(&new.name).await?;
     let group = GroupRef {

@@ -19,6 +19,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
+use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Transport;
 use minikv_model::auth::policy::Dialect;
 use minikv_service::tenancy::identity::Identities;
@@ -26,7 +27,7 @@ use minikv_service::tenancy::identity::access_keys::{CreatedKey, KeyChange, KeyS
 use minikv_service::tenancy::identity::change::{ChangeError, StatusChange, UserRef};
 use minikv_service::tenancy::identity::groups::GroupRef;
 use minikv_service::tenancy::identity::list::{
-    KeyLine, ListHint, PolicyDocument, PolicyLine, TenantLine, UserLine,
+    KeyLine, ListHint, ListQuery, PolicyDocument, PolicyLine, TenantLine, UserLine,
 };
 use minikv_service::tenancy::identity::minio_attachments::{AttachmentChange, PolicyHolder};
 use minikv_service::tenancy::identity::rights::Rights;
@@ -322,6 +323,19 @@ impl AdminContext {
         self.who.rights()
     }
 
+    pub(super) fn list_query<'a>(
+        &'a self,
+        tenant: Option<&'a str>,
+        window: ListWindow,
+    ) -> ListQuery<'a> {
+        ListQuery {
+            by: self.rights(),
+            tenant,
+            hint: &self.hint,
+            window,
+        }
+    }
+
     fn expiry(&self, in_seconds: Option<u64>, at_ms: Option<u64>) -> Option<u64> {
         in_seconds
             .map(|seconds| self.directory().in_seconds(seconds))
@@ -341,13 +355,13 @@ impl AdminContext {
     /// The tenant and the user that a listing is limited to.
     pub(super) async fn selected(
         &self,
-        of: OfUser,
+        of: &OfUser,
     ) -> Result<(Option<String>, Option<String>), ChangeError> {
         if of.own {
             let tenant = self.directory().tenant_name(self.who.who.tenant).await?;
             return Ok((tenant, Some(self.own_name().to_owned())));
         }
-        Ok((of.tenant, self.canonical(of.user.as_deref()).await?))
+        Ok((of.tenant.clone(), self.canonical(of.user.as_deref()).await?))
     }
 
     /// The stored form of an optional user or group name.
@@ -383,11 +397,6 @@ impl FromRequestParts<Arc<HttpState>> for AdminContext {
 
 // ---- tenants ----
 
-pub async fn tenants(by: AdminContext) -> Answer<Tenants> {
-    let tenants = by.directory().tenants(by.rights()).await?;
-    Ok(Json(Tenants { tenants }))
-}
-
 pub async fn create_tenant(by: AdminContext, Json(new): Json<TenantRequest>) -> Answer<Done> {
     let settings = TenantSettings {
         own_names: new.own_names,
@@ -405,15 +414,6 @@ pub async fn delete_tenant(by: AdminContext, Path(name): Path<String>) -> Answer
 }
 
 // ---- users ----
-
-pub async fn users(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<Users> {
-    let users = by
-        .directory()
-        .hinted_users(by.rights(), of.tenant.as_deref(), &by.hint);
-    Ok(Json(Users {
-        users: users.await?,
-    }))
-}
 
 pub async fn create_user(by: AdminContext, Json(mut new): Json<UserRequest>) -> Answer<Done> {
     new.name = by.directory().canonical_name(&new.name).await?;
@@ -478,24 +478,31 @@ pub async fn change_self_service(
 
 // ---- access keys ----
 
-pub async fn access_keys(by: AdminContext, Query(of): Query<OfUser>) -> Answer<AccessKeys> {
+pub(super) async fn key_page(
+    by: &AdminContext,
+    of: &OfUser,
+    window: ListWindow,
+) -> Result<DirectoryPage<KeyLine>, ChangeError> {
     let is_self_service = by.who.key_scope == KeyScope::SelfService;
-    let own = of.own || (is_self_service && of.user.is_none());
-    let (tenant, user) = by.selected(OfUser { own, ..of }).await?;
+    let own = OfUser {
+        own: true,
+        ..OfUser::default()
+    };
+    let of = if is_self_service && of.user.is_none() {
+        &own
+    } else {
+        of
+    };
+    let (tenant, user) = by.selected(of).await?;
     if is_self_service && user.as_deref() != Some(by.own_name()) {
         return Err(ChangeError::Denied(
             "you can list only your own access keys".to_owned(),
         ));
     }
-    let listed = by.directory().hinted_access_keys(
-        by.rights(),
-        tenant.as_deref(),
-        user.as_deref(),
-        &by.hint,
-    );
-    let mut access_keys = listed.await?;
-    by.state.last_used.annotate(&mut access_keys).await;
-    Ok(Json(AccessKeys { access_keys }))
+    let query = by.list_query(tenant.as_deref(), window);
+    let mut page = by.directory().key_page(query, user.as_deref()).await?;
+    by.state.last_used.annotate(&mut page.items).await;
+    Ok(page)
 }
 
 pub async fn create_access_key(by: AdminContext, Json(new): Json<KeyRequest>) -> Answer<KeyAnswer> {
@@ -577,15 +584,6 @@ pub async fn edit_access_key(
 }
 
 // ---- policies ----
-
-pub async fn policies(by: AdminContext, Query(of): Query<OfTenant>) -> Answer<Policies> {
-    let policies = by
-        .directory()
-        .hinted_policies(by.rights(), of.tenant.as_deref(), &by.hint);
-    Ok(Json(Policies {
-        policies: policies.await?,
-    }))
-}
 
 pub async fn policy(
     by: AdminContext,

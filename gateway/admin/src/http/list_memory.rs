@@ -1,8 +1,8 @@
-//! Makes the lists of the admin API wait for memory, so that only a few run at once on a small server.
+//! Makes the admin API's lists without pages wait for memory, so that only a few run at once on a small server.
 //!
 //! Always true: status and metrics never wait.
 //!
-//! Elsewhere: audit searches and point-in-time pages, which know their own sizes.
+//! Elsewhere: lists with pages (`paging`); audit searches and point-in-time pages, which know their own sizes.
 
 use std::sync::Arc;
 
@@ -10,30 +10,27 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
+use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
+use minikv_service::ops::apply::export_bytes;
 use minikv_service::tenancy::memory_pool::Reservation;
 use minikv_service::tenancy::page_memory::until_sent;
 
 use super::access::Administrator;
-use super::routes::{GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
-use super::{HttpState, refusal};
+use super::{HttpState, declared, refusal};
 
-/// These return a whole table.
-const LISTS: [&str; 10] = [
-    GROUPS,
-    KEYS,
-    POLICIES,
-    SESSIONS,
-    TENANTS,
-    USERS,
-    "/admin/v1/buckets",
-    "/admin/v1/replication",
-    "/admin/v1/state",
-    "/admin/v1/usage",
+/// What only root defines, and a server mostly keeps in memory anyway.
+const SETTINGS: [&str; 4] = [
+    "/admin/v1/identity-providers",
+    "/admin/v1/rate-limits",
+    "/admin/v1/sites",
+    "/admin/v1/targets",
 ];
+/// The memory that an export takes for each byte of its rows.
+const EXPORT_FACTOR: usize = 8;
 /// Enough for several thousand entries.
-const LIST_BYTES: usize = 4 << 20;
+pub(super) const LIST_BYTES: usize = 4 << 20;
 
 pub(super) async fn reserve(
     state: &HttpState,
@@ -56,7 +53,9 @@ pub(super) async fn limit(
     request: Request,
     next: Next,
 ) -> Result<Response, Response> {
-    let is_list = request.method() == Method::GET && LISTS.contains(&request.uri().path());
+    let is_export = request.uri().path() == declared::PATH;
+    let is_list = matches!(*request.method(), Method::GET | Method::HEAD)
+        && (is_export || SETTINGS.contains(&request.uri().path()));
     let Some(by) = request
         .extensions()
         .get::<Administrator>()
@@ -65,7 +64,15 @@ pub(super) async fn limit(
     else {
         return Ok(next.run(request).await);
     };
-    let memory = reserve(&state, &by.who, LIST_BYTES).await?;
+    let mut memory = reserve(&state, &by.who, LIST_BYTES).await?;
+    if is_export {
+        let bytes = export_bytes(&state.operations, &Caller::alone((*by.who).clone())).await;
+        let needed = EXPORT_FACTOR * bytes.map_err(IntoResponse::into_response)?;
+        if needed > LIST_BYTES {
+            drop(memory);
+            memory = reserve(&state, &by.who, needed).await?;
+        }
+    }
     let (parts, body) = next.run(request).await.into_parts();
     let body = to_bytes(body, usize::MAX).await.map_err(|error| {
         refusal(

@@ -14,7 +14,7 @@ use minikv_service::tenancy::identity::sign_in::SessionLine;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::identity::{AdminContext, Answer, Done, OfUser};
+use super::identity::{AdminContext, Answer, Done};
 use super::refusal;
 use super::wire::{Json, Path, Query};
 
@@ -135,15 +135,6 @@ pub async fn test(
             Err(cause) => refusal(StatusCode::CONFLICT, "ProviderTestFailed", &cause),
         },
     )
-}
-
-pub async fn sessions(by: AdminContext, Query(of): Query<OfUser>) -> Answer<SignInSessions> {
-    let (tenant, user) = by.selected(of).await?;
-    let sessions = by
-        .directory()
-        .sign_in_sessions(by.rights(), tenant.as_deref(), user.as_deref())
-        .await?;
-    Ok(Json(SignInSessions { sessions }))
 }
 
 pub async fn revoke_session(by: AdminContext, Path(id): Path<String>) -> Answer<Done> {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::principal::Principal;
 use minikv_service::ops::{self, OpError, QuotaSubject};
@@ -27,7 +28,7 @@ use super::identity::AdminContext;
 use super::wire::{Path, Query};
 use super::{HttpState, answer, refusal};
 
-/// `access` has already authorized the request.
+/// `guard` has already authorized the request.
 pub(super) fn root() -> Caller {
     Caller::alone(Principal::root(""))
 }
@@ -52,6 +53,7 @@ pub struct Quota {
 pub struct Tenant {
     #[serde(flatten)]
     pub quota: Quota,
+    // Stays the last field, so that `paging` can extend it.
     /// Sorted by name.
     pub buckets: Vec<Quota>,
 }
@@ -117,18 +119,21 @@ impl Kind {
 }
 
 /// The usage visible to a caller: all tenants, or its own tenant with tenant-local bucket names.
-async fn seen(by: &AdminContext) -> Result<Vec<TenantUsage>, OpError> {
-    let ctx = &by.state.operations;
-    if by.who.only().is_none() && !matches!(by.hint, ListHint::OwnTenant) {
-        return ops::usage(ctx, &root()).await;
-    }
-    let mut tenants = Vec::from_iter(ops::usage_of_tenant(ctx, &root(), by.who.who.tenant).await?);
+pub(super) async fn usage_page(
+    by: &AdminContext,
+    window: ListWindow,
+) -> Result<DirectoryPage<Tenant>, Response> {
+    let is_own = by.who.only().is_some() || matches!(by.hint, ListHint::OwnTenant);
+    let only = is_own.then_some(by.who.who.tenant);
+    let mut page = ops::usage_page(&by.state.operations, &root(), only, &window)
+        .await
+        .map_err(|error| refused(&error))?;
     if by.who.only().is_some() {
-        for bucket in tenants.iter_mut().flat_map(|tenant| &mut tenant.buckets) {
+        for bucket in page.items.iter_mut().flat_map(|tenant| &mut tenant.buckets) {
             bucket.name = own_name(&bucket.name).to_owned();
         }
     }
-    Ok(tenants)
+    Ok(page.map(Tenant::from))
 }
 
 /// The account that the caller knows by this name, if the caller may see it.
@@ -146,15 +151,6 @@ async fn seen_account(by: &AdminContext, kind: Kind, name: &str) -> Result<Accou
 
 fn own_namespace(by: &AdminContext) -> Option<&str> {
     by.who.only().and(by.who.who.own_names.as_deref())
-}
-
-pub async fn usage(by: AdminContext) -> Response {
-    match seen(&by).await {
-        Ok(tenants) => answer(&AllUsage {
-            tenants: tenants.into_iter().map(Tenant::from).collect(),
-        }),
-        Err(error) => refused(&error),
-    }
 }
 
 /// Selects a tenant or bucket. Defaults to everything visible to the caller.

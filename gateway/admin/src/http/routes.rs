@@ -1,12 +1,15 @@
 //! The routes of the HTTP port. The router, the permission check, the gateway check and the OpenAPI
 //! document all read this table.
 //!
+//! Always true: no module that this table names imports it.
+//!
 //! Elsewhere: the routes that the document omits (`console`, `demo`, `kv::default_bucket`), and
-//! audit records, which are named after the request's method and path (`audit`).
+//! audit records, which are named after the request's method and path (`audit_record`).
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::http::Method;
+use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter};
 use minikv_model::auth::action::Action::{
     ManageCluster, ManagePolicies, ManageQuotas, ManageTenants, ManageUsers, ReadAudit, ReadStatus,
@@ -27,11 +30,12 @@ use super::actions::Permission::{
 use super::into_route::IntoRoute;
 use super::openapi::headers::{OF_READS, OF_WRITES};
 use super::openapi::{Operation, operation};
+use super::paths::{DRIVES, GROUPS, KEYS, POLICIES, SESSIONS, TENANTS, USERS};
 use super::{
-    HttpState, audit, backups, buckets, clock, cluster, declared, drives, explain, gateways,
-    groups, health, identity, kv, maintenance, metrics, openapi, point_in_time, providers, quotas,
-    rate_limits, rebalance, recover, replication, requests, sites, status, targets, traffic,
-    whoami,
+    HttpState, answer, audit, backups, buckets, clock, cluster, declared, drives, explain,
+    gateways, groups, health, identity, kv, lists, maintenance, metrics, openapi, point_in_time,
+    providers, quotas, rate_limits, rebalance, recover, replication, requests, sites, status,
+    targets, traffic, whoami,
 };
 
 /// The processes that serve a route.
@@ -66,14 +70,6 @@ macro_rules! routes {
         }),*]
     };
 }
-
-pub(super) const DRIVES: &str = "/admin/v1/drives";
-pub(super) const TENANTS: &str = "/admin/v1/tenants";
-pub(super) const USERS: &str = "/admin/v1/users";
-pub(super) const GROUPS: &str = "/admin/v1/groups";
-pub(super) const SESSIONS: &str = "/admin/v1/sessions";
-pub(super) const KEYS: &str = "/admin/v1/access-keys";
-pub(super) const POLICIES: &str = "/admin/v1/policies";
 
 const BYTES: &str = "application/octet-stream";
 
@@ -119,7 +115,7 @@ pub static ROUTES: &[Route] = routes! {
     DELETE "/kv/v1/{bucket}/{*key}" => kv::handlers::DELETE, Bucket, All,
         operation("deleteKey", "Delete a key").headers(OF_WRITES).done(&[204]).or(&[404, 412]);
 
-    GET "/admin/v1/openapi.json" => openapi::answer, AnyKey, All,
+    GET "/admin/v1/openapi.json" => serve_openapi, AnyKey, All,
         operation("openapi", "Get this document").answers::<Value>();
 
     GET "/admin/v1/status" => status::status, Policy(ReadStatus), All,
@@ -248,7 +244,7 @@ pub static ROUTES: &[Route] = routes! {
     // The result covers the records of all tenants.
     GET "/admin/v1/audit/verify" => audit::verify, Policy(ManageTenants), All,
         operation("auditVerify", "Check the audit trail for missing records")
-            .answers::<Verified>().or(&[409]);
+            .answers::<Verified>().paged().or(&[409]);
 
     GET "/admin/v1/requests/{request}" => requests::explain, Policy(ReadAudit), All,
         operation("explainRequest",
@@ -256,8 +252,8 @@ pub static ROUTES: &[Route] = routes! {
             .answers::<requests::RequestExplained>().or(&[404]);
 
     // These span all tenants.
-    GET "/admin/v1/buckets" => buckets::all, Root, All,
-        operation("buckets", "List all buckets").answers::<buckets::AllBuckets>();
+    GET "/admin/v1/buckets" => lists::buckets, Root, All,
+        operation("buckets", "List all buckets").answers::<buckets::AllBuckets>().paged();
     DELETE "/admin/v1/buckets/{bucket}" => buckets::delete, Root, All,
         operation("forceDeleteBucket", "Delete a bucket's objects for about five seconds, and the bucket once it is empty")
             .query::<buckets::BucketDeletionStart>().answers::<buckets::BucketDeletion>().or(&[404, 409]);
@@ -304,16 +300,20 @@ pub static ROUTES: &[Route] = routes! {
             .answers::<sites::SiteDone>().or(&[404, 409]);
 
     // These span all tenants.
-    GET "/admin/v1/replication" => replication::status, Root, All,
+    GET "/admin/v1/replication" => lists::replication, Root, All,
         operation("replication", "List replication destinations, backlogs and failures")
-            .answers::<replication::Links>();
+            .answers::<replication::Links>().paged();
     POST "/admin/v1/replication/{bucket}/resync" => replication::resync, Root, Nodes,
         operation("resync",
             "Copy everything that a bucket's destinations are missing, including existing objects")
             .answers::<replication::Begun>().or(&[404, 409]);
+    POST "/admin/v1/replication/{bucket}/dismiss" => replication::dismiss, Root, Nodes,
+        operation("dismissFailures", "Stop reporting versions that a bucket's destinations rejected")
+            .query::<replication::DismissQuery>().answers::<replication::Dismissed>().or(&[404, 409]);
 
-    GET "/admin/v1/usage" => quotas::usage, Policy(ReadUsage), All,
-        operation("usage", "Get the usage of tenants and buckets").answers::<quotas::AllUsage>();
+    GET "/admin/v1/usage" => lists::usage, Policy(ReadUsage), All,
+        operation("usage", "Get the usage of tenants and buckets")
+            .answers::<quotas::AllUsage>().paged();
     GET "/admin/v1/usage/history" => quotas::history, Policy(ReadUsage), All,
         operation("usageHistory", "Get the usage history of recent weeks")
             .query::<quotas::HistoryOf>().answers::<quotas::UsageHistory>().or(&[404]);
@@ -337,9 +337,9 @@ pub static ROUTES: &[Route] = routes! {
             .query::<rate_limits::RateLimitChange>()
             .answers::<rate_limits::TenantRateLimits>().or(&[404, 409]);
 
-    GET TENANTS => identity::tenants, Policy(ManageUsers), All,
+    GET TENANTS => lists::tenants, Policy(ManageUsers), All,
         operation("tenants", "List the tenants visible to the caller")
-            .answers::<identity::Tenants>();
+            .answers::<identity::Tenants>().paged();
     POST TENANTS => identity::create_tenant, Policy(ManageTenants), Nodes,
         operation("createTenant", "Create a tenant")
             .body::<identity::TenantRequest>().answers::<identity::Done>().or(&[409]);
@@ -347,9 +347,9 @@ pub static ROUTES: &[Route] = routes! {
         operation("deleteTenant", "Delete an empty tenant")
             .answers::<identity::Done>().or(&[404, 409]);
 
-    GET USERS => identity::users, Policy(ManageUsers), All,
+    GET USERS => lists::users, Policy(ManageUsers), All,
         operation("users", "List users, without their keys")
-            .query::<identity::OfTenant>().answers::<identity::Users>().or(&[404]);
+            .query::<identity::OfTenant>().answers::<identity::Users>().paged().or(&[404]);
     POST USERS => identity::create_user, Policy(ManageUsers), Nodes,
         operation("createUser", "Create a user")
             .body::<identity::UserRequest>().answers::<identity::Done>().or(&[404, 409]);
@@ -366,9 +366,9 @@ pub static ROUTES: &[Route] = routes! {
             .place::<identity::Turn>("what").query::<identity::OfTenant>()
             .answers::<identity::Done>().or(&[404, 409]);
 
-    GET GROUPS => groups::list, Policy(ManageUsers), All,
+    GET GROUPS => lists::groups, Policy(ManageUsers), All,
         operation("groups", "List groups of users, with their members and policies")
-            .query::<identity::OfTenant>().answers::<groups::UserGroups>().or(&[404]);
+            .query::<identity::OfTenant>().answers::<groups::UserGroups>().paged().or(&[404]);
     POST GROUPS => groups::create, Policy(ManageUsers), Nodes,
         operation("createGroup", "Create a group")
             .body::<groups::GroupRequest>().answers::<identity::Done>().or(&[404, 409]);
@@ -409,16 +409,16 @@ pub static ROUTES: &[Route] = routes! {
         operation("testIdentityProvider", "Check that this server can use a provider")
             .query::<providers::ProviderTestQuery>().answers::<providers::ProviderFindings>()
             .or(&[404, 409]);
-    GET SESSIONS => providers::sessions, Policy(ManageUsers), All,
+    GET SESSIONS => lists::sessions, Policy(ManageUsers), All,
         operation("sessions", "List the sessions of users of identity providers")
-            .query::<identity::OfUser>().answers::<providers::SignInSessions>().or(&[404]);
+            .query::<identity::OfUser>().answers::<providers::SignInSessions>().paged().or(&[404]);
     DELETE "/admin/v1/sessions/{key}" => providers::revoke_session, Policy(ManageUsers), All,
         operation("revokeSession", "End a session, and the temporary credentials derived from it")
             .answers::<identity::Done>().or(&[404, 409]);
 
-    GET KEYS => identity::access_keys, AccessKeys, All,
+    GET KEYS => lists::access_keys, AccessKeys, All,
         operation("accessKeys", "List access keys, without secrets")
-            .query::<identity::OfUser>().answers::<identity::AccessKeys>().or(&[404]);
+            .query::<identity::OfUser>().answers::<identity::AccessKeys>().paged().or(&[404]);
     POST KEYS => identity::create_access_key, AccessKeys, Nodes,
         operation("createAccessKey", "Create an access key")
             .body::<identity::KeyRequest>().answers::<identity::KeyAnswer>().or(&[404, 409]);
@@ -444,9 +444,9 @@ pub static ROUTES: &[Route] = routes! {
             "Show whether a request would be allowed, why, and what would allow it")
             .query::<explain::Question>().answers::<Explained>().or(&[404, 409]);
 
-    GET POLICIES => identity::policies, Policy(ManagePolicies), All,
+    GET POLICIES => lists::policies, Policy(ManagePolicies), All,
         operation("policies", "List policies")
-            .query::<identity::OfTenant>().answers::<identity::Policies>().or(&[404]);
+            .query::<identity::OfTenant>().answers::<identity::Policies>().paged().or(&[404]);
     GET "/admin/v1/policies/{policy}" => identity::policy, Policy(ManagePolicies), All,
         operation("policy", "Get a policy")
             .query::<identity::OfTenant>().answers::<PolicyDocument>().or(&[404]);
@@ -463,3 +463,43 @@ pub static ROUTES: &[Route] = routes! {
             .place::<identity::Give>("what").query::<identity::ToUser>()
             .answers::<identity::Done>().or(&[404, 409]);
 };
+
+pub fn openapi_document() -> Value {
+    openapi::document(ROUTES.iter().map(|route| {
+        (
+            &route.method,
+            route.path,
+            route.permission,
+            &route.operation,
+        )
+    }))
+}
+
+pub async fn serve_openapi() -> Response {
+    static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi_document);
+    answer(&*DOCUMENT)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Each name becomes a type or function in generated clients.
+    #[test]
+    fn names_in_generated_clients_are_unique_and_readable() {
+        let mut ids = BTreeSet::new();
+        for Route { operation, .. } in ROUTES {
+            assert!(ids.insert(operation.id), "{} is used twice", operation.id);
+        }
+        let document = openapi_document();
+        let schemas = document["components"]["schemas"].as_object().unwrap();
+        for name in schemas.keys() {
+            // A name like `Group2` means that two types share a name. Rename one with
+            // #[schemars(rename = "...")].
+            assert!(!name.ends_with(|c: char| c.is_ascii_digit()), "{name}");
+        }
+    }
+}

@@ -12,6 +12,7 @@ pub mod body;
 mod call;
 pub mod endpoint;
 mod error_response;
+pub(crate) mod pages;
 pub(crate) mod same_store;
 pub mod trust;
 

@@ -16,7 +16,7 @@ pub async fn look(target: &ServerConnection) -> Vec<Finding> {
     let listed: Result<Policies, Failure> = async {
         let call = ClientCall::new(Method::GET).path("/admin/v1/policies");
         let client = CliClient::admin(target.clone())?;
-        client.send_json(call.service("minikv")).await
+        client.send_paged(call.service("minikv")).await
     }
     .await;
     let policies = listed.map_or_else(|_| Vec::new(), |listed| listed.policies);

@@ -21,7 +21,18 @@ pub async fn info(
     // Some callers are allowed to see the status but not the cluster or usage. Also, a standalone
     // server has no cluster.
     let cluster = get("cluster").await.unwrap_or_default();
-    let usage = get("usage").await.unwrap_or_default();
+    let mut usage = UsageTotals::default();
+    let mut add = |tenants: Value, _| {
+        usage.add(&tenants);
+        Ok(())
+    };
+    let listed = admin
+        .each_page(&Path::of(&["usage"]), "tenants", &mut add)
+        .await;
+    // Totals of only some pages would be wrong.
+    if usage.last_tenant.is_some() {
+        listed?;
+    }
     Ok(AdminReply::Json(
         described(&status, &cluster, &usage, endpoint, region).to_string(),
     ))
@@ -31,14 +42,32 @@ fn list<'a>(of: &'a Value, name: &str) -> &'a [Value] {
     of[name].as_array().map_or(&[], Vec::as_slice)
 }
 
-fn sum<'a>(of: impl Iterator<Item = &'a Value>, name: &str) -> u64 {
-    of.filter_map(|one| one[name].as_u64()).sum()
+#[derive(Default)]
+struct UsageTotals {
+    buckets: usize,
+    objects: u64,
+    bytes: u64,
+    /// A tenant with many buckets is repeated on the next page.
+    last_tenant: Option<Value>,
+}
+
+impl UsageTotals {
+    fn add(&mut self, tenants: &Value) {
+        for tenant in tenants.as_array().into_iter().flatten() {
+            self.buckets += list(tenant, "buckets").len();
+            if self.last_tenant.as_ref() != Some(&tenant["name"]) {
+                self.objects += tenant["objects"].as_u64().unwrap_or_default();
+                self.bytes += tenant["bytes"].as_u64().unwrap_or_default();
+                self.last_tenant = Some(tenant["name"].clone());
+            }
+        }
+    }
 }
 
 fn described(
     status: &Value,
     cluster: &Value,
-    usage: &Value,
+    usage: &UsageTotals,
     endpoint: &str,
     region: &str,
 ) -> Value {
@@ -71,16 +100,14 @@ fn described(
         let version = "see `minikv cluster status`";
         json!({ "state": state, "endpoint": node["address"], "version": version })
     }));
-    let tenants = || list(usage, "tenants").iter();
-    let buckets: usize = tenants().map(|tenant| list(tenant, "buckets").len()).sum();
     json!({
         "mode": "online",
         "region": region,
         "deploymentID": status["node"],
-        "buckets": { "count": buckets },
+        "buckets": { "count": usage.buckets },
         // Counts all versions, as quotas do.
-        "objects": { "count": sum(tenants(), "objects") },
-        "usage": { "size": sum(tenants(), "bytes") },
+        "objects": { "count": usage.objects },
+        "usage": { "size": usage.bytes },
         "backend": { "backendType": "FS" },
         "servers": servers,
     })
@@ -103,7 +130,11 @@ mod tests {
                 { "id": 3, "state": "gone", "connected": false, "address": "c:9002" },
             ],
         });
-        let usage = json!({ "tenants": [{ "bytes": 5, "objects": 6, "buckets": [{}, {}] }, { "bytes": 1, "objects": 1, "buckets": [] }] });
+        let mut usage = UsageTotals::default();
+        let continued = json!([{ "name": "a", "bytes": 5, "objects": 6, "buckets": [{}] }]);
+        usage.add(&continued);
+        usage.add(&continued);
+        usage.add(&json!([{ "name": "b", "bytes": 1, "objects": 1, "buckets": [] }]));
         let info = described(&status, &cluster, &usage, "a:9000", "us-east-1");
         let states: Vec<_> = list(&info, "servers")
             .iter()
@@ -121,7 +152,13 @@ mod tests {
         assert_eq!(counts, [Some(2), Some(7)]);
         assert_eq!(info["usage"]["size"], 6);
         // A caller that may see only the status.
-        let info = described(&status, &Value::Null, &Value::Null, "a:9000", "us-east-1");
+        let info = described(
+            &status,
+            &Value::Null,
+            &UsageTotals::default(),
+            "a:9000",
+            "us-east-1",
+        );
         assert_eq!(info["buckets"]["count"], 0);
     }
 }

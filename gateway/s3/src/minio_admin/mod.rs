@@ -12,6 +12,7 @@
 //! * any other call is rejected with an error that names the minikv equivalent.
 
 mod access_keys;
+mod call_memory;
 pub mod encrypted_body;
 mod groups;
 mod info;
@@ -31,15 +32,16 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use ldap::UserSource;
 use minikv_model::auth::principal::{DEFAULT_TENANT, owner_id};
-use minikv_service::ops::OpContext;
+use minikv_service::ops::{OpContext, OpError};
 use minikv_service::tenancy::identity::minio_names::MinioPolicyNames;
+use minikv_service::tenancy::request_memory::MemoryNeed;
 pub use port::AdminPort;
 use port::{Admin, MinioAdminError};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use signed::{decrypted, encrypted, verified};
 
-use super::error::stamp;
+use super::error::{WireError, stamp};
 use super::host::Hosts;
 use super::reply_body::ReplyBody;
 use super::request_body::Leftover;
@@ -303,6 +305,7 @@ async fn done(
             .await
             .map_err(unavailable)?,
         root_name: ctx.keys().root_access_key().filter(|_| is_root),
+        memory: Default::default(),
         port: port.clone(),
         key: key.clone(),
         headers,
@@ -311,14 +314,23 @@ async fn done(
         ldap_provider: ldap::provider(ctx, key.principal().tenant).await?,
         tenant: own.ok_or_else(|| unavailable("the caller's tenant no longer exists"))?,
     };
-    Ok(match run(call, &admin, &asked, body, parts, ctx).await? {
+    let reply = match run(call, &admin, &asked, body, parts, ctx).await? {
         AdminReply::Nothing(status) => (status, "", Vec::new()),
         AdminReply::Json(text) => (StatusCode::OK, "application/json", text.into()),
         AdminReply::Sealed(value) => {
-            let sealed = encrypted(&key, value.to_string().as_bytes()).await;
+            let text = value.to_string();
+            // Deriving the key takes 64 MiB.
+            drop(value);
+            let sealed = encrypted(&key, text.as_bytes()).await;
             (StatusCode::OK, "application/octet-stream", sealed)
         }
-    })
+    };
+    // The client may be slow to read it.
+    MemoryNeed::values(reply.2.len() as u64)
+        .reserve()
+        .await
+        .map_err(|error| WireError::from(OpError::from(error)))?;
+    Ok(reply)
 }
 
 fn unavailable(cause: impl ToString) -> MinioAdminError {

@@ -136,7 +136,11 @@ pub async fn list(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
         match text(admin, &name).await {
             // A parallel call has removed it.
             Err(error) if error.code == NO_SUCH_POLICY => {}
-            text => listed.push(format!("{}:{}", json!(name), text?)),
+            text => {
+                let entry = format!("{}:{}", json!(name), text?);
+                admin.memory.add(entry.len())?;
+                listed.push(entry);
+            }
         }
     }
     Ok(AdminReply::Json(format!("{{{}}}", listed.join(","))))

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use minikv_base::env::task;
 use minikv_model::auth::access_key::AccessKey;
 use minikv_model::auth::canonical;
 use minikv_model::auth::policy::Dialect;
@@ -17,10 +18,12 @@ use minikv_model::object::etag::hex;
 use minikv_service::federation::Federation;
 use minikv_service::tenancy::identity::list::ListHint;
 use minikv_service::tenancy::identity::minio_names::MinioPolicyNames;
+use minikv_service::tenancy::paging::{END, FIRST, NEXT_PAGE, PAGE};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use super::call_memory::CallMemory;
 use crate::error::WireError;
 
 type SendAdminRequest = dyn Fn(Request<Bytes>) -> BoxFuture<'static, Response<Bytes>> + Send + Sync;
@@ -109,6 +112,11 @@ pub struct Admin {
     pub policy_names: MinioPolicyNames,
     /// Root's name in MinIO, which is its access key. `None` unless the caller has a key of root.
     pub root_name: Option<String>,
+    pub memory: CallMemory,
+}
+
+fn parsed(body: &[u8]) -> Value {
+    serde_json::from_slice(body).unwrap_or(Value::Null)
 }
 
 impl Admin {
@@ -119,9 +127,23 @@ impl Admin {
         path: &Path,
         body: Bytes,
     ) -> Result<Value, MinioAdminError> {
+        let answer = self.send(method, path, body, None).await?;
+        Ok(parsed(answer.body()))
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        path: &Path,
+        body: Bytes,
+        page: Option<HeaderValue>,
+    ) -> Result<Response<Bytes>, MinioAdminError> {
         let uri =
             Uri::try_from(&path.0).map_err(|error| MinioAdminError::invalid(error.to_string()))?;
         let mut headers = self.headers.clone();
+        if let Some(page) = page {
+            headers.insert(PAGE, page);
+        }
         let hash = hex(&Sha256::digest(&body));
         let signed = self
             .key
@@ -133,10 +155,10 @@ impl Admin {
         *request.headers_mut() = headers;
         request.extensions_mut().insert(path.1.clone());
         let answer = (self.port.send)(request).await;
-        let value = serde_json::from_slice(answer.body()).unwrap_or(Value::Null);
         if answer.status().is_success() {
-            return Ok(value);
+            return Ok(answer);
         }
+        let value = parsed(answer.body());
         let text = |name: &str| value["error"][name].as_str().unwrap_or_default().to_owned();
         Err(MinioAdminError {
             status: answer.status(),
@@ -167,18 +189,44 @@ impl Admin {
         }
     }
 
+    /// Passes the response field `field` of each page to `visit`, with the size of the page.
+    pub async fn each_page(
+        &self,
+        path: &Path,
+        field: &str,
+        visit: &mut (dyn FnMut(Value, usize) -> Result<(), MinioAdminError> + Send),
+    ) -> Result<(), MinioAdminError> {
+        let mut page = Some(HeaderValue::from_static(FIRST));
+        while page.is_some() {
+            let answer = self.send(Method::GET, path, Bytes::new(), page).await?;
+            visit(parsed(answer.body())[field].take(), answer.body().len())?;
+            page = answer
+                .headers()
+                .get(NEXT_PAGE)
+                .filter(|next| *next != END)
+                .cloned();
+            task::yield_now().await;
+        }
+        Ok(())
+    }
+
     /// Fetches a list from the response field `field`.
-    pub async fn list<T: DeserializeOwned>(
+    pub async fn list<T: DeserializeOwned + Send>(
         &self,
         path: &Path,
         field: &str,
     ) -> Result<Vec<T>, MinioAdminError> {
-        let mut answer = self.ask(Method::GET, path, Bytes::new()).await?;
-        let listed = serde_json::from_value(answer[field].take());
-        listed.map_err(|error| {
-            let status = StatusCode::INTERNAL_SERVER_ERROR;
-            MinioAdminError::new(status, "InternalError", error.to_string())
-        })
+        let mut all = Vec::new();
+        let mut add = |page: Value, bytes: usize| {
+            self.memory.add(bytes)?;
+            all.extend(serde_json::from_value::<Vec<T>>(page).map_err(|error| {
+                let status = StatusCode::INTERNAL_SERVER_ERROR;
+                MinioAdminError::new(status, "InternalError", error.to_string())
+            })?);
+            Ok(())
+        };
+        self.each_page(path, field, &mut add).await?;
+        Ok(all)
     }
 
     /// Fails unless the caller may list this collection.

@@ -21,6 +21,9 @@ use super::port::{Admin, MinioAdminError, Path};
 use super::{AdminReply, unavailable};
 use crate::error::WireError;
 
+/// What a small object in a response counts toward the limit.
+const OBJECT_BYTES: usize = 128;
+
 /// The usage of a tenant, or of one of its buckets.
 #[derive(Default, Deserialize)]
 struct UsageLine {
@@ -38,7 +41,11 @@ impl UsageLine {
         let tenants: Vec<UsageLine> = admin.list(&path, "tenants").await?;
         Ok(tenants
             .into_iter()
-            .find(|tenant| tenant.name == admin.tenant)
+            .filter(|tenant| tenant.name == admin.tenant)
+            .reduce(|mut tenant, continued| {
+                tenant.buckets.extend(continued.buckets);
+                tenant
+            })
             .unwrap_or_default())
     }
 
@@ -52,6 +59,7 @@ impl UsageLine {
 
 pub async fn data_usage(admin: &Admin) -> Result<AdminReply, MinioAdminError> {
     let tenant = UsageLine::of_tenant(admin).await?;
+    admin.memory.add(tenant.buckets.len() * OBJECT_BYTES)?;
     let usage = json!({
         "lastUpdate": dates::rfc3339(admin.now * 1_000),
         "objectsCount": tenant.objects,
@@ -91,10 +99,11 @@ pub async fn account(
         found => found?,
     };
     let usage = tenant.by_bucket(|bucket| bucket);
-    let listed = match ops::list_buckets(ctx, &caller, ListBuckets::default()).await {
+    let listed = match ops::list_bucket_names(ctx, &caller, ListBuckets::default()).await {
         Err(OpError::Denied) => Vec::new(),
         listed => listed.map_err(WireError::from)?.buckets,
     };
+    admin.memory.add(listed.len() * 3 * OBJECT_BYTES)?;
     let mut buckets = Vec::new();
     for bucket in listed {
         let name = BucketRef::named(own_name(&bucket.name));

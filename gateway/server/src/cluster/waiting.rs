@@ -14,9 +14,10 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Query;
 use http::{Method, Request, Response, StatusCode};
-use minikv_admin::http::access::{self, Gate};
+use minikv_admin::http::access::Gate;
 use minikv_admin::http::bearer::Tokens;
 use minikv_admin::http::cluster::{ClusterStatus, StatusOptions};
+use minikv_admin::http::guard;
 use minikv_admin::http::health::{Probes, STORE_HEADER, store_tag};
 use minikv_admin::http::recover;
 use minikv_base::env::disk::DiskPath;
@@ -59,7 +60,7 @@ impl Handler for Waiting {
         if let Some(gate) = &self.gate
             && request.uri().path() == recover::PATH
         {
-            return match access::admit(gate, request.map(Body::new)).await {
+            return match guard::admit(gate, request.map(Body::new)).await {
                 Ok(request) => {
                     let (node, method) = (self.probes.node(), request.method());
                     recover::answer_for(node, method, request.uri()).await
@@ -72,7 +73,7 @@ impl Handler for Waiting {
             && Query::try_from_uri(request.uri())
                 .is_ok_and(|Query(StatusOptions { partial })| partial)
         {
-            if let Err(refused) = access::admit(gate, request.map(Body::new)).await {
+            if let Err(refused) = guard::admit(gate, request.map(Body::new)).await {
                 return refused;
             }
             let node = self.probes.node();

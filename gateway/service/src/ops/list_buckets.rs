@@ -1,13 +1,17 @@
 //! ListBuckets: the buckets of the caller's tenant that the caller may list, sorted by name.
 
-use minikv_cluster::kv::BucketSelection;
+use bytes::Bytes;
+use minikv_cluster::kv::{BucketSelection, DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
+use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::object::token::ListingScope;
 
 use crate::ops::authorize::{self, BucketVisibility};
 use crate::ops::{OpContext, OpError};
 use crate::store::Bucket;
+use crate::tenancy::paging;
+use crate::tenancy::request_memory::MemoryNeed;
 use crate::tenancy::tenant::own_name;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -31,6 +35,10 @@ pub struct BucketsPage {
 }
 
 const MAX: i32 = 10_000;
+/// How many buckets are held with their settings, which can be large.
+pub(super) const STEP: usize = 255;
+/// About the size of a bucket in a response.
+const LINE_BYTES: usize = 128;
 
 /// The buckets of all tenants that the caller may list.
 pub async fn all_buckets(ctx: &OpContext, caller: &Caller) -> Result<Vec<Bucket>, OpError> {
@@ -42,10 +50,67 @@ pub async fn all_buckets(ctx: &OpContext, caller: &Caller) -> Result<Vec<Bucket>
     all.map_err(|error| OpError::kv(error, "", ""))
 }
 
+/// A page of `all_buckets`, for root.
+pub async fn bucket_page(
+    ctx: &OpContext,
+    caller: &Caller,
+    window: &ListWindow,
+) -> Result<DirectoryPage<Bucket>, OpError> {
+    if caller.role != PrincipalRole::Root {
+        return Err(OpError::Denied);
+    }
+    let service = authorize::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
+    let page = service
+        .store()
+        .kv()
+        .identities(|view| view.bucket_page(None, window));
+    let mut page = page.await.map_err(|error| OpError::kv(error, "", ""))?;
+    page.items
+        .retain(|bucket| service.may(Action::ListBucket, bucket));
+    Ok(page)
+}
+
 pub async fn list_buckets(
     ctx: &OpContext,
     caller: &Caller,
     request: ListBuckets,
+) -> Result<BucketsPage, OpError> {
+    list(ctx, caller, request, true).await
+}
+
+/// Like `list_buckets`, in bounded memory: it omits the settings, and fails if the list is too long.
+pub async fn list_bucket_names(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: ListBuckets,
+) -> Result<BucketsPage, OpError> {
+    list(ctx, caller, request, false).await
+}
+
+/// Reserves memory as a list grows, or rejects it.
+async fn admit_growth(from: usize, to: usize) -> Result<(), OpError> {
+    let most = (paging::max_whole_bytes() / LINE_BYTES).max(MAX as usize + 1);
+    if to > most {
+        return Err(OpError::Request(paging::too_large(
+            "request pages with max-buckets",
+        )));
+    }
+    if (from..to).contains(&STEP) {
+        MemoryNeed::listing(1_000).reserve().await?;
+    }
+    if (from..to).contains(&(most / 3)) {
+        MemoryNeed::values((most * LINE_BYTES) as u64)
+            .reserve()
+            .await?;
+    }
+    Ok(())
+}
+
+async fn list(
+    ctx: &OpContext,
+    caller: &Caller,
+    request: ListBuckets,
+    with_settings: bool,
 ) -> Result<BucketsPage, OpError> {
     let (service, shown) = authorize::open_listing(ctx, caller).await?;
     let max = match request.max {
@@ -86,16 +151,32 @@ pub async fn list_buckets(
     let failed = |error| OpError::kv(error, "", "");
     let namespace = service.directory_name("")?;
     let after = after.unwrap_or_default();
-    let page = BucketSelection {
-        prefix: &format!("{namespace}{}", request.prefix),
-        after: &format!("{namespace}{}", String::from_utf8_lossy(&after)),
-        filter,
-        max: max.saturating_add(1),
-    };
-    let mut buckets = kv
-        .select_buckets(caller.tenant, page)
-        .await
-        .map_err(failed)?;
+    let after = format!("{namespace}{}", String::from_utf8_lossy(&after));
+    let mut buckets: Vec<Bucket> = Vec::new();
+    while buckets.len() <= max {
+        let wanted = (max - buckets.len()).min(STEP) + 1;
+        let step = BucketSelection {
+            prefix: &format!("{namespace}{}", request.prefix),
+            after: buckets.last().map_or(&after, |last| &last.name),
+            filter,
+            max: wanted,
+        };
+        let mut found = kv
+            .select_buckets(caller.tenant, step)
+            .await
+            .map_err(failed)?;
+        if !with_settings {
+            for bucket in &mut found {
+                bucket.settings = Bytes::new();
+            }
+            admit_growth(buckets.len(), buckets.len() + found.len()).await?;
+        }
+        let is_last = found.len() < wanted;
+        buckets.extend(found);
+        if is_last {
+            break;
+        }
+    }
     if buckets.is_empty()
         && matches!(
             shown,

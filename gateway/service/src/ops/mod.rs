@@ -101,7 +101,7 @@ pub use complete_multipart_upload::{
 pub use copy_object::{CopyObject, CopyReply, CopySource, copy_object};
 pub use create_bucket::{CreateBucketCall, create_bucket};
 pub use create_multipart_upload::{
-    CreateMultipartUpload, CreateUploadReply, create_multipart_upload,
+    CreateMultipartUpload, CreateUploadReply, create_multipart_upload, create_multipart_upload_if,
 };
 pub use default_bucket::{DefaultBucket, default_bucket, defaults_to_kv, private_default_bucket};
 pub use delete_bucket::delete_bucket;
@@ -119,7 +119,9 @@ pub use head_bucket::{allowed_actions, check, head_bucket};
 pub use head_object::{ObjectHead, head_object, head_version};
 pub use imported::{ImportFacts, VersionError, VersionReply, VersionResult, without_import};
 pub use lifecycle::{Abort, get_bucket_lifecycle, put_bucket_lifecycle};
-pub use list_buckets::{BucketsPage, ListBuckets, all_buckets, list_buckets};
+pub use list_buckets::{
+    BucketsPage, ListBuckets, all_buckets, bucket_page, list_bucket_names, list_buckets,
+};
 pub use list_details::ListedDetails;
 pub use list_multipart_uploads::{ListUploads, UploadLine, UploadsReply, list_multipart_uploads};
 pub use list_object_versions::{
@@ -144,12 +146,12 @@ pub use pacing::public_owner;
 use parking_lot::RwLock;
 pub(crate) use plain_values::{PlainPut, PlainValues};
 pub use prepare_import::prepare_import;
-pub use public_access::{explain_public_access, public_access, public_buckets};
+pub use public_access::{explain_public_access, public_access, public_bucket_page, public_buckets};
 pub use put_object::{PutObject, PutReply, put_object, put_object_with};
 pub use put_object_tagging::put_object_tagging;
 pub use quotas::{
-    Quota, QuotaSubject, find_account, get_quota, put_quota, tenant_ids, usage, usage_of_tenant,
-    usage_of_tenants,
+    Quota, QuotaSubject, continued_tenant, find_account, get_quota, put_quota, tenant_ids, usage,
+    usage_of_tenants, usage_page,
 };
 pub use range::{MAX_VALUE_BYTES, RangeLine, RangeObjects, RangeReply, RangeStart, range_objects};
 pub use rate_limits::{change_rate_limits, follow_rate_limits, rate_limits};

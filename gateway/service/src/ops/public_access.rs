@@ -4,13 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::{Action, BucketRules};
 use minikv_model::auth::policy::{Policy, PolicyKind};
 use minikv_model::auth::principal::PrincipalRole;
 use minikv_model::auth::public_access::{PublicAccess, PublicAccessDetails};
 
-use crate::ops::{ListBuckets, OpContext, OpError, all_buckets, authorize, list_buckets};
+use crate::ops::list_buckets::STEP;
+use crate::ops::{ListBuckets, OpContext, OpError, authorize, bucket_page, list_buckets};
 use crate::tenancy::bucket::BucketRef;
 use crate::tenancy::tenant::own_name;
 
@@ -59,16 +62,41 @@ pub async fn public_buckets(
     ctx: &OpContext,
     caller: &Caller,
 ) -> Result<BTreeMap<String, PublicAccess>, OpError> {
+    let (mut all, mut next) = (BTreeMap::new(), Some(Bytes::new()));
+    while let Some(from) = next {
+        let page = public_bucket_page(ctx, caller, &ListWindow::FIRST.at(from)).await?;
+        all.extend(page.items);
+        next = page.next;
+    }
+    Ok(all)
+}
+
+/// A page of `public_buckets`.
+pub async fn public_bucket_page(
+    ctx: &OpContext,
+    caller: &Caller,
+    window: &ListWindow,
+) -> Result<DirectoryPage<(String, PublicAccess)>, OpError> {
     let service = authorize::open_service(ctx, caller, Action::ListAllMyBuckets, None).await?;
-    let buckets = if caller.role == PrincipalRole::Root {
-        all_buckets(ctx, caller).await?
+    let (buckets, next) = if caller.role == PrincipalRole::Root {
+        let page = bucket_page(ctx, caller, window).await?;
+        (page.items, page.next)
     } else {
-        let page = list_buckets(ctx, caller, ListBuckets::default()).await?;
-        page.buckets
+        let request = ListBuckets {
+            max: Some(STEP as i32),
+            token: (!window.from.is_empty())
+                .then(|| String::from_utf8_lossy(&window.from).into_owned()),
+            ..ListBuckets::default()
+        };
+        let page = list_buckets(ctx, caller, request).await?;
+        (page.buckets, page.token.map(Bytes::from))
     };
     let public = buckets.into_iter().filter_map(|bucket| {
         let access = PublicAccess::of(own_name(&bucket.name), &service.rules_of(&bucket));
         (access.read || access.write).then_some((bucket.name, access))
     });
-    Ok(public.collect())
+    Ok(DirectoryPage {
+        items: public.collect(),
+        next,
+    })
 }

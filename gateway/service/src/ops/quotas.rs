@@ -1,12 +1,16 @@
 //! Storage usage and quotas of tenants and buckets.
 
-use minikv_cluster::kv::{BucketUsage, IdentityView};
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use minikv_cluster::kv::{BucketUsage, DirectoryPage, IdentityView, Kv, ListWindow};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::permit::Action;
 use minikv_model::auth::principal::PrincipalRole;
 
 use crate::ops::{OpContext, OpError, authorize};
 use crate::store::{AccountId, GatewayStore, KvError, Limit, TenantId, TenantUsage, Usage};
+use crate::tenancy::paging::TableReader;
 use crate::tenancy::tenant::is_system;
 
 /// The tenant or bucket that a quota applies to.
@@ -111,43 +115,122 @@ pub async fn get_quota(
 /// The IDs of the tenants that `usage` lists.
 pub async fn tenant_ids(ctx: &OpContext, caller: &Caller) -> Result<Vec<TenantId>, OpError> {
     let kv = open(ctx, caller, Action::ReadUsage).await?.kv();
-    let all = kv.identities(|view| view.tenants()).await.map_err(failed)?;
-    Ok(all
-        .iter()
-        .filter(|tenant| !is_system(&tenant.name))
-        .map(|tenant| tenant.id)
-        .collect())
+    let (mut reader, mut ids) = (TableReader::new(kv, ListWindow::FIRST), Vec::new());
+    while let Some(mut tenants) = reader
+        .read(|view, window| view.tenant_page(window))
+        .await
+        .map_err(failed)?
+    {
+        tenants.retain(|tenant| !is_system(&tenant.name));
+        ids.extend(tenants.iter().map(|tenant| tenant.id));
+    }
+    Ok(ids)
 }
 
-/// The usage of one tenant and its buckets. `None` if it does not exist.
-pub async fn usage_of_tenant(
+/// The tenant whose buckets a page of `usage_page` continues, and where.
+pub fn continued_tenant(window: &ListWindow) -> Option<(Bytes, Bytes)> {
+    let at = window.from.iter().position(|byte| *byte == 0)?;
+    Some((window.from.slice(..at), window.from.slice(at + 1..)))
+}
+
+/// A page of `usage`, of one tenant or of all. A tenant with many buckets spans several pages, and is
+/// alone on each.
+pub async fn usage_page(
     ctx: &OpContext,
     caller: &Caller,
-    id: TenantId,
-) -> Result<Option<TenantUsage>, OpError> {
+    only: Option<TenantId>,
+    window: &ListWindow,
+) -> Result<DirectoryPage<TenantUsage>, OpError> {
     let kv = open(ctx, caller, Action::ReadUsage).await?.kv();
-    let Some(name) = ctx.identities().tenant_name(id).await.map_err(failed)? else {
-        return Ok(None);
+    let continued = continued_tenant(window);
+    let look = |view: &IdentityView<'_>| match (only, &continued) {
+        (Some(id), _) => Ok(DirectoryPage::last(Vec::from_iter(
+            view.tenant(id)?.map(|tenant| (tenant.name, id)),
+        ))),
+        (None, None) => view.tenant_name_page(window),
+        (None, Some((name, _))) => {
+            let mut page = view.tenant_name_page(&ListWindow {
+                rows: 1,
+                ..window.at(name.clone())
+            })?;
+            // The tenant has been deleted since the previous page.
+            if let Some((other, _)) = page.items.pop_if(|(other, _)| name != other.as_str()) {
+                page.next = Some(other.into());
+            }
+            Ok(page)
+        }
     };
-    let buckets = kv.buckets(id).await.map_err(failed)?;
-    let accounts = buckets.iter().map(|bucket| AccountId::Bucket(bucket.id));
-    let accounts: Vec<AccountId> = accounts.chain([AccountId::Tenant(id)]).collect();
-    let quotas = kv.quotas(&accounts).await.map_err(failed)?;
-    let (usage, limit) = quotas[buckets.len()];
-    let buckets = buckets.into_iter().zip(quotas);
-    let buckets = buckets.map(|(bucket, (usage, limit))| BucketUsage {
-        id: bucket.id,
-        name: bucket.name,
-        usage,
-        limit,
-    });
-    Ok(Some(TenantUsage {
+    let tenants = kv.identities(look).await.map_err(failed)?;
+    let mut page = tenants.map(|(name, id)| TenantUsage {
         id,
         name,
-        usage,
-        limit,
-        buckets: buckets.collect(),
-    }))
+        usage: Usage::default(),
+        limit: Limit::NONE,
+        buckets: Vec::new(),
+    });
+    page.items = of_users(page.items);
+    let from = continued.unwrap_or_default().1;
+    add_buckets(kv, &mut page, window.at(from))
+        .await
+        .map_err(failed)?;
+    let (mut accounts, mut fields) = (Vec::new(), Vec::new());
+    for tenant in &mut page.items {
+        accounts.push(AccountId::Tenant(tenant.id));
+        fields.push((&mut tenant.usage, &mut tenant.limit));
+        for bucket in &mut tenant.buckets {
+            accounts.push(AccountId::Bucket(bucket.id));
+            fields.push((&mut bucket.usage, &mut bucket.limit));
+        }
+    }
+    let quotas = kv.quotas(&accounts).await.map_err(failed)?;
+    for ((usage, limit), quota) in fields.into_iter().zip(quotas) {
+        (*usage, *limit) = quota;
+    }
+    Ok(page)
+}
+
+/// Adds the buckets without their usage, and shortens the page if there are too many.
+async fn add_buckets(
+    kv: &Kv,
+    page: &mut DirectoryPage<TenantUsage>,
+    window: ListWindow,
+) -> Result<(), KvError> {
+    let mut ids: Vec<TenantId> = page.items.iter().map(|tenant| tenant.id).collect();
+    let positions: BTreeMap<TenantId, usize> = ids.iter().copied().zip(0..).collect();
+    let (mut room, mut reader) = (window.rows, TableReader::new(kv, window));
+    while let Some(buckets) = reader
+        .read(|view, window| view.bucket_page_of(&ids, window))
+        .await?
+    {
+        for bucket in buckets {
+            let Some(&at) = positions.get(&bucket.tenant) else {
+                continue;
+            };
+            while room == 0
+                && page.items.len() > at.max(1)
+                && let Some(last) = page.items.pop()
+            {
+                room += last.buckets.len();
+                page.next = Some(last.name.into());
+            }
+            let Some(tenant) = page.items.get_mut(at) else {
+                continue;
+            };
+            if room == 0 {
+                page.next = Some(format!("{}\0{}", tenant.name, bucket.name).into());
+                return Ok(());
+            }
+            room -= 1;
+            tenant.buckets.push(BucketUsage {
+                id: bucket.id,
+                name: bucket.name,
+                usage: Usage::default(),
+                limit: Limit::NONE,
+            });
+        }
+        ids.truncate(page.items.len());
+    }
+    Ok(())
 }
 
 async fn read(store: &GatewayStore, account: AccountId, name: &str) -> Result<Quota, OpError> {
@@ -180,4 +263,56 @@ async fn find(
         }))
     };
     store.kv().identities(look).await.map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use minikv_model::auth::principal::Principal;
+
+    use super::*;
+    use crate::ops::lookup_count_tests::World;
+    use crate::ops::{CreateBucketCall, create_bucket};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn usage_pages_of_any_size_add_up_to_the_whole_report() {
+        let world = World::start().await;
+        let (ctx, root, kv) = (&world.ctx, &world.who, world.node.kv());
+        for (tenant, buckets) in [("a", 1), ("ab", 0), ("m", 5), ("z", 2)] {
+            let id = kv
+                .create_tenant(tenant, Bytes::new())
+                .await
+                .unwrap()
+                .unwrap();
+            let owner = Caller::alone(Principal::tenant_admin("KEY", id));
+            for number in 0..buckets {
+                let call = CreateBucketCall {
+                    name: format!("{number}-{tenant}"),
+                    ..CreateBucketCall::default()
+                };
+                create_bucket(ctx, &owner, call).await.unwrap();
+            }
+        }
+        for rows in 1..=6 {
+            let (mut joined, mut next) = (Vec::<TenantUsage>::new(), Some(Bytes::new()));
+            while let Some(from) = next {
+                let window = ListWindow {
+                    from,
+                    rows,
+                    ..ListWindow::FIRST
+                };
+                let page = usage_page(ctx, root, None, &window).await.unwrap();
+                assert!(page.items.iter().flat_map(|one| &one.buckets).count() <= rows);
+                for tenant in page.items {
+                    if continued_tenant(&window).is_some() {
+                        joined.last_mut().unwrap().buckets.extend(tenant.buckets);
+                    } else {
+                        joined.push(tenant);
+                    }
+                }
+                next = page.next;
+            }
+            assert_eq!(joined, usage(ctx, root).await.unwrap(), "{rows} rows");
+        }
+    }
 }

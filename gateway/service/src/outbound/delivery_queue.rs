@@ -5,13 +5,13 @@
 //!                                                 └─ back-off, up to a minute
 //! ```
 //! Always true:
-//! * the queue advances past a change only if the receiver has accepted it or does not want it, so
-//!   delivery is at least once;
+//! * the queue advances past a change only if the receiver has accepted it, does not want it, or
+//!   has reported it as dropped;
 //! * the position is saved at most every few seconds, and only if it moved;
 //! * a queue waits only for its own target.
 //!
 //! Elsewhere: when it runs (`dispatcher`), ordering within a page (`attempt`), how a change is
-//! delivered (`notifier`).
+//! delivered (`notifier`), passing a key that is stuck (`lookahead`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,14 +21,17 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::join_all;
 use minikv_base::env::clock::{self, Instant};
-use minikv_base::env::host;
+use minikv_base::env::memory;
 use minikv_base::jobs::{Job, JobError};
-use minikv_cluster::kv::{ChangeFilter, ChangesError, FeedToken, KeyChange, Kv, KvError};
+use minikv_cluster::kv::{
+    ChangeFilter, ChangesError, ChangesPage, FeedToken, KeyChange, Kv, KvError,
+};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::attempt::{self, DeliveryAttempt, Queue};
+use super::attempt::{self, DeliveryAttempt, Queue, WORKERS};
 use super::client::SendError;
+use super::lookahead::{EarlyReceiver, Lookahead};
 use super::progress::{self, DeliveryProgress};
 
 /// The number of changes read at once, if memory allows.
@@ -39,8 +42,6 @@ const CHANGE_BYTES: u64 = 2 << 10;
 /// The pause after reading a replica that lacks the changes for which the queue was woken.
 const LAG_PAUSE: Duration = Duration::from_millis(10);
 const SAVE_TRIES: usize = 3;
-/// The number of concurrent requests. It drops to one after a pass that delivered nothing.
-const WORKERS: usize = 16;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 pub(super) const SAVE_INTERVAL: Duration = Duration::from_secs(3);
@@ -66,6 +67,12 @@ pub trait Receiver: Send + Sync + 'static {
     /// Returns `Ok` once the receiver has the change. A change may be delivered again, and always
     /// follows all earlier changes to its key.
     async fn take(&self, change: &KeyChange) -> Result<(), SendError>;
+
+    /// Like `take`, but returns `false` if the receiver has reported that it can never accept the change.
+    #[doc(hidden)]
+    async fn take_or_drop(&self, change: &KeyChange) -> Result<bool, SendError> {
+        self.take(change).await.map(|()| true)
+    }
 }
 
 /// Counters for one target since this process started.
@@ -85,7 +92,7 @@ pub(super) struct PageLimit(AtomicUsize);
 
 impl PageLimit {
     pub fn divide_among(&self, queues: usize) {
-        let changes = (host::memory_bytes() / 32 / CHANGE_BYTES) as usize;
+        let changes = (memory::budget() / 32 / CHANGE_BYTES) as usize;
         self.0.store(changes / queues.max(1), Ordering::Relaxed);
     }
 
@@ -98,6 +105,7 @@ pub struct DeliveryQueue {
     kv: Kv,
     target: String,
     receiver: Arc<dyn Receiver>,
+    early: Option<Arc<dyn EarlyReceiver>>,
     counts: Arc<DeliveryCounts>,
     state: Mutex<State>,
     woken: Notify,
@@ -141,11 +149,25 @@ impl DeliveryQueue {
             kv,
             target: target.to_owned(),
             receiver,
+            early: None,
             counts,
             state: Mutex::new(state),
             woken: Notify::new(),
             saving: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Lets other keys pass one that is stuck.
+    pub(crate) fn with_lookahead(mut self, early: Arc<dyn EarlyReceiver>) -> DeliveryQueue {
+        self.early = Some(early);
+        self
+    }
+
+    /// The receiver, if other keys are worth an attempt after its last failure.
+    fn accepting_others(&self) -> Option<&dyn EarlyReceiver> {
+        self.early
+            .as_deref()
+            .filter(|early| early.may_accept_others())
     }
 
     fn register_jobs(&self) -> [Job; 2] {
@@ -233,12 +255,14 @@ impl DeliveryQueue {
                 return false;
             }
         }
-        let is_last = match page {
-            Ok(page) => {
-                self.deliver(page.changes, job, saving).await;
+        let delivered = match page {
+            Ok(page) => self.deliver(page, limit, job, saving).await,
+            Err(error) => Err(error),
+        };
+        let is_last = match delivered {
+            Ok(is_last) => {
                 job.succeeded();
-                self.state.lock().now.token = page.next;
-                !page.more
+                is_last
             }
             Err(ChangesError::TooOld) => {
                 if let Err(error) = self.skip_gap().await {
@@ -272,9 +296,17 @@ impl DeliveryQueue {
         Ok(())
     }
 
-    /// Returns once the receiver has accepted every change that it wants.
-    async fn deliver(&self, changes: Vec<KeyChange>, job: &Job, saving: &Job) {
-        let wanted = changes.into_iter();
+    /// Advances past a page once the receiver has accepted every change that it wants. Returns
+    /// whether the page was the last one.
+    async fn deliver(
+        &self,
+        page: ChangesPage,
+        limit: usize,
+        job: &Job,
+        saving: &Job,
+    ) -> Result<bool, ChangesError> {
+        let mut ahead = None;
+        let wanted = page.changes.into_iter();
         let wanted = wanted.filter(|change| self.receiver.wants(change));
         let mut queues = attempt::queues(wanted.collect());
         let (mut workers, mut pause) = (WORKERS, SHORTEST_PAUSE);
@@ -290,6 +322,7 @@ impl DeliveryQueue {
             queues = tried.rest();
             let Some(error) = error else { continue };
             (workers, pause) = match taken {
+                0 if self.accepting_others().is_some() => (WORKERS, pause),
                 0 => (1, pause),
                 _ => (WORKERS, SHORTEST_PAUSE),
             };
@@ -299,7 +332,19 @@ impl DeliveryQueue {
                 "the destination does not accept changes; see `minikv target ls` or `minikv replication status`",
             ));
             self.save_if_due(saving).await;
-            clock::sleep(pause).await;
+            let paused_at = clock::now();
+            if let Some(early) = self.accepting_others() {
+                let ahead = ahead.get_or_insert_with(|| Lookahead::new(page.next.clone()));
+                match self.look_ahead(early, ahead, &queues, limit, pause).await {
+                    Ok(()) => {}
+                    Err(ChangesError::Kv(error)) => job.failed(error),
+                    Err(gap) => {
+                        self.counts.oldest_ms.store(0, Ordering::Relaxed);
+                        return Err(gap);
+                    }
+                }
+            }
+            clock::sleep(pause.saturating_sub(paused_at.elapsed())).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
             // Rules may have been deleted. If the refresh fails, the previous rules still apply.
             if let Err(error) = self.receiver.refresh().await {
@@ -307,11 +352,39 @@ impl DeliveryQueue {
             }
         }
         self.counts.oldest_ms.store(0, Ordering::Relaxed);
+        self.state.lock().now.token = page.next;
         let told = &mut self.state.lock().now.told;
         if told.error.take().is_some() {
             told.behind_since_ms = None;
             tracing::info!(to = %self.target, "the target is accepting events again");
         }
+        Ok(!page.more)
+    }
+
+    /// Spends a pause on later pages.
+    async fn look_ahead(
+        &self,
+        early: &dyn EarlyReceiver,
+        ahead: &mut Lookahead,
+        stuck: &VecDeque<Queue>,
+        limit: usize,
+        pause: Duration,
+    ) -> Result<(), ChangesError> {
+        let (began, filter) = (clock::now(), self.receiver.filter());
+        ahead.rewind_if_due();
+        while began.elapsed() < pause {
+            let mut page = self.kv.changes(&ahead.next, &filter, limit).await?;
+            self.receiver.refresh().await.map_err(ChangesError::Kv)?;
+            page.changes.retain(|change| self.receiver.wants(change));
+            let is_delivered = ahead.deliver(early, page, stuck).await;
+            if !early.may_accept_others() {
+                break;
+            }
+            if ahead.is_at_end || !is_delivered {
+                clock::sleep(SHORTEST_PAUSE).await;
+            }
+        }
+        Ok(())
     }
 
     fn tell_failure(&self, queues: &VecDeque<Queue>, error: String) {
@@ -332,12 +405,21 @@ impl DeliveryQueue {
             while let Some(change) = queue.front() {
                 // The change's rule might have been deleted while the target was down.
                 if self.receiver.wants(change) {
-                    if let Err(error) = self.receiver.take(change).await {
-                        self.counts.failed.fetch_add(1, Ordering::Relaxed);
-                        pass.lock().fail(queue, error.to_string());
-                        break;
-                    }
-                    self.counts.delivered.fetch_add(1, Ordering::Relaxed);
+                    let is_delivered = match self.receiver.take_or_drop(change).await {
+                        Ok(is_delivered) => is_delivered,
+                        Err(error) => {
+                            self.counts.failed.fetch_add(1, Ordering::Relaxed);
+                            let mut pass = pass.lock();
+                            pass.fail(queue, error.to_string());
+                            if self.accepting_others().is_some() {
+                                pass.excuse_failure();
+                            }
+                            break;
+                        }
+                    };
+                    self.counts
+                        .delivered
+                        .fetch_add(is_delivered.into(), Ordering::Relaxed);
                     pass.lock().taken += 1;
                 }
                 queue.pop_front();

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::{Either, select};
-use minikv_base::env::host;
+use minikv_base::env::memory;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// What a request holds: its connection, its state and a small body.
@@ -32,11 +32,11 @@ impl SlotPool {
     }
 
     pub fn for_requests() -> SlotPool {
-        SlotPool::new(host::memory_bytes() / 16 / REQUEST_BYTES)
+        SlotPool::new(memory::budget() / 16 / REQUEST_BYTES)
     }
 
     pub fn for_streams() -> SlotPool {
-        SlotPool::new(host::memory_bytes() / 8 / STREAM_BYTES)
+        SlotPool::new(memory::budget() / 8 / STREAM_BYTES)
     }
 
     pub fn destination(&self) -> DeliverySlots {

@@ -2,7 +2,9 @@
 //!
 //! Always true: a result may include other buckets too, so callers check the rules.
 
-use minikv_cluster::kv::{Bucket, DirectoryIndex, IndexTerm, Kv, KvError};
+use minikv_cluster::kv::{
+    Bucket, DirectoryIndex, DirectoryPage, IndexTerm, Kv, KvError, ListWindow,
+};
 use minikv_model::object::notification;
 use minikv_model::object::replication::Replication;
 
@@ -44,4 +46,14 @@ pub(crate) async fn notifying(kv: &Kv, target: Option<&str>) -> Result<Vec<Bucke
 /// The buckets that are replicated to this site, or to any.
 pub(crate) async fn replicated(kv: &Kv, site: Option<&str>) -> Result<Vec<Bucket>, KvError> {
     kv.bucket_candidates(INDEX, term("site", site)).await
+}
+
+/// A page of the buckets that are replicated to any site.
+pub(crate) async fn replicated_page(
+    kv: &Kv,
+    window: &ListWindow,
+) -> Result<DirectoryPage<Bucket>, KvError> {
+    let terms = [term("site", None)];
+    kv.identities(|view| view.bucket_page(Some((INDEX, &terms)), window))
+        .await
 }

@@ -9,6 +9,7 @@ pub mod history;
 pub mod identity;
 pub mod memory_pool;
 pub mod page_memory;
+pub mod paging;
 pub mod rates;
 pub mod request_memory;
 mod shares;

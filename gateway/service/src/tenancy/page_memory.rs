@@ -60,18 +60,23 @@ impl PageMemory {
 /// Returns the same bytes, which stay reserved until they are dropped, however slowly the client reads.
 pub fn until_sent(bytes: Bytes, mut memory: Reservation) -> Bytes {
     memory.shrink_to(bytes.len() as u64);
+    with_reservation(bytes, memory)
+}
+
+/// Returns the same bytes, and drops `memory` with their last clone.
+pub fn with_reservation(bytes: Bytes, memory: impl Send + 'static) -> Bytes {
     Bytes::from_owner(ReservedBytes {
         bytes,
         _memory: memory,
     })
 }
 
-struct ReservedBytes {
+struct ReservedBytes<M> {
     bytes: Bytes,
-    _memory: Reservation,
+    _memory: M,
 }
 
-impl AsRef<[u8]> for ReservedBytes {
+impl<M> AsRef<[u8]> for ReservedBytes<M> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }

@@ -36,9 +36,10 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
+use minikv_http::routing::other_methods;
 pub use minikv_http::state::Console;
 
-use super::{HttpState, audit, other_methods};
+use super::{HttpState, audit_record};
 
 const MAX_BODY_BYTES: usize = 64 << 10;
 
@@ -63,7 +64,7 @@ pub fn routes(state: &Arc<HttpState>) -> Router<Arc<HttpState>> {
             "/console/v1/providers/{provider}/credentials",
             post(single_sign_on::credentials),
         )
-        .layer(from_fn_with_state(state.clone(), audit::record));
+        .layer(from_fn_with_state(state.clone(), audit_record::record));
     Router::new()
         .route("/", get(files::page))
         .route("/console/{*file}", get(files::file))

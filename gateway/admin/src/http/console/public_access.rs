@@ -1,5 +1,6 @@
 //! Tells the console which buckets are public, and why.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -8,21 +9,35 @@ use axum::response::{IntoResponse, Response};
 use minikv_service::ops;
 use minikv_service::tenancy::bucket::BucketRef;
 use serde::Deserialize;
-use serde_json::json;
 
 use super::session;
+use crate::http::paging::{JsonPage, PagedList, RequestedPage};
 use crate::http::wire::{Json, Path};
 use crate::http::{HttpState, quotas};
 
-pub async fn of_all(State(state): State<Arc<HttpState>>, parts: Parts) -> Response {
+pub(super) async fn of_all(
+    State(state): State<Arc<HttpState>>,
+    asked: RequestedPage,
+    parts: Parts,
+) -> Response {
     let caller = match session::caller(&state, &parts).await {
         Ok(caller) => caller,
         Err(refusal) => return session::refused(refusal),
     };
-    match ops::public_buckets(&state.operations, &caller).await {
-        Ok(buckets) => Json(json!({ "buckets": buckets })).into_response(),
-        Err(error) => quotas::refused(&error),
-    }
+    let list = PagedList::new(
+        state.clone(),
+        caller.principal().clone(),
+        "buckets",
+        Box::new(move |window| {
+            let (state, caller) = (state.clone(), caller.clone());
+            Box::pin(async move {
+                let page = ops::public_bucket_page(&state.operations, &caller, &window).await;
+                let page = page.map_err(|error| quotas::refused(&error))?;
+                Ok(JsonPage::new(&BTreeMap::from_iter(page.items), page.next))
+            })
+        }),
+    );
+    list.send(asked).await
 }
 
 #[derive(Deserialize)]

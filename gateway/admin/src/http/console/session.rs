@@ -36,6 +36,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
 
 use crate::http::access::{self, AccessError, Administrator, denied};
+pub use crate::http::audit_record::ClaimedAccessKey;
 use crate::http::wire::Json;
 use crate::http::{HttpState, refusal};
 
@@ -43,10 +44,6 @@ use crate::http::{HttpState, refusal};
 /// has the other 124.
 const PROOF_CHARS: usize = 22;
 const SECONDS: u64 = 12 * 3600;
-
-/// The access key of a failed sign-in, stored as an extension of the error response.
-#[derive(Clone)]
-pub struct ClaimedAccessKey(pub String);
 
 /// Authenticates a request from the console.
 pub async fn caller(state: &HttpState, parts: &Parts) -> Result<Caller, AccessError> {

@@ -8,7 +8,7 @@ use minikv_base::env::clock;
 use minikv_node::Node;
 use minikv_node::drives::ErasureOverview;
 
-use crate::http::cluster::ClusterStatus;
+use crate::http::cluster_status::ClusterStatus;
 
 /// Longer than the reports of the nodes and the survey of the packs may take.
 const TIMEOUT: Duration = Duration::from_secs(25);

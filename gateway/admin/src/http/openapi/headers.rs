@@ -1,4 +1,4 @@
-//! The request headers of the key-value API: name, description and value pattern.
+//! Request headers: name, description and value pattern.
 
 /// Matches a revision in ETag form, or `*`.
 const TAG: &str = r#"^("[0-9a-f]{16}"|\*)$"#;
@@ -23,3 +23,8 @@ pub const OF_WRITES: &[(&str, &str, &str)] = &[
         r"^\*$",
     ),
 ];
+pub const OF_PAGES: &[(&str, &str, &str)] = &[(
+    minikv_service::tenancy::paging::PAGE,
+    "Requests one page: `first`, or the previous response's x-minikv-next-page, until that is `end`",
+    "^(first|p([A-Za-z0-9_-]{4})*([A-Za-z0-9_-][AQgw]|[A-Za-z0-9_-]{2}[AEIMQUYcgkosw048])?)$",
+)];

@@ -5,9 +5,7 @@
 
 pub(super) mod headers;
 
-use std::sync::LazyLock;
-
-use axum::response::{IntoResponse, Response};
+use axum::http::Method;
 pub use minikv_http::error_body::Why;
 pub use minikv_http::kv::schema_rules as rules;
 use minikv_model::auth::action::Action;
@@ -17,8 +15,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::actions::{self, Permission};
-use super::routes::{ROUTES, Route};
-use super::wire::Json;
 
 type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 /// Name, description and value pattern of each header.
@@ -27,7 +23,7 @@ type Headers = &'static [(&'static str, &'static str, &'static str)];
 /// The OpenAPI entry of a route.
 pub(super) struct Operation {
     /// Its name in generated clients.
-    id: &'static str,
+    pub id: &'static str,
     about: &'static str,
     query: Option<SchemaOf>,
     /// Query parameters that this method requires.
@@ -110,6 +106,10 @@ impl Operation {
         self
     }
 
+    pub(super) const fn paged(self) -> Operation {
+        self.headers(headers::OF_PAGES)
+    }
+
     pub(super) const fn takes_bytes(mut self) -> Operation {
         self.takes_bytes = true;
         self
@@ -127,12 +127,13 @@ impl Operation {
 
     fn describe(
         &self,
-        route: &Route,
+        path: &str,
+        permission: Permission,
         requests: &mut SchemaGenerator,
         answers: &mut SchemaGenerator,
     ) -> Value {
         let mut parameters = Vec::new();
-        for name in template(route).split('{').skip(1) {
+        for name in template(path).split('{').skip(1) {
             let name = name.split('}').next().unwrap_or_default();
             let mut places = self.places.iter().flatten();
             let place = places.find(|(place, _)| *place == name);
@@ -166,7 +167,7 @@ impl Operation {
             "operationId": self.id,
             "summary": self.about,
             "parameters": parameters,
-            "responses": self.responses(route.permission, answers),
+            "responses": self.responses(permission, answers),
         });
         if let Some(body) = self.body {
             described["requestBody"] = json!({
@@ -177,7 +178,7 @@ impl Operation {
         if self.takes_bytes {
             described["requestBody"] = json!({ "content": { "application/octet-stream": {} } });
         }
-        let who = match route.permission {
+        let who = match permission {
             Permission::Public | Permission::Metrics => {
                 described["security"] = json!([]);
                 return described;
@@ -256,8 +257,8 @@ impl Operation {
 }
 
 /// The route's path in OpenAPI syntax, which has no wildcard for a parameter that spans slashes.
-fn template(route: &Route) -> String {
-    route.path.replace("{*", "{")
+fn template(path: &str) -> String {
+    path.replace("{*", "{")
 }
 
 fn parameter(place: &str, name: &str, required: bool, schema: Value) -> Value {
@@ -282,7 +283,9 @@ pub struct Refusal {
     pub error: Why,
 }
 
-pub fn document() -> Value {
+pub(super) fn document<'a>(
+    routes: impl Iterator<Item = (&'a Method, &'a str, Permission, &'a Operation)>,
+) -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = "/components/schemas".into();
         settings.meta_schema = None;
@@ -290,10 +293,10 @@ pub fn document() -> Value {
     let mut requests = settings.clone().for_deserialize().into_generator();
     let mut answers = settings.for_serialize().into_generator();
     let mut paths = Map::new();
-    for route in ROUTES {
-        let path = paths.entry(template(route)).or_insert_with(|| json!({}));
-        let method = route.method.as_str().to_lowercase();
-        path[method] = route.operation.describe(route, &mut requests, &mut answers);
+    for (method, path, permission, operation) in routes {
+        let methods = paths.entry(template(path)).or_insert_with(|| json!({}));
+        methods[method.as_str().to_lowercase()] =
+            operation.describe(path, permission, &mut requests, &mut answers);
     }
     let mut schemas = answers.take_definitions(true);
     schemas.extend(requests.take_definitions(true));
@@ -330,33 +333,4 @@ pub fn document() -> Value {
             },
         },
     })
-}
-
-pub async fn answer() -> Response {
-    static DOCUMENT: LazyLock<Value> = LazyLock::new(document);
-    Json(&*DOCUMENT).into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    /// Each name becomes a type or function in generated clients.
-    #[test]
-    fn names_in_generated_clients_are_unique_and_readable() {
-        let mut ids = BTreeSet::new();
-        for Route { operation, .. } in ROUTES {
-            assert!(ids.insert(operation.id), "{} is used twice", operation.id);
-        }
-        let document = document();
-        let schemas = document["components"]["schemas"].as_object().unwrap();
-        for name in schemas.keys() {
-            // A name like `Group2` means that two types share a name. Rename one with
-            // #[schemars(rename = "...")].
-            assert!(!name.ends_with(|c: char| c.is_ascii_digit()), "{name}");
-        }
-    }
 }

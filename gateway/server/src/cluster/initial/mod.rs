@@ -27,8 +27,9 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::future::join_all;
 use http::{Method, Request, Response, StatusCode};
-use minikv_admin::http::access::{self, Gate};
+use minikv_admin::http::access::Gate;
 use minikv_admin::http::cluster::{INITIAL_NODES, InitialQuestion, Introduced};
+use minikv_admin::http::guard;
 use minikv_base::env::random;
 use minikv_listener::endpoint::Endpoint;
 use minikv_model::config::{Config, Secret, TlsMode};
@@ -232,7 +233,7 @@ impl Handler for BootstrapHandler {
         let is_question = request.method() == Method::POST && request.uri().path() == INITIAL_NODES;
         match request.uri().path() {
             "/livez" | "/health/live" => Response::new(Body::from("ok\n")),
-            _ if is_question => match access::admit(&self.gate, request.map(Body::new)).await {
+            _ if is_question => match guard::admit(&self.gate, request.map(Body::new)).await {
                 Ok(request) => self.answer_node(request).await,
                 Err(refused) => refused,
             },

@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minikv_cluster::kv::{EngineError, IdentityView, Tenant, TenantRates};
+use minikv_cluster::kv::{
+    EngineError, IdentityRange, IdentityView, ListWindow, Tenant, TenantRates,
+};
 use minikv_model::auth::caller::Caller;
 use minikv_model::object::dates;
 use minikv_model::object::encryption::DefaultMethod;
@@ -21,7 +23,53 @@ use crate::ops::bucket_settings::settings_of;
 use crate::store::{Bucket, Limit, TenantId, Versioning};
 use crate::tenancy::identity::change::ChangeError;
 use crate::tenancy::identity::rows::{self, ALL_TENANTS};
+use crate::tenancy::paging::{self, TableReader};
 use crate::tenancy::tenant::{TenantSettings, own_name};
+
+/// About the size of a tenant or bucket without its settings.
+const ITEM_BYTES: usize = 256;
+
+/// The size of the rows that `export_state` would hold. Fails as soon as it is too large.
+pub async fn export_bytes(ctx: &OpContext, caller: &Caller) -> Result<usize, ChangeError> {
+    enum Table {
+        Tenants,
+        Buckets,
+        Identities(u8),
+    }
+    let (kv, mut bytes) = (super::open(ctx, caller).await?, 0);
+    for table in [Table::Tenants, Table::Buckets]
+        .into_iter()
+        .chain(rows::DECLARED_KINDS.map(Table::Identities))
+    {
+        let sizes = |view: &IdentityView<'_>, window: &ListWindow| {
+            Ok(match table {
+                Table::Tenants => view.tenant_page(window)?.map(|_| ITEM_BYTES),
+                Table::Buckets => view
+                    .bucket_page(None, window)?
+                    .map(|bucket| ITEM_BYTES + bucket.settings.len()),
+                Table::Identities(kind) => {
+                    let all = IdentityRange {
+                        kind,
+                        tenant: None,
+                        lookup: None,
+                    };
+                    view.identity_page(&[all], window)?
+                        .map(|(key, row)| key.len() + row.len())
+                }
+            })
+        };
+        let mut reader = TableReader::new(kv, ListWindow::FIRST);
+        while let Some(found) = reader.read(&sizes).await? {
+            bytes += found.iter().sum::<usize>();
+            if bytes > paging::max_whole_bytes() {
+                return Err(ChangeError::Invalid(paging::too_large(
+                    "list each kind of item, as with minikv user ls",
+                )));
+            }
+        }
+    }
+    Ok(bytes)
+}
 
 pub async fn export_state(ctx: &OpContext, caller: &Caller) -> Result<DeclaredState, ChangeError> {
     let kv = super::open(ctx, caller).await?;

@@ -21,7 +21,7 @@ mod snapshot;
 mod targets;
 
 pub use diff::{AppliedChange, FieldChange, ItemKind};
-pub use export::export_state;
+pub use export::{export_bytes, export_state};
 use minikv_cluster::kv::{IdentityChange, IdentityView, Kv};
 use minikv_model::auth::caller::Caller;
 use minikv_model::auth::external_name;

@@ -10,8 +10,8 @@
 //! * replication is one-way: a replica is never replicated further;
 //! * the versions of a key arrive in order, and a version that the destination has is not sent
 //!   again;
-//! * a version that the destination permanently rejects is counted and listed, and blocks nothing
-//!   else.
+//! * a version is abandoned only on evidence that it is at fault (`tries`). It is then reported
+//!   until it is repaired or dismissed (`outcome`).
 //!
 //! Elsewhere: the rules (`object::replication`), how replicas are marked (`object::replica`), the
 //! remote stores (`outbound::site`).
@@ -20,12 +20,14 @@ mod destination_state;
 mod failure;
 mod headers;
 mod link;
+mod outcome;
 mod report;
 mod resync;
 mod rules;
 mod runner;
 mod send;
 mod status;
+mod tries;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -39,7 +41,7 @@ pub use rules::{
     put_bucket_replication,
 };
 pub use runner::run;
-pub use status::{LinkLine, links, start_resync};
+pub use status::{LinkLine, dismiss_failures, link_page, links, start_resync};
 use tokio::sync::Notify;
 
 use crate::ops::OpContext;

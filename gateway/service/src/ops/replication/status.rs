@@ -1,7 +1,9 @@
 //! The data for `minikv replication status`, available on any node. Pending changes are read from
 //! the feed, starting at the last saved position.
 
-use minikv_cluster::kv::{ChangeFilter, ChangesError, Kv};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use minikv_cluster::kv::{ChangeFilter, ChangesError, DirectoryPage, Kv, ListWindow};
 use minikv_model::object::dates::rfc3339;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,6 +18,8 @@ use crate::tenancy::identity::change::ChangeError;
 
 /// Counting stops at this limit.
 const MOST_COUNTED: u64 = 10_000;
+/// Each destination reads the feed, and lists its recent failures.
+const BUCKETS_PER_PAGE: usize = 50;
 const PAGE: usize = 1_000;
 
 /// A bucket and the bucket that it is replicated to.
@@ -35,9 +39,9 @@ pub struct LinkLine {
     /// Why the changes are pending.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Versions that the site permanently rejected since the last resync started.
+    /// Versions that the site permanently rejected, until they are repaired or dismissed.
     pub failed: u64,
-    /// The most recent failures.
+    /// As many of them as fit in 32 KiB, oldest first.
     pub failures: Vec<FailedVersion>,
     /// The most recent resync of existing objects.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,14 +50,43 @@ pub struct LinkLine {
 
 /// Sorted by bucket and destination.
 pub async fn links(ctx: &OpContext) -> Result<Vec<LinkLine>, ChangeError> {
+    let (mut all, mut next) = (Vec::new(), Some(Default::default()));
+    while let Some(from) = next {
+        let page = link_page(
+            ctx,
+            &ListWindow {
+                from,
+                ..ListWindow::FIRST
+            },
+        )
+        .await?;
+        all.extend(page.items);
+        next = page.next;
+    }
+    Ok(all)
+}
+
+/// A page of `links`.
+pub async fn link_page(
+    ctx: &OpContext,
+    window: &ListWindow,
+) -> Result<DirectoryPage<LinkLine>, ChangeError> {
+    let window = ListWindow {
+        rows: BUCKETS_PER_PAGE,
+        ..window.clone()
+    };
     let kv = ctx.outbound().kv();
     let watermark = Watermark::read(kv, watermark::LINKS).await?;
+    let buckets = crate::outbound::sources::replicated_page(kv, &window).await?;
     let mut lines = Vec::new();
-    for (name, wanted) in wanted(crate::outbound::sources::replicated(kv, None).await?) {
+    for (name, wanted) in wanted(buckets.items) {
         lines.push(line(ctx, &name, &wanted, &watermark).await?);
     }
     lines.sort_by(|one, other| one.bucket.cmp(&other.bucket));
-    Ok(lines)
+    Ok(DirectoryPage {
+        items: lines,
+        next: buckets.next,
+    })
 }
 
 async fn line(
@@ -127,18 +160,43 @@ async fn waiting(
     }
 }
 
-/// Starts a resync of a whole bucket, given its name in the directory. Returns the number of
-/// destinations.
-pub async fn start_resync(ctx: &OpContext, bucket: &str) -> Result<usize, ChangeError> {
-    let kv = ctx.outbound().kv();
+/// The links of a bucket, given its name in the directory.
+async fn link_names(kv: &Kv, bucket: &str) -> Result<Vec<String>, ChangeError> {
     let links = wanted(kv.bucket(bucket).await?.into_iter().collect());
     if links.is_empty() {
         return Err(ChangeError::NotFound(format!(
             "no bucket {bucket} is replicated; list replicated buckets with minikv replication status, or add rules with PutBucketReplication"
         )));
     }
+    Ok(links.into_keys().collect())
+}
+
+/// Stops reporting the failures of a bucket, or of one key. Returns how many there were.
+pub async fn dismiss_failures(
+    ctx: &OpContext,
+    bucket: &str,
+    key: Option<&str>,
+) -> Result<u64, ChangeError> {
+    let kv = ctx.outbound().kv();
+    let mut total = 0;
+    for name in link_names(kv, bucket).await? {
+        let count = AtomicU64::new(0);
+        Report::change(kv, &name, |report| {
+            count.store(report.dismiss(key), Ordering::Relaxed)
+        })
+        .await?;
+        total += count.into_inner();
+    }
+    Ok(total)
+}
+
+/// Starts a resync of a whole bucket, given its name in the directory. Returns the number of
+/// destinations.
+pub async fn start_resync(ctx: &OpContext, bucket: &str) -> Result<usize, ChangeError> {
+    let kv = ctx.outbound().kv();
+    let links = link_names(kv, bucket).await?;
     let now_ms = ctx.now_ms();
-    for name in links.keys() {
+    for name in &links {
         Report::change(kv, name, |report| report.begin_resync(now_ms, true)).await?;
     }
     ctx.replications().look();

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use minikv_base::env::Env;
-use minikv_cluster::kv::Credentials;
+use minikv_cluster::kv::{Credentials, ListWindow};
 use minikv_node::{Limits, Node, NodeOptions};
 
 use super::batch::{ChainLink, Name, Packed};
@@ -76,6 +76,22 @@ async fn removed_trail_object_is_detected() {
     let cut = audit.verify().await.unwrap();
     assert_eq!(cut.problems.len(), 1, "{:?}", cut.problems);
     assert!(cut.problems[0].ends_with("objects before it are missing: 1"));
+
+    let (mut joined, mut next) = (verify::Verified::default(), Some(bytes::Bytes::new()));
+    while let Some(from) = next {
+        let page = audit
+            .verify_page(ListWindow {
+                from,
+                rows: 1,
+                ..ListWindow::FIRST
+            })
+            .await
+            .unwrap();
+        assert!(page.0.objects <= 1);
+        joined.add_page(page.0);
+        next = page.1;
+    }
+    assert_eq!(joined, cut, "a gap between two pages");
 }
 
 #[tokio::test(flavor = "multi_thread")]

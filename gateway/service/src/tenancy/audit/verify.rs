@@ -2,24 +2,33 @@
 //!
 //! It cannot detect the removal of a node's newest objects if the node has written nothing since,
 //! or the removal of a gateway's whole chain.
+//!
+//! A page's position names the last object that was read, and the last readable object of each chain.
+//! The next page reads those again, so the links between pages are checked too.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
+use minikv_base::env::task;
+use minikv_cluster::kv::ListWindow;
 use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Audit;
-use super::batch::{self, AuditBatchHeader, ChainLink};
-use super::objects::{page, read_batches};
+use super::batch::{self, AuditBatchHeader, ChainLink, Name};
+use super::objects::{page, read, read_batches};
 use super::retention::begin;
-use crate::store::KvError;
+use crate::store::{Bucket, GatewayStore, KvError, VersionSelector};
 
 /// Maximum problems that are listed individually.
 const MAX_TOLD: usize = 100;
+/// A position with more chains would not pass a proxy's limit on headers, so its page continues.
+const MAX_CHAINS: usize = 128;
+/// Objects are not kept, so a page reads this many times the bytes of its window.
+const READ_PER_WINDOW_BYTE: usize = 64;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "AuditVerified")]
@@ -35,6 +44,18 @@ pub struct Verified {
 }
 
 impl Verified {
+    /// Adds the findings of the following page.
+    #[doc(hidden)]
+    pub fn add_page(&mut self, page: Verified) {
+        self.records += page.records;
+        self.objects += page.objects;
+        self.more_problems += page.more_problems;
+        self.since = self.since.take().or(page.since);
+        for problem in page.problems {
+            self.tell(problem);
+        }
+    }
+
     fn tell(&mut self, problem: String) {
         match self.problems.len() < MAX_TOLD {
             true => self.problems.push(problem),
@@ -43,28 +64,84 @@ impl Verified {
     }
 }
 
+fn encode_position(after: Name, newest: &BTreeMap<u64, Name>) -> Bytes {
+    let names = [&after].into_iter().chain(newest.values());
+    names
+        .flat_map(|name| [name.at_ms, name.node])
+        .flat_map(u64::to_be_bytes)
+        .collect()
+}
+
+fn decode_position(position: &[u8]) -> (Bytes, BTreeMap<u64, Name>) {
+    let (pairs, _) = position.as_chunks::<8>().0.as_chunks::<2>();
+    let mut names = pairs.iter().map(|pair| {
+        let [at_ms, node] = pair.map(u64::from_be_bytes);
+        Name { at_ms, node }
+    });
+    let after = names.next().map(Name::key).unwrap_or_default();
+    (after, names.map(|name| (name.node, name)).collect())
+}
+
+/// A node's chain as of `previous`, an object of an earlier page. Retention may have removed it since.
+async fn resume(
+    store: &GatewayStore,
+    bucket: &Bucket,
+    node: u64,
+    previous: Option<Name>,
+) -> Result<Chain, KvError> {
+    let mut opened = None;
+    if let Some(name) = previous
+        && let Some(version) = store
+            .kv()
+            .head(bucket, &name.key(), &VersionSelector::Current)
+            .await?
+    {
+        // If it has become unreadable, the next object reports the gap.
+        opened = batch::open(&read(store, &version).await?).ok();
+    }
+    let mut chain = Chain::after(begin(store, bucket, node).await?);
+    if let Some((_, link)) = opened.filter(|(head, _)| head.sequence > chain.begin) {
+        chain.last = link;
+    }
+    Ok(chain)
+}
+
 impl Audit {
     pub fn verify(&self) -> BoxFuture<'_, Result<Verified, KvError>> {
+        Box::pin(async move { Ok(self.verify_page(ListWindow::ALL).await?.0) })
+    }
+
+    /// Also returns where the next page starts.
+    #[doc(hidden)]
+    pub fn verify_page(
+        &self,
+        window: ListWindow,
+    ) -> BoxFuture<'_, Result<(Verified, Option<Bytes>), KvError>> {
         Box::pin(async move {
             let mut all = Verified::default();
             let Some(bucket) = self.bucket().await? else {
-                return Ok(all);
+                return Ok((all, None));
             };
             let store = &self.inner.store;
             let mut chains: BTreeMap<u64, Chain> = BTreeMap::new();
-            let mut after = Bytes::new();
+            let (mut after, mut newest) = decode_position(&window.from);
+            let mut bytes_left = window.bytes.saturating_mul(READ_PER_WINDOW_BYTE);
             loop {
                 let versions = page(store, &bucket, after, 1_000).await?;
                 after = match versions.last() {
                     Some(last) => last.key.clone(),
-                    None => return Ok(all),
+                    None => return Ok((all, None)),
                 };
                 let mut objects = read_batches(store, versions);
                 while let Some((name, object)) = objects.next().await {
                     let mut chain = match chains.remove(&name.node) {
                         Some(chain) => chain,
-                        None => Chain::after(begin(store, &bucket, name.node).await?),
+                        None => {
+                            resume(store, &bucket, name.node, newest.get(&name.node).copied())
+                                .await?
+                        }
                     };
+                    bytes_left = bytes_left.saturating_sub(object.as_ref().map_or(0, Bytes::len));
                     let object = match object {
                         Ok(object) => batch::open(&object).map_err(|error| error.to_string()),
                         Err(error @ KvError::Damaged(_)) => Err(error.to_string()),
@@ -74,6 +151,9 @@ impl Audit {
                     let found = match object {
                         Ok((head, link)) => {
                             all.records += head.records;
+                            if head.sequence > chain.begin {
+                                newest.insert(name.node, name);
+                            }
                             chain.check(&head, link)
                         }
                         Err(problem) => Some(problem),
@@ -84,6 +164,11 @@ impl Audit {
                     }
                     all.objects += 1;
                     all.since.get_or_insert(when);
+                    let is_full = bytes_left == 0 || all.objects >= window.rows as u64;
+                    if is_full && newest.len() <= MAX_CHAINS {
+                        return Ok((all, Some(encode_position(name, &newest))));
+                    }
+                    task::yield_now().await;
                 }
             }
         })

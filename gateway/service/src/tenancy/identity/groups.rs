@@ -7,12 +7,9 @@
 //! * a group with local members cannot be deleted, so a new group never inherits members;
 //! * a caller can change a group only if it could make the same change to each member.
 
-use std::collections::BTreeMap;
-
 use minikv_base::ids::TenantId;
-use minikv_cluster::kv::{EngineError, GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, Tenant};
+use minikv_cluster::kv::{GROUPS_AND_PROVIDERS, IdentityChange, IdentityView, Tenant};
 use minikv_model::auth::external_name;
-use minikv_model::object::dates;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +17,7 @@ use super::change::{
     ChangeError, Delegation, Planned, StatusChange, UserRef, check_new_name, managed_user, tenant,
     without_duplicates,
 };
-use super::list::{ListHint, Listed, Names, only};
+use super::list::{ListQuery, Listed};
 use super::permissions::StoredUser;
 use super::rights::Rights;
 use super::{Identities, indexes, rows};
@@ -211,53 +208,6 @@ impl Identities {
         by: Rights<'_>,
         of: Option<&str>,
     ) -> Result<Vec<GroupLine>, ChangeError> {
-        self.hinted_groups(by, of, &ListHint::All).await
-    }
-
-    #[doc(hidden)]
-    pub async fn hinted_groups(
-        &self,
-        by: Rights<'_>,
-        of: Option<&str>,
-        hint: &ListHint,
-    ) -> Result<Vec<GroupLine>, ChangeError> {
-        let look = |view: &IdentityView<'_>| -> Result<_, EngineError> {
-            let (of, mut names) = (settled!(only(view, by, of)?), Names::new(view, by));
-            let groups = hint.read(view, of, rows::group, rows::groups)?;
-            let members = indexes::members(
-                view,
-                of,
-                &groups.iter().map(|(_, name, _)| name.as_str()).collect(),
-            )?;
-            let mut lines = BTreeMap::new();
-            for (id, name, group) in groups {
-                let Some(tenant) = names.get(id)? else {
-                    continue;
-                };
-                let line = GroupLine {
-                    name: name.clone(),
-                    tenant,
-                    enabled: group.enabled,
-                    policies: group.policies,
-                    members: Vec::new(),
-                    created: dates::rfc3339(group.created_ms),
-                };
-                lines.insert((id, name), line);
-            }
-            for (tenant, name, row) in members {
-                let user = StoredUser {
-                    tenant,
-                    name: &name,
-                    row: &row,
-                };
-                for group in user.groups(None) {
-                    if let Some(line) = lines.get_mut(&(tenant, group)) {
-                        line.members.push(name.clone());
-                    }
-                }
-            }
-            Ok(Ok(lines.into_values().collect()))
-        };
-        self.list(look).await
+        Ok(self.group_page(ListQuery::whole(by, of)).await?.items)
     }
 }

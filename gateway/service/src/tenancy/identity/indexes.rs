@@ -39,7 +39,7 @@ pub(super) enum KeyOwner<'a> {
 }
 
 impl KeyOwner<'_> {
-    fn all_of(key: &Key) -> impl Iterator<Item = KeyOwner<'_>> {
+    pub fn all_of(key: &Key) -> impl Iterator<Item = KeyOwner<'_>> {
         let tenant = TenantId(key.tenant);
         let owners = [KeyOwner::Tenant(tenant), KeyOwner::User(tenant, &key.user)];
         owners
@@ -47,7 +47,7 @@ impl KeyOwner<'_> {
             .chain(provider_of(&key.user).map(KeyOwner::Provider))
     }
 
-    fn term(self) -> IndexTerm {
+    pub fn term(self) -> IndexTerm {
         match self {
             KeyOwner::Tenant(tenant) => IndexTerm::new("tenant", tenant.0.to_be_bytes()),
             KeyOwner::User(tenant, name) => KeyOwner::Tenant(tenant).term().and(name),

@@ -37,6 +37,7 @@ pub mod groups;
 mod indexes;
 pub mod last_used;
 pub mod list;
+mod list_pages;
 pub mod minio_attachments;
 pub mod minio_names;
 mod names;

@@ -233,7 +233,7 @@ pub struct PolicyRow {
     pub dialect: Dialect,
 }
 
-fn key(kind: u8, tenant: TenantId, name: &str) -> Bytes {
+pub(super) fn key(kind: u8, tenant: TenantId, name: &str) -> Bytes {
     [&[kind], &tenant.0.to_be_bytes()[..], name.as_bytes()]
         .concat()
         .into()
@@ -386,7 +386,7 @@ fn candidates<T: DeserializeOwned>(
 }
 
 /// Decodes the rows that were found under `prefix`.
-fn decode_all<T: DeserializeOwned>(
+pub(super) fn decode_all<T: DeserializeOwned>(
     found: Vec<(Bytes, Bytes)>,
     of: Option<TenantId>,
     what: &str,
@@ -406,19 +406,12 @@ fn decode_all<T: DeserializeOwned>(
     found.into_iter().map(row).collect()
 }
 
-/// The number of users of one tenant, or of each.
-pub(super) fn count_users(
-    view: &IdentityView<'_>,
-    of: Option<TenantId>,
-) -> Result<BTreeMap<TenantId, usize>, EngineError> {
-    let mut counts = BTreeMap::new();
+pub(super) fn count_users(view: &IdentityView<'_>, of: TenantId) -> Result<usize, EngineError> {
+    let mut count = 0;
     for kind in [b'u', EXTERNAL_USER_ROWS] {
-        view.each_key(&prefix(kind, of), &mut |rest| {
-            let in_key = rest.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
-            *counts.entry(of.unwrap_or(TenantId(in_key))).or_default() += 1;
-        })?;
+        view.each_key(&prefix(kind, Some(of)), &mut |_| count += 1)?;
     }
-    Ok(counts)
+    Ok(count)
 }
 
 /// The users of a tenant, or of all.
@@ -496,10 +489,13 @@ pub(super) fn decode_named<T: DeserializeOwned>(
     found.into_iter().map(row).collect()
 }
 
+/// The kinds of users, groups, policies, access keys and providers.
+pub(crate) const DECLARED_KINDS: [u8; 6] = [b'u', EXTERNAL_USER_ROWS, b'g', b'p', b'k', b'i'];
+
 /// The rows of all users, groups, policies, access keys and providers, by key.
 pub(crate) fn all_encoded(view: &IdentityView<'_>) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
     let mut rows = BTreeMap::new();
-    for kind in [b'u', EXTERNAL_USER_ROWS, b'g', b'p', b'k', b'i'] {
+    for kind in DECLARED_KINDS {
         for (rest, row) in view.all(&[kind])? {
             rows.insert([&[kind], &rest[..]].concat().into(), row);
         }

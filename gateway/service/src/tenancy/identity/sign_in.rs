@@ -22,7 +22,6 @@ use minikv_base::ids::TenantId;
 use minikv_cluster::kv::{IdentityChange, IdentityView, KvError};
 use minikv_model::auth::external_name::{self, MAX_NAME_BYTES};
 use minikv_model::auth::principal::Principal;
-use minikv_model::object::dates;
 use minikv_model::object::etag::hex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,8 +30,8 @@ use sha2::{Digest, Sha256};
 use super::Identities;
 use super::access_keys::{CreatedKey, draw_secret};
 use super::change::{ChangeError, Delegation, Planned};
-use super::indexes::{self, KeyOwner, SESSIONS};
-use super::list::{Listed, Names, only};
+use super::indexes;
+use super::list::{ListQuery, Listed};
 use super::permissions::StoredUser;
 use super::providers::StoredProvider;
 use super::rights::Rights;
@@ -322,37 +321,10 @@ impl Identities {
         of: Option<&str>,
         user: Option<&str>,
     ) -> Result<Vec<SessionLine>, ChangeError> {
-        let look = |view: &IdentityView<'_>| -> Listed<Vec<SessionLine>> {
-            let of = settled!(only(view, by, of)?);
-            let sessions = match (of, user) {
-                (_, Some(user)) => indexes::keys_of(
-                    view,
-                    SESSIONS,
-                    &indexes::owners(&indexes::users_named(view, of, user)?),
-                )?,
-                (Some(of), None) => indexes::keys_of(view, SESSIONS, &[KeyOwner::Tenant(of)])?,
-                (None, None) => rows::sessions(view)?,
-            };
-            let (mut names, mut lines) = (Names::new(view, by), Vec::new());
-            for (id, key) in sessions {
-                if !self.has_expired(key.expires_ms)
-                    && let Some(tenant) = names.get(TenantId(key.tenant))?
-                    && rows::owner_of(view, &key)?.is_some()
-                {
-                    lines.push(SessionLine {
-                        id,
-                        user: key.user,
-                        tenant,
-                        kind: key.name,
-                        created: dates::rfc3339(key.created_ms),
-                        expires: dates::rfc3339(key.expires_ms.unwrap_or_default()),
-                    });
-                }
-            }
-            lines.sort_by(|a, b| a.created.cmp(&b.created));
-            Ok(Ok(lines))
-        };
-        self.list(look).await
+        Ok(self
+            .session_page(ListQuery::whole(by, of), user)
+            .await?
+            .items)
     }
 
     /// Ends a session, and the temporary credentials that were derived from it.

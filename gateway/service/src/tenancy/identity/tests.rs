@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use minikv_base::env::Env;
+use minikv_cluster::kv::{DirectoryPage, ListWindow};
 use minikv_model::auth::access_key;
 use minikv_model::auth::principal::Principal;
 use minikv_model::auth::signature_v2::V2Signature;
@@ -352,7 +353,14 @@ async fn requests_about_one_user_read_no_other_user() {
     here.users(by, of).await.unwrap_err();
     assert_eq!(here.tenants(by).await.unwrap()[0].users, 2);
     assert_eq!(
-        here.hinted_users(by, of, &hint).await.unwrap()[0].access_keys,
+        here.user_page(list::ListQuery {
+            hint: &hint,
+            ..list::ListQuery::whole(by, of)
+        })
+        .await
+        .unwrap()
+        .items[0]
+            .access_keys,
         1
     );
     let listed = here.access_keys(by, of, Some("alice")).await.unwrap();
@@ -402,5 +410,112 @@ async fn sweep_removes_the_keys_of_an_interrupted_deletion() {
     );
     here.remove_orphans_if_due().await.unwrap();
     assert!(kv.identities(rows::keys).await.unwrap().is_empty());
+    world.end().await;
+}
+
+/// Follows the pages of a listing, and checks that each is within its window.
+async fn joined<T>(
+    rows: usize,
+    bytes: usize,
+    page: impl AsyncFn(ListWindow) -> DirectoryPage<T>,
+) -> Vec<T> {
+    let (mut window, mut all) = (
+        ListWindow {
+            rows,
+            bytes,
+            ..ListWindow::FIRST
+        },
+        Vec::new(),
+    );
+    loop {
+        let DirectoryPage { items, next } = page(window.clone()).await;
+        // The first page of policies also has the built-in ones.
+        assert!(all.is_empty() || items.len() <= rows.min(bytes));
+        all.extend(items);
+        let Some(next) = next else { return all };
+        assert!(next > window.from);
+        window = window.at(next);
+    }
+}
+
+#[tokio::test]
+async fn pages_of_any_size_add_up_to_the_whole_list() {
+    let world = World::start().await;
+    let (here, by) = (&world.gateways[0], world.by());
+    let policy = br#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"s3:*","Resource":"*"}]}"#;
+    here.put_policy(by, None, "shared", policy, None)
+        .await
+        .unwrap();
+    for tenant in ["one", "two"] {
+        here.create_tenant(by, tenant, Default::default())
+            .await
+            .unwrap();
+        let (tenant, names) = (Some(tenant), ["ann", "bob", "eve"]);
+        for (at, name) in names.into_iter().enumerate() {
+            let group = groups::GroupRef { tenant, name };
+            here.put_policy(by, tenant, name, policy, None)
+                .await
+                .unwrap();
+            here.create_user(
+                by,
+                NewUser {
+                    tenant,
+                    name,
+                    policies: &[],
+                },
+            )
+            .await
+            .unwrap();
+            here.create_group(by, group, &[]).await.unwrap();
+            for member in &names[..=at] {
+                here.set_membership(by, group, member, true).await.unwrap();
+                here.create_key(by, UserRef { tenant, name }, NewKey::default())
+                    .await
+                    .unwrap();
+            }
+        }
+    }
+    for (rows, bytes) in [(1, 9_999), (2, 9_999), (99, 1), (99, 120)] {
+        for of in [None, Some("two")] {
+            let query = |window| list::ListQuery {
+                window,
+                ..list::ListQuery::whole(by, of)
+            };
+            let keys = joined(rows, bytes, async |at| {
+                let page = here.key_page(query(at), None).await.unwrap();
+                if let Some(next) = &page.next {
+                    assert!(
+                        next.starts_with(page.items.last().unwrap().access_key.as_bytes()),
+                        "the token reveals another key"
+                    );
+                }
+                page
+            });
+            assert_eq!(keys.await, here.access_keys(by, of, None).await.unwrap());
+            let users = joined(rows, bytes, async |at| {
+                here.user_page(query(at)).await.unwrap()
+            })
+            .await;
+            assert_eq!(users, here.users(by, of).await.unwrap());
+            assert_eq!(users.last().unwrap().access_keys, 3);
+            let groups = joined(rows, bytes, async |at| {
+                here.group_page(query(at)).await.unwrap()
+            })
+            .await;
+            assert_eq!(groups, here.groups(by, of).await.unwrap());
+            assert_eq!(groups.last().unwrap().members, ["ann", "bob", "eve"]);
+            let policies = joined(rows, bytes, async |at| {
+                here.policy_page(query(at)).await.unwrap()
+            });
+            assert_eq!(policies.await, here.policies(by, of).await.unwrap());
+            let tenants = joined(rows, bytes, async |at| {
+                here.tenant_page(query(at)).await.unwrap()
+            });
+            assert_eq!(
+                Vec::from_iter(tenants.await.iter().map(|one| one.users)),
+                [1, 3, 3]
+            );
+        }
+    }
     world.end().await;
 }

@@ -66,7 +66,7 @@ impl Identities {
             if tenant.id == DEFAULT_TENANT || name == DEMO_TENANT {
                 refuse!(InUse, "the tenant {name} is built in and cannot be deleted");
             }
-            let users = rows::users(view, Some(tenant.id))?.len();
+            let users = rows::count_users(view, tenant.id)?;
             let policies = rows::policies(view, Some(tenant.id))?.len();
             let buckets = view.buckets_of(tenant.id)?.len();
             if users + policies + buckets > 0 {
